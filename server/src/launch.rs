@@ -294,7 +294,7 @@ fn watch_until_signal(
         signals.watchdog.wake_all();
         if let Some(name) = termination.wait() {
             tracing::info!(
-                "shutting down after {name}; a second signal ends the process immediately"
+                "shutting down after {name}; Ctrl-C (SIGINT) now ends the process immediately"
             );
             return;
         }

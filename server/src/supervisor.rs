@@ -31,7 +31,8 @@ pub struct TerminationSignals {
 }
 
 impl TerminationSignals {
-    /// Installs the handlers. The first signal ends [`Self::wait`], a second one terminates the process immediately.
+    /// Installs the handlers. The first signal ends [`Self::wait`]. After it, SIGINT ends the process immediately. A repeated
+    /// SIGTERM does not, because programs such as `timeout` send it both to the process and to its group.
     ///
     /// # Errors
     /// If a handler cannot be installed.
@@ -40,9 +41,9 @@ impl TerminationSignals {
         self_pipe.set_read_timeout(Some(Duration::from_millis(WATCHDOG_INTERVAL_MS)))?;
         let is_terminating = Arc::new(AtomicBool::new(false));
         let received = Arc::new(AtomicUsize::new(0));
+        // Handlers run in the order of their registration, so the first signal finds the flag unset.
+        flag::register_conditional_shutdown(SIGINT, 130, Arc::clone(&is_terminating))?;
         for (signal, number) in [(SIGINT, SIGINT as usize), (SIGTERM, SIGTERM as usize)] {
-            // In this order: the first signal only sets the flag.
-            flag::register_conditional_shutdown(signal, 130, Arc::clone(&is_terminating))?;
             flag::register(signal, Arc::clone(&is_terminating))?;
             flag::register_usize(signal, Arc::clone(&received), number)?;
             pipe::register(signal, writer.try_clone()?)?;

@@ -87,12 +87,15 @@ def bare(context):
         os.chdir(home)
 
 
-@check("start: SIGINT and SIGTERM shut the broker down cleanly", **ONLY)
+@check("start: SIGINT and SIGTERM shut the broker down cleanly, also if SIGTERM is repeated", **ONLY)
 def signals(context):
     broker = context.fresh()
     for number in (signal.SIGINT, signal.SIGTERM):
         with broker:
             broker.process.send_signal(number)
+            for _ in range(50):
+                time.sleep(0.001)
+                broker.process.send_signal(signal.SIGTERM)
             expect(broker.process.wait(20) == 0, f"{number.name}: exit code {broker.process.returncode}")
             expect((broker.data / ".kafka_cleanshutdown").exists(), f"{number.name}: .kafka_cleanshutdown is missing")
 

@@ -13,6 +13,7 @@ use super::target::{RunningTarget, TargetSpec, switch_to};
 use crate::replication::{catch_up, idle};
 use crate::report::clusters::{ClustersReport, WorkloadRow};
 use crate::result::RunResult;
+use crate::result::notes::disk_limit_note;
 use crate::session::SessionError;
 use crate::units::parse::{self, Rate};
 use crate::{sys, terminal};
@@ -57,35 +58,56 @@ impl ClustersArgs {
     pub fn execute(&self) -> Result<ExitCode, CompareError> {
         let loads = self.loads().map_err(SessionError::Usage)?;
         let mut start = self.common.start.clone();
-        let brokers = i16::try_from(*start.cluster.get_or_insert(BROKERS)).unwrap_or(i16::MAX);
+        start.cluster.get_or_insert(BROKERS);
         let mut targets = start.start_all(&self.targets, "clusters")?;
         let mut notes = Vec::new();
         let _memory_warmer = self.common.warm_memory(&mut notes)?;
         let mut report = ClustersReport::default();
+        notes.extend(targets[0].disk_limit().map(|limit| disk_limit_note(&limit, &["page-cache"])));
+        let measured = self.measure(&mut targets, &loads, &mut report);
+        self.common.finish(measured, &report.lines(), &notes, &report)
+    }
+
+    fn brokers(&self) -> i16 {
+        i16::try_from(self.common.start.cluster.unwrap_or(BROKERS)).unwrap_or(i16::MAX)
+    }
+
+    fn measure(
+        &self,
+        targets: &mut [RunningTarget],
+        loads: &[(String, LoadArgs)],
+        report: &mut ClustersReport,
+    ) -> Result<(), CompareError> {
         if self.runs > 0 {
-            self.measure_workloads(&mut targets, &loads, &mut report)?;
+            self.measure_workloads(targets, loads, report)?;
         }
         for side in 0..targets.len() {
             if sys::is_interrupted() {
                 break;
             }
-            switch_to(&mut targets, side, true)?;
+            switch_to(targets, side, true)?;
             let label = &targets[side].label;
             let to_error = |source| CompareError::Run { label: label.clone(), source };
             if self.catch_up > 0 {
                 terminal::print_line(&format!("a follower catches up: {label}"));
                 let load = &loads[1].1;
-                let row =
-                    catch_up::measure(&targets[side], load, self.catch_up, self.common.client_core);
+                let disk_bytes_per_s = self.common.disk_bytes_per_s(&targets[side])?;
+                let row = catch_up::measure(
+                    &targets[side],
+                    load,
+                    self.catch_up,
+                    disk_bytes_per_s,
+                    self.common.client_core,
+                );
                 report.catch_up.push(row.map_err(to_error)?);
             }
             if self.idle_partitions > 0 {
                 terminal::print_line(&format!("idle partitions: {label}"));
-                let row = idle::measure(&targets[side], self.idle_partitions, brokers);
+                let row = idle::measure(&targets[side], self.idle_partitions, self.brokers());
                 report.idle.push(row.map_err(to_error)?);
             }
         }
-        self.common.finish(&report.lines(), &notes, &report)
+        Ok(())
     }
 
     /// The workloads by name.
@@ -99,8 +121,7 @@ impl ClustersArgs {
                 duration: self.duration,
                 // Waiting would take a third of the time, and a few seconds at maximum rate are exact enough.
                 await_writes: false,
-                replication_factor: i16::try_from(self.common.start.cluster.unwrap_or(BROKERS))
-                    .unwrap_or(i16::MAX),
+                replication_factor: self.brokers(),
                 ..scenario_load(scenario)?
             };
             // At a constant rate, batches would not be filled. So each record is as large as one.

@@ -1,6 +1,5 @@
 //! `millrace-bench disk-limits`: how close brokers come to the limit of the disk.
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,16 +10,11 @@ use super::load::LoadArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::{RunningTarget, TargetSpec, switch_to};
 use super::workload_file;
-use crate::baseline::{
-    self,
-    flushed_writes::{self, fastest_patterns},
-};
 use crate::report::disk_limits::{DiskLimitsRow, format_table};
 use crate::result::notes::disk_limit_note;
 use crate::scenario::SCENARIOS;
 use crate::session::SessionError;
 use crate::target::disk_limit::DiskLimit;
-use crate::target::start_error::{StartError, io_error};
 use crate::units::parse;
 use crate::{sys, terminal};
 
@@ -81,14 +75,15 @@ impl DiskLimitsArgs {
         let _memory_warmer = self.common.warm_memory(&mut notes)?;
         let mut rows = Vec::new();
         self.common.warm_up(&mut targets, &loads, self.initial_warmup)?;
-        self.measure_disk(LOCAL_DISK, &mut targets, &loads, &mut rows)?;
-        let limit = limit.unwrap_or(CLOUD_VOLUME);
-        for target in &mut targets {
-            target.broker.as_mut().map_or(Ok(()), |broker| broker.limit_disk(limit))?;
-        }
+        let measured =
+            self.measure_disk(LOCAL_DISK, &mut targets, &loads, &mut rows).and_then(|()| {
+                for broker in targets.iter_mut().filter_map(|target| target.broker.as_mut()) {
+                    broker.limit_disk(limit.unwrap_or(CLOUD_VOLUME))?;
+                }
+                self.measure_disk(LIMITED_DISK, &mut targets, &loads, &mut rows)
+            });
         notes.extend(targets[0].disk_limit().map(|limit| disk_limit_note(&limit, &["page-cache"])));
-        self.measure_disk(LIMITED_DISK, &mut targets, &loads, &mut rows)?;
-        self.common.finish(&format_table(&rows), &notes, &rows)
+        self.common.finish(measured, &format_table(&rows), &notes, &rows)
     }
 
     /// Runs each workload on each target.
@@ -100,10 +95,7 @@ impl DiskLimitsArgs {
         rows: &mut Vec<DiskLimitsRow>,
     ) -> Result<(), CompareError> {
         for (name, load) in loads {
-            let disk_bytes_per_s = match targets[0].disk_limit() {
-                Some(limited) => limited.limit.bytes_per_s as f64,
-                None => flushed_writes_limit(self.common.start.directory())?,
-            };
+            let disk_bytes_per_s = self.common.disk_bytes_per_s(&targets[0])?;
             for side in 0..targets.len() {
                 if sys::is_interrupted() {
                     return Ok(());
@@ -120,13 +112,6 @@ impl DiskLimitsArgs {
         }
         Ok(())
     }
-}
-
-/// Measured before each workload, because disks of virtual machines are not equally fast at all times.
-fn flushed_writes_limit(directory: &Path) -> Result<f64, StartError> {
-    let measure = |pattern| flushed_writes::measure(directory, pattern, baseline::QUICK_DURATION);
-    let measured = fastest_patterns().into_iter().map(measure).collect::<Result<Vec<_>, _>>();
-    Ok(flushed_writes::limit(&measured.map_err(io_error("cannot measure the disk"))?))
 }
 
 #[cfg(test)]

@@ -11,10 +11,12 @@ use serde::Serialize;
 use super::compare::CompareError;
 use super::load::LoadArgs;
 use super::target::{RunningTarget, StartArgs, switch_to};
+use crate::baseline::{self, flushed_writes};
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::save;
 use crate::result::RunResult;
 use crate::target::memory_warmer::MemoryWarmerProcess;
+use crate::target::start_error::{StartError, io_error};
 use crate::{sys, terminal};
 
 #[derive(Debug, Args)]
@@ -70,9 +72,25 @@ impl SideBySideArgs {
         Ok(measured.map_err(|source| CompareError::Run { label, source })?.result)
     }
 
-    /// Prints the tables and notes, and writes the results to a file if one was requested.
+    /// What the disk of a broker can write and flush. An unlimited disk is measured each time, because disks of virtual machines
+    /// are not equally fast at all times.
+    pub fn disk_bytes_per_s(&self, target: &RunningTarget) -> Result<f64, StartError> {
+        if let Some(limited) = target.disk_limit() {
+            return Ok(limited.limit.bytes_per_s as f64);
+        }
+        let directory = self.start.directory();
+        let measure =
+            |pattern| flushed_writes::measure(directory, pattern, baseline::QUICK_DURATION);
+        let measured: Result<Vec<_>, _> =
+            flushed_writes::fastest_patterns().into_iter().map(measure).collect();
+        Ok(flushed_writes::limit(&measured.map_err(io_error("cannot measure the disk"))?))
+    }
+
+    /// Prints the tables and notes, and writes the results to a file if one was requested. If a measurement has failed, the
+    /// results before it are reported, and then its error is returned.
     pub fn finish(
         &self,
+        measured: Result<(), CompareError>,
         lines: &[String],
         notes: &[String],
         results: &impl Serialize,
@@ -82,6 +100,7 @@ impl SideBySideArgs {
         if let Some(path) = &self.json {
             save::write_json(path, results)?;
         }
+        measured?;
         if sys::is_interrupted() {
             terminal::print_error("interrupted: the results are incomplete");
             return Ok(ExitCode::from(EXIT_INCOMPLETE));

@@ -217,10 +217,6 @@ impl StartArgs {
                 self.data_dir.display()
             ));
         }
-        if self.cluster.is_some() && self.disk_limit.is_some() {
-            let text = "--disk-limit needs single brokers, without --cluster";
-            return Err(StartError::Usage(text.into()));
-        }
         let mut broker = match target {
             TargetSpec::Address(_) if self.disk_limit.is_some() => {
                 let text =

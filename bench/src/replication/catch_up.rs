@@ -6,6 +6,7 @@ use super::wait::wait_until_in_sync;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::RunningTarget;
 use crate::client::setup::{REQUEST_TIMEOUT, SetupError};
+use crate::clock::Clock;
 use crate::compare::stats::median;
 use crate::measure::broker_process::listening_pid;
 use crate::measure::second_stats::SecondStats;
@@ -26,6 +27,7 @@ pub fn measure(
     target: &RunningTarget,
     load: &LoadArgs,
     bytes: u64,
+    disk_bytes_per_s: f64,
     core: Option<usize>,
 ) -> Result<CatchUpRow, SessionError> {
     let mut client =
@@ -48,7 +50,7 @@ pub fn measure(
     let mut client =
         BlockingClient::connect(&leaders[0].address, REQUEST_TIMEOUT).map_err(SetupError::from)?;
     client.create_assigned_topic(TOPIC, &assignment).map_err(SetupError::from)?;
-    let row = Measurement { target, load, core, pid }.run(&mut client, bytes);
+    let row = Measurement { target, load, core, pid, disk_bytes_per_s }.run(&mut client, bytes);
     if let Err(error) = client.delete_topic(TOPIC) {
         terminal::print_error(&format!("warning: cannot delete topic `{TOPIC}`: {error}"));
     }
@@ -61,6 +63,7 @@ struct Measurement<'m> {
     core: Option<usize>,
     /// The broker that follows all partitions.
     pid: u32,
+    disk_bytes_per_s: f64,
 }
 
 impl Measurement<'_> {
@@ -76,7 +79,8 @@ impl Measurement<'_> {
         let prefill = LoadArgs { prefill: Some(bytes), ..load.clone() };
         let written = self.produce(&prefill);
         signal(Signal::Continue)?;
-        written?;
+        let bytes = bytes + produced_bytes(&written?);
+        let clock = Clock::start();
         let address = client.address().to_owned();
         let waiting = thread::Builder::new().name("in-sync".into()).spawn(move || {
             let client = BlockingClient::connect(&address, REQUEST_TIMEOUT);
@@ -89,11 +93,9 @@ impl Measurement<'_> {
         })?;
         let mut during = Vec::new();
         while !waiting.is_finished() && !sys::is_interrupted() {
-            let seconds = self.produce(&load)?;
-            // Only complete windows, unless there is none.
-            if during.is_empty() || !waiting.is_finished() {
-                during.extend(seconds);
-            }
+            let start_s = clock.now_ns() as f64 / 1e9;
+            let shift = |second: SecondStats| SecondStats { at_s: start_s + second.at_s, ..second };
+            during.extend(self.produce(&load)?.into_iter().map(shift));
         }
         let waited = waiting
             .join()
@@ -101,7 +103,8 @@ impl Measurement<'_> {
         during.retain(|second| second.at_s <= waited.as_secs_f64().max(1.5));
         Ok(CatchUpRow {
             target: self.target.label.clone(),
-            bytes,
+            bytes: bytes + produced_bytes(&during),
+            disk_bytes_per_s: self.disk_bytes_per_s,
             seconds: waited.as_secs_f64(),
             p99_before_us: median_p99(&before),
             p99_during_us: median_p99(&during),
@@ -117,6 +120,10 @@ impl Measurement<'_> {
         let seconds = measured.result.seconds.into_iter();
         Ok(seconds.filter(|second| second.produced_records > 0).collect())
     }
+}
+
+fn produced_bytes(seconds: &[SecondStats]) -> u64 {
+    seconds.iter().map(|second| second.produced_bytes).sum()
 }
 
 fn median_p99(seconds: &[SecondStats]) -> f64 {

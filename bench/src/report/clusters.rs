@@ -26,8 +26,10 @@ pub struct WorkloadRow {
 #[derive(Debug, Serialize)]
 pub struct CatchUpRow {
     pub target: String,
-    /// What the follower lacked.
+    /// What the follower copied: what it lacked, and what was produced until it was in sync.
     pub bytes: u64,
+    /// What its disk can write and flush.
+    pub disk_bytes_per_s: f64,
     pub seconds: f64,
     /// Median of the p99 latencies of each second, with all replicas in sync.
     pub p99_before_us: f64,
@@ -105,8 +107,15 @@ impl WorkloadRow {
 
 const WORKLOAD_HEADER: [&str; 7] =
     ["workload", "cluster", "MB/s", "p50", "p99", "CPU s/GB", "bytes written per byte"];
-const CATCH_UP_HEADER: [&str; 6] =
-    ["follower catches up", "GB", "seconds", "MB/s", "p99 before", "p99 meanwhile"];
+const CATCH_UP_HEADER: [&str; 7] = [
+    "follower catches up",
+    "GB",
+    "seconds",
+    "MB/s",
+    "share of disk limit",
+    "p99 before",
+    "p99 meanwhile",
+];
 const IDLE_HEADER: [&str; 3] = ["idle cluster", "partitions", "cores per broker"];
 
 impl ClustersReport {
@@ -122,11 +131,13 @@ impl ClustersReport {
         }
         if !self.catch_up.is_empty() {
             let row = |row: &CatchUpRow| {
+                let bytes_per_s = row.bytes as f64 / row.seconds.max(0.001);
                 [
                     row.target.clone(),
                     format!("{:.1}", row.bytes as f64 / 1e9),
                     format!("{:.1}", row.seconds),
-                    format!("{:.0}", row.bytes as f64 / 1e6 / row.seconds.max(0.001)),
+                    format!("{:.0}", bytes_per_s / 1e6),
+                    format!("{:.2}", bytes_per_s / row.disk_bytes_per_s.max(1.0)),
                     format::micros(row.p99_before_us),
                     format::micros(row.p99_during_us),
                 ]

@@ -29,7 +29,8 @@ pub struct BrokerProcess {
     directory: PathBuf,
     suspended: bool,
     keep_directory: bool,
-    limited_group: Option<LimitedGroup>,
+    /// One for each process whose disk is limited.
+    limited_groups: Vec<LimitedGroup>,
 }
 
 pub struct StartOptions<'s> {
@@ -72,7 +73,7 @@ impl BrokerProcess {
             directory,
             suspended: false,
             keep_directory: false,
-            limited_group: None,
+            limited_groups: Vec::new(),
         };
         broker.wait_until_ready(brokers, &log)?;
         Ok(broker)
@@ -87,19 +88,22 @@ impl BrokerProcess {
         let errors = log.try_clone().map_err(io_error("cannot duplicate the log file"))?;
         self.command.stdout(log).stderr(errors);
         self.child = spawn(&self.label, &mut self.command, self.core)?;
-        self.limited_group.as_ref().map_or(Ok(()), |group| group.add(self.child.id()))
+        self.limited_group().map_or(Ok(()), |group| group.add(self.child.id()))
     }
 
-    /// Limits from now on what the broker may write to its disk.
+    /// Limits from now on what the broker may write to its disk. Each node of a cluster gets a limit of its own, as if it had its
+    /// own volume.
     pub fn limit_disk(&mut self, limit: DiskLimit) -> Result<(), StartError> {
-        let group = LimitedGroup::create(limit, &self.directory)?;
-        group.add(self.pid())?;
-        self.limited_group = Some(group);
+        for pid in self.pids() {
+            let group = LimitedGroup::create(limit, &self.directory)?;
+            group.add(pid)?;
+            self.limited_groups.push(group);
+        }
         Ok(())
     }
 
     pub fn limited_group(&self) -> Option<&LimitedGroup> {
-        self.limited_group.as_ref()
+        self.limited_groups.first()
     }
 
     #[expect(clippy::disallowed_methods, reason = "a deadline while preparing, not a measurement")]
@@ -149,11 +153,15 @@ impl BrokerProcess {
         self.signal_all(Signal::Continue)
     }
 
-    /// Sends a signal to the process and to those that it has started.
-    fn signal_all(&self, signal: Signal) -> io::Result<()> {
+    /// The process and those that it has started.
+    fn pids(&self) -> Vec<u32> {
         let mut pids = process::children(self.pid());
         pids.push(self.pid());
-        pids.into_iter().try_for_each(|pid| sys::send_signal(pid, signal))
+        pids
+    }
+
+    fn signal_all(&self, signal: Signal) -> io::Result<()> {
+        self.pids().into_iter().try_for_each(|pid| sys::send_signal(pid, signal))
     }
 }
 
@@ -161,7 +169,7 @@ impl Drop for BrokerProcess {
     #[expect(clippy::disallowed_methods, reason = "a deadline while cleaning up")]
     fn drop(&mut self) {
         // Without the limit, the broker stops sooner.
-        self.limited_group = None;
+        self.limited_groups.clear();
         if self.suspended {
             self.resume().ok();
         }

@@ -90,6 +90,8 @@ struct Fetcher {
     leader: NodeId,
     partitions: RefCell<FetchedPartitions>,
     has_changes: Event,
+    /// The session of the last response.
+    session_id: Cell<i32>,
     /// Attempts to reach the leader that have failed since the last response.
     failures: Cell<u32>,
     /// When the next request may be interrupted.
@@ -118,6 +120,7 @@ impl Fetcher {
             leader,
             partitions: RefCell::default(),
             has_changes: Event::default(),
+            session_id: Cell::new(0),
             failures: Cell::new(0),
             next_interrupt: Cell::default(),
         }
@@ -189,7 +192,8 @@ impl Fetcher {
 
     /// Fetches until the connection ends.
     async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection) -> ConnectionEnd {
-        let mut session = Session::default();
+        // Epoch 0 closes the session of the previous connection, which would otherwise keep its slot.
+        let mut session = Session { id: self.session_id.get(), epoch: 0 };
         loop {
             self.resume_due();
             self.pause_throttled();
@@ -234,17 +238,18 @@ impl Fetcher {
                 tracing::info!(leader = self.leader, "fetching from the leader again");
             }
             session = match response.session_id {
-                // The leader has no room for a session: every request names all partitions.
-                0 => {
-                    self.partitions.borrow_mut().forget_session();
-                    Session::default()
-                }
+                0 => Session::default(),
                 id if id == session.id => {
                     Session { epoch: session.epoch.checked_add(1).unwrap_or(1), ..session }
                 }
                 id => Session { id, epoch: 1 },
             };
+            self.session_id.set(session.id);
             self.apply(response).await;
+            if session.id == 0 {
+                // The leader has no free slot for a session, so every request names all partitions.
+                self.partitions.borrow_mut().forget_session();
+            }
         }
     }
 

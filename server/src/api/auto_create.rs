@@ -126,21 +126,14 @@ fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> Option<NewTopic> {
     if is_internal(name) {
         return None;
     }
-    let name = name.to_owned();
-    if broker.controllers.is_none() {
-        return Some(NewTopic {
-            name,
-            partitions: -1,
-            replication_factor: -1,
-            ..Default::default()
-        });
-    }
-    // The defaults of the controllers may be others.
-    let defaults = &broker.config.topics;
+    // As in Kafka, the default of the controllers applies (-1) unless a broker of a cluster has its own.
+    let is_own = |name| broker.controllers.is_some() && broker.config.settings.is_explicit(name);
+    let partitions = i32::try_from(broker.config.topics.partitions).unwrap_or(i32::MAX);
+    let replicas = i16::try_from(broker.config.topics.replication_factor).unwrap_or(i16::MAX);
     Some(NewTopic {
-        name,
-        partitions: i32::try_from(defaults.partitions).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(defaults.replication_factor).unwrap_or(i16::MAX),
+        name: name.to_owned(),
+        partitions: if is_own("num.partitions") { partitions } else { -1 },
+        replication_factor: if is_own("default.replication.factor") { replicas } else { -1 },
         ..NewTopic::default()
     })
 }

@@ -8,7 +8,7 @@ import threading
 
 import kafka_node
 from check import FRESH, check, expect
-from cluster import BrokerNode, Cluster, random_id
+from cluster import FIRST_CONTROLLER, BrokerNode, Cluster, random_id
 from . import confluent
 from .wire import API_VERSIONS, FETCH, uvarint
 
@@ -101,6 +101,16 @@ def read_in_rack(context):
     expect(found == list(range(sent)), f"{len(found)} of {sent} records were read, or not in order")
 
 
+def replicate_automatic_topic(context):
+    """Expects that a topic gets the number of partitions that only the controllers are configured with, and that all of them are
+    replicated, also the one whose leader has no slot for a fetch session."""
+    for _ in range(3):
+        confluent.produce(context, "automatic", [(partition, "value") for partition in range(3)])
+    found = confluent.admin(context).list_topics("automatic", timeout=10).topics["automatic"].partitions.values()
+    states = sorted((each.leader, len(each.isrs)) for each in found)
+    expect(states == [(1, 3), (2, 3), (3, 3)], f"leaders and their numbers of in-sync replicas: {states}")
+
+
 @check("cluster: consumers read from the replica in their rack; brokers that cannot join name the cause and the remedy",
        needs=("venv", "jars"), stage=FRESH, seconds=150, targets=("millrace",))
 def members(context):
@@ -109,12 +119,15 @@ def members(context):
     cluster = context.broker = Cluster(context.work, controllers=1, overrides=SELECTOR)
     for broker in cluster.brokers.values():
         broker.overrides["broker.rack"] = f"rack-{broker.id}"
+    cluster.brokers[1].overrides["max.incremental.fetch.session.cache.slots"] = 0
+    cluster.controllers[FIRST_CONTROLLER].overrides["num.partitions"] = 3
     with cluster:
         refused = candidates(cluster, old_controller)
         waiting = Candidate(cluster, "waiting", 16, {"controller.quorum.bootstrap.servers": f"127.0.0.1:{kafka_node.free_port()}"})
         for each in (*refused, waiting):
             each.launch()
         read_in_rack(context)
+        replicate_automatic_topic(context)
         for each, words in refused.items():
             each.expect_refusal(*words)
         code = waiting.stop(10)

@@ -1,7 +1,7 @@
 //! AlterClientQuotas, versions 0 to 1.
 //!
-//! Not supported: client quotas. Setting one fails with `UNSUPPORTED_VERSION`; removing one succeeds, as in Kafka if there is
-//! none.
+//! Not supported: client quotas. Setting one fails with `UNSUPPORTED_VERSION`. On a single node, removing one succeeds, as in
+//! Kafka if there is none. In a cluster it fails, too, because brokers of Apache Kafka would continue to enforce the quota.
 
 use millrace_engine::io::Env;
 
@@ -21,7 +21,9 @@ pub(super) async fn handle<E: Env>(
     let entries = request.entries.into_iter().map(|entry| {
         let error = match authorization {
             Err(error) => error.into(),
-            Ok(()) if entry.ops.iter().all(|op| op.remove) => ApiError::NONE,
+            Ok(()) if broker.controllers.is_none() && entry.ops.iter().all(|op| op.remove) => {
+                ApiError::NONE
+            }
             Ok(()) => {
                 let message = "Client quotas are not supported.";
                 ApiError::with_message(ErrorCode::UnsupportedVersion, message)

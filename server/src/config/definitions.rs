@@ -256,12 +256,12 @@ pub const DIFFERENCES: &[Difference] = &[
     Difference {
         name: "default.replication.factor",
         kafka_default: None,
-        why: "If there are fewer brokers, topics are created with fewer replicas. Kafka does not create them.",
+        why: "A single node creates topics with one replica if the value is higher. Kafka does not create them.",
     },
     Difference {
         name: "offsets.topic.replication.factor",
         kafka_default: None,
-        why: "If there are fewer brokers, the topic is created with fewer replicas. Kafka does not create it.",
+        why: "A single node creates the topic with one replica if the value is higher. Kafka does not create it.",
     },
     Difference {
         name: "authorizer.class.name",

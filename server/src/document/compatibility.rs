@@ -90,7 +90,7 @@ kafka_apis! {
     46 ListPartitionReassignments 0 0 "";
     47 OffsetDelete 0 0 "";
     48 DescribeClientQuotas 0 1 NO_QUOTAS;
-    49 AlterClientQuotas 0 1 "quotas can only be removed";
+    49 AlterClientQuotas 0 1 "quotas can only be removed, and only on a single node";
     50 DescribeUserScramCredentials 0 0 "there is no SASL, so no user has credentials";
     51 AlterUserScramCredentials 0 0 "there is no SASL: setting credentials fails with `UNSUPPORTED_SASL_MECHANISM`";
     55 DescribeQuorum 0 2 "the response contains no controller listeners";
@@ -162,11 +162,12 @@ const BEHAVIOUR: &str = "
 
 - **Acknowledged records are on disk.** With `acks=1` and `acks=all`, the broker flushes a batch to disk before it responds
   (see `millrace.durability`). With `acks=0` there is no response, as in Kafka.
-- **Topic changes are complete when the response arrives.** The broker responds to CreateTopics, CreatePartitions, DeleteTopics
+- **Topic changes are complete when the response arrives.** A single node responds to CreateTopics, CreatePartitions, DeleteTopics
   and configuration changes once they are durable and in effect on every shard. A client therefore never gets
   `UNKNOWN_TOPIC_OR_PARTITION` for a topic that it has just created. `timeout_ms` has no effect on these requests. As in Kafka, a
   metadata request that creates a topic automatically does not wait for it.
-- **With fewer brokers than replicas, topics are created with fewer replicas**, among them the internal ones. Kafka does not create them.
+- **A single node creates topics with one replica** if the default is higher, among them the internal ones. Kafka does not create them.
+- **Brokers of a cluster** differ in a few more ways, which [CLUSTER.md](CLUSTER.md) lists.
 - **Batches that no consumer could read are rejected.** Kafka stores compressed batches whose records have wrong lengths. Where
   Kafka answers an invalid batch with `UNKNOWN_SERVER_ERROR`, the error code and the message say what is wrong.
 - **Committed offsets are deleted with their topic**, as in Kafka 4.x.

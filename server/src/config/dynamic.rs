@@ -277,13 +277,31 @@ pub fn throttled_rate(overrides: &BrokerOverrides, name: &str) -> Option<u64> {
 }
 
 impl ServerProperties {
-    /// The configuration with these overrides, or the static one if they contradict it.
+    /// The configuration with these overrides, except for those that contradict it.
     #[must_use]
     pub fn current(&self, overrides: &BrokerOverrides) -> Arc<BrokerConfig> {
         if *overrides == BrokerOverrides::default() {
             return Arc::clone(&self.0);
         }
-        self.0.with_overrides(overrides).map_or_else(|_| Arc::clone(&self.0), Arc::new)
+        self.0
+            .with_overrides(overrides)
+            .map_or_else(|_| self.without_contradictions(overrides), Arc::new)
+    }
+
+    /// Adds one value after the other, and leaves out those that make the configuration invalid. Dropping all of them could
+    /// shorten the retention of every topic.
+    fn without_contradictions(&self, overrides: &BrokerOverrides) -> Arc<BrokerConfig> {
+        let mut config = Arc::clone(&self.0);
+        for (values, is_default) in [(&overrides.broker, false), (&overrides.default, true)] {
+            // Twice, because a value may be valid only together with a later one.
+            for (name, text) in values.iter().chain(values.iter()) {
+                let mut more = config.settings.overrides().clone();
+                let level = if is_default { &mut more.default } else { &mut more.broker };
+                Arc::make_mut(level).insert(name.clone(), text.clone());
+                config = self.0.with_overrides(&more).map_or(config, Arc::new);
+            }
+        }
+        config
     }
 
     /// Logs the values that have no effect. They come from the metadata log of a Kafka cluster, or contradict a later change of
@@ -298,7 +316,7 @@ impl ServerProperties {
         }
         for problem in self.0.with_overrides(overrides).err().into_iter().flatten() {
             tracing::error!(
-                "ignoring all settings of the metadata log, because they contradict server.properties: {problem}"
+                "ignoring a setting of the metadata log that contradicts another setting: {problem}"
             );
         }
     }

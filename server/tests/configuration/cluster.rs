@@ -1,6 +1,10 @@
 //! The settings of a broker in a cluster.
 
+use std::sync::Arc;
+
 use millrace::config::Level;
+use millrace::config::dynamic::ServerProperties;
+use millrace_engine::metadata::broker_config::BrokerOverrides;
 
 use super::{load, notices, problems, start};
 
@@ -106,4 +110,14 @@ fn cordoned_log_directories_are_some_or_all_of_them() {
         );
         assert_eq!(problems(&format!("{dirs}cordoned.log.dirs={value}")), [expected]);
     }
+}
+
+#[test]
+fn contradictory_dynamic_setting_does_not_disable_the_others() {
+    let config = start(&format!("{BROKER}log.cleaner.max.compaction.lag.ms=1000"));
+    let values = [("log.cleaner.min.compaction.lag.ms", "2000"), ("log.retention.ms", "-1")];
+    let default = Arc::new(values.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+    let overrides = BrokerOverrides { default, ..BrokerOverrides::default() };
+    let topics = &ServerProperties(Arc::new(config)).current(&overrides).topic_defaults;
+    assert_eq!((topics.min_compaction_lag_ms, topics.retention_ms), (0, -1));
 }

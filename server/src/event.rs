@@ -23,15 +23,16 @@ pub async fn poll_when_woken<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     let mut own_waker = None;
     poll_fn(|cx| {
-        let own_waker = own_waker.get_or_insert_with(|| {
-            Arc::new(OwnWaker { is_woken: AtomicBool::new(true), task: cx.waker().clone() })
+        let (state, waker) = own_waker.get_or_insert_with(|| {
+            let state = OwnWaker { is_woken: AtomicBool::new(true), task: cx.waker().clone() };
+            let state = Arc::new(state);
+            (Arc::clone(&state), Waker::from(state))
         });
-        if !own_waker.is_woken.load(Ordering::Relaxed) {
+        if !state.is_woken.load(Ordering::Relaxed) {
             return Poll::Pending;
         }
-        own_waker.is_woken.store(false, Ordering::Relaxed);
-        let waker = Waker::from(Arc::clone(own_waker));
-        future.as_mut().poll(&mut Context::from_waker(&waker))
+        state.is_woken.store(false, Ordering::Relaxed);
+        future.as_mut().poll(&mut Context::from_waker(waker))
     })
     .await
 }

@@ -169,10 +169,11 @@ impl Shared {
     }
 
     async fn receive(&self) -> NodeErrorCause {
-        let mut buffer = BytesMut::new();
+        let (mut buffer, mut largest_bytes) = (BytesMut::new(), 0);
         loop {
             match split_frame(&mut buffer, NODE_RESPONSE_BYTES_MAX) {
                 Ok(Some(frame)) => {
+                    largest_bytes = frame.len().max(largest_bytes);
                     if let Err(cause) = self.deliver(frame) {
                         return cause;
                     }
@@ -181,7 +182,7 @@ impl Shared {
                 Ok(None) => {}
                 Err(_) => return NodeErrorCause::ResponseSize(buffer.get_i32()),
             }
-            match self.receive_more(buffer).await {
+            match self.receive_more(buffer, largest_bytes).await {
                 Ok((_, 0)) => {
                     return NodeErrorCause::Disconnected("the node has closed it".to_owned());
                 }
@@ -191,16 +192,22 @@ impl Shared {
         }
     }
 
-    /// Appends received bytes to a buffer with less than a frame.
-    async fn receive_more(&self, mut buffer: BytesMut) -> io::Result<(BytesMut, usize)> {
+    /// Appends received bytes to a buffer with less than a frame. `largest_bytes` is the size of the largest response so far.
+    async fn receive_more(
+        &self,
+        mut buffer: BytesMut,
+        largest_bytes: usize,
+    ) -> io::Result<(BytesMut, usize)> {
         if buffer.is_empty() {
             // Occupies no memory while the connection is idle.
+            drop(buffer);
             let received = self.stream.recv().await?;
             return Ok((BytesMut::from(&received[..]), received.len()));
         }
         let missing = missing_bytes(&buffer);
-        // A node that lies about the size must at least send a quarter of the memory that it makes us allocate.
-        let step = missing.min((buffer.len() * 3).max(NODE_RESPONSE_STEP_BYTES));
+        // A node that lies about the size must at least send a quarter of the memory that it makes us allocate. Earlier responses count,
+        // because growing the buffer copies it.
+        let step = missing.min((buffer.len().max(largest_bytes) * 3).max(NODE_RESPONSE_STEP_BYTES));
         buffer.reserve(step);
         self.stream.recv_into(buffer, step).await
     }

@@ -57,7 +57,7 @@ impl DirAssignments {
             for partition in &topic.partitions {
                 let Some(recorded) = partition.directory_on(node_id) else { continue };
                 let at = TopicPartition { topic_id: topic.id, partition: partition.index };
-                let has_records_elsewhere = || partition.isr.iter().any(|&id| id != node_id);
+                let has_records_elsewhere = || partition.is_in_sync_elsewhere(node_id);
                 let is_new = [DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED].contains(&recorded);
                 let actual = match moved.get(&at) {
                     Some(actual) => Some(*actual),
@@ -166,7 +166,7 @@ impl DirAssignments {
     /// another broker has its records.
     fn can_replace(&self, partition: &PartitionImage) -> bool {
         self.log_dirs.available().count() == self.log_dirs.count()
-            && partition.isr.iter().any(|&id| id != self.node_id)
+            && partition.is_in_sync_elsewhere(self.node_id)
     }
 
     fn with_actual_dirs(&self, image: &MetadataImage) -> MetadataImage {

@@ -69,6 +69,12 @@ impl PartitionImage {
         }
     }
 
+    /// Whether a broker other than this one has an in-sync replica.
+    #[must_use]
+    pub fn is_in_sync_elsewhere(&self, node_id: NodeId) -> bool {
+        self.isr.iter().any(|replica| *replica != node_id)
+    }
+
     /// Returns the record that creates this partition as it is now, for a snapshot.
     #[must_use]
     pub fn to_record(&self, topic_id: TopicId) -> record::Partition {

@@ -221,8 +221,7 @@ impl Shard {
             .filter(|partition| partition.replicas.contains(&node_id))
             .filter(|partition| self.log_dirs.index_for_partition(partition) == Some(log_dir))
             .peekable();
-        own.peek().is_some()
-            && own.all(|partition| partition.isr.iter().any(|replica| *replica != node_id))
+        own.peek().is_some() && own.all(|partition| partition.is_in_sync_elsewhere(node_id))
     }
 
     /// Why a partition is not open.

@@ -37,7 +37,7 @@ impl FullDisk {
         let mut leads_replicated = false;
         let is_needed = is_full
             && partitions.any(|partition| {
-                let has_others = partition.isr.iter().any(|replica| *replica != node_id);
+                let has_others = partition.is_in_sync_elsewhere(node_id);
                 leads_replicated |= partition.leader == node_id && has_others;
                 partition.replicas.len() > 1 && partition.isr.contains(&node_id) && !has_others
             });

@@ -399,20 +399,35 @@ impl TopicConfig {
         overrides: &BTreeMap<String, String>,
         defaults: &Self,
     ) -> Result<Self, TopicConfigError> {
-        let mut config = defaults.clone();
+        let (config, errors) = Self::parse_lenient(overrides, defaults);
+        errors.into_iter().next().map_or(Ok(config), Err)
+    }
+
+    /// Like [`TopicConfig::parse`], for values that a controller has accepted already, such as one of another version of Apache Kafka.
+    /// All valid values apply despite the errors: with the defaults, retention could delete records that the topic is meant to keep.
+    #[must_use]
+    pub fn parse_lenient(
+        overrides: &BTreeMap<String, String>,
+        defaults: &Self,
+    ) -> (Self, Vec<TopicConfigError>) {
+        let (mut config, mut errors) = (defaults.clone(), Vec::new());
         for (name, text) in overrides {
-            let def =
-                definition(name).ok_or_else(|| TopicConfigError::Unknown { name: name.clone() })?;
-            config.set(name, &def.parse(text)?);
+            match definition(name).map(|def| def.parse(text)) {
+                Some(Ok(value)) => config.set(name, &value),
+                Some(Err(error)) => errors.push(error.into()),
+                None => errors.push(TopicConfigError::Unknown { name: name.clone() }),
+            }
         }
         if config.min_compaction_lag_ms > config.max_compaction_lag_ms {
             let (min_ms, max_ms) = (config.min_compaction_lag_ms, config.max_compaction_lag_ms);
-            return Err(TopicConfigError::CompactionLags { min_ms, max_ms });
+            errors.push(TopicConfigError::CompactionLags { min_ms, max_ms });
+            // Of the two, this one keeps more records.
+            config.max_compaction_lag_ms = min_ms;
         }
         if config.remote_storage_enable {
-            return Err(TopicConfigError::TieredStorage);
+            errors.push(TopicConfigError::TieredStorage);
         }
-        Ok(config)
+        (config, errors)
     }
 
     /// Builds the default configuration of topics from the settings of the broker, which `broker`

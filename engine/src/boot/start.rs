@@ -258,6 +258,8 @@ pub async fn run_shard<E: Env>(
     };
     let (unfinished, moved) = metadata.locate_replicas(&env, &settings, &log_dirs).await?;
     let image = &metadata.image();
+    let registration = image.cluster.broker(settings.node_id).filter(|_| cluster.is_some());
+    broker.common.old_registration = registration.map(|registration| registration.epoch);
     let mut shards = broker.distribute(&settings, image, &moved);
     super::reserved_space::reserve_for_wal_files(&env, &settings, &mut shards, &mut broker).await?;
     let named = std::mem::take(&mut broker.kafka_checkpoints);

@@ -35,6 +35,23 @@ impl Shard {
         Some(TopicPartition { topic_id: topic.id, partition })
     }
 
+    /// Loads the coordinators once the controllers have replaced the registration of the previous run.
+    ///
+    /// Until then, the metadata may name this broker as the leader in an epoch whose last records it has lost in a crash, while followers
+    /// have them. Coordinators append without any request, and replicas cannot detect different records with the same offset and epoch.
+    pub(super) fn load_coordinators_if_registered(
+        &mut self,
+        now: Clock,
+        effects: &mut Vec<Effect>,
+    ) {
+        let epoch = self.image.cluster.broker(self.settings.node_id).map(|broker| broker.epoch);
+        if self.recovery.old_registration.take_if(|old| Some(*old) != epoch).is_some() {
+            for id in self.partitions.keys().copied().collect::<Vec<_>>() {
+                self.load_coordinator(now, id, effects);
+            }
+        }
+    }
+
     /// Loads the coordinator of a partition that has been opened, if it is the log of one.
     pub(super) fn load_coordinator(
         &mut self,
@@ -43,7 +60,10 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let Some(PartitionState::Open(partition)) = self.partitions.get(&id) else { return };
-        if &*partition.topic != CONSUMER_OFFSETS || !partition.is_leader() {
+        if &*partition.topic != CONSUMER_OFFSETS
+            || !partition.is_leader()
+            || self.recovery.old_registration.is_some()
+        {
             return;
         }
         let sealed = partition.sealed().iter().map(|segment| (segment.base_offset, segment.bytes));

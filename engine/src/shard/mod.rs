@@ -223,6 +223,8 @@ pub struct RecoveredState {
     pub has_old_wal: bool,
     /// Recovery points: everything before them was flushed to segments.
     pub recovery_points: Arc<LogOffsets>,
+    /// In a cluster: the broker epoch with which the previous run is still registered.
+    pub old_registration: Option<i64>,
     /// High watermarks of partitions with several replicas.
     pub high_watermarks: Arc<LogOffsets>,
     /// All log directories of the broker.
@@ -244,6 +246,7 @@ impl Shard {
             was_clean,
             has_old_wal,
             recovery_points,
+            old_registration,
             high_watermarks,
             log_dirs,
         } = recovered;
@@ -269,7 +272,7 @@ impl Shard {
             fetch_purgatory: FetchPurgatory::default(),
             image: Arc::default(),
             log_dirs,
-            recovery: Recovery::new(redo, segment_checkpoints),
+            recovery: Recovery::new(redo, segment_checkpoints, old_registration),
             truncations: Truncations::default(),
             moves: LogDirMoves::default(),
             log_starts,

@@ -47,8 +47,9 @@ impl Shard {
     ) {
         let before = std::mem::replace(&mut self.image, Arc::clone(&image));
         effects.push(Effect::ApplyImage(image));
+        let mut reconfigured = Vec::new();
         if delta.has_broker_configs() {
-            self.apply_broker_configs();
+            self.apply_broker_configs(&mut reconfigured);
         }
         let node_id = self.settings.node_id;
         let had_replica = |of: &PartitionOfTopic<'_>| {
@@ -87,7 +88,15 @@ impl Shard {
             }
             self.apply_leadership(now, changed, effects);
         }
-        self.apply_configs(&delta);
+        self.apply_configs(&delta, &mut reconfigured);
+        // After the changes of leaders: with a lower `min.insync.replicas`, appends that wait may be complete.
+        for id in reconfigured {
+            let replicated = self.partition(id).filter(|partition| partition.followers().is_some());
+            if let Some(earlier) = replicated.map(|partition| partition.offsets.high_watermark()) {
+                self.apply_in_sync_replicas(now, id, earlier, effects);
+            }
+        }
+        self.load_coordinators_if_registered(now, effects);
         let deleted = delta.topics_deleted().map(|topic| (topic.name.to_string(), topic.id));
         let deleted: Vec<_> = deleted.collect();
         if !deleted.is_empty() {
@@ -161,18 +170,16 @@ impl Shard {
         let Some(overrides) = self.image.configs.get_topic(topic) else {
             return Arc::clone(&self.dynamic_settings.topic_defaults);
         };
-        match TopicConfig::parse(overrides, &self.dynamic_settings.topic_defaults) {
-            Ok(config) => Arc::new(config),
-            Err(error) => {
-                // The controller validates every change, but a newer release may be stricter.
-                tracing::error!(topic, %error, "invalid topic configuration: using the defaults");
-                Arc::clone(&self.dynamic_settings.topic_defaults)
-            }
+        let (config, errors) =
+            TopicConfig::parse_lenient(overrides, &self.dynamic_settings.topic_defaults);
+        for error in errors {
+            tracing::warn!(topic, %error, "ignoring a setting of a topic; its other settings apply");
         }
+        Arc::new(config)
     }
 
     /// Applies the dynamic configuration of the broker, which can change the defaults of all topics.
-    fn apply_broker_configs(&mut self) {
+    fn apply_broker_configs(&mut self, reconfigured: &mut Vec<TopicPartition>) {
         let overrides = BrokerOverrides::of(&self.image.configs, self.settings.node_id);
         let settings = self.settings.broker_config.settings(&overrides);
         if self.dynamic_settings == settings {
@@ -183,20 +190,21 @@ impl Shard {
         }
         self.dynamic_settings = settings;
         for topic in Arc::clone(&self.image).topics.iter() {
-            self.apply_topic_config(topic);
+            self.apply_topic_config(topic, reconfigured);
         }
     }
 
-    fn apply_configs(&mut self, delta: &MetadataDelta) {
+    fn apply_configs(&mut self, delta: &MetadataDelta, reconfigured: &mut Vec<TopicPartition>) {
         let topics = delta.configs.keys().filter(|resource| resource.kind == ResourceKind::TOPIC);
         for resource in topics {
             if let Some(topic) = self.image.topics.by_name(&resource.name).cloned() {
-                self.apply_topic_config(&topic);
+                self.apply_topic_config(&topic, reconfigured);
             }
         }
     }
 
-    fn apply_topic_config(&mut self, topic: &TopicImage) {
+    /// Adds the open partitions of the topic to `reconfigured`.
+    fn apply_topic_config(&mut self, topic: &TopicImage, reconfigured: &mut Vec<TopicPartition>) {
         let ids = topic.partitions.iter().map(|partition| partition.index);
         let ids = ids.map(|partition| TopicPartition { topic_id: topic.id, partition });
         // Partitions that are being opened read the configuration when they are open.
@@ -208,6 +216,7 @@ impl Shard {
         for id in open {
             if let Some(partition) = self.partition_mut(id) {
                 partition.config = Arc::clone(&config);
+                reconfigured.push(id);
             }
         }
     }

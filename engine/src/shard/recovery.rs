@@ -17,6 +17,8 @@ pub struct Recovery {
     pub(super) redo: RedoByPartition,
     /// Segment checkpoints of partitions that are not open yet.
     pub(super) segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
+    /// The broker epoch of the previous run, until the metadata of the cluster have another one.
+    pub(super) old_registration: Option<i64>,
     /// Number of partitions that are being opened.
     pub(super) opens_running: usize,
     /// Callers that wait until all partitions are open.
@@ -27,8 +29,9 @@ impl Recovery {
     pub(super) fn new(
         redo: RedoByPartition,
         segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
+        old_registration: Option<i64>,
     ) -> Self {
-        Self { redo, segment_checkpoints, opens_running: 0, waiters: Vec::new() }
+        Self { redo, segment_checkpoints, old_registration, opens_running: 0, waiters: Vec::new() }
     }
 
     /// Drops what is known about a partition, which is open or will not be opened. Returns its segment checkpoint.

@@ -75,19 +75,24 @@ impl TestShard {
         memory_bytes: usize,
         topic_defaults: TopicConfig,
     ) -> Self {
-        Self::start(partitions, memory_bytes, topic_defaults, LogDirs::default())
+        Self::start(partitions, memory_bytes, topic_defaults, RecoveredState::default())
     }
 
     /// The same, for a broker with these log directories.
     pub fn with_log_dirs(partitions: i32, log_dirs: LogDirs) -> Self {
-        Self::start(partitions, 64 << 20, TopicConfig::default(), log_dirs)
+        Self::after_restart(partitions, RecoveredState { log_dirs, ..RecoveredState::default() })
+    }
+
+    /// The same, with what the previous run has left.
+    pub fn after_restart(partitions: i32, recovered: RecoveredState) -> Self {
+        Self::start(partitions, 64 << 20, TopicConfig::default(), recovered)
     }
 
     fn start(
         partitions: i32,
         memory_bytes: usize,
         topic_defaults: TopicConfig,
-        log_dirs: LogDirs,
+        recovered: RecoveredState,
     ) -> Self {
         let settings = ShardSettings {
             shard: 0,
@@ -108,7 +113,7 @@ impl TestShard {
             scrub: ScrubSettings { interval_ms: 0, bytes_per_second: 1 << 20 },
         };
         // After a clean stop the WAL may grow at once.
-        let recovered = RecoveredState { was_clean: true, log_dirs, ..RecoveredState::default() };
+        let recovered = RecoveredState { was_clean: true, ..recovered };
         let mut shard = Self {
             shard: Shard::new(settings, Pool::new(0), recovered),
             image: Arc::default(),
@@ -121,7 +126,9 @@ impl TestShard {
             is_offline: false,
             replies: BTreeMap::new(),
         };
-        shard.apply_partitions(partitions);
+        if partitions > 0 {
+            shard.apply_partitions(partitions);
+        }
         // The first iteration asks for WAL files.
         shard.end_iteration(0);
         shard.end_iteration(0);
@@ -151,7 +158,24 @@ impl TestShard {
 
     /// Applies metadata that consist of these records.
     pub fn apply_metadata(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
-        let mut builder = ImageBuilder::new(&MetadataImage::default());
+        self.apply_records(&MetadataImage::default(), records);
+    }
+
+    /// Changes settings of the topic without validating them, as a controller of Apache Kafka may.
+    pub fn configure_topic(&mut self, settings: &[(&str, &str)]) {
+        let records = settings.iter().map(|&(name, value)| {
+            let (name, value) = (name.into(), Some(value.into()));
+            record::Config { resource_type: 2, resource_name: "orders".into(), name, value }.into()
+        });
+        self.apply_records(&Arc::clone(&self.image), records);
+    }
+
+    fn apply_records(
+        &mut self,
+        base: &MetadataImage,
+        records: impl IntoIterator<Item = MetadataRecord>,
+    ) {
+        let mut builder = ImageBuilder::new(base);
         for record in records {
             builder.apply(record).unwrap();
         }
@@ -236,7 +260,9 @@ impl TestShard {
                 Effect::Run(write @ (Job::Commit(_) | Job::Flush { .. })) => {
                     self.pending_writes.push(write)
                 }
-                Effect::Run(read @ Job::Read { .. }) => self.pending_reads.push(read),
+                Effect::Run(read @ (Job::Read { .. } | Job::ReadCoordinatorLog { .. })) => {
+                    self.pending_reads.push(read)
+                }
                 Effect::Run(Job::Convert(conversion)) => self.pending_conversions.push(*conversion),
                 Effect::Run(Job::Compact(cleaning)) => self.pending_cleanings.push(*cleaning),
                 Effect::Run(Job::WriteCheckpoint { file, .. }) => self.checkpoints.push(file),
@@ -293,7 +319,7 @@ pub fn topic_record() -> MetadataRecord {
     record::Topic { name: "orders".into(), topic_id: TOPIC }.into()
 }
 
-fn partition_record(partition_id: i32, leader: i32, leader_epoch: i32) -> MetadataRecord {
+pub fn partition_record(partition_id: i32, leader: i32, leader_epoch: i32) -> MetadataRecord {
     // The shard belongs to broker 1, which keeps its replica when another broker leads.
     let replicas: Vec<_> = BTreeSet::from([1, leader]).into_iter().collect();
     record::Partition {

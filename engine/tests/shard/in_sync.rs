@@ -370,6 +370,17 @@ fn appends_need_enough_in_sync_replicas() {
 }
 
 #[test]
+fn lower_minimum_of_in_sync_replicas_completes_waiting_appends() {
+    let mut shard = leader(&ALL_IN_SYNC, 2);
+    shard.append(0, 1, &[(0, 10)]);
+    shard.commit_all(0);
+    apply(&mut shard, &Metadata { partition_epoch: 1, fenced: &[2, 3], ..ALONE });
+    assert_eq!(shard.base_offsets(1), None);
+    shard.configure_topic(&[("min.insync.replicas", "1")]);
+    assert_eq!(shard.base_offsets(1), Some(vec![Ok(0)]));
+}
+
+#[test]
 fn an_append_that_followers_do_not_copy_times_out() {
     let mut shard = leader(&ALL_IN_SYNC, 1);
     shard.append(S, 1, &[(0, 10)]);

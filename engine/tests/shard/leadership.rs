@@ -3,13 +3,14 @@
 use millrace_engine::metadata::placement::LogDirs;
 use millrace_engine::metadata::record;
 use millrace_engine::partition::AppendError;
+use millrace_engine::shard::RecoveredState;
 use millrace_engine::shard::call::{
     AwaitFollowed, GetStats, Isolation, Read, ReadError, ReadItem, Reader, Reply,
 };
 use millrace_engine::shard::event::{CheckpointFile, Event};
 use millrace_engine::types::{NodeId, Uuid};
 
-use crate::shard::harness::{TestShard, io_error, partition, topic_record};
+use crate::shard::harness::{TestShard, io_error, partition, partition_record, topic_record};
 
 fn read(shard: &mut TestShard, number: u64, isolation: Isolation) -> Option<ReadError> {
     let item = ReadItem {
@@ -112,4 +113,25 @@ fn a_replica_on_a_lost_disk_opens_when_it_gets_another_directory() {
     shard.apply_metadata([topic_record(), moved.into()]);
     shard.open(2, 0);
     assert_eq!(open_and_failed(&mut shard, 2), (1, 0));
+}
+
+#[test]
+fn restarted_broker_loads_no_coordinator_before_it_has_registered_again() {
+    let recovered = RecoveredState { old_registration: Some(7), ..RecoveredState::default() };
+    let mut shard = TestShard::after_restart(0, recovered);
+    let metadata = |broker_epoch, leader_epoch| {
+        [
+            record::RegisterBroker { broker_id: 1, broker_epoch, ..Default::default() }.into(),
+            record::Topic { name: "__consumer_offsets".into(), topic_id: partition(0).topic_id }
+                .into(),
+            partition_record(0, 1, leader_epoch),
+        ]
+    };
+    shard.apply_metadata(metadata(7, 0));
+    shard.open(0, 0);
+    assert_eq!(shard.pending_reads.len(), 0);
+    for leader_epoch in [2, 3] {
+        shard.apply_metadata(metadata(8, leader_epoch));
+        assert_eq!(shard.pending_reads.len(), 1);
+    }
 }

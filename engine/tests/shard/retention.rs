@@ -43,3 +43,25 @@ fn expired_active_segment_is_deleted_soon_after_it_was_rolled() {
     shard.commit_all(soon);
     assert_eq!(shard.base_offsets(5), Some(vec![Ok(1)]));
 }
+
+#[test]
+fn unsupported_setting_does_not_reset_the_retention_of_a_topic() {
+    for unsupported in [
+        ("message.format.version", "3.0"),
+        ("segment.bytes", "14"),
+        ("remote.storage.enable", "true"),
+    ] {
+        let defaults = TopicConfig { retention_bytes: 0, ..TopicConfig::default() };
+        let mut shard = TestShard::with_topic_defaults(1, 64 << 20, defaults);
+        shard.configure_topic(&[("retention.bytes", "-1"), unsupported]);
+        shard.open(0, 0);
+        shard.append(0, 1, &[(0, 100)]);
+        for check in 0..4 {
+            let Nanos(at) = Nanos(0).plus_ms(check * 300_000);
+            shard.event(at, Event::Tick);
+            shard.commit_all(at);
+            shard.shard.schedule(TestShard::clock(at));
+            assert_eq!(log_start(&mut shard, at, 2 + check), 0, "{unsupported:?}");
+        }
+    }
+}

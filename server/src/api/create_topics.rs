@@ -101,8 +101,7 @@ fn created_topic<E: Env>(
         config_source: entry.source.number(),
         is_sensitive: entry.sensitive,
     };
-    // This cannot fail, because the controller has validated the configuration.
-    let configs = describe_topic(&broker.current_config(), &created.configs).unwrap_or_default();
+    let configs = describe_topic(&broker.current_config(), &created.configs);
     CreateTopicsResponseTopic {
         num_partitions: created.partitions,
         replication_factor: created.replication_factor,

@@ -110,10 +110,7 @@ fn describe(
                 .ok_or_else(|| ApiError::from_code(ErrorCode::UnknownTopicOrPartition))?;
             let none = ConfigMap::new();
             let overrides = image.configs.get_topic(name).map_or(&none, AsRef::as_ref);
-            let entries = describe_topic(config, overrides).map_err(|error| {
-                ApiError::with_message(ErrorCode::InvalidConfig, error.to_string())
-            })?;
-            Ok(response(entries))
+            Ok(response(describe_topic(config, overrides)))
         }
         ResourceKind::BROKER if name.is_empty() => Ok(response(describe_broker_defaults(config))),
         ResourceKind::BROKER => {

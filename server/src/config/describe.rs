@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_engine::topic_config::{self, TopicConfig, TopicConfigDef, TopicConfigError};
+use millrace_engine::topic_config::{self, TopicConfig, TopicConfigDef};
 
 use super::BrokerConfig;
 use super::definitions::{self, Definition};
@@ -169,18 +169,16 @@ fn broker_synonyms(config: &BrokerConfig, name: &str) -> Vec<ConfigSynonym> {
 }
 
 /// Describes all settings of a topic with these overrides, sorted by name.
-///
-/// # Errors
-/// If the overrides are invalid.
+#[must_use]
 pub fn describe_topic(
     config: &BrokerConfig,
     overrides: &BTreeMap<String, String>,
-) -> Result<Vec<ConfigEntry>, TopicConfigError> {
-    let topic = TopicConfig::parse(overrides, &config.topic_defaults)?;
+) -> Vec<ConfigEntry> {
+    let (topic, _ignored) = TopicConfig::parse_lenient(overrides, &config.topic_defaults);
     let shown = topic_config::DEFINITIONS
         .iter()
         .filter(|def| !def.internal || overrides.contains_key(def.name));
-    Ok(shown.map(|def| topic_entry(config, overrides, &topic, def)).collect())
+    shown.map(|def| topic_entry(config, overrides, &topic, def)).collect()
 }
 
 fn topic_entry(
@@ -279,7 +277,7 @@ mod tests {
             ("segment.bytes".to_owned(), "1048576".to_owned()),
             ("cleanup.policy".to_owned(), " delete, compact ".to_owned()),
         ]);
-        let entries = describe_topic(&config, &overrides).expect("valid");
+        let entries = describe_topic(&config, &overrides);
         let segment = entry(&entries, "segment.bytes");
         assert_eq!(
             (segment.value.as_deref(), segment.source),
@@ -307,6 +305,6 @@ mod tests {
         assert!(entries.is_sorted_by_key(|entry| &entry.name));
         assert_eq!(entries.len(), 33);
         let bad = BTreeMap::from([("no".to_owned(), String::new())]);
-        assert!(describe_topic(&config, &bad).is_err());
+        assert_eq!(describe_topic(&config, &bad), describe_topic(&config, &BTreeMap::new()));
     }
 }

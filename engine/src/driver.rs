@@ -83,7 +83,7 @@ impl<E: Env> Driver<E> {
                 // Let jobs and connections run, and the receivers of full queues.
                 future::yield_now().await;
             } else {
-                self.wait(self.shard.next_wakeup()).await;
+                self.wait(self.shard.next_deadline()).await;
             }
         }
         self.stop().await;

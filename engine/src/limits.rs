@@ -52,20 +52,23 @@ pub const DIRECT_APPEND_BYTES_MAX: u64 = bound(96 * 1024, 8 * 1024);
 /// is faster if its disk does not keep up.
 pub const DIRECT_APPEND_BYTES_MIN: u64 = bound(16 * 1024, 2 * 1024);
 
-/// Writes to segments of at least this many bytes tell the bandwidth of the disk. Smaller ones mostly wait for the flush.
-pub const MEASURED_WRITE_BYTES_MIN: u64 = bound(256 * 1024, 16 * 1024);
+/// A shard measures a commit strategy for at least this many milliseconds. Throttled volumes allow bursts and then stall, typically
+/// ten times a second, so a shorter measurement would not find their limit.
+pub const STRATEGY_WINDOW_MS: u64 = bound(300, 2);
 
-/// If appends had to wait for this many of the last 32 commits, and these had at least [`DIRECT_APPEND_BYTES_MIN`] of a partition, the
-/// disk does not keep up.
-pub const SATURATED_COMMITS_MIN: u32 = 24;
+/// If commits through the WAL run for at least this share of the time, other strategies are tried. Simulations try them at any load.
+pub const SATURATED_TIME_PERCENT: u64 = bound(75, 0);
 
-/// How often a shard tries the other way to commit, in milliseconds, and for how many commits.
-pub const COMMIT_TRIAL_INTERVAL_MS: u64 = 1_000;
-/// See [`COMMIT_TRIAL_INTERVAL_MS`].
-pub const COMMIT_TRIAL_COMMITS: u32 = 16;
+/// A strategy with a higher latency is used only if it has this much more throughput.
+pub const STRATEGY_GAIN_PERCENT_MIN: u64 = 10;
 
-/// The longest time that a commit is delayed so that more appends can join it, in nanoseconds.
-pub const COMMIT_DELAY_NANOS_MAX: u64 = 1_000_000;
+/// A slower strategy is tried again after this many windows. The number doubles each time.
+pub const STRATEGY_TRIAL_WINDOWS_MIN: u32 = 4;
+/// See [`STRATEGY_TRIAL_WINDOWS_MIN`].
+pub const STRATEGY_TRIAL_WINDOWS_MAX: u32 = 256;
+
+/// While partitions are committed one at a time, none is left out of more commits in a row.
+pub const SKIPPED_COMMITS_MAX: u32 = 8;
 
 /// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment.
 pub const FLUSH_BYTES: u64 = bound(1024 * 1024, 128 * 1024);

@@ -27,8 +27,6 @@ pub struct CommitPipeline {
     pub(super) dirty: BTreeSet<TopicPartition>,
     pub(super) running: RunningCommit,
     path: WritePath,
-    /// When the next joint commit starts, if more appends are expected until then.
-    pub(super) held_until: Option<Nanos>,
 }
 
 /// The commit that several partitions share. The next one starts when all of its writes have ended, so that it has
@@ -51,7 +49,7 @@ impl RunningCommit {
 impl CommitPipeline {
     pub(super) fn new(wal: Wal, may_grow_wal: bool) -> Self {
         let (running, path) = (RunningCommit::default(), WritePath::default());
-        Self { wal, may_grow_wal, dirty: BTreeSet::new(), running, path, held_until: None }
+        Self { wal, may_grow_wal, dirty: BTreeSet::new(), running, path }
     }
 
     /// Removes a partition that was closed. Its files of the write-ahead log stay pinned.
@@ -73,7 +71,6 @@ impl Shard {
         self.report_leaders(effects);
         self.start_conversions(effects);
         self.stages.admitted(now.monotonic, &mut self.appends);
-        self.commits.held_until = None;
         self.notify_followers(effects);
         if !self.is_offline && !self.commits.dirty.is_empty() {
             self.begin_commit(now.monotonic, effects);
@@ -89,29 +86,31 @@ impl Shard {
         self.save_log_starts(effects);
         self.save_clean_offsets(effects);
         self.stages.begin(now.monotonic, effects);
-        self.commits.path.writes_started(now.monotonic, effects);
     }
 
-    /// Whether to wait for more appends before the next joint commit.
-    fn holds_commit(&mut self, now: Nanos) -> bool {
-        // When the broker stops, no more appends come.
-        let delay = self.commits.path.commit_delay(now).filter(|_| !self.is_closing);
-        let Some((until, bytes)) = delay else { return false };
-        let dirty = self.commits.dirty.iter().filter_map(|id| self.partition(*id));
-        let is_held = dirty.map(Partition::unscheduled_bytes).sum::<u64>() < bytes;
-        self.commits.held_until = Some(until).filter(|_| is_held);
-        is_held
+    /// Decides which partitions wait for a later joint commit than the one that starts now.
+    fn choose_skipped(&mut self) {
+        let ready = self.commits.dirty.iter().filter_map(|id| {
+            let PartitionState::Open(partition) = self.partitions.get(id)? else { return None };
+            let is_ready = partition.can_write() && !self.deadlines.is_disk_full(*id);
+            is_ready.then(|| (*id, partition.unscheduled_bytes()))
+        });
+        self.commits.path.choose_skipped(ready);
     }
 
     /// Starts to commit what was appended. Large amounts are written directly to their segments, each partition on
     /// its own. All others share a commit, of which only one runs at a time: most are in one entry of the write-ahead log.
     fn begin_commit(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
-        let is_held = self.commits.running.is_finished() && self.holds_commit(now);
-        let can_join = self.commits.running.is_finished() && !is_held;
+        let can_join = self.commits.running.is_finished();
+        let is_serial = self.commits.path.is_serial();
+        if can_join {
+            self.choose_skipped();
+        } else if is_serial {
+            return;
+        }
         let direct_bytes = self.commits.path.direct_append_bytes();
         let mut ranges: Vec<(TopicPartition, WalRange)> = Vec::new();
         let mut size = EntrySize::default();
-        let mut joint_bytes = Vec::new();
         for id in std::mem::take(&mut self.commits.dirty) {
             let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
                 continue;
@@ -120,19 +119,23 @@ impl Shard {
                 // Its earlier write is retried after a delay, and later records must not overtake it.
                 continue;
             }
-            match partition.plan_commit(can_join, direct_bytes) {
+            let bytes = partition.unscheduled_bytes();
+            let plan = match self.commits.path.is_skipped(id) {
+                true => CommitPlan::Later,
+                false => partition.plan_commit(can_join, direct_bytes),
+            };
+            match plan {
                 CommitPlan::Later => {
-                    if !is_held {
-                        self.commits.path.appends_wait();
-                    }
                     self.commits.dirty.insert(id);
                 }
                 CommitPlan::Segments(writes) => {
                     let dir = partition.dir.clone();
-                    let bytes: u64 = writes.iter().map(SegmentWrite::bytes).sum();
-                    if can_join && bytes < DIRECT_APPEND_BYTES_MAX {
+                    let written: u64 = writes.iter().map(SegmentWrite::bytes).sum();
+                    if can_join && (is_serial || written < DIRECT_APPEND_BYTES_MAX) {
                         self.commits.running.direct.insert(id);
-                        joint_bytes.push(bytes);
+                        self.commits.path.joint_write_started(now, bytes);
+                    } else {
+                        self.commits.path.separate_write_started(bytes);
                     }
                     effects.push(self.segment_write(id, dir, writes));
                 }
@@ -144,19 +147,29 @@ impl Shard {
                     } else {
                         size = larger;
                         ranges.push((id, range));
-                        joint_bytes.push(range.to - range.from);
                     }
                 }
             }
         }
-        self.commits.path.commit_started(now, &joint_bytes, direct_bytes);
-        if ranges.is_empty() {
-            return;
+        if !ranges.is_empty() {
+            self.commit_to_wal(now, &ranges, size, effects);
         }
-        let Some(wal) = self.wal_write(&ranges, size) else {
-            self.commit_without_wal(&ranges, effects);
+    }
+
+    fn commit_to_wal(
+        &mut self,
+        now: Nanos,
+        ranges: &[(TopicPartition, WalRange)],
+        size: EntrySize,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(wal) = self.wal_write(ranges, size) else {
+            self.commit_without_wal(ranges, effects);
             return;
         };
+        for (_, range) in ranges {
+            self.commits.path.joint_write_started(now, range.to - range.from);
+        }
         let logged = ranges.iter().map(|&(id, range)| (id, range.to_offset)).collect();
         self.commits.running.logged = Some(logged);
         let fsync = self.settings.fsync;
@@ -176,6 +189,7 @@ impl Shard {
             partition.unschedule(range);
             if partition.can_write() {
                 let (dir, writes) = (partition.dir.clone(), partition.commit_to_segments());
+                self.commits.path.separate_write_started(range.to - range.from);
                 effects.push(self.segment_write(id, dir, writes));
             } else {
                 self.commits.dirty.insert(id);
@@ -265,7 +279,6 @@ impl Shard {
         result: Result<(), StorageError>,
         effects: &mut Vec<Effect>,
     ) {
-        self.commits.path.write_ended(now.monotonic, id);
         if self.commits.running.direct.remove(&id) {
             self.end_commit_if_finished(now.monotonic);
         }
@@ -295,6 +308,7 @@ impl Shard {
         let freed = before - partition.memory_bytes();
         self.tail_bytes -= freed;
         self.checkpointing.written(bytes);
+        self.commits.path.segments_written(bytes);
         self.commits.wal.release(id, end);
         self.trim_cache(id);
         self.on_durable(now, id, end, effects);

@@ -105,12 +105,6 @@ impl Shard {
             .min(self.groups.next_deadline(self.deadlines.last))
     }
 
-    /// When the next iteration has to begin at the latest: for a tick, or for a commit that waits for more appends.
-    #[must_use]
-    pub fn next_wakeup(&self) -> Nanos {
-        self.next_deadline().min(self.commits.held_until.unwrap_or(Nanos::NEVER))
-    }
-
     /// Schedules the periodic work that this iteration made necessary.
     pub fn schedule(&mut self, now: Clock) {
         self.deadlines.last = now.monotonic;

@@ -11,6 +11,7 @@ pub mod call;
 pub mod checkpoint;
 pub mod cleaner;
 pub mod commit;
+mod commit_strategy;
 pub mod controller_host;
 pub mod conversion;
 pub mod coordinators;

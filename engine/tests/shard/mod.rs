@@ -12,3 +12,4 @@ mod leadership;
 mod opening;
 mod retention;
 mod stages;
+mod write_path;

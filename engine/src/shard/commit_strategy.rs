@@ -1,0 +1,191 @@
+//! Finds out which way of committing medium-sized appends is the fastest.
+//!
+//! That depends on whether the bandwidth of the disk, its operations per second, its latency or the processor is the limit, and on how
+//! clients spread their records. So a shard under heavy load tries each strategy, and keeps the one with the highest throughput.
+
+use crate::limits::{
+    SATURATED_TIME_PERCENT, STRATEGY_GAIN_PERCENT_MIN, STRATEGY_TRIAL_WINDOWS_MAX,
+    STRATEGY_TRIAL_WINDOWS_MIN, STRATEGY_WINDOW_MS,
+};
+use crate::types::Nanos;
+
+/// How a shard commits the appends of a partition that have between [`crate::limits::DIRECT_APPEND_BYTES_MIN`] and
+/// [`crate::limits::DIRECT_APPEND_BYTES_MAX`] bytes. Ordered by latency on a disk that keeps up.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Strategy {
+    /// Through the write-ahead log: one operation for all partitions, but each byte is written twice.
+    #[default]
+    Log,
+    /// Directly in the segments of all partitions at once.
+    Direct,
+    /// Directly, one partition at a time. The others collect more appends meanwhile, so this takes fewer operations.
+    LargestFirst,
+}
+
+const STRATEGIES: [Strategy; 3] = [Strategy::Log, Strategy::Direct, Strategy::LargestFirst];
+
+/// What has happened since the last decision.
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    started: Nanos,
+    /// Time during which a joint commit was running.
+    pub busy_nanos: u64,
+    pub committed_bytes: u64,
+    /// The part of `committed_bytes` for which the strategy matters.
+    pub medium_bytes: u64,
+    /// By how much the segment files have grown.
+    pub segment_bytes: u64,
+}
+
+impl Window {
+    /// Bytes that are only in the write-ahead log count half, because the disk has to write them again.
+    fn bytes_per_ms(&self, now: Nanos) -> u64 {
+        (self.committed_bytes + self.segment_bytes) / 2 / now.ms_since(self.started).max(1)
+    }
+
+    /// Whether commits have followed each other almost without a pause, and another strategy would have changed many of them.
+    fn is_saturated(&self, now: Nanos) -> bool {
+        let nanos = now.0.saturating_sub(self.started.0);
+        self.busy_nanos >= nanos / 100 * SATURATED_TIME_PERCENT
+            && self.medium_bytes > self.committed_bytes / 4
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Estimate {
+    bytes_per_ms: u64,
+    updated: Nanos,
+}
+
+/// Chooses a [`Strategy`] for one window at a time.
+#[derive(Debug, Default)]
+pub(super) struct StrategySelector {
+    pub current: Strategy,
+    pub window: Window,
+    /// By strategy. `None` if it has not been tried with this load.
+    estimates: [Option<Estimate>; STRATEGIES.len()],
+    windows_since_trial: u32,
+    trials: u32,
+}
+
+impl StrategySelector {
+    /// Chooses the next strategy if the window is long enough. No joint commit may be running.
+    pub fn update(&mut self, now: Nanos) {
+        if now.ms_since(self.window.started) < STRATEGY_WINDOW_MS {
+            return;
+        }
+        let window = std::mem::take(&mut self.window);
+        let measured = window.bytes_per_ms(now);
+        let estimate = &mut self.estimates[self.current as usize];
+        // An estimate from before a pause of this strategy is replaced. Otherwise a single window only adjusts it.
+        let ongoing = estimate.filter(|estimate| estimate.updated == window.started);
+        let expected = ongoing.map_or(measured, |estimate| estimate.bytes_per_ms);
+        *estimate = Some(Estimate { bytes_per_ms: (3 * expected + measured) / 4, updated: now });
+        let has_load_changed = !(expected / 2..=expected * 2).contains(&measured);
+        tracing::debug!(strategy = ?self.current, bytes_per_ms = measured, "measured commits");
+        if has_load_changed || (self.current == Strategy::Log && !window.is_saturated(now)) {
+            *self = Self::default();
+        } else {
+            self.current = self.next_trial().unwrap_or_else(|| self.fastest());
+        }
+        self.window.started = now;
+    }
+
+    /// The strategy with the oldest estimate, if it is time to try it. Trials get rarer while the load stays the same.
+    fn next_trial(&mut self) -> Option<Strategy> {
+        let updated = |strategy: &Strategy| self.estimates[*strategy as usize].map(|e| e.updated);
+        let oldest = STRATEGIES.into_iter().min_by_key(updated)?;
+        if updated(&oldest).is_none() {
+            return Some(oldest);
+        }
+        let interval = STRATEGY_TRIAL_WINDOWS_MIN << self.trials;
+        if self.windows_since_trial < interval {
+            self.windows_since_trial += 1;
+            return None;
+        }
+        self.windows_since_trial = 0;
+        self.trials += u32::from(interval < STRATEGY_TRIAL_WINDOWS_MAX);
+        Some(oldest)
+    }
+
+    /// If clients send at a rate that several strategies sustain, this is the one with the lowest latency.
+    fn fastest(&self) -> Strategy {
+        let rate = |strategy| self.estimates[strategy as usize].map_or(0, |e| e.bytes_per_ms);
+        STRATEGIES.into_iter().fold(Strategy::Log, |best, next: Strategy| {
+            let is_faster = rate(next) * 100 > rate(best) * (100 + STRATEGY_GAIN_PERCENT_MIN);
+            if is_faster { next } else { best }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs windows in which the strategies reach these rates, and returns how often each one was used.
+    fn run(
+        selector: &mut StrategySelector,
+        windows: u32,
+        rates: [u64; 3],
+        change: impl Fn(&mut Window, Strategy),
+    ) -> [u32; 3] {
+        let mut counts = [0; 3];
+        for _ in 0..windows {
+            counts[selector.current as usize] += 1;
+            let bytes = rates[selector.current as usize] * 1_000 * STRATEGY_WINDOW_MS;
+            let started = selector.window.started;
+            selector.window = Window {
+                started,
+                busy_nanos: STRATEGY_WINDOW_MS * 1_000_000,
+                committed_bytes: bytes,
+                medium_bytes: bytes,
+                segment_bytes: bytes,
+            };
+            change(&mut selector.window, selector.current);
+            selector.update(started.plus_ms(STRATEGY_WINDOW_MS));
+        }
+        counts
+    }
+
+    #[test]
+    fn fastest_strategy_is_found_also_when_the_disk_changes() {
+        let mut selector = StrategySelector::default();
+        for (rates, fastest) in [
+            ([300, 200, 150], Strategy::Log),
+            ([60, 65, 110], Strategy::LargestFirst),
+            // The strategy in use does not notice this change.
+            ([60, 150, 110], Strategy::Direct),
+            // A constant rate.
+            ([50, 51, 52], Strategy::Log),
+        ] {
+            run(&mut selector, 3 * STRATEGY_TRIAL_WINDOWS_MAX, rates, |_, _| ());
+            let counts = run(&mut selector, 1_000, rates, |_, _| ());
+            assert!(counts[fastest as usize] >= 990, "{rates:?}: {counts:?}");
+        }
+    }
+
+    #[test]
+    fn log_gains_nothing_by_postponing_writes_to_segments() {
+        let postpone = |window: &mut Window, strategy| {
+            if strategy == Strategy::Log {
+                window.segment_bytes = 0;
+            }
+        };
+        let counts = run(&mut StrategySelector::default(), 100, [120, 100, 50], postpone);
+        assert!(counts[Strategy::Direct as usize] >= 90, "{counts:?}");
+    }
+
+    #[test]
+    fn nothing_is_tried_if_the_disk_keeps_up_or_appends_are_small() {
+        let (mut selector, rates) = (StrategySelector::default(), [10, 20, 30]);
+        assert_eq!(run(&mut selector, 50, rates, |w, _| w.busy_nanos /= 2), [50, 0, 0]);
+        assert_eq!(run(&mut selector, 50, rates, |w, _| w.medium_bytes /= 10), [50, 0, 0]);
+    }
+
+    #[test]
+    fn log_is_used_again_as_soon_as_the_load_ends() {
+        let mut selector = StrategySelector::default();
+        run(&mut selector, 50, [60, 65, 110], |_, _| ());
+        assert_eq!(run(&mut selector, 10, [1, 1, 1], |w, _| w.busy_nanos = 0), [9, 0, 1]);
+    }
+}

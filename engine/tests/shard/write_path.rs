@@ -1,0 +1,112 @@
+//! How a shard commits the appends of many clients on disks with different limits. The time is simulated.
+
+use millrace_engine::limits::SKIPPED_COMMITS_MAX;
+use millrace_engine::memory::AlignedSlice;
+use millrace_engine::partition::commit::SegmentWrite;
+use millrace_engine::shard::event::Job;
+
+use crate::shard::harness::TestShard;
+
+const CLIENTS: u64 = 64;
+const BUSY_PARTITIONS: i32 = 6;
+const RECORD_BYTES: usize = 4_000;
+const S: u64 = 1_000_000_000;
+
+/// A disk that writes one thing at a time. A write takes as long as its bytes do, but at least the time of its kind. Nanoseconds.
+struct Disk {
+    byte: u64,
+    wal_write: u64,
+    segment_write: u64,
+}
+
+/// A tenth of a cloud volume: 12.5 MB/s and 300 operations a second, of which a write to a segment takes two.
+const VOLUME: Disk = Disk { byte: 80, wal_write: S / 300, segment_write: S / 150 };
+
+/// Clients that send to the partitions in turn, and wait for each acknowledgement.
+struct Load {
+    shard: TestShard,
+    disk: Disk,
+    now: u64,
+    acknowledged_bytes: u64,
+    written_bytes: u64,
+    next_partitions: Vec<i32>,
+}
+
+impl Load {
+    /// Runs until the shard has chosen a strategy, and counts the bytes of the next five seconds.
+    fn measure(disk: Disk) -> Self {
+        let shard = TestShard::new(BUSY_PARTITIONS + 1);
+        let next_partitions = (0..).take(CLIENTS as usize + 1).collect();
+        let mut load =
+            Self { shard, disk, now: 0, acknowledged_bytes: 0, written_bytes: 0, next_partitions };
+        (1..=CLIENTS).for_each(|client| load.send(client));
+        for end in [12 * S, 17 * S] {
+            (load.acknowledged_bytes, load.written_bytes) = (0, 0);
+            while load.now < end {
+                load.complete_write();
+            }
+        }
+        load
+    }
+
+    fn send(&mut self, client: u64) {
+        let next = &mut self.next_partitions[client as usize];
+        self.shard.append(self.now, client, &[(*next % BUSY_PARTITIONS, RECORD_BYTES)]);
+        *next += 1;
+    }
+
+    fn complete_write(&mut self) {
+        self.shard.end_iteration(self.now);
+        let (bytes, nanos_min) = match &self.shard.pending_writes[0] {
+            Job::Commit(commit) => {
+                (AlignedSlice::total_len(&commit.wal.slices), self.disk.wal_write)
+            }
+            Job::Flush { writes, .. } => {
+                (writes.iter().map(SegmentWrite::bytes).sum(), self.disk.segment_write)
+            }
+            other => panic!("{other:?}"),
+        };
+        self.written_bytes += bytes;
+        self.now += nanos_min.max(bytes * self.disk.byte);
+        self.shard.complete_oldest_write(self.now);
+        // The next commit starts before the clients have their acknowledgements.
+        self.shard.end_iteration(self.now);
+        for client in 1..=CLIENTS {
+            if let Some(offsets) = self.shard.base_offsets(client) {
+                assert!(offsets[0].is_ok(), "{offsets:?}");
+                self.shard.replies.remove(&client);
+                self.acknowledged_bytes += RECORD_BYTES as u64;
+                self.send(client);
+            }
+        }
+    }
+}
+
+#[test]
+fn small_appends_are_written_once_and_use_the_bandwidth_of_a_slow_volume() {
+    let Load { acknowledged_bytes, written_bytes, .. } = Load::measure(VOLUME);
+    assert!(acknowledged_bytes * VOLUME.byte >= 4 * S, "{acknowledged_bytes}");
+    assert!(
+        written_bytes * 10 <= acknowledged_bytes * 12,
+        "{written_bytes} for {acknowledged_bytes}"
+    );
+}
+
+#[test]
+fn small_appends_use_the_log_if_writes_to_segments_take_long() {
+    let disk = Disk { byte: 1, wal_write: S / 200, segment_write: S / 40 };
+    let Load { acknowledged_bytes, written_bytes, .. } = Load::measure(disk);
+    assert!(
+        written_bytes * 10 >= acknowledged_bytes * 18,
+        "{written_bytes} for {acknowledged_bytes}"
+    );
+}
+
+#[test]
+fn busy_partitions_do_not_starve_a_quiet_one() {
+    let mut load = Load::measure(VOLUME);
+    load.shard.append(load.now, 1_000, &[(BUSY_PARTITIONS, 10)]);
+    // The running commit, those that leave it out, and the two writes of its own.
+    (0..SKIPPED_COMMITS_MAX + 3).for_each(|_| load.complete_write());
+    assert_eq!(load.shard.base_offsets(1_000), Some(vec![Ok(0)]));
+}

@@ -85,6 +85,13 @@ pub const SEGMENT_WRITE_BYTES: usize = bound(512 * 1024, 16 * 1024);
 /// waits for one of them at most.
 pub const BACKGROUND_WRITE_BYTES: usize = bound(128 * 1024, 8 * 1024);
 
+/// The same for followers that are behind.
+pub const CATCH_UP_WRITE_BYTES: usize = bound(2 * 1024 * 1024, 32 * 1024);
+
+/// A follower that is behind fetches more of a partition while at most this many bytes are not in its segments. Without a limit, it
+/// would fill the memory of the shard, and appends of clients would wait for it.
+pub const CATCH_UP_UNWRITTEN_BYTES_MAX: u64 = bound(4 * 1024 * 1024, 64 * 1024);
+
 /// Smallest and largest step in bytes by which the reserved space of a segment file grows.
 pub const ALLOCATE_STEP_MIN: u64 = bound(256 * 1024, 16 * 1024);
 /// See [`ALLOCATE_STEP_MIN`].
@@ -196,6 +203,7 @@ const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(CHUNK_BYTES.is_power_of_two());
 const _: () = assert!(SEGMENT_WRITE_BYTES.is_multiple_of(CHUNK_BYTES));
 const _: () = assert!(BACKGROUND_WRITE_BYTES.is_multiple_of(CHUNK_BYTES));
+const _: () = assert!(CATCH_UP_WRITE_BYTES.is_multiple_of(CHUNK_BYTES));
 const _: () = assert!(READ_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(BATCH_BYTES_MAX as u64 <= DECOMPRESSED_BYTES_MAX);
 const _: () = assert!(ITERATION_CALLS_MAX <= SHARD_QUEUE_MESSAGES_MAX);

@@ -176,6 +176,12 @@ impl<W> Partition<W> {
         self.advance_high_watermark();
     }
 
+    /// Whether this is a follower that lacks committed records. Its leader does not wait for it.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        !self.is_leader() && self.offsets.log_end() < self.leader_high_watermark
+    }
+
     /// The offset to truncate the log to, after the leader has found that it diverges: `end` is where the latest epoch that
     /// both may have in common ends in the leader's log (KIP-595).
     #[must_use]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::event::{Commit, Effect, Job, StorageError, WalWrite, WrittenSegment};
+use super::event::{Commit, Effect, Job, StorageError, WalWrite, WritePriority, WrittenSegment};
 use super::write_path::WritePath;
 use super::{PartitionState, PendingAppend, Shard};
 use crate::limits::{
@@ -204,8 +204,11 @@ impl Shard {
         writes: Vec<SegmentWrite>,
     ) -> Effect {
         let fsync = self.settings.fsync;
-        let (truncate_to_content, is_urgent) = (false, true);
-        Effect::Run(Job::Flush { partition, dir, writes, truncate_to_content, fsync, is_urgent })
+        let is_catching_up = !self.commits.running.direct.contains(&partition)
+            && self.partition(partition).is_some_and(Partition::is_catching_up);
+        let priority = if is_catching_up { WritePriority::CatchUp } else { WritePriority::Urgent };
+        let truncate_to_content = false;
+        Effect::Run(Job::Flush { partition, dir, writes, truncate_to_content, fsync, priority })
     }
 
     /// Builds the entry of the write-ahead log for these ranges. None if the log is full.
@@ -412,7 +415,10 @@ impl Shard {
             writes,
             truncate_to_content: false,
             fsync: true,
-            is_urgent: self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES,
+            priority: match self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES {
+                true => WritePriority::Urgent,
+                false => WritePriority::Background,
+            },
         }));
     }
 

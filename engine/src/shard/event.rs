@@ -227,8 +227,8 @@ pub enum Job {
         truncate_to_content: bool,
         /// Whether to flush. Always set if files of the write-ahead log shall be reused.
         fsync: bool,
-        /// Whether appends wait for it. Otherwise it leaves the disk to commits in between.
-        is_urgent: bool,
+        /// How it shares the disk with other writes.
+        priority: WritePriority,
     },
     /// Complete the files of a sealed segment.
     Seal {
@@ -506,4 +506,15 @@ pub struct CompactionSummary {
     pub records_after: u64,
     /// The time from which on all tombstones that are left can be removed. None if there are none.
     pub last_delete_horizon_ms: Option<TimestampMs>,
+}
+
+/// How a write to segments shares the disk. A flush waits for everything that the device has accepted before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WritePriority {
+    /// Appends wait for it, so it starts at once.
+    Urgent,
+    /// Records of a follower that is behind: large parts for throughput, but few at a time however many partitions are behind.
+    CatchUp,
+    /// Nothing waits for it: small parts, one at a time.
+    Background,
 }

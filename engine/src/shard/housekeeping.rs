@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::event::{Effect, Job};
+use super::event::{Effect, Job, WritePriority};
 use super::{PartitionState, PendingAppend, Shard};
 use crate::limits::{
     FULL_DISK_RETRY_MS, IDLE_FREE_BYTES, IDLE_MS, ROLLED_SEGMENT_CHECK_MS, WAL_GROWTH_HOLD_MS,
@@ -359,6 +359,6 @@ pub(super) fn flush_and_trim(
 ) -> Effect {
     let truncate_to_content = !partition.has_reserved_space();
     let (dir, writes) = (partition.dir.clone(), partition.flush_and_trim());
-    let (fsync, is_urgent) = (true, false);
-    Effect::Run(Job::Flush { partition: id, dir, writes, truncate_to_content, fsync, is_urgent })
+    let (fsync, priority) = (true, WritePriority::Background);
+    Effect::Run(Job::Flush { partition: id, dir, writes, truncate_to_content, fsync, priority })
 }

@@ -15,6 +15,7 @@ use super::opening::QueuedItem;
 use super::pending::CallItem;
 use super::query::QueryKind;
 use super::{PartitionState, PendingAppend, Shard};
+use crate::limits::CATCH_UP_UNWRITTEN_BYTES_MAX;
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::metadata::topics::{NO_LEADER, PartitionImage};
 use crate::partition::AppendError;
@@ -342,7 +343,8 @@ impl Shard {
         let partition = self.partition_mut(id)?;
         // The leader waits for this replica only if it has all records before the high watermark.
         if end <= partition.offsets.durable()
-            || end < high_watermark
+            || (partition.is_catching_up()
+                && partition.unwritten_bytes() <= CATCH_UP_UNWRITTEN_BYTES_MAX)
             || inject_fault!(ReplicateBeforeFlush)
         {
             return Some(Ok(partition.replica_position(end)));

@@ -8,6 +8,8 @@ pub const CONCURRENT_OPENS_MAX: usize = 16;
 pub const CONCURRENT_READS_MAX: usize = 64;
 /// Concurrent jobs that write to segments.
 pub const CONCURRENT_WRITES_MAX: usize = 64;
+/// Concurrent write operations of followers that are behind. With two, the disk has work while the shard prepares the next one.
+pub const CONCURRENT_CATCH_UP_WRITES_MAX: usize = 2;
 /// Memory for the indexes of sealed segments, in bytes.
 pub const INDEX_CACHE_BYTES: usize = 16 * 1024 * 1024;
 /// Size in bytes above which an index file is considered corrupt (`segment.index.bytes` is 10 MiB by

@@ -68,6 +68,8 @@ struct Inner<E: Env> {
     write_permits: Semaphore,
     /// Writes that no append waits for take turns, so that commits wait for one of them at most.
     background_writes: Semaphore,
+    /// The same for followers that are behind.
+    catch_up_writes: Semaphore,
     checkpoint_writers: CheckpointWriters,
     disk_pressure: DiskPressure,
     checkpoint_removal: Semaphore,
@@ -102,6 +104,7 @@ impl<E: Env> Storage<E> {
             partition_dirs: PartitionDirs::default(),
             corrupt_ranges: CorruptRanges::default(),
             verify_permits: Semaphore::new(1),
+            catch_up_writes: Semaphore::new(limits::CONCURRENT_CATCH_UP_WRITES_MAX),
             index_cache: IndexCache::new(settings.cache_bytes),
             settings,
             open_permits: Semaphore::new(CONCURRENT_OPENS_MAX),

@@ -24,7 +24,7 @@ use millrace_engine::record::layout::HEADER_BYTES;
 use millrace_engine::shard::call::Isolation;
 use millrace_engine::shard::event::{
     Commit, Compaction, CompactionSummary, Event, Job, Open, StorageError, Truncation, WalWrite,
-    WrittenSegment,
+    WritePriority, WrittenSegment,
 };
 use millrace_engine::storage::Storage;
 use millrace_engine::storage::StorageSettings;
@@ -370,7 +370,7 @@ impl TestShard {
             writes: direct,
             truncate_to_content: false,
             fsync: true,
-            is_urgent: true,
+            priority: WritePriority::Urgent,
         });
     }
 
@@ -408,15 +408,8 @@ impl TestShard {
         };
         if !writes.is_empty() {
             let (partition, dir) = (PARTITION, partition_dir());
-            let (fsync, is_urgent) = (true, false);
-            self.spawn(Job::Flush {
-                partition,
-                dir,
-                writes,
-                truncate_to_content,
-                fsync,
-                is_urgent,
-            });
+            let (fsync, priority) = (true, WritePriority::Background);
+            self.spawn(Job::Flush { partition, dir, writes, truncate_to_content, fsync, priority });
         }
     }
 

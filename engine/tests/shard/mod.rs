@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod catch_up;
 mod cleaner;
 mod conversion;
 mod fetch;

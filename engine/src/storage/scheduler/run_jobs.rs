@@ -126,10 +126,10 @@ impl<E: Env> Storage<E> {
         let event = match (job, ordering) {
             (Job::Commit(commit), _) => Some(Event::Committed(commit::commit(self, commit).await)),
             (
-                Job::Flush { partition, writes, truncate_to_content, fsync, is_urgent, .. },
+                Job::Flush { partition, writes, truncate_to_content, fsync, priority, .. },
                 OrderingToken::Dir(dir),
             ) => {
-                let options = WriteOptions { fsync, truncate_to_content, is_urgent };
+                let options = WriteOptions { fsync, truncate_to_content, priority };
                 Some(flush::flush(self, &dir, partition, writes, options).await)
             }
             (Job::Seal { seal, .. }, OrderingToken::SealedFiles(dir, access)) => {

@@ -3,10 +3,12 @@
 use std::io;
 
 use crate::io::{Env, File};
-use crate::limits::{BACKGROUND_WRITE_BYTES, CHUNK_BYTES, SEGMENT_WRITE_BYTES};
+use crate::limits::{
+    BACKGROUND_WRITE_BYTES, CATCH_UP_WRITE_BYTES, CHUNK_BYTES, SEGMENT_WRITE_BYTES,
+};
 use crate::memory::AlignedSlice;
 use crate::partition::commit::SegmentWrite;
-use crate::shard::event::StorageError;
+use crate::shard::event::{StorageError, WritePriority};
 use crate::storage::Storage;
 use crate::storage::is_full;
 use crate::storage::open_files::log_path;
@@ -21,8 +23,8 @@ pub struct WriteOptions {
     pub fsync: bool,
     /// Whether files are truncated to the end of the write.
     pub truncate_to_content: bool,
-    /// Whether appends wait for it.
-    pub is_urgent: bool,
+    /// How it shares the disk.
+    pub priority: WritePriority,
 }
 
 impl<E: Env> Storage<E> {
@@ -85,7 +87,7 @@ impl<E: Env> Storage<E> {
         Ok(())
     }
 
-    /// Writes slices in several operations of limited size: see [`SEGMENT_WRITE_BYTES`] and [`BACKGROUND_WRITE_BYTES`].
+    /// Writes slices in several operations of limited size, which depends on their [`WritePriority`].
     /// `flushes_parts` is whether to flush each of them, except for the last one if the file is truncated and flushed afterwards.
     async fn write_in_parts(
         &self,
@@ -95,17 +97,21 @@ impl<E: Env> Storage<E> {
         flushes_parts: bool,
         options: WriteOptions,
     ) -> io::Result<()> {
-        let is_urgent = options.is_urgent || self.is_stopping();
-        let part_bytes = if is_urgent { SEGMENT_WRITE_BYTES } else { BACKGROUND_WRITE_BYTES };
+        let priority = if self.is_stopping() { WritePriority::Urgent } else { options.priority };
+        let (part_bytes, permits) = match priority {
+            WritePriority::Urgent => (SEGMENT_WRITE_BYTES, None),
+            WritePriority::CatchUp => (CATCH_UP_WRITE_BYTES, Some(&self.0.catch_up_writes)),
+            WritePriority::Background => (BACKGROUND_WRITE_BYTES, Some(&self.0.background_writes)),
+        };
         let mut slices = slices.into_iter().peekable();
         while slices.peek().is_some() {
             let part: Vec<_> = slices.by_ref().take(part_bytes / CHUNK_BYTES).collect();
             let bytes = AlignedSlice::total_len(&part);
             let is_flushed_later = options.truncate_to_content && slices.peek().is_none();
             if flushes_parts && !is_flushed_later && !inject_fault!(AckBeforeSegmentFlush) {
-                let _turn = match is_urgent {
-                    true => None,
-                    false => Some(self.0.background_writes.acquire().await),
+                let _permit = match permits {
+                    Some(permits) => Some(permits.acquire().await),
+                    None => None,
                 };
                 file.write_durably(position, part).await?;
             } else {

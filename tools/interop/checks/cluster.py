@@ -4,12 +4,14 @@ import os
 import re
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import target as targets
 from check import FRESH, check, expect
 from client import run, tools
 from cluster import DISABLED_FEATURES, Cluster
 from . import confluent
+from .cluster_members import Candidate
 from .expected_state import ExpectedState
 from .files import DUMP
 from .idempotent_producers import JavaProducer
@@ -27,6 +29,7 @@ SETTINGS = {
 }
 # How many failures happen to a cluster. 0 means a short run.
 ROUNDS = int(os.environ.get("INTEROP_CLUSTER_ROUNDS", "0"))
+ELECT = "org.apache.kafka.tools.LeaderElectionCommand"
 FEATURES = "org.apache.kafka.tools.FeatureCommand"
 
 
@@ -50,6 +53,16 @@ class Load:
         confluent.until(lambda: all(len(acked) > count for acked, count in zip(self.expected.acked, before)),
                         f"{what}: no acknowledgements in some partitions for {seconds} s", seconds)
         return time.monotonic() - began
+
+    def shut_down(self, broker):
+        """Stops a broker with SIGTERM. Returns the longest wait for acknowledgements in all partitions meanwhile, in seconds."""
+        what, waits = f"controlled shutdown of broker {broker.id}", []
+        with ThreadPoolExecutor() as pool:
+            code = pool.submit(broker.stop)
+            while not code.done():
+                waits.append(self.expect_progress(what, 60))
+        expect(code.result() in (0, 143), f"SIGTERM: broker {broker.id} exited with {code.result()}:\n{broker.log_tail()}")
+        return max([*waits, self.expect_progress(what, 60)])
 
     def finish(self):
         """Stops the clients, and expects that no record is lost, duplicated or reordered."""
@@ -141,28 +154,50 @@ def disable_features(context):
     expect(all(code == 0 for code, _ in results), f"kafka-features downgrade: {results}")
 
 
+def elect_preferred(context):
+    """Gives every broker its share of the leaders again."""
+    [(code, out)] = tools([(ELECT, "--bootstrap-server", context.bootstrap, "--election-type", "preferred", "--all-topic-partitions")])
+    # On a busy machine, a replica may have left the in-sync replicas for a moment.
+    expect(code == 0 or "PreferredLeaderNotAvailable" in out, f"kafka-leader-election: {out}")
+
+
+def crash_in_turn(context, brokers, load):
+    """Kills leaders in a cluster with both kinds of brokers, so that they have to match their logs with those of the other kind."""
+    for broker in brokers:
+        elect_preferred(context)
+        broker.kill()
+        load.expect_progress(f"SIGKILL of broker {broker.id} ({broker.kind})")
+        broker.start()
+        wait_in_sync(context, f"restart of broker {broker.id} ({broker.kind})", 90)
+
+
 def replace_brokers(context, brokers, load, kind):
     """Replaces the brokers one by one. Each new one continues with the configuration and the data of the old one."""
     slowest = 0
     for broker in brokers:
-        code = broker.stop()
-        expect(code in (0, 143), f"SIGTERM: broker {broker.id} exited with {code}:\n{broker.log_tail()}")
-        slowest = max(slowest, load.expect_progress(f"controlled shutdown of broker {broker.id}"))
+        slowest = max(slowest, load.shut_down(broker))
         broker.kind = kind
         broker.start()
         wait_in_sync(context, f"broker {broker.id} as {kind}")
+        if ROUNDS and broker is brokers[0]:
+            crash_in_turn(context, brokers[:2], load)
+    elect_preferred(context)
     load.expect_progress(f"replaced by {kind}")
     return slowest
 
 
 @check("cluster: the brokers of a running Apache Kafka cluster are replaced by millrace one by one, and back; clients only "
-       "reconnect", needs=NEEDS, stage=FRESH, seconds=420, quick=False)
+       "reconnect", needs=NEEDS, stage=FRESH, seconds=900 if ROUNDS else 420, quick=False)
 def migration(context):
     with Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS, for_millrace=False) as cluster:
         context.broker = cluster
         keys, load = Keys(context), Load(context, 1)
         keys.start()
         load.expect_progress("start")
+        if context.target.name == "millrace":
+            early = Candidate(cluster, "before-downgrade", 11, {})
+            early.launch()
+            early.expect_refusal("transaction.version", "kafka-features")
         disable_features(context)
         brokers = list(cluster.brokers.values())
         # Apache Kafka takes long to start, so short runs go back with one broker only.

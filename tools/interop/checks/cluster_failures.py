@@ -15,10 +15,9 @@ from cluster import Cluster
 from loop_disk import LoopDisk
 from network import Network
 from . import confluent
-from .cluster import NEEDS, ROUNDS, SESSION_MS, SETTINGS, TOPIC, Load, compare_replicas, partitions, wait_in_sync
+from .cluster import ELECT, NEEDS, ROUNDS, SESSION_MS, SETTINGS, TOPIC, Load, compare_replicas, partitions, wait_in_sync
 
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
-ELECT = "org.apache.kafka.tools.LeaderElectionCommand"
 FAILURES = ROUNDS or 6
 # A short run always has the same failures, so that its result depends on the broker and not on luck.
 SHORT_RUN_SEED = 182_912
@@ -81,9 +80,7 @@ class Failures:
 
     def restart_broker(self):
         broker = self.leader()
-        code = broker.stop()
-        expect(code in (0, 143), f"SIGTERM: broker {broker.id} exited with {code}:\n{broker.log_tail()}")
-        self.expect_progress(f"controlled shutdown of broker {broker.id}")
+        self.context.note(f"controlled shutdown: {self.load.shut_down(broker):.1f} s without acknowledgements")
         broker.start()
 
     def kill_controller(self):
@@ -213,6 +210,8 @@ def failures(context):
     cluster = context.broker = Cluster(context.work, context.target.name, overrides=SETTINGS, network=Network())
     with LoopDisk(context.work, "ext4", 1024 + 25 * ROUNDS) as disk:
         cluster.brokers[1].data = disk.path / "data"
+        # No machine loses power here, so the weaker guarantee must not lose records either.
+        cluster.brokers[3].overrides["millrace.durability"] = "written"
         try:
             with cluster:
                 fail_and_compare(context, cluster, disk, seed)

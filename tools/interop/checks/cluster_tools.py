@@ -7,8 +7,8 @@ import time
 from check import FRESH, check, expect
 from cluster import FIRST_CONTROLLER, Cluster
 from . import confluent
-from .cluster import FEATURES, NEEDS, SETTINGS, partitions
-from .cluster_failures import ELECT, REASSIGN
+from .cluster import ELECT, FEATURES, NEEDS, SETTINGS, partitions
+from .cluster_failures import REASSIGN
 from .cluster_log_dirs import run
 
 CONFIGS = "kafka.admin.ConfigCommand"

@@ -10,7 +10,7 @@ use crate::coordinator::SendError;
 use crate::disk_health::DiskMonitor;
 use crate::io::Env;
 use crate::io::shard_queue::ShardQueueReceiver;
-use crate::limits::{FULL_DISK_RETRY_MS, ITERATION_CALLS_MAX};
+use crate::limits::{EARLY_SUBMISSION_ACKS_MIN, FULL_DISK_RETRY_MS, ITERATION_CALLS_MAX};
 use crate::log_dir_move;
 use crate::metadata::controller::call::ReportOfflineLogDirs;
 use crate::partition::append::Clock;
@@ -136,9 +136,7 @@ impl<E: Env> Driver<E> {
         let end = if taken > 0 { Clock { monotonic: self.env.now(), ..now } } else { now };
         self.shard.end_iteration(end, &mut self.effects);
         self.shard.schedule(now);
-        for effect in std::mem::take(&mut self.effects) {
-            self.execute(effect);
-        }
+        self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full
     }
@@ -171,6 +169,17 @@ impl<E: Env> Driver<E> {
         } else {
             future::or(self.env.notified(), self.env.sleep_until(deadline)).await;
         }
+    }
+
+    /// Acknowledgements come last, so that the disk works on the next commit while their responses are encoded and sent.
+    fn execute_effects(&mut self) {
+        let mut effects = std::mem::take(&mut self.effects);
+        let is_ack = |effect: &Effect| matches!(effect, Effect::Reply(_, Reply::Append(_)));
+        effects.extract_if(.., |effect| !is_ack(effect)).for_each(|effect| self.execute(effect));
+        if effects.len() >= EARLY_SUBMISSION_ACKS_MIN {
+            self.env.submit_early();
+        }
+        effects.into_iter().for_each(|effect| self.execute(effect));
     }
 
     fn execute(&mut self, effect: Effect) {

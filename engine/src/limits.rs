@@ -23,6 +23,9 @@ pub const SHARD_QUEUE_MESSAGES_MAX: usize = bound(4096, 128);
 /// Calls that a shard accepts in one event-loop iteration.
 pub const ITERATION_CALLS_MAX: usize = bound(1024, 32);
 
+/// If an iteration acknowledges at least this many appends, its writes are submitted first, with a system call of their own.
+pub const EARLY_SUBMISSION_ACKS_MIN: usize = 8;
+
 /// Batches of a shard that are converted to the compression of their topic at a time. One is enough to keep the helper
 /// thread busy; more hide the time until the shard takes the result.
 pub const CONVERSIONS_MAX: usize = 4;
@@ -59,11 +62,12 @@ pub const STRATEGY_WINDOW_MS: u64 = bound(300, 2);
 /// If commits through the WAL run for at least this share of the time, other strategies are tried. Simulations try them at any load.
 pub const SATURATED_TIME_PERCENT: u64 = bound(75, 0);
 
-/// A strategy with a higher latency is used only if it has this much more throughput.
-pub const STRATEGY_GAIN_PERCENT_MIN: u64 = 10;
+/// After a change of the strategy, this many milliseconds are not measured, because the bytes that are only in the WAL first build up
+/// or have to be written.
+pub const STRATEGY_WARMUP_MS: u64 = bound(100, 1);
 
 /// A slower strategy is tried again after this many windows. The number doubles each time.
-pub const STRATEGY_TRIAL_WINDOWS_MIN: u32 = 4;
+pub const STRATEGY_TRIAL_WINDOWS_MIN: u32 = 8;
 /// See [`STRATEGY_TRIAL_WINDOWS_MIN`].
 pub const STRATEGY_TRIAL_WINDOWS_MAX: u32 = 256;
 

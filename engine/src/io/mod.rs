@@ -60,6 +60,9 @@ pub trait Env: Clone + 'static {
     fn random(&self) -> u64;
     /// Starts a task on this shard's thread.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
+    /// Submits the operations of the tasks that can run now, before tasks that are woken later run. Otherwise all are submitted
+    /// together, and the kernel passes writes to the device only after it has executed the others.
+    fn submit_early(&self) {}
     /// Waits until `deadline`.
     fn sleep_until(&self, deadline: Nanos) -> impl Future<Output = ()>;
     /// Runs a computation that a client waits for on another thread, because it would take too long for this shard's thread.

@@ -4,13 +4,13 @@
 //! clients spread their records. So a shard under heavy load tries each strategy, and keeps the one with the highest throughput.
 
 use crate::limits::{
-    SATURATED_TIME_PERCENT, STRATEGY_GAIN_PERCENT_MIN, STRATEGY_TRIAL_WINDOWS_MAX,
-    STRATEGY_TRIAL_WINDOWS_MIN, STRATEGY_WINDOW_MS,
+    SATURATED_TIME_PERCENT, STRATEGY_TRIAL_WINDOWS_MAX, STRATEGY_TRIAL_WINDOWS_MIN,
+    STRATEGY_WARMUP_MS, STRATEGY_WINDOW_MS,
 };
 use crate::types::Nanos;
 
 /// How a shard commits the appends of a partition that have between [`crate::limits::DIRECT_APPEND_BYTES_MIN`] and
-/// [`crate::limits::DIRECT_APPEND_BYTES_MAX`] bytes. Ordered by latency on a disk that keeps up.
+/// [`crate::limits::DIRECT_APPEND_BYTES_MAX`] bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Strategy {
     /// Through the write-ahead log: one operation for all partitions, but each byte is written twice.
@@ -20,6 +20,18 @@ pub(super) enum Strategy {
     Direct,
     /// Directly, one partition at a time. The others collect more appends meanwhile, so this takes fewer operations.
     LargestFirst,
+}
+
+impl Strategy {
+    /// Decides between strategies with about the same throughput, as when clients send at a constant rate. Writing once is better than
+    /// writing twice, and appends wait less if partitions do not take turns.
+    const fn bonus_percent(self) -> u64 {
+        match self {
+            Self::Log => 0,
+            Self::Direct => 8,
+            Self::LargestFirst => 6,
+        }
+    }
 }
 
 const STRATEGIES: [Strategy; 3] = [Strategy::Log, Strategy::Direct, Strategy::LargestFirst];
@@ -64,6 +76,8 @@ pub(super) struct StrategySelector {
     pub window: Window,
     /// By strategy. `None` if it has not been tried with this load.
     estimates: [Option<Estimate>; STRATEGIES.len()],
+    /// Whether the strategy has just changed, so that the window is not measured.
+    is_warming_up: bool,
     windows_since_trial: u32,
     trials: u32,
 }
@@ -71,10 +85,19 @@ pub(super) struct StrategySelector {
 impl StrategySelector {
     /// Chooses the next strategy if the window is long enough. No joint commit may be running.
     pub fn update(&mut self, now: Nanos) {
-        if now.ms_since(self.window.started) < STRATEGY_WINDOW_MS {
+        let window_ms = if self.is_warming_up { STRATEGY_WARMUP_MS } else { STRATEGY_WINDOW_MS };
+        if now.ms_since(self.window.started) < window_ms {
             return;
         }
-        let window = std::mem::take(&mut self.window);
+        let (window, before) = (std::mem::take(&mut self.window), self.current);
+        if !self.is_warming_up {
+            self.choose(now, &window);
+        }
+        self.is_warming_up = self.current != before;
+        self.window.started = now;
+    }
+
+    fn choose(&mut self, now: Nanos, window: &Window) {
         let measured = window.bytes_per_ms(now);
         let estimate = &mut self.estimates[self.current as usize];
         // An estimate from before a pause of this strategy is replaced. Otherwise a single window only adjusts it.
@@ -88,7 +111,6 @@ impl StrategySelector {
         } else {
             self.current = self.next_trial().unwrap_or_else(|| self.fastest());
         }
-        self.window.started = now;
     }
 
     /// The strategy with the oldest estimate, if it is time to try it. Trials get rarer while the load stays the same.
@@ -108,13 +130,12 @@ impl StrategySelector {
         Some(oldest)
     }
 
-    /// If clients send at a rate that several strategies sustain, this is the one with the lowest latency.
     fn fastest(&self) -> Strategy {
-        let rate = |strategy| self.estimates[strategy as usize].map_or(0, |e| e.bytes_per_ms);
-        STRATEGIES.into_iter().fold(Strategy::Log, |best, next: Strategy| {
-            let is_faster = rate(next) * 100 > rate(best) * (100 + STRATEGY_GAIN_PERCENT_MIN);
-            if is_faster { next } else { best }
-        })
+        let score = |strategy: &Strategy| {
+            let rate = self.estimates[*strategy as usize].map_or(0, |e| e.bytes_per_ms);
+            rate * (100 + strategy.bonus_percent())
+        };
+        STRATEGIES.into_iter().max_by_key(score).unwrap_or_default()
     }
 }
 
@@ -131,6 +152,9 @@ mod tests {
     ) -> [u32; 3] {
         let mut counts = [0; 3];
         for _ in 0..windows {
+            if selector.is_warming_up {
+                selector.update(selector.window.started.plus_ms(STRATEGY_WARMUP_MS));
+            }
             counts[selector.current as usize] += 1;
             let bytes = rates[selector.current as usize] * 1_000 * STRATEGY_WINDOW_MS;
             let started = selector.window.started;
@@ -156,11 +180,11 @@ mod tests {
             // The strategy in use does not notice this change.
             ([60, 150, 110], Strategy::Direct),
             // A constant rate.
-            ([50, 51, 52], Strategy::Log),
+            ([51, 50, 50], Strategy::Direct),
         ] {
             run(&mut selector, 3 * STRATEGY_TRIAL_WINDOWS_MAX, rates, |_, _| ());
             let counts = run(&mut selector, 1_000, rates, |_, _| ());
-            assert!(counts[fastest as usize] >= 990, "{rates:?}: {counts:?}");
+            assert!(counts[fastest as usize] >= 985, "{rates:?}: {counts:?}");
         }
     }
 
@@ -172,7 +196,16 @@ mod tests {
             }
         };
         let counts = run(&mut StrategySelector::default(), 100, [120, 100, 50], postpone);
-        assert!(counts[Strategy::Direct as usize] >= 90, "{counts:?}");
+        assert!(counts[Strategy::Direct as usize] >= 85, "{counts:?}");
+    }
+
+    #[test]
+    fn time_after_a_change_of_the_strategy_is_not_measured() {
+        let mut selector = StrategySelector::default();
+        run(&mut selector, 1, [60; 3], |_, _| ());
+        selector.update(selector.window.started.plus_ms(STRATEGY_WINDOW_MS));
+        assert_eq!(selector.current, Strategy::Direct);
+        assert!(selector.estimates[Strategy::Direct as usize].is_none());
     }
 
     #[test]

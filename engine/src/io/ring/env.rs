@@ -13,7 +13,7 @@ use super::blocking::{BlockingThread, ThreadPriority};
 use super::core::Ring;
 use super::file::RingFile;
 use super::file_system::FileSystem;
-use super::reactor::spawn;
+use super::reactor::{spawn, submit_early};
 use super::sys;
 use crate::io::clock::monotonic;
 use crate::io::timers::Sleep;
@@ -91,6 +91,10 @@ impl Env for RingEnv {
 
     fn random(&self) -> u64 {
         sys::random()
+    }
+
+    fn submit_early(&self) {
+        submit_early(self.ring());
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {

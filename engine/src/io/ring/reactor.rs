@@ -39,6 +39,17 @@ pub(super) fn spawn(ring: &Ring, task: impl Future<Output = ()> + 'static) {
     spawn_untracked(ShardTask::new(ring.clone(), task));
 }
 
+/// Submits queued operations as soon as the tasks that are runnable now have run.
+pub(super) fn submit_early(ring: &Ring) {
+    let own = ring.clone();
+    spawn(ring, async move {
+        if own.has_work() {
+            // The reactor delivers the completions, and reports it if the ring is unusable.
+            drop(own.enter(WaitMode::NoWait));
+        }
+    });
+}
+
 /// Unlike glommio's `spawn_local`, this never runs the task within the call.
 fn spawn_untracked(task: impl Future<Output = ()> + 'static) {
     let queue = glommio::executor().current_task_queue();

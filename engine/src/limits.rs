@@ -77,6 +77,9 @@ pub const SKIPPED_COMMITS_MAX: u32 = 8;
 /// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment.
 pub const FLUSH_BYTES: u64 = bound(1024 * 1024, 128 * 1024);
 
+/// With this many, flushes in the background do not keep up, so they become urgent.
+pub const URGENT_FLUSH_BYTES: u64 = FLUSH_BYTES / 2 * 3;
+
 /// A partition that is moved to another log directory stops accepting appends while the last records are copied. These are
 /// at most this many bytes, and what is appended while the copy catches up.
 pub const MOVE_TAIL_BYTES_MAX: u64 = bound(16 * 1024 * 1024, 128 * 1024);

@@ -8,7 +8,8 @@ use super::event::{Commit, Effect, Job, StorageError, WalWrite, WritePriority, W
 use super::write_path::WritePath;
 use super::{PartitionState, PendingAppend, Shard};
 use crate::limits::{
-    DIRECT_APPEND_BYTES_MAX, FLUSH_BYTES, URGENT_RECLAIM_FLUSHES, WAL_ENTRY_BYTES_MAX,
+    DIRECT_APPEND_BYTES_MAX, FLUSH_BYTES, URGENT_FLUSH_BYTES, URGENT_RECLAIM_FLUSHES,
+    WAL_ENTRY_BYTES_MAX,
 };
 use crate::partition::append::Clock;
 use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
@@ -92,7 +93,9 @@ impl Shard {
     fn choose_skipped(&mut self) {
         let ready = self.commits.dirty.iter().filter_map(|id| {
             let PartitionState::Open(partition) = self.partitions.get(id)? else { return None };
-            let is_ready = partition.can_write() && !self.deadlines.is_disk_full(*id);
+            let is_ready = partition.can_write()
+                && !partition.is_catching_up()
+                && !self.deadlines.is_disk_full(*id);
             is_ready.then(|| (*id, partition.unscheduled_bytes()))
         });
         self.commits.path.choose_skipped(ready);
@@ -131,7 +134,8 @@ impl Shard {
                 CommitPlan::Segments(writes) => {
                     let dir = partition.dir.clone();
                     let written: u64 = writes.iter().map(SegmentWrite::bytes).sum();
-                    if can_join && (is_serial || written < DIRECT_APPEND_BYTES_MAX) {
+                    let takes_turns = is_serial && !partition.is_catching_up();
+                    if can_join && (takes_turns || written < DIRECT_APPEND_BYTES_MAX) {
                         self.commits.running.direct.insert(id);
                         self.commits.path.joint_write_started(now, bytes);
                     } else {
@@ -408,17 +412,20 @@ impl Shard {
         if partition.scheduled_bytes() < bytes || !partition.can_write() {
             return;
         }
-        let writes = partition.write_scheduled();
+        let is_behind = partition.scheduled_bytes() >= URGENT_FLUSH_BYTES;
+        let (dir, writes) = (partition.dir.clone(), partition.write_scheduled());
+        // During this write, appends can only go through the log. If it is slower than they arrive, the next one follows at once, and
+        // the partition never returns to direct commits.
+        let is_urgent = is_behind
+            || self.commits.path.prefers_direct()
+            || self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES;
         effects.push(Effect::Run(Job::Flush {
             partition: id,
-            dir: partition.dir.clone(),
+            dir,
             writes,
             truncate_to_content: false,
             fsync: true,
-            priority: match self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES {
-                true => WritePriority::Urgent,
-                false => WritePriority::Background,
-            },
+            priority: if is_urgent { WritePriority::Urgent } else { WritePriority::Background },
         }));
     }
 

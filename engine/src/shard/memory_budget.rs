@@ -21,6 +21,11 @@ impl Shard {
         self.tail_bytes > self.tail_bytes_max()
     }
 
+    /// Whether little memory is left, although cached records are released before that.
+    pub(super) fn is_memory_nearly_full(&self) -> bool {
+        self.tail_bytes > self.tail_bytes_max() / 8 * 7
+    }
+
     /// Whether memory is full and will stay so, because the disk that its records have to be written to is full or
     /// has failed.
     pub(super) fn is_memory_unreclaimable(&self) -> bool {

@@ -340,10 +340,12 @@ impl Shard {
             Ok(Appended::All) => {}
         }
         self.follow_leader_offsets(now, id, high_watermark, log_start_offset, effects);
+        let has_memory = !self.is_memory_nearly_full();
         let partition = self.partition_mut(id)?;
         // The leader waits for this replica only if it has all records before the high watermark.
         if end <= partition.offsets.durable()
             || (partition.is_catching_up()
+                && has_memory
                 && partition.unwritten_bytes() <= CATCH_UP_UNWRITTEN_BYTES_MAX)
             || inject_fault!(ReplicateBeforeFlush)
         {

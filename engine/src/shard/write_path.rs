@@ -24,10 +24,12 @@ pub(super) struct WritePath {
 impl WritePath {
     /// If at least this many bytes of a partition are to be committed, they go directly to the segment.
     pub fn direct_append_bytes(&self) -> u64 {
-        match self.selector.current {
-            Strategy::Log => DIRECT_APPEND_BYTES_MAX,
-            Strategy::Direct | Strategy::LargestFirst => DIRECT_APPEND_BYTES_MIN,
-        }
+        if self.prefers_direct() { DIRECT_APPEND_BYTES_MIN } else { DIRECT_APPEND_BYTES_MAX }
+    }
+
+    /// Whether medium-sized appends go directly to their segments.
+    pub fn prefers_direct(&self) -> bool {
+        self.selector.current != Strategy::Log
     }
 
     /// Whether large appends are part of the joint commit, too. Otherwise each partition writes them on its own.

@@ -68,7 +68,7 @@ struct Inner<E: Env> {
     write_permits: Semaphore,
     /// Writes that no append waits for take turns, so that commits wait for one of them at most.
     background_writes: Semaphore,
-    /// The same for followers that are behind.
+    /// Followers that are behind have permits of their own, so that they cannot take all `write_permits`.
     catch_up_writes: Semaphore,
     checkpoint_writers: CheckpointWriters,
     disk_pressure: DiskPressure,

@@ -41,3 +41,12 @@ fn follower_fetches_ahead_of_its_disk_only_while_it_is_behind_and_within_a_limit
         [Job::Flush { priority: WritePriority::Urgent, .. }]
     ));
 }
+
+#[test]
+fn follower_waits_for_its_disk_before_memory_is_full() {
+    let mut shard =
+        TestShard::with_opening_partitions(1, CATCH_UP_UNWRITTEN_BYTES_MAX as usize / 100 * 55);
+    shard.open(0, 0);
+    shard.apply_leader(1, 2, 1);
+    assert_eq!([0, 1].map(|offset| replicate(&mut shard, offset, 5)), [true, false]);
+}

@@ -1,9 +1,9 @@
 //! How a shard commits the appends of many clients on disks with different limits. The time is simulated.
 
-use millrace_engine::limits::SKIPPED_COMMITS_MAX;
+use millrace_engine::limits::{SKIPPED_COMMITS_MAX, URGENT_FLUSH_BYTES};
 use millrace_engine::memory::AlignedSlice;
 use millrace_engine::partition::commit::SegmentWrite;
-use millrace_engine::shard::event::Job;
+use millrace_engine::shard::event::{Job, WritePriority};
 
 use crate::shard::harness::TestShard;
 
@@ -106,7 +106,25 @@ fn small_appends_use_the_log_if_writes_to_segments_take_long() {
 fn busy_partitions_do_not_starve_a_quiet_one() {
     let mut load = Load::measure(VOLUME);
     load.shard.append(load.now, 1_000, &[(BUSY_PARTITIONS, 10)]);
-    // The running commit, those that leave it out, and the two writes of its own.
-    (0..SKIPPED_COMMITS_MAX + 3).for_each(|_| load.complete_write());
+    (0..SKIPPED_COMMITS_MAX).for_each(|_| load.complete_write());
+    assert_eq!(load.shard.base_offsets(1_000), None, "partitions take turns");
+    (0..3).for_each(|_| load.complete_write());
     assert_eq!(load.shard.base_offsets(1_000), Some(vec![Ok(0)]));
+}
+
+#[test]
+fn background_flush_that_falls_behind_is_followed_by_an_urgent_one() {
+    let mut shard = TestShard::new(1);
+    for number in 1..=2 * URGENT_FLUSH_BYTES / 10_000 {
+        shard.append(0, number, &[(0, 10_000)]);
+        shard.end_iteration(0);
+        shard.pending_writes.sort_by_key(|write| matches!(write, Job::Flush { .. }));
+        shard.complete_oldest_write(0);
+    }
+    for expected in [WritePriority::Background, WritePriority::Urgent] {
+        assert!(
+            matches!(shard.pending_writes[..], [Job::Flush { priority, .. }] if priority == expected)
+        );
+        shard.complete_oldest_write(0);
+    }
 }

@@ -192,7 +192,7 @@ impl Fetcher {
 
     /// Fetches until the connection ends.
     async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection) -> ConnectionEnd {
-        // Epoch 0 closes the session of the previous connection, which would otherwise keep its slot.
+        // Epoch 0 closes the session of the previous connection, unless another shard of the leader has it.
         let mut session = Session { id: self.session_id.get(), epoch: 0 };
         loop {
             self.resume_due();
@@ -379,7 +379,12 @@ impl Fetcher {
         let mut partitions = self.partitions.borrow_mut();
         let now = self.client.env().now();
         let retry_ms = partitions.retries.first().map(|(at, _)| at.ms_since(now).max(1));
-        let changed = std::mem::take(&mut partitions.changed);
+        let mut changed = Vec::from_iter(std::mem::take(&mut partitions.changed));
+        if session.id == 0 {
+            // Only in a session does the leader rotate the partitions. The first ones could fill every response.
+            let first = self.client.env().random() as usize % changed.len().max(1);
+            changed.rotate_left(first);
+        }
         let forgotten = std::mem::take(&mut partitions.forgotten);
         let settings = &self.config.replication;
         let mut topics: Vec<FetchRequestTopic> = Vec::new();

@@ -2,7 +2,7 @@
 
 use crate::io::Env;
 use crate::partition::commit::SegmentWrite;
-use crate::shard::event::{Event, WrittenSegment};
+use crate::shard::event::{Event, WritePriority, WrittenSegment};
 use crate::storage::Storage;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::write::segment_write::WriteOptions;
@@ -16,7 +16,11 @@ pub(crate) async fn flush<E: Env>(
     writes: Vec<SegmentWrite>,
     options: WriteOptions,
 ) -> Event {
-    let permit = storage.0.write_permits.acquire().await;
+    let permits = match options.priority {
+        WritePriority::CatchUp => &storage.0.catch_up_writes,
+        WritePriority::Urgent | WritePriority::Background => &storage.0.write_permits,
+    };
+    let permit = permits.acquire().await;
     let written: Vec<WrittenSegment> = writes.iter().map(WrittenSegment::from).collect();
     let result = storage.write_segments(dir, writes, options).await;
     drop(permit);

@@ -98,10 +98,10 @@ impl<E: Env> Storage<E> {
         options: WriteOptions,
     ) -> io::Result<()> {
         let priority = if self.is_stopping() { WritePriority::Urgent } else { options.priority };
-        let (part_bytes, permits) = match priority {
-            WritePriority::Urgent => (SEGMENT_WRITE_BYTES, None),
-            WritePriority::CatchUp => (CATCH_UP_WRITE_BYTES, Some(&self.0.catch_up_writes)),
-            WritePriority::Background => (BACKGROUND_WRITE_BYTES, Some(&self.0.background_writes)),
+        let part_bytes = match priority {
+            WritePriority::Urgent => SEGMENT_WRITE_BYTES,
+            WritePriority::CatchUp => CATCH_UP_WRITE_BYTES,
+            WritePriority::Background => BACKGROUND_WRITE_BYTES,
         };
         let mut slices = slices.into_iter().peekable();
         while slices.peek().is_some() {
@@ -109,9 +109,9 @@ impl<E: Env> Storage<E> {
             let bytes = AlignedSlice::total_len(&part);
             let is_flushed_later = options.truncate_to_content && slices.peek().is_none();
             if flushes_parts && !is_flushed_later && !inject_fault!(AckBeforeSegmentFlush) {
-                let _permit = match permits {
-                    Some(permits) => Some(permits.acquire().await),
-                    None => None,
+                let _turn = match priority {
+                    WritePriority::Background => Some(self.0.background_writes.acquire().await),
+                    WritePriority::Urgent | WritePriority::CatchUp => None,
                 };
                 file.write_durably(position, part).await?;
             } else {

@@ -71,8 +71,9 @@ pub const STRATEGY_TRIAL_WINDOWS_MIN: u32 = 8;
 /// See [`STRATEGY_TRIAL_WINDOWS_MIN`].
 pub const STRATEGY_TRIAL_WINDOWS_MAX: u32 = 256;
 
-/// While partitions are committed one at a time, none is left out of more commits in a row.
-pub const SKIPPED_COMMITS_MAX: u32 = 8;
+/// While partitions are committed one at a time, none is left out of more commits in a row. More would save operations and
+/// raise the p99 latency.
+pub const SKIPPED_COMMITS_MAX: u32 = 5;
 
 /// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment.
 pub const FLUSH_BYTES: u64 = bound(1024 * 1024, 128 * 1024);

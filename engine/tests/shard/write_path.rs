@@ -22,10 +22,16 @@ struct Disk {
 /// A tenth of a cloud volume: 12.5 MB/s and 300 operations a second, of which a write to a segment takes two.
 const VOLUME: Disk = Disk { byte: 80, wal_write: S / 300, segment_write: S / 150 };
 
-/// Clients that send to the partitions in turn, and wait for each acknowledgement.
+/// Returns the next partition of a client from its previous one and a random number.
+type Partitioner = fn(i32, i32) -> i32;
+const ROUND_ROBIN: Partitioner = |previous, _| previous + 1;
+const RANDOM: Partitioner = |_, random| random;
+
+/// Clients that wait for each acknowledgement.
 struct Load {
     shard: TestShard,
     disk: Disk,
+    partitioner: Partitioner,
     now: u64,
     acknowledged_bytes: u64,
     written_bytes: u64,
@@ -34,11 +40,18 @@ struct Load {
 
 impl Load {
     /// Runs until the shard has chosen a strategy, and counts the bytes of the next five seconds.
-    fn measure(disk: Disk) -> Self {
+    fn measure(disk: Disk, partitioner: Partitioner) -> Self {
         let shard = TestShard::new(BUSY_PARTITIONS + 1);
         let next_partitions = (0..).take(CLIENTS as usize + 1).collect();
-        let mut load =
-            Self { shard, disk, now: 0, acknowledged_bytes: 0, written_bytes: 0, next_partitions };
+        let mut load = Self {
+            shard,
+            disk,
+            partitioner,
+            now: 0,
+            acknowledged_bytes: 0,
+            written_bytes: 0,
+            next_partitions,
+        };
         (1..=CLIENTS).for_each(|client| load.send(client));
         for end in [12 * S, 17 * S] {
             (load.acknowledged_bytes, load.written_bytes) = (0, 0);
@@ -52,7 +65,9 @@ impl Load {
     fn send(&mut self, client: u64) {
         let next = &mut self.next_partitions[client as usize];
         self.shard.append(self.now, client, &[(*next % BUSY_PARTITIONS, RECORD_BYTES)]);
-        *next += 1;
+        let random =
+            self.acknowledged_bytes.wrapping_pow(2).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
+        *next = (self.partitioner)(*next, random as i32);
     }
 
     fn complete_write(&mut self) {
@@ -84,7 +99,7 @@ impl Load {
 
 #[test]
 fn small_appends_are_written_once_and_use_the_bandwidth_of_a_slow_volume() {
-    let Load { acknowledged_bytes, written_bytes, .. } = Load::measure(VOLUME);
+    let Load { acknowledged_bytes, written_bytes, .. } = Load::measure(VOLUME, ROUND_ROBIN);
     assert!(acknowledged_bytes * VOLUME.byte >= 4 * S, "{acknowledged_bytes}");
     assert!(
         written_bytes * 10 <= acknowledged_bytes * 12,
@@ -95,7 +110,7 @@ fn small_appends_are_written_once_and_use_the_bandwidth_of_a_slow_volume() {
 #[test]
 fn small_appends_use_the_log_if_writes_to_segments_take_long() {
     let disk = Disk { byte: 1, wal_write: S / 200, segment_write: S / 40 };
-    let Load { acknowledged_bytes, written_bytes, .. } = Load::measure(disk);
+    let Load { acknowledged_bytes, written_bytes, .. } = Load::measure(disk, RANDOM);
     assert!(
         written_bytes * 10 >= acknowledged_bytes * 18,
         "{written_bytes} for {acknowledged_bytes}"
@@ -104,11 +119,12 @@ fn small_appends_use_the_log_if_writes_to_segments_take_long() {
 
 #[test]
 fn busy_partitions_do_not_starve_a_quiet_one() {
-    let mut load = Load::measure(VOLUME);
+    let mut load = Load::measure(VOLUME, RANDOM);
     load.shard.append(load.now, 1_000, &[(BUSY_PARTITIONS, 10)]);
     (0..SKIPPED_COMMITS_MAX).for_each(|_| load.complete_write());
     assert_eq!(load.shard.base_offsets(1_000), None, "partitions take turns");
-    (0..3).for_each(|_| load.complete_write());
+    // Some commits have several writes.
+    (0..2 * SKIPPED_COMMITS_MAX).for_each(|_| load.complete_write());
     assert_eq!(load.shard.base_offsets(1_000), Some(vec![Ok(0)]));
 }
 

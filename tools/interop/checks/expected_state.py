@@ -81,7 +81,8 @@ class ExpectedState:
         for number, offset in self.acked[partition].items():
             if number not in numbers:
                 self.problem(f"lost: {partition}/{number} was acknowledged at {offset}")
-            elif numbers[number] != offset and offset >= 0:
+            # librdkafka reports no offset if it concludes from the success of a later batch that this one was stored.
+            elif offset is not None and 0 <= offset != numbers[number]:
                 self.problem(f"moved: {partition}/{number} from {offset} to {numbers[number]}")
         for offset, number in self.consumed[partition].items():
             if at.get(offset) != number:

@@ -8,11 +8,11 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 const ONE: u32 = 1 << 31;
 const X: u32 = 1 << 30;
 
-/// x^(2^i) at index `i`. The powers repeat after the last one, because x^(2^32 - 1) is 1.
-const POWERS: [u32; 32] = {
-    let mut powers = [X; 32];
+/// x^(2^i) at index `i`. The powers repeat after the last one, because x^(2^31 - 1) is 1.
+const POWERS: [u32; 31] = {
+    let mut powers = [X; 31];
     let mut i = 1;
-    while i < 32 {
+    while i < 31 {
         powers[i] = multiply(powers[i - 1], powers[i - 1]);
         i += 1;
     }
@@ -38,7 +38,7 @@ pub fn combine(crc: u32, next: u32, len: usize) -> u32 {
     let (mut shift, mut rest, mut power) = (ONE, len, 3);
     while rest > 0 {
         if rest & 1 == 1 {
-            shift = multiply(POWERS[power % 32], shift);
+            shift = multiply(POWERS[power % POWERS.len()], shift);
         }
         rest >>= 1;
         power += 1;
@@ -49,6 +49,17 @@ pub fn combine(crc: u32, next: u32, len: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_length_can_be_combined() {
+        for len in (0..40).map(|bits| 1 << bits) {
+            assert_eq!(
+                combine(0x1234_5678, 9, len),
+                crc32c::crc32c_combine(0x1234_5678, 9, len),
+                "{len}"
+            );
+        }
+    }
 
     #[test]
     fn combined_crcs_match_that_of_the_whole() {

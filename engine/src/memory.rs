@@ -1,15 +1,13 @@
 //! Aligned memory that the disk, the network and readers share without copying.
 //!
-//! A [`Block`] is a 4 KiB-aligned piece of memory taken from a [`Pool`] and given back when the last
-//! holder lets go, on whichever shard that happens. Two ways to write one:
-//! * [`Buffer`]: filled by one owner, then frozen into [`Bytes`] (cold reads, journal entries).
-//! * [`Chunk`]: appended to at its end while what is already written is being read and written to
-//!   disk (the tail of a partition).
+//! A [`Block`] is aligned to 4 KiB. It comes from a [`Pool`], and returns to it when the last reference is dropped, on any shard. There are
+//! two ways to write one:
+//! * [`Buffer`]: one owner fills it, and then freezes it into [`Bytes`] (reads from disk, entries of the write-ahead log).
+//! * [`Chunk`]: one owner appends to it, while readers and the disk use the earlier bytes (the tail of a partition).
 //!
-//! Memory is touched once and kept: on a virtual machine a page that was handed back to the host
-//! costs a hundred times its memcpy when it is touched again.
+//! The pool keeps free blocks, because the first access to a new page is very slow on virtual machines.
 
-// The one place beside the ring where `unsafe` stands: see docs/decisions/0002-aligned-memory.md.
+// See docs/decisions/0002-aligned-memory.md.
 #![expect(unsafe_code, reason = "aligned allocation and append-while-shared need raw memory")]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -39,15 +37,14 @@ pub const fn align_down(bytes: u64) -> u64 {
     bytes - bytes % BLOCK_BYTES as u64
 }
 
-/// A piece of memory: block-aligned, its length a power of two of blocks.
+/// Aligned memory whose length is a power of two.
 struct Block {
     memory: NonNull<u8>,
     len: usize,
     pool: Arc<Pool>,
 }
 
-// SAFETY: a block is plain memory; who may read and write which part of it is decided by `Buffer` and
-// `Chunk`, which hand out mutable access to one owner only.
+// SAFETY: a block is plain memory. `Buffer` and `Chunk` give mutable access to one owner only.
 unsafe impl Send for Block {}
 // SAFETY: as above: shared access reads only what has been written before it was shared.
 unsafe impl Sync for Block {}
@@ -69,14 +66,14 @@ impl Block {
         unsafe { dealloc(memory.as_ptr(), Self::layout(len)) }
     }
 
-    /// What stands in `range`, which the caller knows to be written and no longer changed.
+    /// The bytes in `range`, which must have been written and must not change any more.
     fn slice(&self, range: Range<usize>) -> &[u8] {
         assert!(range.start <= range.end);
         assert!(range.end <= self.len);
         // SAFETY: the start is within the block, checked above.
         let start = unsafe { self.memory.as_ptr().add(range.start) };
-        // SAFETY: in bounds and initialised (blocks are zeroed at birth); writers append only behind
-        // what was handed out, so nothing writes here while the slice lives.
+        // SAFETY: in bounds and initialised (blocks are zeroed when allocated); writers append only after
+        // the shared bytes, so nothing writes here while the slice lives.
         unsafe { std::slice::from_raw_parts(start, range.end - range.start) }
     }
 
@@ -105,13 +102,13 @@ impl Drop for Block {
     }
 }
 
-/// What makes the allocator give back what was freed.
+/// See [`set_allocator_trim`].
 static TRIM_ALLOCATOR: OnceLock<fn()> = OnceLock::new();
 
-/// Says what makes the process's allocator return freed memory to the system. Most keep it until they are
+/// Registers a function that makes the allocator return freed memory to the system. Most keep it until they are
 /// used again, which in an idle process is never.
 pub fn set_allocator_trim(collect: fn()) {
-    // There is one allocator, so a second time says nothing new.
+    // There is one allocator, so later calls are ignored.
     TRIM_ALLOCATOR.get_or_init(|| collect);
 }
 
@@ -121,18 +118,18 @@ struct FreeBlock(NonNull<u8>);
 // SAFETY: a free block has no owner, and the caller that takes it from the list becomes its owner.
 unsafe impl Send for FreeBlock {}
 
-/// A shard's memory: size classes of spare blocks, bounded.
+/// A shard's memory: a limited number of free blocks of each size class.
 pub struct Pool {
     size_classes: [ArrayQueue<FreeBlock>; SIZE_CLASS_COUNT],
-    /// Memory above this, in use and spare, is returned to the system.
+    /// Memory above this, in use and free, is returned to the system.
     bytes_max: usize,
     free_bytes: AtomicUsize,
     used_bytes: AtomicUsize,
 }
 
 impl Pool {
-    /// A pool that keeps returned memory for reuse as long as all of its memory, in use and spare, has
-    /// no more than `bytes_max` bytes. Who takes memory bounds what is in use.
+    /// A pool that keeps returned memory for reuse as long as all of its memory, in use and free, has
+    /// no more than `bytes_max` bytes. Callers have to limit the memory in use.
     #[must_use]
     pub fn new(bytes_max: usize) -> Arc<Self> {
         let class = |i: usize| {
@@ -147,14 +144,13 @@ impl Pool {
         })
     }
 
-    /// Bytes that are held by someone now.
+    /// Memory in use. Bytes.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
-    /// As [`Pool::trim`], when nothing much will happen for a while: the allocator gives back what it keeps,
-    /// too.
+    /// Like [`Pool::trim`], for an idle shard. The allocator releases its free memory, too.
     pub fn release_idle(&self, keep: usize) {
         if self.trim(keep) > 0
             && let Some(collect) = TRIM_ALLOCATOR.get()
@@ -163,7 +159,7 @@ impl Pool {
         }
     }
 
-    /// Returns spare memory above `keep` bytes to the allocator, largest blocks first. Says how much.
+    /// Releases free memory above `keep` bytes to the allocator, largest blocks first. Returns the number of bytes.
     pub fn trim(&self, keep: usize) -> usize {
         let mut freed = 0;
         for (i, class) in self.size_classes.iter().enumerate().rev() {
@@ -195,16 +191,16 @@ impl Pool {
     fn allocate(self: &Arc<Self>, len: usize) -> Block {
         let len = len.max(BLOCK_BYTES).next_power_of_two();
         self.used_bytes.fetch_add(len, Ordering::Relaxed);
-        let spare = self.size_class(len).and_then(ArrayQueue::pop);
-        let memory = match spare {
+        let free = self.size_class(len).and_then(ArrayQueue::pop);
+        let memory = match free {
             Some(FreeBlock(memory)) => {
                 self.free_bytes.fetch_sub(len, Ordering::Relaxed);
                 memory
             }
             None => {
-                // Spare memory of other sizes must not add up with what is in use.
-                let taken = self.used_bytes.load(Ordering::Relaxed);
-                self.trim(self.bytes_max.saturating_sub(taken));
+                // Free blocks of other sizes count towards the limit.
+                let used = self.used_bytes.load(Ordering::Relaxed);
+                self.trim(self.bytes_max.saturating_sub(used));
                 Block::allocate(len)
             }
         };
@@ -217,9 +213,9 @@ impl Pool {
     }
 
     fn free(&self, memory: NonNull<u8>, len: usize) {
-        let taken = self.used_bytes.fetch_sub(len, Ordering::Relaxed) - len;
-        let spare = self.free_bytes.fetch_add(len, Ordering::Relaxed) + len;
-        let keep = taken + spare <= self.bytes_max;
+        let used = self.used_bytes.fetch_sub(len, Ordering::Relaxed) - len;
+        let free = self.free_bytes.fetch_add(len, Ordering::Relaxed) + len;
+        let keep = used + free <= self.bytes_max;
         let kept =
             keep && self.size_class(len).is_some_and(|class| class.push(FreeBlock(memory)).is_ok());
         if !kept {
@@ -241,7 +237,7 @@ impl Drop for Pool {
 
 impl fmt::Debug for Pool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pool").field("taken_bytes", &self.used_bytes()).finish_non_exhaustive()
+        f.debug_struct("Pool").field("used_bytes", &self.used_bytes()).finish_non_exhaustive()
     }
 }
 
@@ -321,43 +317,43 @@ impl Chunk {
         self.len == 0
     }
 
-    /// Room left, in bytes.
+    /// Free space, in bytes.
     #[must_use]
     pub fn remaining_bytes(&self) -> usize {
         CHUNK_BYTES - self.len
     }
 
-    /// Copies as much of `source` as there is room for, and says how much that was.
+    /// Copies as much of `source` as fits, and returns the number of bytes.
     pub fn append(&mut self, source: &[u8]) -> usize {
         let count = source.len().min(self.remaining_bytes());
         let source = source.get(..count).unwrap_or_default();
-        // Only `&mut self` writes, and only behind `len`, up to which slices are handed out.
+        // Only `&mut self` writes, and only after `len`, up to which slices are handed out.
         self.block.copy_in(self.len, source);
         self.len += count;
         count
     }
 
-    /// Shared bytes of what is written, not copied.
+    /// Shares a range without copying it.
     ///
     /// # Panics
-    /// If the range is not within what is written.
+    /// If the range exceeds the written bytes.
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Bytes {
         assert!(range.end <= self.len);
         Bytes::from_owner(Frozen { block: Arc::clone(&self.block), range })
     }
 
-    /// What is written, as a slice.
+    /// The written bytes.
     #[must_use]
     pub fn as_slice(&self) -> &[u8] {
         self.block.slice(0..self.len)
     }
 
     /// The blocks that hold `range`, to be written to disk: the start is rounded down, the end is
-    /// rounded up, and what lies behind the end of what is written is zeroed.
+    /// rounded up, and the rest of the last block is zeroed.
     ///
     /// # Panics
-    /// If the range is not within what is written.
+    /// If the range exceeds the written bytes.
     #[must_use]
     pub fn aligned_slice(&mut self, range: Range<usize>) -> AlignedSlice {
         assert!(range.end <= self.len);
@@ -402,17 +398,16 @@ impl AlignedSlice {
         self.range.is_empty()
     }
 
-    /// The address of the first byte, for the kernel. The memory may still grow behind what its
-    /// writer had written when the piece was made; a torn last block is expected and harmless, as
+    /// The address of the first byte, for the kernel. The owner may append to the last block
+    /// while the kernel reads it. A torn last block is expected and harmless, as
     /// those bytes are not acknowledged before they are written again.
     #[must_use]
     pub fn as_ptr(&self) -> *const u8 {
-        // SAFETY: the range was checked against the block when the piece was made.
+        // SAFETY: the range was checked against the block when the slice was created.
         unsafe { self.block.memory.as_ptr().add(self.range.start) }
     }
 
-    /// A copy of the bytes, for a disk that is itself memory. Only on the shard that owns the writer:
-    /// there nothing is being written meanwhile.
+    /// A copy of the bytes, for simulated disks. Only the shard that appends to the memory may call this.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         self.block.slice(self.range.clone()).to_vec()
@@ -421,7 +416,7 @@ impl AlignedSlice {
 
 impl fmt::Debug for AlignedSlice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Piece").field("len", &self.len()).finish_non_exhaustive()
+        f.debug_struct("AlignedSlice").field("len", &self.len()).finish_non_exhaustive()
     }
 }
 
@@ -458,17 +453,17 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_is_whole_blocks_with_a_zero_end_although_memory_is_reused() {
+    fn aligned_slice_of_reused_memory_is_padded_with_zeros() {
         let pool = Pool::new(1 << 20);
         let mut dirty = pool.chunk();
         dirty.append(&[9; CHUNK_BYTES]);
         drop(dirty);
         let mut chunk = pool.chunk();
         chunk.append(&[1; BLOCK_BYTES + 10]);
-        let piece = chunk.aligned_slice(BLOCK_BYTES + 5..BLOCK_BYTES + 10);
-        assert_eq!(piece.len(), BLOCK_BYTES);
-        assert!((piece.as_ptr() as usize).is_multiple_of(BLOCK_BYTES));
-        let bytes = piece.to_vec();
+        let slice = chunk.aligned_slice(BLOCK_BYTES + 5..BLOCK_BYTES + 10);
+        assert_eq!(slice.len(), BLOCK_BYTES);
+        assert!((slice.as_ptr() as usize).is_multiple_of(BLOCK_BYTES));
+        let bytes = slice.to_vec();
         assert!(bytes[..10].iter().all(|&b| b == 1));
         assert!(bytes[10..].iter().all(|&b| b == 0));
     }
@@ -487,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn spare_memory_of_one_size_gives_way_to_another() {
+    fn free_blocks_are_released_for_blocks_of_another_size() {
         let pool = Pool::new(4 * CHUNK_BYTES);
         let chunks: Vec<_> = (0..4).map(|_| pool.chunk()).collect();
         drop(chunks);
@@ -496,7 +491,7 @@ mod tests {
         assert_eq!(pool.free_bytes.load(Ordering::Relaxed), 2 * CHUNK_BYTES);
         drop(large);
         assert_eq!(pool.free_bytes.load(Ordering::Relaxed), 4 * CHUNK_BYTES);
-        // While much is in use nothing is kept beside it.
+        // Above the limit, the pool keeps no free blocks.
         let _much = [pool.buffer(4 * CHUNK_BYTES), pool.buffer(4 * CHUNK_BYTES)];
         assert_eq!(pool.free_bytes.load(Ordering::Relaxed), 0);
     }

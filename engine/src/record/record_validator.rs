@@ -61,7 +61,7 @@ impl<'a> RecordValidator<'a> {
     }
 
     /// Checks the next record and returns its timestamp.
-    #[inline]
+    #[inline(always)]
     pub fn check_record(&mut self, timestamp_delta: i64, has_key: bool) -> TimestampMs {
         let index = self.next;
         let timestamp = match self.claimed_append_time {
@@ -81,7 +81,7 @@ impl<'a> RecordValidator<'a> {
         timestamp
     }
 
-    #[inline]
+    #[inline(always)]
     fn check_timestamp(&mut self, index: i32, timestamp: TimestampMs) {
         if self.rules.timestamp_type == TimestampType::CreateTime && timestamp != NO_TIMESTAMP {
             let age = self.now_ms.saturating_sub(timestamp);

@@ -72,6 +72,7 @@ impl<'a> Records<'a> {
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, RecordError>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.failed {
             return None;
@@ -117,6 +118,7 @@ impl<'a> Headers<'a> {
 }
 
 /// Removes the first record from `rest`.
+#[inline(always)]
 fn take_record<'a>(rest: &mut &'a [u8]) -> Result<Record<'a>, RecordError> {
     let length = take_varint(rest).ok_or(RecordError::InvalidVarint)?;
     let length = usize::try_from(length).map_err(|_| RecordError::Length)?;

@@ -87,7 +87,7 @@ impl<C, T, X> PendingCalls<C, T, X> {
         let id = self.next;
         self.next += 1;
         if left == 0 {
-            return Some((reply, items.into_iter().flatten().collect()));
+            return Some((reply, completed(items)));
         }
         self.waiting.insert(id, PendingCall { reply, context, items, left });
         None
@@ -106,7 +106,7 @@ impl<C, T, X> PendingCalls<C, T, X> {
             return None;
         }
         let waiting = self.waiting.remove(&place.call)?;
-        Some((waiting.reply, waiting.context, waiting.items.into_iter().flatten().collect()))
+        Some((waiting.reply, waiting.context, completed(waiting.items)))
     }
 
     /// The additional data of a waiting call.
@@ -118,6 +118,11 @@ impl<C, T, X> PendingCalls<C, T, X> {
     pub fn contexts_from(&mut self, first: u64) -> impl Iterator<Item = &mut X> {
         self.waiting.range_mut(first..).map(|(_, waiting)| &mut waiting.context)
     }
+}
+
+/// Unlike `flatten`, `map_while` reuses the allocation.
+fn completed<T>(items: Vec<Option<T>>) -> Vec<T> {
+    items.into_iter().map_while(|item| item).collect()
 }
 
 #[cfg(test)]

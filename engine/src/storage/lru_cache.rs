@@ -29,10 +29,12 @@ impl<K: Ord + Clone, V: Clone> LruCache<K, V> {
     /// Returns a clone of an entry and marks it as used.
     pub fn get(&mut self, key: &K) -> Option<V> {
         let entry = self.entries.get_mut(key)?;
-        self.by_last_used.remove(&entry.last_used);
-        self.clock += 1;
-        entry.last_used = self.clock;
-        self.by_last_used.insert(self.clock, key.clone());
+        if entry.last_used != self.clock {
+            self.by_last_used.remove(&entry.last_used);
+            self.clock += 1;
+            entry.last_used = self.clock;
+            self.by_last_used.insert(self.clock, key.clone());
+        }
         Some(entry.value.clone())
     }
 

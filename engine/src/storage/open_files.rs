@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use crate::io::{Env, File, OpenMode};
@@ -115,13 +115,18 @@ impl<E: Env> OpenFiles<E> {
     }
 
     /// Opens a WAL file, which must exist.
-    pub async fn wal_file(&self, file: WalFileId, path: &Path) -> Result<E::File, StorageError> {
+    pub async fn wal_file(
+        &self,
+        file: WalFileId,
+        path: impl FnOnce() -> PathBuf,
+    ) -> Result<E::File, StorageError> {
         let key = FileKey::Wal(file);
         if let Some(file) = self.cached(key) {
             return Ok(file);
         }
-        let opened = self.env.open(path, OpenMode::ReadWrite).await;
-        let opened = opened.map_err(|error| storage_error("open", path, error))?;
+        let path = path();
+        let opened = self.env.open(&path, OpenMode::ReadWrite).await;
+        let opened = opened.map_err(|error| storage_error("open", &path, error))?;
         self.insert(key, &opened);
         Ok(opened)
     }

@@ -16,7 +16,7 @@ use super::transfer_lock::TransferLock;
 /// Slices in one operation at most (`UIO_MAXIOV` of the kernel).
 const IOVECS_MAX: usize = 1024;
 
-impl Payload for Bytes {}
+impl Payload for Vec<Bytes> {}
 
 /// A gathering send: the message header, the array it points to, and the data that the array points to.
 struct SendPayload {
@@ -28,7 +28,7 @@ struct SendPayload {
 impl Payload for SendPayload {}
 
 enum SendOp {
-    Single(Op<Bytes>),
+    Single(Op<Vec<Bytes>>),
     Gather(Op<SendPayload>),
 }
 
@@ -43,14 +43,13 @@ impl SendHalf {
         Self { ring, lock: TransferLock::default() }
     }
 
-    fn start(&self, fd: Fd, mut parts: Vec<Bytes>) -> SendOp {
+    fn start(&self, fd: Fd, parts: Vec<Bytes>) -> SendOp {
         let flags = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
-        if parts.len() == 1 {
-            let part = parts.pop().expect("length checked above");
+        if let [part] = parts.as_slice() {
             let len = u32::try_from(part.len().min(1 << 30)).expect("below 2^31");
             let entry = opcode::Send::new(fd, part.as_ptr(), len).flags(flags).build();
             // SAFETY: moving a `Bytes` does not move its data, and the operation holds a reference to it.
-            return SendOp::Single(unsafe { self.ring.start(entry, part) });
+            return SendOp::Single(unsafe { self.ring.start(entry, parts) });
         }
         let iovec = |part: &Bytes| libc::iovec {
             iov_base: part.as_ptr().cast_mut().cast(),
@@ -85,10 +84,7 @@ impl SendHalf {
     /// Sends with one operation. Returns all parts, sent or not.
     async fn send_some(&self, fd: Fd, parts: Vec<Bytes>) -> (Completion, Vec<Bytes>) {
         match self.start(fd, parts) {
-            SendOp::Single(op) => {
-                let (completion, part) = op.await;
-                (completion, vec![part])
-            }
+            SendOp::Single(op) => op.await,
             SendOp::Gather(op) => {
                 let (completion, payload) = op.await;
                 // Both were kept for the kernel only.

@@ -123,15 +123,29 @@ impl<E: Env> Storage<E> {
     /// result emit one only if they fail.
     pub async fn run_queued(&self, queued: QueuedJob, emit: &dyn Fn(Event)) {
         let QueuedJob { job, ordering, _running: running } = queued;
-        let event = match (job, ordering) {
-            (Job::Commit(commit), _) => Some(Event::Committed(commit::commit(self, commit).await)),
+        match (job, ordering) {
+            (Job::Commit(commit), _) => emit(Event::Committed(commit::commit(self, commit).await)),
             (
                 Job::Flush { partition, writes, truncate_to_content, fsync, priority, .. },
                 OrderingToken::Dir(dir),
             ) => {
                 let options = WriteOptions { fsync, truncate_to_content, priority };
-                Some(flush::flush(self, &dir, partition, writes, options).await)
+                emit(flush::flush(self, &dir, partition, writes, options).await);
             }
+            // Their state is large. Without the box, each commit would allocate and copy it.
+            (job, ordering) => Box::pin(self.run_other(job, ordering, running, emit)).await,
+        }
+    }
+
+    /// Runs a job that does not write appended records.
+    async fn run_other(
+        &self,
+        job: Job,
+        ordering: OrderingToken,
+        running: RunningJobGuard,
+        emit: &dyn Fn(Event),
+    ) {
+        let event = match (job, ordering) {
             (Job::Seal { seal, .. }, OrderingToken::SealedFiles(dir, access)) => {
                 let _access = access.await;
                 failure_unless_removed(&dir, seal::seal(self, &dir, seal).await)

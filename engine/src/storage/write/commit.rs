@@ -13,20 +13,20 @@ pub(crate) async fn commit<E: Env>(
     commit: Commit,
 ) -> Result<(), StorageError> {
     let Commit { wal: WalWrite { position, slices }, fsync } = commit;
-    let path = wal_file_path(storage.settings(), position.file);
-    let file = storage.0.open_files.wal_file(position.file, &path).await?;
+    let path = || wal_file_path(storage.settings(), position.file);
+    let file = storage.0.open_files.wal_file(position.file, path).await?;
     let bytes = AlignedSlice::total_len(&slices);
     storage.0.wal_bytes.update(|written| written + bytes);
     storage.0.wal_position.set(position.position + bytes);
     if !fsync || inject_fault!(AckBeforeFlush) {
         let written = file.write_at(position.position, slices).await;
-        return written.map_err(|error| storage_error("write", &path, error));
+        return written.map_err(|error| storage_error("write", &path(), error));
     }
     if inject_fault!(IgnoreFailedFlush) {
         let written = file.write_at(position.position, slices).await;
         drop(file.sync_data().await);
-        return written.map_err(|error| storage_error("write", &path, error));
+        return written.map_err(|error| storage_error("write", &path(), error));
     }
     let durable = file.write_durably(position.position, slices).await;
-    durable.map_err(|error| storage_error("write or flush", &path, error))
+    durable.map_err(|error| storage_error("write or flush", &path(), error))
 }

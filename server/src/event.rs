@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
@@ -17,36 +17,54 @@ pub async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output 
     .await
 }
 
-/// Polls a future only when it has been woken itself, and not whenever another part of its task has. The result must not
-/// move to another task.
-pub async fn poll_when_woken<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    let mut own_waker = None;
-    poll_fn(|cx| {
-        let (state, waker) = own_waker.get_or_insert_with(|| {
-            let state = OwnWaker { is_woken: AtomicBool::new(true), task: cx.waker().clone() };
-            let state = Arc::new(state);
-            (Arc::clone(&state), Waker::from(state))
-        });
-        if !state.is_woken.load(Ordering::Relaxed) {
-            return Poll::Pending;
+/// Like [`race`], for long-running futures: polls only those that have been woken. If one wakes a later one, that runs in the same poll
+/// of the task. The result must not move to another task.
+pub async fn race_woken<T, const N: usize>(
+    mut futures: [Pin<&mut dyn Future<Output = T>>; N],
+) -> T {
+    let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    let is_woken = std::array::from_fn(|_| AtomicBool::new(true));
+    let state = Arc::new(RaceState::<N> { is_woken, is_polling: AtomicBool::new(false), task });
+    let wakers: [Waker; N] =
+        std::array::from_fn(|index| Arc::new(RaceWaker { state: state.clone(), index }).into());
+    poll_fn(|_| {
+        state.is_polling.store(true, Ordering::Relaxed);
+        for ((future, waker), is_woken) in futures.iter_mut().zip(&wakers).zip(&state.is_woken) {
+            if is_woken.load(Ordering::Relaxed) {
+                is_woken.store(false, Ordering::Relaxed);
+                if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(waker)) {
+                    return Poll::Ready(result);
+                }
+            }
         }
-        state.is_woken.store(false, Ordering::Relaxed);
-        future.as_mut().poll(&mut Context::from_waker(waker))
+        state.is_polling.store(false, Ordering::Relaxed);
+        if state.is_woken.iter().any(|is_woken| is_woken.load(Ordering::Relaxed)) {
+            state.task.wake_by_ref();
+        }
+        Poll::Pending
     })
     .await
 }
 
-/// Wakes a task and notes which part of it has to be polled.
-struct OwnWaker {
-    is_woken: AtomicBool,
+/// Only one thread uses this. The fields are atomic because [`Wake`] requires it.
+struct RaceState<const N: usize> {
+    is_woken: [AtomicBool; N],
+    is_polling: AtomicBool,
     task: Waker,
 }
 
-impl Wake for OwnWaker {
+/// Wakes one future of [`race_woken`].
+struct RaceWaker<const N: usize> {
+    state: Arc<RaceState<N>>,
+    index: usize,
+}
+
+impl<const N: usize> Wake for RaceWaker<N> {
     fn wake(self: Arc<Self>) {
-        self.is_woken.store(true, Ordering::Relaxed);
-        self.task.wake_by_ref();
+        self.state.is_woken[self.index].store(true, Ordering::Relaxed);
+        if !self.state.is_polling.load(Ordering::Relaxed) {
+            self.state.task.wake_by_ref();
+        }
     }
 }
 
@@ -97,6 +115,44 @@ impl Event {
 mod tests {
     use super::*;
 
+    struct TaskWaker(AtomicBool);
+
+    impl Wake for TaskWaker {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn task_is_woken_only_for_futures_that_the_current_poll_has_passed() {
+        let [start, forward, backward]: [Event; 3] = Default::default();
+        let first = pin!(async {
+            start.wait().await;
+            forward.raise();
+            start.wait().await;
+            forward.raise();
+            backward.wait().await;
+        });
+        let second = pin!(async {
+            forward.wait().await;
+            forward.wait().await;
+            backward.raise();
+            std::future::pending().await
+        });
+        let mut both = pin!(race_woken([first, second]));
+        let task = Arc::new(TaskWaker(AtomicBool::new(false)));
+        let waker = Waker::from(Arc::clone(&task));
+        let mut cx = Context::from_waker(&waker);
+        assert!(both.as_mut().poll(&mut cx).is_pending());
+        for is_woken_again in [false, true] {
+            start.raise();
+            assert!(task.0.swap(false, Ordering::Relaxed));
+            assert!(both.as_mut().poll(&mut cx).is_pending());
+            assert_eq!(task.0.swap(false, Ordering::Relaxed), is_woken_again);
+        }
+        assert!(both.as_mut().poll(&mut cx).is_ready());
+    }
+
     #[test]
     fn future_is_polled_only_when_it_has_been_woken() {
         let (event, polls) = (Event::default(), Cell::new(0));
@@ -105,7 +161,8 @@ mod tests {
             polls.set(polls.get() + 1);
             waiting.as_mut().poll(cx)
         });
-        let mut future = pin!(poll_when_woken(counted));
+        let counted = pin!(counted);
+        let mut future = pin!(race_woken([counted]));
         let mut cx = Context::from_waker(Waker::noop());
         for _ in 0..3 {
             assert!(future.as_mut().poll(&mut cx).is_pending());

@@ -15,10 +15,11 @@ use crate::protocol::ErrorCode;
 pub const CONTROLLER_SHARD: ShardId = 0;
 
 /// One call to each shard that owns some of the requested partitions.
-pub struct Scatter<E: Env, C> {
-    item_count: usize,
+pub enum Scatter<E: Env, C> {
+    /// The number of items, and the call to the one shard that owns them all.
+    One(usize, PendingReply<E, C>),
     /// Each call, with the indexes of its items.
-    calls: Vec<(Vec<usize>, PendingReply<E, C>)>,
+    Several(Vec<(Vec<usize>, PendingReply<E, C>)>),
 }
 
 impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
@@ -29,10 +30,19 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
         items: impl IntoIterator<Item = (TopicPartition, T)>,
         call: impl Fn(Vec<T>) -> C,
     ) -> Self {
-        let mut by_shard: Vec<(ShardId, Vec<usize>, Vec<T>)> = Vec::new();
-        let mut item_count = 0;
-        for (partition, item) in items {
-            let owner = client.owner(partition);
+        let mut items =
+            items.into_iter().map(|(partition, item)| (client.owner(partition), item)).peekable();
+        let Some(&(first, _)) = items.peek() else { return Self::Several(Vec::new()) };
+        let mut leading = Vec::new();
+        while let Some((_, item)) = items.next_if(|(owner, _)| *owner == first) {
+            leading.push(item);
+        }
+        if items.peek().is_none() {
+            return Self::One(leading.len(), client.call(first, call(leading)));
+        }
+        let leading_count = leading.len();
+        let mut by_shard = vec![(first, Vec::from_iter(0..leading_count), leading)];
+        for (index, (owner, item)) in (leading_count..).zip(items) {
             // There are few shards, so searching a list is faster than a map.
             let position = by_shard.iter().position(|(shard, ..)| *shard == owner);
             let position = position.unwrap_or_else(|| {
@@ -40,15 +50,14 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
                 by_shard.len() - 1
             });
             let (_, indexes, shard_items) = &mut by_shard[position];
-            indexes.push(item_count);
+            indexes.push(index);
             shard_items.push(item);
-            item_count += 1;
         }
         let calls = by_shard
             .into_iter()
             .map(|(shard, indexes, items)| (indexes, client.call(shard, call(items))))
             .collect();
-        Self { item_count, calls }
+        Self::Several(calls)
     }
 
     /// Waits for all replies and returns their results in the order of the items.
@@ -61,11 +70,19 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
 
     /// Like [`Scatter::gather`], for replies from which `take_results` extracts the results.
     pub async fn gather_with<R>(self, mut take_results: impl FnMut(C::Reply) -> Vec<R>) -> Vec<R> {
+        let mut checked_results = |reply, count| {
+            let results = take_results(reply);
+            assert_eq!(results.len(), count, "a reply has one result per item");
+            results
+        };
+        let calls = match self {
+            Self::One(count, pending) => return checked_results(pending.await, count),
+            Self::Several(calls) => calls,
+        };
         let mut results: Vec<Option<R>> = Vec::new();
-        results.resize_with(self.item_count, || None);
-        for (indexes, pending) in self.calls {
-            let shard_results = take_results(pending.await);
-            assert_eq!(shard_results.len(), indexes.len(), "a reply has one result per item");
+        results.resize_with(calls.iter().map(|(indexes, _)| indexes.len()).sum(), || None);
+        for (indexes, pending) in calls {
+            let shard_results = checked_results(pending.await, indexes.len());
             for (index, result) in indexes.into_iter().zip(shard_results) {
                 results[index] = Some(result);
             }

@@ -9,7 +9,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::net::Shutdown;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -20,7 +20,7 @@ use millrace_engine::types::Nanos;
 use super::disconnect::CloseReason;
 use super::session::{NextStep, Session};
 use crate::api::{self, Broker, Peer};
-use crate::event::{Event, poll_when_woken, race};
+use crate::event::{Event, race, race_woken};
 use crate::limits::{
     ACK_POLL_INTERVAL_MS, MEMORY_WAIT_MS, SEND_BYTES, STALL_CHECK_INTERVAL_MS,
     STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
@@ -95,13 +95,11 @@ impl Connection {
     /// is being received.
     pub async fn run(&self, frame_memory: Reservation) -> CloseReason {
         // The task is woken often, mostly for one of these futures only.
-        let receive = poll_when_woken(self.receive(frame_memory));
-        let send = poll_when_woken(self.send());
-        let watch_idleness = poll_when_woken(self.watch_idleness());
-        let watch_stalled = poll_when_woken(self.watch_stalled());
-        let transfer = race(receive, send);
-        let watch = race(watch_idleness, watch_stalled);
-        let reason = race(transfer, watch).await;
+        let receive = pin!(self.receive(frame_memory));
+        let send = pin!(self.send());
+        let watch_idleness = pin!(self.watch_idleness());
+        let watch_stalled = pin!(self.watch_stalled());
+        let reason = race_woken([receive, send, watch_idleness, watch_stalled]).await;
         // Shutting down fails if the client has already closed the connection.
         match reason {
             CloseReason::Io(_) => {}
@@ -163,8 +161,11 @@ impl Connection {
                 self.session.borrow_mut().receive(&received);
             }
             NextStep::ReceiveDirect { frame_bytes } => {
-                let unread = self.stream.unread_bytes()?;
-                let capacity = self.session.borrow().capacity_for(frame_bytes, unread);
+                let mut capacity = self.session.borrow().capacity_for(frame_bytes, 0);
+                if capacity < frame_bytes {
+                    let unread = self.stream.unread_bytes()?;
+                    capacity = self.session.borrow().capacity_for(frame_bytes, unread);
+                }
                 self.reserve(frame_memory, capacity).await?;
                 let (buffer, len_min) = self.session.borrow_mut().take_buffer(capacity);
                 let (buffer, count) = self.stream.recv_into(buffer, len_min).await?;

@@ -79,7 +79,11 @@ pub struct ResponseBatch {
 impl ResponseBatch {
     fn push(&mut self, frame: Frame) {
         self.bytes += frame.len;
-        self.parts.extend(frame.parts);
+        if self.parts.is_empty() {
+            self.parts = frame.parts;
+        } else {
+            self.parts.extend(frame.parts);
+        }
     }
 }
 
@@ -92,9 +96,8 @@ struct InFlightRequest {
 pub struct Session {
     received: BytesMut,
     frame_bytes_max: usize,
-    has_taken_frame: bool,
-    /// The last frame was large, so the next one probably is, too.
-    expects_large_frame: bool,
+    /// The size of the last frame with its prefix, or 0 before the first one. The next one is probably similar. Bytes.
+    last_frame_bytes: usize,
     in_flight: VecDeque<InFlightRequest>,
     in_flight_bytes: usize,
     /// The last request in progress is not pipelined, so no other one can start.
@@ -119,8 +122,7 @@ impl Session {
         Self {
             received: BytesMut::new(),
             frame_bytes_max,
-            has_taken_frame: false,
-            expects_large_frame: false,
+            last_frame_bytes: 0,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             is_exclusive: false,
@@ -178,8 +180,7 @@ impl Session {
         let Some(frame) = split_frame(&mut self.received, self.frame_bytes_max)? else {
             return Ok(NextStep::Receive);
         };
-        self.has_taken_frame = true;
-        self.expects_large_frame = frame.len() > FRAME_INITIAL_BYTES;
+        self.last_frame_bytes = SIZE_BYTES + frame.len();
         if self.received.is_empty() {
             // The frame now owns the buffer. Idle connections hold no memory.
             self.received = BytesMut::new();
@@ -191,7 +192,7 @@ impl Session {
     /// directly into the buffer of the frame once its size is known.
     #[must_use]
     pub fn receive_bytes_max(&self) -> u32 {
-        if self.expects_large_frame && self.received.is_empty() {
+        if self.last_frame_bytes > FRAME_INITIAL_BYTES && self.received.is_empty() {
             LARGE_FRAME_START_BYTES
         } else {
             u32::MAX
@@ -199,7 +200,7 @@ impl Session {
     }
 
     fn size_of(&self, prefix: [u8; SIZE_BYTES]) -> Result<usize, SessionError> {
-        if !self.has_taken_frame {
+        if self.last_frame_bytes == 0 {
             match &prefix {
                 [0x16, 0x03, ..] => return Err(SessionError::Tls),
                 b"GET " | b"POST" | b"HEAD" | b"PUT " | b"OPTI" | b"CONN" | b"DELE" | b"PATC"
@@ -212,12 +213,13 @@ impl Session {
 
     /// The buffer capacity for a frame of `frame_bytes` that is being received. It grows with the bytes that
     /// have arrived, including `unread` bytes in the kernel, so that clients cannot occupy memory by announcing
-    /// large frames.
+    /// large frames. The previous frame counts, too, so that one of similar size gets its whole buffer at once.
     #[must_use]
     pub fn capacity_for(&self, frame_bytes: usize, unread: usize) -> usize {
         let arrived = self.received.len().saturating_add(unread);
         let capacity = arrived.saturating_mul(FRAME_GROWTH_FACTOR);
-        frame_bytes.min(capacity.max(FRAME_INITIAL_BYTES))
+        let expected = (2 * self.last_frame_bytes).clamp(FRAME_INITIAL_BYTES, RECEIVE_BYTES);
+        frame_bytes.min(capacity.max(expected))
     }
 
     fn can_start(&self, is_pipelined: bool) -> bool {

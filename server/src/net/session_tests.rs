@@ -108,6 +108,18 @@ fn invalid_frames_are_rejected_after_four_bytes() {
 }
 
 #[test]
+fn previous_frame_justifies_a_buffer_of_limited_size() {
+    for (previous, capacity) in
+        [(100, FRAME_INITIAL_BYTES), (200_000, 400_000), (4 << 20, RECEIVE_BYTES)]
+    {
+        let mut session = Session::new(100 << 20);
+        session.receive(&frame(PRODUCE, previous - SIZE_BYTES));
+        assert!(is_begin(&session.next_step().unwrap()));
+        assert_eq!(session.capacity_for(100 << 20, 0), capacity);
+    }
+}
+
+#[test]
 fn buffer_of_a_large_frame_grows_with_the_received_bytes() {
     let frame_bytes = 100 << 20;
     let mut session = Session::new(frame_bytes);

@@ -17,7 +17,7 @@ use crate::partition::append::Clock;
 use crate::rpc::{Message, ShardClient};
 use crate::shard::Shard;
 use crate::shard::call::{Acks, Append, AppendItem, AppendOrigin, ApplyMetadata, Reply};
-use crate::shard::event::{Effect, Event};
+use crate::shard::event::{Effect, Event, Job};
 use crate::shard::housekeeping::NamedOffset;
 use crate::storage::Storage;
 use crate::types::{Nanos, ShardId, TopicPartition};
@@ -174,12 +174,17 @@ impl<E: Env> Driver<E> {
     /// Acknowledgements come last, so that the disk works on the next commit while their responses are encoded and sent.
     fn execute_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
+        let starts_direct_commit =
+            effects.iter().any(|effect| matches!(effect, Effect::Run(Job::Flush { .. })))
+                && !effects.iter().any(|effect| matches!(effect, Effect::Run(Job::Commit(_))));
         let is_ack = |effect: &Effect| matches!(effect, Effect::Reply(_, Reply::Append(_)));
         effects.extract_if(.., |effect| !is_ack(effect)).for_each(|effect| self.execute(effect));
-        if effects.len() >= EARLY_SUBMISSION_ACKS_MIN {
+        if starts_direct_commit && effects.len() >= EARLY_SUBMISSION_ACKS_MIN {
             self.env.submit_early();
         }
-        effects.into_iter().for_each(|effect| self.execute(effect));
+        effects.drain(..).for_each(|effect| self.execute(effect));
+        effects.shrink_to(ITERATION_CALLS_MAX);
+        self.effects = effects;
     }
 
     fn execute(&mut self, effect: Effect) {

@@ -23,7 +23,8 @@ pub const SHARD_QUEUE_MESSAGES_MAX: usize = bound(4096, 128);
 /// Calls that a shard accepts in one event-loop iteration.
 pub const ITERATION_CALLS_MAX: usize = bound(1024, 32);
 
-/// If an iteration acknowledges at least this many appends, its writes are submitted first, with a system call of their own.
+/// If an iteration acknowledges at least this many appends, a direct commit that it starts is submitted first, with a system call
+/// of its own.
 pub const EARLY_SUBMISSION_ACKS_MIN: usize = 8;
 
 /// Batches of a shard that are converted to the compression of their topic at a time. One is enough to keep the helper
@@ -48,8 +49,12 @@ pub const OUT_OF_LINE_BYTES_MIN: u64 = bound(32 * 1024, 2 * 1024);
 pub const REUSED_CHECKSUM_BYTES_MIN: usize = bound(16 * 1024, 512);
 
 /// If a commit has at least this many bytes of a partition, it writes them directly to the segment instead of the WAL. This is
-/// a commit of its own, so that others do not wait for it.
+/// a commit of its own, so that smaller appends do not wait for it.
 pub const DIRECT_APPEND_BYTES_MAX: u64 = bound(96 * 1024, 8 * 1024);
+
+/// While this many partitions are being committed on their own, the disk is busy. Other large appends wait and then start together, so
+/// that they share flushes and wake-ups.
+pub const BUSY_DISK_WRITES: usize = 3;
 
 /// With fewer bytes of a partition, a commit always uses the WAL. From here to [`DIRECT_APPEND_BYTES_MAX`], the shard uses what
 /// is faster if its disk does not keep up.
@@ -93,8 +98,11 @@ pub const SEGMENT_WRITE_BYTES: usize = bound(512 * 1024, 16 * 1024);
 /// waits for one of them at most.
 pub const BACKGROUND_WRITE_BYTES: usize = bound(128 * 1024, 8 * 1024);
 
-/// The same for followers that are behind.
-pub const CATCH_UP_WRITE_BYTES: usize = bound(2 * 1024 * 1024, 32 * 1024);
+/// The same for followers that are behind, and for large appends while there are no small ones.
+pub const BULK_WRITE_BYTES: usize = bound(2 * 1024 * 1024, 32 * 1024);
+
+/// A shard expects more small appends for this many milliseconds after it has committed some.
+pub const SMALL_APPENDS_EXPECTED_MS: u64 = bound(250, 2);
 
 /// A follower that is behind fetches more of a partition while at most this many bytes are not in its segments. Without a limit, it
 /// would fill the memory of the shard, and appends of clients would wait for it.
@@ -152,8 +160,11 @@ pub const LOADING_CALLS_MAX: usize = 10_000;
 /// for the same disk.
 pub const RECLAIM_FLUSHES: [(usize, usize); 4] = [(3, 1), (5, 2), (6, 4), (7, 16)];
 
-/// From this number of partitions on, flushes to free WAL files are urgent.
-pub const URGENT_RECLAIM_FLUSHES: usize = 4;
+/// From this number of partitions on, flushes to free WAL files are urgent. Background writes would run one at a time.
+pub const URGENT_RECLAIM_FLUSHES: usize = 2;
+
+/// The number of partitions flushed concurrently to free memory, unless it is nearly full.
+pub const MEMORY_RECLAIM_FLUSHES: usize = 4;
 
 /// The number of partitions flushed concurrently when the WAL is full.
 pub const RECLAIM_FLUSHES_MAX: usize = 64;
@@ -193,6 +204,10 @@ pub const INDEX_INTERVAL_BYTES_MIN: u32 = bound(32 * 1024, 2 * 1024);
 /// Bytes at the end of a partition that stay in memory for consumers even if memory is short.
 pub const TAIL_CACHE_BYTES: u64 = bound(1024 * 1024, 32 * 1024);
 
+/// A partition that has not been read for this many milliseconds keeps only [`TAIL_CACHE_BYTES`] in memory. This is longer than
+/// the default session timeout of consumers, so their successors still find the records in memory.
+pub const UNREAD_MS: u64 = 60_000;
+
 /// Records that are read are slices of memory chunks and buffers. Slices smaller than this part of their chunk or buffer
 /// are copied, because each slice keeps the whole of it in use.
 pub const COPIED_SLICE_DIVISOR: usize = 8;
@@ -211,7 +226,7 @@ const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(CHUNK_BYTES.is_power_of_two());
 const _: () = assert!(SEGMENT_WRITE_BYTES.is_multiple_of(CHUNK_BYTES));
 const _: () = assert!(BACKGROUND_WRITE_BYTES.is_multiple_of(CHUNK_BYTES));
-const _: () = assert!(CATCH_UP_WRITE_BYTES.is_multiple_of(CHUNK_BYTES));
+const _: () = assert!(BULK_WRITE_BYTES.is_multiple_of(CHUNK_BYTES));
 const _: () = assert!(READ_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(BATCH_BYTES_MAX as u64 <= DECOMPRESSED_BYTES_MAX);
 const _: () = assert!(ITERATION_CALLS_MAX <= SHARD_QUEUE_MESSAGES_MAX);

@@ -107,6 +107,8 @@ pub struct Partition<W> {
     pub acks: PendingAcks<W>,
     /// Time of the last append.
     pub last_append: Nanos,
+    /// Time of the last fetch by a consumer or follower.
+    pub last_read: Option<Nanos>,
     /// Records that were appended since the partition was opened.
     pub appended_records: u64,
     /// Bytes that were appended since the partition was opened.
@@ -187,6 +189,7 @@ impl<W> Partition<W> {
             unrecoverable_tail,
             acks: PendingAcks::default(),
             last_append: Nanos::default(),
+            last_read: None,
             appended_records: 0,
             appended_bytes: 0,
             is_committing: false,

@@ -112,6 +112,7 @@ impl Shard {
             return;
         }
         let direct_bytes = self.commits.path.direct_append_bytes();
+        let delays_separate = self.commits.path.delays_separate_writes();
         let mut ranges: Vec<(TopicPartition, WalRange)> = Vec::new();
         let mut size = EntrySize::default();
         for id in std::mem::take(&mut self.commits.dirty) {
@@ -123,7 +124,9 @@ impl Shard {
                 continue;
             }
             let bytes = partition.unscheduled_bytes();
-            let plan = match self.commits.path.is_skipped(id) {
+            let is_delayed =
+                delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX && !partition.is_catching_up();
+            let plan = match is_delayed || self.commits.path.is_skipped(id) {
                 true => CommitPlan::Later,
                 false => partition.plan_commit(can_join, direct_bytes),
             };
@@ -135,13 +138,15 @@ impl Shard {
                     let dir = partition.dir.clone();
                     let written: u64 = writes.iter().map(SegmentWrite::bytes).sum();
                     let takes_turns = is_serial && !partition.is_catching_up();
-                    if can_join && (takes_turns || written < DIRECT_APPEND_BYTES_MAX) {
+                    let priority = if can_join && (takes_turns || written < DIRECT_APPEND_BYTES_MAX)
+                    {
                         self.commits.running.direct.insert(id);
                         self.commits.path.joint_write_started(now, bytes);
+                        WritePriority::Urgent
                     } else {
-                        self.commits.path.separate_write_started(bytes);
-                    }
-                    effects.push(self.segment_write(id, dir, writes));
+                        self.begin_separate_write(now, id, bytes)
+                    };
+                    effects.push(self.segment_write(id, dir, writes, priority));
                 }
                 CommitPlan::Wal(range) => {
                     let larger = size.with(&wal_range(partition.log_id(), range));
@@ -168,7 +173,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let Some(wal) = self.wal_write(ranges, size) else {
-            self.commit_without_wal(ranges, effects);
+            self.commit_without_wal(now, ranges, effects);
             return;
         };
         for (_, range) in ranges {
@@ -183,6 +188,7 @@ impl Shard {
     /// Commits without the write-ahead log, which is full: directly to segment files if possible, or later.
     fn commit_without_wal(
         &mut self,
+        now: Nanos,
         ranges: &[(TopicPartition, WalRange)],
         effects: &mut Vec<Effect>,
     ) {
@@ -193,12 +199,27 @@ impl Shard {
             partition.unschedule(range);
             if partition.can_write() {
                 let (dir, writes) = (partition.dir.clone(), partition.commit_to_segments());
-                self.commits.path.separate_write_started(range.to - range.from);
-                effects.push(self.segment_write(id, dir, writes));
+                let priority = self.begin_separate_write(now, id, range.to - range.from);
+                effects.push(self.segment_write(id, dir, writes, priority));
             } else {
                 self.commits.dirty.insert(id);
             }
         }
+    }
+
+    /// Notes that a partition commits this many bytes on its own, and returns how the write shares the disk.
+    fn begin_separate_write(
+        &mut self,
+        now: Nanos,
+        id: TopicPartition,
+        bytes: u64,
+    ) -> WritePriority {
+        if self.partition(id).is_some_and(Partition::is_catching_up) {
+            return WritePriority::CatchUp;
+        }
+        let path = &mut self.commits.path;
+        path.separate_write_started(id, bytes);
+        if path.expects_small_appends(now) { WritePriority::Urgent } else { WritePriority::Bulk }
     }
 
     fn segment_write(
@@ -206,11 +227,9 @@ impl Shard {
         partition: TopicPartition,
         dir: Arc<Path>,
         writes: Vec<SegmentWrite>,
+        priority: WritePriority,
     ) -> Effect {
         let fsync = self.settings.fsync;
-        let is_catching_up = !self.commits.running.direct.contains(&partition)
-            && self.partition(partition).is_some_and(Partition::is_catching_up);
-        let priority = if is_catching_up { WritePriority::CatchUp } else { WritePriority::Urgent };
         let truncate_to_content = false;
         Effect::Run(Job::Flush { partition, dir, writes, truncate_to_content, fsync, priority })
     }
@@ -286,6 +305,7 @@ impl Shard {
         result: Result<(), StorageError>,
         effects: &mut Vec<Effect>,
     ) {
+        self.commits.path.segment_write_ended(id);
         if self.commits.running.direct.remove(&id) {
             self.end_commit_if_finished(now.monotonic);
         }
@@ -306,6 +326,7 @@ impl Shard {
         for write in written {
             bytes += partition.write_completed(write.segment, write.end, write.end_offset);
         }
+        let is_catching_up = partition.is_catching_up();
         let end = partition.written_offset();
         let dir = partition.dir.clone();
         let before = partition.memory_bytes();
@@ -315,9 +336,11 @@ impl Shard {
         let freed = before - partition.memory_bytes();
         self.tail_bytes -= freed;
         self.checkpointing.written(bytes);
-        self.commits.path.segments_written(bytes);
+        if !is_catching_up {
+            self.commits.path.segments_written(bytes);
+        }
         self.commits.wal.release(id, end);
-        self.trim_cache(id);
+        self.trim_cache(now.monotonic, id);
         self.on_durable(now, id, end, effects);
     }
 
@@ -417,6 +440,7 @@ impl Shard {
         // During this write, appends can only go through the log. If it is slower than they arrive, the next one follows at once, and
         // the partition never returns to direct commits.
         let is_urgent = is_behind
+            || self.is_reclaiming_memory()
             || self.commits.path.prefers_direct()
             || self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES;
         effects.push(Effect::Run(Job::Flush {

@@ -513,6 +513,8 @@ pub struct CompactionSummary {
 pub enum WritePriority {
     /// Appends wait for it, so it starts at once.
     Urgent,
+    /// Large appends wait for it, and no small ones are expected, so it is flushed in large parts.
+    Bulk,
     /// Records of a follower that is behind: large parts for throughput, but few at a time however many partitions are behind.
     CatchUp,
     /// Nothing waits for it: small parts, one at a time.

@@ -39,7 +39,7 @@ pub mod stats;
 pub mod truncation;
 pub mod write_path;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -196,6 +196,8 @@ pub struct Shard {
     scrubbing: Scrubbing,
     cleaner: LogCleaner,
     tail_bytes: usize,
+    /// Partitions that may have records in memory which are also in their segments.
+    cached_partitions: BTreeSet<TopicPartition>,
     is_offline: bool,
     is_closing: bool,
     directory_removals: DirectoryRemovals,
@@ -290,6 +292,7 @@ impl Shard {
             scrubbing: Scrubbing::default(),
             cleaner: LogCleaner::new(clean_offsets),
             tail_bytes: 0,
+            cached_partitions: BTreeSet::new(),
             is_offline: false,
             is_closing: false,
             directory_removals: DirectoryRemovals::default(),

@@ -51,6 +51,9 @@ impl Shard {
         let mut disk_reads = Vec::new();
         let mut results = Vec::with_capacity(items.len());
         for (slot, mut item) in items.into_iter().enumerate() {
+            if let Some(partition) = self.partition_mut(item.partition) {
+                partition.last_read = Some(now.monotonic);
+            }
             let is_held_back = item.bytes_max == 0 && matches!(reader, Reader::Follower(_));
             item.bytes_max = item.bytes_max.min(bytes_left);
             let referral = match &reader {

@@ -280,6 +280,7 @@ impl Shard {
                 // Clients are about to return, so do not release the reserved space at once.
                 opened.last_append = now.monotonic;
                 self.tail_bytes += opened.memory_bytes();
+                self.cached_partitions.insert(id);
                 self.commits.wal.release_all(id);
                 self.finish_move(id);
                 PartitionState::Open(Box::new(opened))
@@ -337,6 +338,7 @@ impl Shard {
             PartitionState::Open(mut partition) => {
                 delay_ms = partition.config.file_delete_delay_ms;
                 self.tail_bytes -= partition.memory_bytes();
+                self.cached_partitions.remove(&id);
                 for append in partition.acks.release_all() {
                     self.complete_append(now, id, append, Err(AppendError::NotLeader), effects);
                 }

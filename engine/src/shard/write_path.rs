@@ -5,13 +5,16 @@
 //! the new extents. So large appends are written directly, and small ones go through the log. For those in between, the shard uses
 //! the [`Strategy`] that it has measured to be the fastest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::commit_strategy::{Strategy, StrategySelector};
-use crate::limits::{DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, SKIPPED_COMMITS_MAX};
+use crate::limits::{
+    BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, SKIPPED_COMMITS_MAX,
+    SMALL_APPENDS_EXPECTED_MS,
+};
 use crate::types::{Nanos, TopicPartition};
 
-/// The policy for joint commits, of which one runs at a time.
+/// The policy for joint commits, of which one runs at a time, and for the separate commits of large appends.
 #[derive(Debug, Default)]
 pub(super) struct WritePath {
     selector: StrategySelector,
@@ -19,6 +22,10 @@ pub(super) struct WritePath {
     started: Option<Nanos>,
     /// Partitions that the last joint commit has left out, and for how many commits in a row.
     skipped: BTreeMap<TopicPartition, u32>,
+    /// Partitions whose large appends are being committed on their own, except for followers that are behind.
+    separate: BTreeSet<TopicPartition>,
+    /// When the last joint commit ended.
+    ended: Option<Nanos>,
 }
 
 impl WritePath {
@@ -57,9 +64,29 @@ impl WritePath {
         self.is_serial() && self.skipped.contains_key(&id)
     }
 
+    /// Whether large appends wait for running writes before they are committed on their own.
+    pub fn delays_separate_writes(&self) -> bool {
+        !self.is_serial() && self.separate.len() >= BUSY_DISK_WRITES
+    }
+
+    /// Whether large writes would probably delay a joint commit.
+    pub fn expects_small_appends(&self, now: Nanos) -> bool {
+        self.started.is_some()
+            || self.ended.is_some_and(|ended| now.ms_since(ended) < SMALL_APPENDS_EXPECTED_MS)
+    }
+
     /// This many bytes of a partition are being committed on their own.
-    pub fn separate_write_started(&mut self, bytes: u64) {
+    pub fn separate_write_started(&mut self, id: TopicPartition, bytes: u64) {
+        // Smaller writes start at any time, so large ones could wait for them forever.
+        if bytes >= DIRECT_APPEND_BYTES_MAX {
+            self.separate.insert(id);
+        }
         self.selector.window.committed_bytes += bytes;
+    }
+
+    /// A write to the segments of a partition has succeeded or failed.
+    pub fn segment_write_ended(&mut self, id: TopicPartition) {
+        self.separate.remove(&id);
     }
 
     /// This many bytes of a partition are part of the joint commit that starts now.
@@ -75,11 +102,29 @@ impl WritePath {
     pub fn commit_ended(&mut self, now: Nanos) {
         let Some(started) = self.started.take() else { return };
         self.selector.window.busy_nanos += now.0.saturating_sub(started.0);
+        self.ended = Some(now);
         self.selector.update(now);
     }
 
     /// The segment files have grown by this many bytes.
     pub fn segments_written(&mut self, bytes: u64) {
         self.selector.window.segment_bytes += bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+
+    #[test]
+    fn small_writes_that_bypass_a_full_log_do_not_delay_large_ones() {
+        for (bytes, delays) in [(100, false), (DIRECT_APPEND_BYTES_MAX, true)] {
+            let mut path = WritePath::default();
+            for partition in 0..100 {
+                path.separate_write_started(TopicPartition { topic_id: Uuid(7), partition }, bytes);
+            }
+            assert_eq!(path.delays_separate_writes(), delays);
+        }
     }
 }

@@ -214,6 +214,11 @@ impl Wal {
         reached.next().map_or(0, |(_, flushes)| *flushes)
     }
 
+    /// All partitions that pin a file, starting with those of the oldest one.
+    pub fn pinned_by(&self) -> impl Iterator<Item = TopicPartition> {
+        self.oldest_pins.iter().map(|&(_, partition)| partition)
+    }
+
     /// Up to `count` partitions that pin the oldest full file.
     #[must_use]
     pub fn oldest_pinned_by(&self, count: usize) -> Vec<TopicPartition> {

@@ -10,7 +10,7 @@ use millrace_engine::types::{Nanos, Offset};
 
 use crate::shard::harness::{TestShard, batch, empty_log, partition};
 
-fn item(index: i32, offset: Offset) -> ReadItem {
+pub fn item(index: i32, offset: Offset) -> ReadItem {
     ReadItem {
         partition: partition(index),
         offset,
@@ -21,7 +21,7 @@ fn item(index: i32, offset: Offset) -> ReadItem {
     }
 }
 
-fn read(shard: &mut TestShard, number: u64, item: ReadItem) {
+pub fn read(shard: &mut TestShard, number: u64, item: ReadItem) {
     let read = Read {
         items: vec![item],
         bytes_max: 1 << 20,

@@ -10,6 +10,7 @@ mod harness;
 mod in_sync;
 mod inventory;
 mod leadership;
+mod memory;
 mod opening;
 mod retention;
 mod stages;

@@ -1,6 +1,6 @@
 //! How a shard commits the appends of many clients on disks with different limits. The time is simulated.
 
-use millrace_engine::limits::{SKIPPED_COMMITS_MAX, URGENT_FLUSH_BYTES};
+use millrace_engine::limits::{BUSY_DISK_WRITES, SKIPPED_COMMITS_MAX, URGENT_FLUSH_BYTES};
 use millrace_engine::memory::AlignedSlice;
 use millrace_engine::partition::commit::SegmentWrite;
 use millrace_engine::shard::event::{Job, WritePriority};
@@ -10,6 +10,7 @@ use crate::shard::harness::TestShard;
 const CLIENTS: u64 = 64;
 const BUSY_PARTITIONS: i32 = 6;
 const RECORD_BYTES: usize = 4_000;
+const LARGE_BYTES: usize = 128 * 1024;
 const S: u64 = 1_000_000_000;
 
 /// A disk that writes one thing at a time. A write takes as long as its bytes do, but at least the time of its kind. Nanoseconds.
@@ -142,5 +143,36 @@ fn background_flush_that_falls_behind_is_followed_by_an_urgent_one() {
             matches!(shard.pending_writes[..], [Job::Flush { priority, .. }] if priority == expected)
         );
         shard.complete_oldest_write(0);
+    }
+}
+
+#[test]
+fn large_appends_wait_for_a_busy_disk_and_then_start_together() {
+    let mut shard = TestShard::new(10);
+    for index in 0..9 {
+        shard.append(0, 1 + index as u64, &[(index, LARGE_BYTES)]);
+        shard.end_iteration(0);
+    }
+    assert_eq!(shard.pending_writes.len(), BUSY_DISK_WRITES);
+    shard.append(0, 100, &[(9, 10)]);
+    shard.end_iteration(0);
+    assert!(matches!(shard.pending_writes.pop(), Some(Job::Commit(_))), "small ones do not wait");
+    shard.complete_oldest_write(0);
+    shard.end_iteration(0);
+    assert_eq!(shard.pending_writes.len(), 8);
+}
+
+#[test]
+fn large_appends_are_flushed_in_large_parts_unless_small_ones_are_expected() {
+    let mut shard = TestShard::new(2);
+    shard.append(0, 1, &[(0, 10)]);
+    shard.commit_all(0);
+    for (at, expected) in [(S / 100, WritePriority::Urgent), (S, WritePriority::Bulk)] {
+        shard.append(at, at, &[(1, LARGE_BYTES)]);
+        shard.end_iteration(at);
+        assert!(
+            matches!(shard.pending_writes[..], [Job::Flush { priority, .. }] if priority == expected)
+        );
+        shard.commit_all(at);
     }
 }

@@ -18,7 +18,9 @@ pub(crate) async fn flush<E: Env>(
 ) -> Event {
     let permits = match options.priority {
         WritePriority::CatchUp => &storage.0.catch_up_writes,
-        WritePriority::Urgent | WritePriority::Background => &storage.0.write_permits,
+        WritePriority::Urgent | WritePriority::Bulk | WritePriority::Background => {
+            &storage.0.write_permits
+        }
     };
     let permit = permits.acquire().await;
     let written: Vec<WrittenSegment> = writes.iter().map(WrittenSegment::from).collect();

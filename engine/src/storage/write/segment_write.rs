@@ -3,9 +3,7 @@
 use std::io;
 
 use crate::io::{Env, File};
-use crate::limits::{
-    BACKGROUND_WRITE_BYTES, CATCH_UP_WRITE_BYTES, CHUNK_BYTES, SEGMENT_WRITE_BYTES,
-};
+use crate::limits::{BACKGROUND_WRITE_BYTES, BULK_WRITE_BYTES, CHUNK_BYTES, SEGMENT_WRITE_BYTES};
 use crate::memory::AlignedSlice;
 use crate::partition::commit::SegmentWrite;
 use crate::shard::event::{StorageError, WritePriority};
@@ -55,11 +53,7 @@ impl<E: Env> Storage<E> {
         options: WriteOptions,
     ) -> Result<(), StorageError> {
         let SegmentWrite { segment, position, slices, allocate, end, .. } = write;
-        let path = log_path(dir, segment);
-        let failed = |action| {
-            let path = path.clone();
-            move |error| storage_error(action, &path, error)
-        };
+        let failed = |action| move |error| storage_error(action, &log_path(dir, segment), error);
         let (is_empty, bytes) = (slices.is_empty(), AlignedSlice::total_len(&slices));
         // Also for an empty segment: its name preserves the end of a log whose other segments are deleted.
         let file = self.0.open_files.segment_or_create(dir, segment).await?;
@@ -100,7 +94,7 @@ impl<E: Env> Storage<E> {
         let priority = if self.is_stopping() { WritePriority::Urgent } else { options.priority };
         let part_bytes = match priority {
             WritePriority::Urgent => SEGMENT_WRITE_BYTES,
-            WritePriority::CatchUp => CATCH_UP_WRITE_BYTES,
+            WritePriority::Bulk | WritePriority::CatchUp => BULK_WRITE_BYTES,
             WritePriority::Background => BACKGROUND_WRITE_BYTES,
         };
         let mut slices = slices.into_iter().peekable();
@@ -111,7 +105,7 @@ impl<E: Env> Storage<E> {
             if flushes_parts && !is_flushed_later && !inject_fault!(AckBeforeSegmentFlush) {
                 let _turn = match priority {
                     WritePriority::Background => Some(self.0.background_writes.acquire().await),
-                    WritePriority::Urgent | WritePriority::CatchUp => None,
+                    WritePriority::Urgent | WritePriority::Bulk | WritePriority::CatchUp => None,
                 };
                 file.write_durably(position, part).await?;
             } else {

@@ -9,7 +9,7 @@ use crate::measure::latency::{LatencySummary, new_histogram};
 use crate::sys;
 
 const PING_BYTES: usize = 64;
-const STREAM_BYTES: usize = 128 << 10;
+const STREAM_BYTES: usize = 1 << 20;
 
 /// Runs `client` on this thread and `server` on another one, connected to each other.
 fn with_connection<T>(
@@ -53,18 +53,28 @@ pub fn round_trip_latency(duration: Duration) -> io::Result<LatencySummary> {
     )
 }
 
-/// Bytes per second in one direction.
-pub fn throughput(duration: Duration) -> io::Result<f64> {
+/// Data in one direction.
+pub struct Stream {
+    pub bytes_per_s: f64,
+    /// A broker needs about this much to serve consumers from memory.
+    pub send_cpu_s_per_gb: f64,
+}
+
+pub fn stream(duration: Duration) -> io::Result<Stream> {
     with_connection(
         |mut stream| {
             let (clock, end_ns) = (Clock::start(), duration.as_nanos() as u64);
             let buffer = vec![1; STREAM_BYTES];
-            let mut sent = 0_u64;
+            let (mut sent, before) = (0_u64, sys::thread_usage()?);
             while clock.now_ns() < end_ns && !sys::is_interrupted() {
                 stream.write_all(&buffer)?;
                 sent += buffer.len() as u64;
             }
-            Ok(sent as f64 / (clock.now_ns() as f64 / 1e9))
+            let cpu_us = sys::thread_usage()?.cpu_us - before.cpu_us;
+            Ok(Stream {
+                bytes_per_s: sent as f64 / (clock.now_ns() as f64 / 1e9),
+                send_cpu_s_per_gb: cpu_us as f64 * 1e3 / sent.max(1) as f64,
+            })
         },
         |mut stream| {
             let mut buffer = vec![0; STREAM_BYTES];

@@ -5,6 +5,7 @@ pub mod direct_io;
 pub mod disk;
 pub mod flushed_writes;
 pub mod loopback;
+mod wake_ups;
 
 use std::io;
 use std::path::Path;
@@ -32,14 +33,26 @@ pub struct Baseline {
     pub disk_flushed_bytes_per_s: f64,
     #[serde(default)]
     pub disk_flushed_writes: Vec<FlushedWrites>,
+    /// Flushed writes to blocks that were not written before, 2 MiB in flight.
+    #[serde(default)]
+    pub disk_append_bytes_per_s: f64,
     /// A direct write of 4 KiB followed by a flush.
     pub disk_flush_4k_us: LatencySummary,
     /// A direct write of 128 KiB followed by a flush.
     pub disk_flush_128k_us: LatencySummary,
+    /// How late sleeping threads wake up.
+    #[serde(default)]
+    pub wake_up_idle_us: LatencySummary,
+    /// The same while another thread writes and flushes 4 KiB at a time.
+    #[serde(default)]
+    pub wake_up_flushing_us: LatencySummary,
     /// 64 bytes in each direction over TCP.
     pub loopback_round_trip_us: LatencySummary,
-    /// One connection, one direction, writes of 128 KiB.
+    /// One connection, one direction, writes of 1 MiB.
     pub loopback_bytes_per_s: f64,
+    /// CPU time of the thread that sends them.
+    #[serde(default)]
+    pub loopback_send_cpu_s_per_gb: f64,
     /// CRC-32C over 128 KiB, one core.
     pub crc32c_bytes_per_s: f64,
     /// A copy larger than the CPU caches, one core.
@@ -67,6 +80,7 @@ pub fn measure(
             unless_interrupted(|| flushed_writes::measure(directory, *pattern, duration))
         })
         .collect::<io::Result<Vec<_>>>()?;
+    let stream = unless_interrupted(|| loopback::stream(duration))?;
     Ok(Baseline {
         disk_flushed_bytes_per_s: flushed_writes::limit(&disk_flushed_writes),
         disk_flushed_writes,
@@ -74,10 +88,16 @@ pub fn measure(
         directory: directory.display().to_string(),
         file_system: crate::target::filesystem::filesystem_type(directory).unwrap_or_default(),
         disk_sequential_bytes_per_s: throughput_of(disk::sequential_throughput)?,
+        disk_append_bytes_per_s: throughput_of(disk::append_throughput)?,
         disk_flush_4k_us: flush_latency(4 << 10)?,
         disk_flush_128k_us: flush_latency(128 << 10)?,
         loopback_round_trip_us: unless_interrupted(|| loopback::round_trip_latency(duration))?,
-        loopback_bytes_per_s: throughput_of(|_, duration| loopback::throughput(duration))?,
+        loopback_bytes_per_s: stream.bytes_per_s,
+        loopback_send_cpu_s_per_gb: stream.send_cpu_s_per_gb,
+        wake_up_idle_us: wake_ups::latency_during(duration, || Ok(()))?,
+        wake_up_flushing_us: wake_ups::latency_during(duration, || {
+            flush_latency(4 << 10).map(drop)
+        })?,
         crc32c_bytes_per_s: throughput_of(|_, duration| Ok(crc_throughput(duration)))?,
         copy_bytes_per_s: throughput_of(|_, duration| Ok(copy_throughput(duration)))?,
     })
@@ -120,14 +140,14 @@ fn copy_throughput(duration: Duration) -> f64 {
 }
 
 pub fn format_lines(baseline: &Baseline) -> Vec<String> {
+    let percentiles = |name: &str, summary: &LatencySummary| {
+        let [p50, p99, p999, max] =
+            [summary.p50, summary.p99, summary.p999, summary.max].map(format::micros);
+        format!("{name:<34} p50 {p50:<9} p99 {p99:<9} p99.9 {p999:<9} max {max:<9}")
+    };
     let latency = |name: &str, summary: &LatencySummary| {
-        format!(
-            "{name:<34} p50 {:<9} p99 {:<9} max {:<9} {:.0}/s",
-            format::micros(summary.p50),
-            format::micros(summary.p99),
-            format::micros(summary.max),
-            if summary.mean > 0.0 { 1e6 / summary.mean } else { 0.0 }
-        )
+        let rate = if summary.mean > 0.0 { 1e6 / summary.mean } else { 0.0 };
+        format!("{} {rate:.0}/s", percentiles(name, summary))
     };
     let mut lines = vec![
         format!("disk at {} ({})", baseline.directory, baseline.file_system),
@@ -144,13 +164,21 @@ pub fn format_lines(baseline: &Baseline) -> Vec<String> {
     ];
     lines.extend(baseline.disk_flushed_writes.iter().map(format_flushed_writes));
     lines.extend([
-        latency("direct 4 KiB write and flush", &baseline.disk_flush_4k_us),
-        latency("direct 128 KiB write and flush", &baseline.disk_flush_128k_us),
-        latency("loopback round trip, 64 bytes", &baseline.loopback_round_trip_us),
         format!(
             "{:<34} {}",
+            "flushed appends, 256 KiB x 8",
+            format::byte_rate(baseline.disk_append_bytes_per_s)
+        ),
+        latency("direct 4 KiB write and flush", &baseline.disk_flush_4k_us),
+        latency("direct 128 KiB write and flush", &baseline.disk_flush_128k_us),
+        percentiles("wake-up, idle disk", &baseline.wake_up_idle_us),
+        percentiles("wake-up, during flushes", &baseline.wake_up_flushing_us),
+        latency("loopback round trip, 64 bytes", &baseline.loopback_round_trip_us),
+        format!(
+            "{:<34} {}, sender CPU {:.2} s/GB",
             "loopback, one connection",
-            format::byte_rate(baseline.loopback_bytes_per_s)
+            format::byte_rate(baseline.loopback_bytes_per_s),
+            baseline.loopback_send_cpu_s_per_gb
         ),
         format!("{:<34} {}", "CRC-32C, one core", format::byte_rate(baseline.crc32c_bytes_per_s)),
         format!("{:<34} {}", "memory copy, one core", format::byte_rate(baseline.copy_bytes_per_s)),

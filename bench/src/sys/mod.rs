@@ -15,4 +15,4 @@ pub use disk::sync_disks;
 pub use epoll::{Poll, PollEvent};
 pub use signal::{Signal, install_signal_handlers, is_interrupted, send_signal};
 pub use timer::minimize_timer_slack;
-pub use usage::{Rusage, children_usage, process_usage};
+pub use usage::{Rusage, children_usage, process_usage, thread_usage};

@@ -17,6 +17,10 @@ pub fn process_usage() -> io::Result<Rusage> {
     getrusage(libc::RUSAGE_SELF)
 }
 
+pub fn thread_usage() -> io::Result<Rusage> {
+    getrusage(libc::RUSAGE_THREAD)
+}
+
 /// Sums over all child processes that have ended.
 pub fn children_usage() -> io::Result<Rusage> {
     getrusage(libc::RUSAGE_CHILDREN)

@@ -16,7 +16,7 @@ macro_rules! scenarios {
 
 scenarios! {
     "producers-1", "producers-4", "producers-50", "producers-400",
-    "bulk-produce", "small-produce",
+    "bulk-produce", "heavy-produce", "small-produce",
     "keyed-small", "partitions-1000", "catch-up", "retention", "slow-consumer",
     "kill", "disk-full", "soak",
 }

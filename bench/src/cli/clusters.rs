@@ -11,8 +11,8 @@ use super::load::LoadArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::{RunningTarget, TargetSpec, switch_to};
 use crate::replication::{catch_up, idle};
-use crate::report::clusters::{ClustersReport, WorkloadRow};
-use crate::result::RunResult;
+use crate::report::clusters::ClustersReport;
+use crate::report::workload_row::WorkloadRow;
 use crate::result::notes::disk_limit_note;
 use crate::session::SessionError;
 use crate::units::parse::{self, Rate};
@@ -26,7 +26,7 @@ const BROKERS: u16 = 3;
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
 pub struct ClustersArgs {
-    /// Clusters to start: millrace, kafka or kafka:flush.
+    /// Clusters to start: millrace, millrace:PROGRAM, kafka or kafka:flush.
     #[arg(value_name = "TARGET", default_values = ["millrace", "kafka"])]
     targets: Vec<TargetSpec>,
     /// Runs of each workload with each cluster. The table shows the medians. 0 skips them.
@@ -141,26 +141,8 @@ impl ClustersArgs {
     ) -> Result<(), CompareError> {
         self.common.warm_up(targets, loads, self.initial_warmup)?;
         for (name, load) in loads {
-            let mut results: Vec<Vec<RunResult>> = vec![Vec::new(); targets.len()];
-            for run in 0..self.runs {
-                for side in 0..targets.len() {
-                    // Slow changes of the machine affect both equally if the order alternates.
-                    let side = if run % 2 == 0 { side } else { targets.len() - 1 - side };
-                    if sys::is_interrupted() {
-                        return Ok(());
-                    }
-                    switch_to(targets, side, true)?;
-                    terminal::print_line(&format!(
-                        "{name}, run {}: {}",
-                        run + 1,
-                        targets[side].label
-                    ));
-                    let result = self.common.measure(&targets[side], load)?;
-                    if result.incomplete_reason.is_none() {
-                        results[side].push(result);
-                    }
-                }
-            }
+            let results =
+                self.common.measure_in_turn(targets, (name, load), self.runs, |_| Ok(()))?;
             let rows = targets.iter().zip(&results);
             report.workloads.extend(
                 rows.filter_map(|(target, runs)| WorkloadRow::new(name, &target.label, runs)),

@@ -38,7 +38,7 @@ Exit status: 0 success, 1 failure, 2 wrong usage, 4 interrupted or ended early."
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, args_override_self = true)]
 pub struct CompareArgs {
-    /// Two targets: HOST:PORT, millrace, kafka or kafka:flush. --millrace and --kafka count as targets.
+    /// Two targets: HOST:PORT, millrace, millrace:PROGRAM, kafka or kafka:flush. --millrace and --kafka count as targets.
     #[arg(value_name = "TARGET")]
     targets: Vec<TargetSpec>,
     /// Start a millrace broker as a target.

@@ -8,7 +8,7 @@ use clap::{Args, Parser};
 use super::compare::CompareError;
 use super::load::LoadArgs;
 use super::side_by_side::SideBySideArgs;
-use super::target::{RunningTarget, TargetSpec, switch_to};
+use super::target::{RunningTarget, TargetSpec};
 use super::workload_file;
 use crate::report::disk_limits::{DiskLimitsRow, format_table};
 use crate::result::notes::disk_limit_note;
@@ -16,23 +16,25 @@ use crate::scenario::SCENARIOS;
 use crate::session::SessionError;
 use crate::target::disk_limit::DiskLimit;
 use crate::units::parse;
-use crate::{sys, terminal};
 
 /// A default volume of the large cloud providers.
 const CLOUD_VOLUME: DiskLimit = DiskLimit { bytes_per_s: 125_000_000, operations_per_s: 3000 };
-const WORKLOADS: [&str; 2] = ["bulk-produce", "small-produce"];
+const WORKLOADS: [&str; 3] = ["bulk-produce", "heavy-produce", "small-produce"];
 const LOCAL_DISK: &str = "local";
 const LIMITED_DISK: &str = "limited";
 
 /// Compares brokers with the limit of the disk, on the local disk and on a simulated cloud volume. Prints a table of the
-/// throughput, latency, write amplification and CPU time of the scenarios bulk-produce and small-produce. Takes about
-/// five minutes, and needs root.
+/// throughput, latency, write amplification and CPU time of the scenarios bulk-produce, heavy-produce and small-produce. Takes
+/// about fifteen minutes, and needs root.
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
 pub struct DiskLimitsArgs {
-    /// Targets to start: millrace, kafka or kafka:flush.
+    /// Targets to start: millrace, millrace:PROGRAM, kafka or kafka:flush.
     #[arg(value_name = "TARGET", default_values = ["millrace", "kafka", "kafka:flush"])]
     targets: Vec<TargetSpec>,
+    /// Runs of each workload with each target. The table shows the medians.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    runs: u16,
     /// Length of each measured window.
     #[arg(long, default_value = "6s", value_parser = parse::duration)]
     duration: Duration,
@@ -95,19 +97,15 @@ impl DiskLimitsArgs {
         rows: &mut Vec<DiskLimitsRow>,
     ) -> Result<(), CompareError> {
         for (name, load) in loads {
-            let disk_bytes_per_s = self.common.disk_bytes_per_s(&targets[0])?;
-            for side in 0..targets.len() {
-                if sys::is_interrupted() {
-                    return Ok(());
-                }
-                switch_to(targets, side, true)?;
-                let target = &targets[side];
-                terminal::print_line(&format!("{disk} disk, {name}: {}", target.label));
-                let result = self.common.measure(target, load)?;
-                if result.incomplete_reason.is_none() {
-                    let names = [disk, name, &target.label].map(str::to_owned);
-                    rows.push(DiskLimitsRow::new(names, &result, disk_bytes_per_s));
-                }
+            let mut limits = Vec::new();
+            let measure_limit = |target: &RunningTarget| {
+                self.common.disk_bytes_per_s(target).map(|limit| limits.push(limit))
+            };
+            let title = format!("{disk} disk, {name}");
+            let results =
+                self.common.measure_in_turn(targets, (&title, load), self.runs, measure_limit)?;
+            for (target, runs) in targets.iter().zip(&results) {
+                rows.extend(DiskLimitsRow::new([disk, name, &target.label], runs, &limits));
             }
         }
         Ok(())

@@ -333,7 +333,9 @@ impl LoadArgs {
             linger_ns: 0,
             acks: -1,
             idempotent: false,
-            consumers: 0,
+            // A window is meant to be in memory, and millrace caches little of partitions without readers.
+            consumers: matches!(self.read_from, ReadFrom::Window(_)).into(),
+            read_from: ReadFrom::Latest,
             groups: 0,
             warmup_ns: 0,
             duration_ns: u64::MAX / 4,

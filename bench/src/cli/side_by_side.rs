@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::compare::CompareError;
 use super::load::LoadArgs;
-use super::target::{RunningTarget, StartArgs, switch_to};
+use super::target::{RunningTarget, StartArgs, await_idle_disks, switch_to};
 use crate::baseline::{self, flushed_writes};
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::save;
@@ -62,14 +62,38 @@ impl SideBySideArgs {
         Ok(())
     }
 
-    pub fn measure(
-        &self,
-        target: &RunningTarget,
-        load: &LoadArgs,
-    ) -> Result<RunResult, CompareError> {
+    fn measure(&self, target: &RunningTarget, load: &LoadArgs) -> Result<RunResult, CompareError> {
         let measured = target.session(load, self.client_core).measure(|_| ());
         let label = target.label.clone();
         Ok(measured.map_err(|source| CompareError::Run { label, source })?.result)
+    }
+
+    /// Runs a workload `runs` times on each target, and returns the complete results by target. Calls `before_each` before each run.
+    pub fn measure_in_turn(
+        &self,
+        targets: &mut [RunningTarget],
+        (name, load): (&str, &LoadArgs),
+        runs: u16,
+        mut before_each: impl FnMut(&RunningTarget) -> Result<(), StartError>,
+    ) -> Result<Vec<Vec<RunResult>>, CompareError> {
+        let mut results = vec![Vec::new(); targets.len()];
+        for run in 1..=runs {
+            for side in 0..targets.len() {
+                // Slow changes of the machine affect all targets equally if the order alternates.
+                let side = if run % 2 == 1 { side } else { targets.len() - 1 - side };
+                if sys::is_interrupted() {
+                    return Ok(results);
+                }
+                switch_to(targets, side, true)?;
+                terminal::print_line(&format!("{name}, run {run}: {}", targets[side].label));
+                before_each(&targets[side])?;
+                let result = self.measure(&targets[side], load)?;
+                if result.incomplete_reason.is_none() {
+                    results[side].push(result);
+                }
+            }
+        }
+        Ok(results)
     }
 
     /// What the disk of a broker can write and flush. An unlimited disk is measured each time, because disks of virtual machines
@@ -83,6 +107,7 @@ impl SideBySideArgs {
             |pattern| flushed_writes::measure(directory, pattern, baseline::QUICK_DURATION);
         let measured: Result<Vec<_>, _> =
             flushed_writes::fastest_patterns().into_iter().map(measure).collect();
+        await_idle_disks();
         Ok(flushed_writes::limit(&measured.map_err(io_error("cannot measure the disk"))?))
     }
 

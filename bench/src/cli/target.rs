@@ -64,8 +64,8 @@ pub struct StartArgs {
 pub enum TargetSpec {
     /// An existing broker.
     Address(String),
-    /// A millrace that this program starts.
-    Millrace,
+    /// A millrace that this program starts, with the path of its program if that is not the usual one.
+    Millrace(Option<PathBuf>),
     /// An Apache Kafka that this program starts.
     Kafka(FlushPolicy),
 }
@@ -73,16 +73,21 @@ pub enum TargetSpec {
 impl FromStr for TargetSpec {
     type Err = String;
 
-    /// `millrace`, `kafka`, `kafka:flush` or `HOST:PORT`.
+    /// `millrace`, `millrace:PROGRAM`, `kafka`, `kafka:flush` or `HOST:PORT`.
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
-            "millrace" => Ok(Self::Millrace),
+            "millrace" => Ok(Self::Millrace(None)),
             "kafka" | "kafka:default" => Ok(Self::Kafka(FlushPolicy::Default)),
             "kafka:flush" => Ok(Self::Kafka(FlushPolicy::EveryAppend)),
             _ if text.split(',').all(|one| is_address(one.trim())) => {
                 Ok(Self::Address(text.to_owned()))
             }
-            _ => Err("expected HOST:PORT, millrace, kafka or kafka:flush".into()),
+            _ if let Some(program) = text.strip_prefix("millrace:")
+                && !program.is_empty() =>
+            {
+                Ok(Self::Millrace(Some(program.into())))
+            }
+            _ => Err("expected HOST:PORT, millrace, millrace:PROGRAM, kafka or kafka:flush".into()),
         }
     }
 }
@@ -147,7 +152,7 @@ pub fn target_pair(
 ) -> Result<[TargetSpec; 2], StartError> {
     let mut targets = arguments.to_vec();
     if millrace {
-        targets.push(TargetSpec::Millrace);
+        targets.push(TargetSpec::Millrace(None));
     }
     targets.extend(kafka.map(TargetSpec::Kafka));
     targets.try_into().map_err(|targets: Vec<_>| {
@@ -164,8 +169,6 @@ pub fn switch_to(
     side: usize,
     pause_others: bool,
 ) -> Result<(), StartError> {
-    // Dirty pages of the previous run must not be written during the next one.
-    sys::sync_disks();
     for (index, target) in targets.iter_mut().enumerate() {
         let Some(broker) = &mut target.broker else { continue };
         if index == side {
@@ -174,8 +177,14 @@ pub fn switch_to(
             broker.suspend().map_err(io_error("cannot suspend a broker"))?;
         }
     }
-    sleep(Duration::from_millis(500));
+    await_idle_disks();
     Ok(())
+}
+
+/// Dirty pages of one measurement must not be written during the next one.
+pub fn await_idle_disks() {
+    sys::sync_disks();
+    sleep(Duration::from_millis(500));
 }
 
 impl StartArgs {
@@ -230,8 +239,8 @@ impl StartArgs {
             _ if let Some(brokers) = self.cluster => {
                 self.open_cluster(target, brokers, &directory)?
             }
-            TargetSpec::Millrace => Millrace {
-                program: self.millrace_program.as_deref(),
+            TargetSpec::Millrace(_) => Millrace {
+                program: self.program(target),
                 directory: &directory,
                 overrides: &self.millrace_override,
                 core: self.broker_core,
@@ -249,8 +258,19 @@ impl StartArgs {
         if let Some(limit) = self.disk_limit {
             broker.limit_disk(limit)?;
         }
+        if let TargetSpec::Millrace(Some(program)) = target {
+            broker.label = format!("{} ({})", broker.label, program.display());
+        }
         let (label, address) = (broker.label.clone(), broker.address.clone());
         Ok(RunningTarget { label, address, broker: Some(broker) })
+    }
+
+    /// The millrace program of a target, if one was chosen.
+    fn program<'a>(&'a self, target: &'a TargetSpec) -> Option<&'a Path> {
+        match target {
+            TargetSpec::Millrace(Some(program)) => Some(program),
+            _ => self.millrace_program.as_deref(),
+        }
     }
 
     fn open_cluster(
@@ -267,7 +287,7 @@ impl StartArgs {
                 (flush_policy.label(), cluster::kafka_flags(), overrides)
             }
             _ => {
-                let program = self.millrace_program.clone();
+                let program = self.program(target).map(Path::to_owned);
                 let program = program.map_or_else(default_program, Ok)?;
                 let kind = cluster::millrace_flags(&program);
                 ("millrace".to_owned(), kind, self.millrace_override.clone())
@@ -307,7 +327,7 @@ impl TargetArgs {
     pub fn open(&self) -> Result<RunningTarget, StartError> {
         let target = match (&self.bootstrap, self.millrace, self.kafka) {
             (Some(address), ..) => TargetSpec::Address(address.clone()),
-            (None, true, _) => TargetSpec::Millrace,
+            (None, true, _) => TargetSpec::Millrace(None),
             (None, false, Some(flush_policy)) => TargetSpec::Kafka(flush_policy),
             (None, false, None) => {
                 return Err(StartError::Usage(
@@ -316,5 +336,20 @@ impl TargetArgs {
             }
         };
         self.start.open(&target, "target")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn program_of_a_target_is_distinguished_from_a_port() {
+        assert_eq!(
+            "millrace:old/millrace".parse(),
+            Ok(TargetSpec::Millrace(Some("old/millrace".into())))
+        );
+        assert_eq!("millrace:9092".parse(), Ok(TargetSpec::Address("millrace:9092".into())));
+        assert!("millrace:".parse::<TargetSpec>().is_err());
     }
 }

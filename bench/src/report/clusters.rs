@@ -3,24 +3,8 @@
 use serde::Serialize;
 
 use super::table;
-use crate::compare::stats::median;
-use crate::result::RunResult;
+use super::workload_row::WorkloadRow;
 use crate::units::format;
-
-/// The medians of all runs of one workload with one cluster.
-#[derive(Debug, Serialize)]
-pub struct WorkloadRow {
-    pub workload: String,
-    pub target: String,
-    /// A median. All other values of a workload are medians as well.
-    pub bytes_per_s: f64,
-    pub p50_us: f64,
-    pub p99_us: f64,
-    /// Of all brokers together.
-    pub cpu_s_per_gb: Option<f64>,
-    /// Of all brokers together, per produced byte.
-    pub write_amplification: Option<f64>,
-}
 
 /// A follower that was suspended while the others wrote.
 #[derive(Debug, Serialize)]
@@ -55,25 +39,6 @@ pub struct ClustersReport {
 }
 
 impl WorkloadRow {
-    /// `None` without complete runs.
-    pub fn new(workload: &str, target: &str, runs: &[RunResult]) -> Option<Self> {
-        let median_of = |read: &dyn Fn(&RunResult) -> Option<f64>| {
-            median(&runs.iter().filter_map(read).collect::<Vec<_>>())
-        };
-        let produce = |read: fn(&crate::result::ProduceStats) -> f64| {
-            median_of(&|run: &RunResult| run.produce.as_ref().map(read))
-        };
-        Some(Self {
-            workload: workload.into(),
-            target: target.into(),
-            bytes_per_s: produce(|produce| produce.traffic.bytes_per_s)?,
-            p50_us: produce(|produce| produce.latency_us.p50)?,
-            p99_us: produce(|produce| produce.latency_us.p99)?,
-            cpu_s_per_gb: median_of(&|run| run.broker.cpu_s_per_gb),
-            write_amplification: median_of(&|run| run.broker.write_amplification),
-        })
-    }
-
     fn cells(&self) -> [String; 7] {
         let optional =
             |value: Option<f64>| value.map_or("unknown".into(), |value| format!("{value:.2}"));
@@ -174,6 +139,7 @@ mod tests {
             p50_us: 1_000.0,
             p99_us: 5_000.0,
             cpu_s_per_gb,
+            cpu_us_per_request: None,
             write_amplification: Some(3.0),
         };
         let workloads =

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::table;
+use super::workload_row::WorkloadRow;
 use crate::compare::stats::median;
 use crate::result::RunResult;
 use crate::units::format;
@@ -11,58 +12,45 @@ use crate::units::format;
 #[derive(Debug, Serialize)]
 pub struct DiskLimitsRow {
     pub disk: String,
-    pub workload: String,
-    pub target: String,
-    pub bytes_per_s: f64,
+    #[serde(flatten)]
+    pub medians: WorkloadRow,
     /// What the disk can write and flush. Null if the target was not limited by it.
     pub limit_bytes_per_s: Option<f64>,
-    /// Bytes written to the disk per produced byte.
-    pub write_amplification: Option<f64>,
-    pub p50_us: f64,
-    pub p99_us: f64,
-    pub cpu_s_per_gb: Option<f64>,
-    pub cpu_us_per_request: Option<f64>,
 }
 
 impl DiskLimitsRow {
-    /// `disk_bytes_per_s` is the limit of the disk.
+    /// `limits` are the measurements of the disk between the runs, in bytes per second. `None` without complete runs.
     pub fn new(
-        [disk, workload, target]: [String; 3],
-        result: &RunResult,
-        disk_bytes_per_s: f64,
-    ) -> Self {
-        let latency = result.produce.as_ref().map(|produce| produce.latency_us).unwrap_or_default();
-        let is_exempt = result.target.disk_limit.is_some_and(|limit| !limit.includes_page_cache)
-            && result.target.durability.guarantee == "page-cache";
-        Self {
-            disk,
-            workload,
-            target,
-            bytes_per_s: result.produce.as_ref().map_or(0.0, |produce| produce.traffic.bytes_per_s),
-            limit_bytes_per_s: (!is_exempt).then_some(disk_bytes_per_s),
-            write_amplification: result.broker.write_amplification,
-            p50_us: latency.p50,
-            p99_us: latency.p99,
-            cpu_s_per_gb: result.broker.cpu_s_per_gb,
-            cpu_us_per_request: result.broker.cpu_us_per_request,
-        }
+        [disk, workload, target]: [&str; 3],
+        runs: &[RunResult],
+        limits: &[f64],
+    ) -> Option<Self> {
+        let summary = &runs.first()?.target;
+        let is_exempt = summary.disk_limit.is_some_and(|limit| !limit.includes_page_cache)
+            && summary.durability.guarantee == "page-cache";
+        Some(Self {
+            disk: disk.into(),
+            medians: WorkloadRow::new(workload, target, runs)?,
+            limit_bytes_per_s: median(limits).filter(|_| !is_exempt),
+        })
     }
 
     fn cells(&self) -> [String; 9] {
-        let share = |limit: f64| format!("{:.2}", self.bytes_per_s / limit.max(1.0));
+        let medians = &self.medians;
+        let share = |limit: f64| format!("{:.2}", medians.bytes_per_s / limit.max(1.0));
         let optional = |value: Option<f64>, unit: &str| {
             value.map_or_else(|| "unknown".into(), |value| format!("{value:.2}{unit}"))
         };
         [
             self.disk.clone(),
-            self.workload.clone(),
-            self.target.clone(),
-            format!("{:.0}", self.bytes_per_s / 1e6),
+            medians.workload.clone(),
+            medians.target.clone(),
+            format!("{:.0}", medians.bytes_per_s / 1e6),
             self.limit_bytes_per_s.map_or_else(|| "not limited".into(), share),
-            optional(self.write_amplification, ""),
-            format!("{} / {}", format::micros(self.p50_us), format::micros(self.p99_us)),
-            optional(self.cpu_s_per_gb, " s/GB"),
-            optional(self.cpu_us_per_request, " us"),
+            optional(medians.write_amplification, ""),
+            format!("{} / {}", format::micros(medians.p50_us), format::micros(medians.p99_us)),
+            optional(medians.cpu_s_per_gb, " s/GB"),
+            optional(medians.cpu_us_per_request, " us"),
         ]
     }
 }
@@ -82,13 +70,15 @@ const HEADER: [&str; 9] = [
 /// A Markdown table with one line per row, and for each disk and workload the limit of the disk.
 pub fn format_table(rows: &[DiskLimitsRow]) -> Vec<String> {
     let mut cells = vec![HEADER.map(str::to_owned)];
-    for group in rows.chunk_by(|a, b| (&a.disk, &a.workload) == (&b.disk, &b.workload)) {
+    for group in
+        rows.chunk_by(|a, b| (&a.disk, &a.medians.workload) == (&b.disk, &b.medians.workload))
+    {
         cells.extend(group.iter().map(DiskLimitsRow::cells));
         let limits: Vec<f64> = group.iter().filter_map(|row| row.limit_bytes_per_s).collect();
         if let (Some(first), Some(limit)) = (group.first(), median(&limits)) {
             let mut line = [const { String::new() }; 9];
             line[0].clone_from(&first.disk);
-            line[1].clone_from(&first.workload);
+            line[1].clone_from(&first.medians.workload);
             line[2] = "limit of the disk".into();
             line[3] = format!("{:.0}", limit / 1e6);
             cells.push(line);
@@ -102,18 +92,17 @@ mod tests {
     use super::*;
 
     fn row(target: &str, bytes_per_s: f64, limit_bytes_per_s: Option<f64>) -> DiskLimitsRow {
-        DiskLimitsRow {
-            disk: "local".into(),
+        let medians = WorkloadRow {
             workload: "bulk-produce".into(),
             target: target.into(),
             bytes_per_s,
-            limit_bytes_per_s,
             write_amplification: Some(1.04),
             p50_us: 1500.0,
             p99_us: 20_000.0,
             cpu_s_per_gb: Some(0.5),
             cpu_us_per_request: None,
-        }
+        };
+        DiskLimitsRow { disk: "local".into(), medians, limit_bytes_per_s }
     }
 
     #[test]

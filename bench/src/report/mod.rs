@@ -8,3 +8,4 @@ pub mod live;
 pub mod save;
 pub mod table;
 pub mod text;
+pub mod workload_row;

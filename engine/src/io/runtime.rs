@@ -14,7 +14,6 @@ use super::host_check::{StartError, check_io_uring_support};
 use super::ring::reactor::{ShardTask, start_reactor};
 use super::ring::{Ring, RingEnv, RingOptions, RingWaker};
 use super::task_panic::exit_after_panic;
-use crate::limits::CHUNK_BYTES;
 use crate::memory::Pool;
 use crate::types::ShardId;
 
@@ -35,9 +34,6 @@ pub struct ShardSpec {
     pub ring: RingOptions,
     /// Free memory that the shard's pool keeps for reuse, in bytes.
     pub pool_bytes_max: usize,
-    /// Memory that the pool allocates and touches before the shard starts, in bytes. At most
-    /// `pool_bytes_max`.
-    pub prefault_bytes: usize,
     waker: Arc<RingWaker>,
 }
 
@@ -53,7 +49,6 @@ impl ShardSpec {
             core,
             ring: RingOptions::default(),
             pool_bytes_max: 64 << 20,
-            prefault_bytes: 0,
             waker: Arc::new(RingWaker::new()?),
         })
     }
@@ -135,21 +130,7 @@ fn build_env(spec: &ShardSpec) -> Result<RingEnv, StartError> {
     let ring = Ring::new(spec.ring, spec.waker())
         .map_err(|source| StartError::from_ring_setup(spec.shard, source))?;
     let pool = Pool::new(spec.pool_bytes_max);
-    prefault(&pool, spec.prefault_bytes.min(spec.pool_bytes_max));
     Ok(RingEnv::new(spec.shard, ring, pool))
-}
-
-/// Makes the pool own memory that is backed by physical pages. On a virtual machine the first access to a
-/// page costs many times as much as later ones.
-fn prefault(pool: &Arc<Pool>, bytes: usize) {
-    let chunks: Vec<_> = (0..bytes / CHUNK_BYTES)
-        .map(|_| {
-            let mut chunk = pool.chunk();
-            chunk.append(&[0; CHUNK_BYTES]);
-            chunk
-        })
-        .collect();
-    drop(chunks);
 }
 
 /// The body of a shard's thread. Reports through `started` whether the shard could start.

@@ -12,7 +12,6 @@ use crate::io::ring::{Listener, RingEnv, RingWaker, Stream};
 use crate::io::runtime::{Runtime, ShardSpec};
 use crate::io::shard_queue::shard_queue;
 use crate::io::{Env, Wake};
-use crate::limits::CHUNK_BYTES;
 use crate::types::Nanos;
 
 #[test]
@@ -194,18 +193,4 @@ fn shard_ends_with_its_main_task_despite_operations_in_flight() {
             submit_all(&env).await;
         });
     }
-}
-
-#[test]
-fn prefaulted_memory_is_free_at_start() {
-    let mut spec = ShardSpec::new(0, None).unwrap();
-    spec.prefault_bytes = 4 << 20;
-    let (sender, result) = std::sync::mpsc::channel();
-    let main = async move |env: RingEnv| {
-        let chunk = env.pool().chunk();
-        sender.send((env.shard(), env.pool().used_bytes())).unwrap();
-        drop(chunk);
-    };
-    Runtime::start(vec![(spec, main)]).unwrap().join();
-    assert_eq!(result.recv().unwrap(), (0, CHUNK_BYTES));
 }

@@ -24,12 +24,12 @@ pub(super) enum Strategy {
 
 impl Strategy {
     /// Decides between strategies with about the same throughput, as when clients send at a constant rate. Writing once is better than
-    /// writing twice, and appends wait less if partitions do not take turns.
+    /// writing twice, and appends wait less if partitions do not take turns. The margin over the log exceeds the usual noise of a window.
     const fn bonus_percent(self) -> u64 {
         match self {
             Self::Log => 0,
-            Self::Direct => 8,
-            Self::LargestFirst => 6,
+            Self::Direct => 17,
+            Self::LargestFirst => 15,
         }
     }
 }

@@ -192,7 +192,7 @@ impl Session {
     /// directly into the buffer of the frame once its size is known.
     #[must_use]
     pub fn receive_bytes_max(&self) -> u32 {
-        if self.last_frame_bytes > FRAME_INITIAL_BYTES && self.received.is_empty() {
+        if self.last_frame_bytes > SIZE_BYTES + FRAME_INITIAL_BYTES && self.received.is_empty() {
             LARGE_FRAME_START_BYTES
         } else {
             u32::MAX

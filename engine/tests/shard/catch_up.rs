@@ -36,10 +36,7 @@ fn follower_fetches_ahead_of_its_disk_only_while_it_is_behind_and_within_a_limit
     shard.commit_all(1);
     assert!(shard.replies.remove(&1).is_some());
     assert!(!replicate(&mut shard, 4, 5), "the next fetch acknowledges these records");
-    assert!(matches!(
-        shard.pending_writes[..],
-        [Job::Flush { priority: WritePriority::Urgent, .. }]
-    ));
+    assert!(matches!(shard.pending_writes[..], [Job::Flush { priority: WritePriority::Bulk, .. }]));
 }
 
 #[test]

@@ -54,10 +54,12 @@ pub fn use_all_processors() -> io::Result<()> {
 /// # Errors
 /// The error of the system call that failed.
 pub fn use_idle_processors() -> io::Result<()> {
+    // In the other order, the thread could starve on the processor of a busy shard.
+    let unpinned = use_all_processors();
     let parameters = libc::sched_param { sched_priority: 0 };
     // SAFETY: the parameters are valid during the call.
     checked(unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const parameters) })?;
-    use_all_processors()
+    unpinned
 }
 
 /// Returns 64 bits from `getrandom(2)`.

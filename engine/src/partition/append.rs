@@ -135,7 +135,7 @@ impl<W> Partition<W> {
         let mut head = *head;
         let mut header = validated.header;
         if let Some((kind, max_timestamp)) = validated.restamp {
-            stamp_timestamps(&mut head, body, kind, max_timestamp);
+            stamp_timestamps(&mut head, body.len(), kind, max_timestamp);
             header.max_timestamp = max_timestamp;
         }
         let log_append_time_ms = validated.log_append_time.unwrap_or(-1);

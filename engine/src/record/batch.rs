@@ -222,14 +222,15 @@ pub fn stamp_leader(head: &mut [u8; HEADER_BYTES], base_offset: Offset, epoch: L
     put(head, PARTITION_LEADER_EPOCH, epoch.to_be_bytes());
 }
 
-/// Sets the timestamp type and the max timestamp, and updates the checksum. `records` are the bytes
-/// after the header.
+/// Sets the timestamp type and the max timestamp, and updates the checksum, which must be valid, without
+/// reading the `records_len` bytes after the header again.
 pub fn stamp_timestamps(
     head: &mut [u8; HEADER_BYTES],
-    records: &[u8],
+    records_len: usize,
     kind: TimestampType,
     max_timestamp: TimestampMs,
 ) {
+    let head_crc_before = checksum(head, &[]);
     let attributes = i16::from_be_bytes(field(head, ATTRIBUTES));
     let attributes = match kind {
         TimestampType::CreateTime => attributes & !LOG_APPEND_TIME_BIT,
@@ -237,7 +238,9 @@ pub fn stamp_timestamps(
     };
     put(head, ATTRIBUTES, attributes.to_be_bytes());
     put(head, MAX_TIMESTAMP, max_timestamp.to_be_bytes());
-    let crc = checksum(head, records);
+    // A CRC is linear: it changes by the difference between the two headers, shifted past the records.
+    let difference = head_crc_before ^ checksum(head, &[]);
+    let crc = super::crc::combine(difference, u32::from_be_bytes(field(head, CRC)), records_len);
     put(head, CRC, crc.to_be_bytes());
 }
 

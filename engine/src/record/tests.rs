@@ -289,7 +289,7 @@ fn the_broker_can_change_header_fields() {
     assert_eq!((stamped.last_offset(), stamped.next_offset()), (1_002, 1_003));
     assert_eq!(batch::checksum(head, records), stamped.crc);
 
-    stamp_timestamps(head, records, TimestampType::LogAppendTime, NOW + 99);
+    stamp_timestamps(head, records.len(), TimestampType::LogAppendTime, NOW + 99);
     let stamped = BatchHeader::parse(head).unwrap();
     assert_eq!(stamped.timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(stamped.max_timestamp, NOW + 99);

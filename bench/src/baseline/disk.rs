@@ -6,9 +6,6 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
-
 use super::direct_io::{AlignedBuffer, DirectWriter};
 use crate::clock::Clock;
 use crate::measure::latency::{LatencySummary, new_histogram};
@@ -18,10 +15,6 @@ use crate::sys;
 pub const FILE_BYTES: u64 = 64 << 20;
 const SEQUENTIAL_BYTES: usize = 1 << 20;
 const SEQUENTIAL_QUEUE_DEPTH: u32 = 4;
-/// Together as much as the producers of the scenario bulk-produce have in flight.
-const APPEND_BYTES: usize = 256 << 10;
-const APPEND_QUEUE_DEPTH: u32 = 8;
-const APPENDED_BYTES_MAX: u64 = 512 << 20;
 
 /// Removed when this value is dropped.
 pub struct ScratchFile(PathBuf);
@@ -70,30 +63,6 @@ pub fn sequential_throughput(directory: &Path, duration: Duration) -> io::Result
         done += SEQUENTIAL_BYTES as u64;
     }
     Ok(done as f64 / (clock.now_ns() as f64 / 1e9))
-}
-
-/// Bytes per second of flushed writes to reserved blocks, as in a segment file. Each flush also has to record new extents.
-pub fn append_throughput(directory: &Path, duration: Duration) -> io::Result<f64> {
-    let (_scratch, file) = create_scratch_file(directory)?;
-    match fallocate(&file, FallocateFlags::empty(), FILE_BYTES, APPENDED_BYTES_MAX) {
-        Err(Errno::OPNOTSUPP) => {}
-        allocated => allocated?,
-    }
-    let buffer = AlignedBuffer::new(APPEND_BYTES);
-    let mut writes = DirectWriter::new(file, &buffer, APPEND_QUEUE_DEPTH)?;
-    let (clock, end_ns) = (Clock::start(), duration.as_nanos() as u64);
-    let mut written = 0;
-    while written < APPENDED_BYTES_MAX && clock.now_ns() < end_ns && !sys::is_interrupted() {
-        writes.write_durably(FILE_BYTES + written, 0)?;
-        written += APPEND_BYTES as u64;
-        while writes.in_flight() == APPEND_QUEUE_DEPTH as usize {
-            writes.wait()?;
-        }
-    }
-    while writes.in_flight() > 0 {
-        writes.wait()?;
-    }
-    Ok(written as f64 / (clock.now_ns() as f64 / 1e9))
 }
 
 pub fn flush_latency(

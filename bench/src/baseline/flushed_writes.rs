@@ -4,6 +4,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::direct_io::{AlignedBuffer, DirectWriter};
@@ -41,6 +43,10 @@ pub struct FlushedWrites {
 
 const SIZES: [usize; 5] = [4 << 10, 16 << 10, 128 << 10, 512 << 10, 1 << 20];
 const QUEUE_DEPTHS: [u32; 2] = [1, 8];
+/// As much in flight as the producers of the scenario bulk-produce have.
+const APPENDS: WritePattern =
+    WritePattern { write_bytes: 256 << 10, queue_depth: 8, flush: FlushMethod::EachWrite };
+const APPENDED_BYTES_MAX: u64 = 512 << 20;
 
 /// The patterns that usually reach the limit of a disk.
 pub fn fastest_patterns() -> Vec<WritePattern> {
@@ -79,8 +85,24 @@ pub fn measure(
     let end_ns = duration.as_nanos() as u64;
     match pattern.flush {
         FlushMethod::Group => flush_in_groups(writes, pattern, end_ns),
-        FlushMethod::EachWrite => flush_each_write(writes, pattern, end_ns),
+        FlushMethod::EachWrite => {
+            let offsets = (0..FILE_BYTES).step_by(pattern.write_bytes).cycle();
+            flush_each_write(writes, pattern, offsets, end_ns)
+        }
     }
+}
+
+/// Bytes per second of flushed writes to reserved blocks, as in a segment file. Each flush also has to record new extents.
+pub fn append_throughput(directory: &Path, duration: Duration) -> io::Result<f64> {
+    let (_scratch, file) = create_scratch_file(directory)?;
+    match fallocate(&file, FallocateFlags::empty(), FILE_BYTES, APPENDED_BYTES_MAX) {
+        Err(Errno::OPNOTSUPP) => {}
+        allocated => allocated?,
+    }
+    let buffer = AlignedBuffer::new(APPENDS.write_bytes);
+    let writes = DirectWriter::new(file, &buffer, APPENDS.queue_depth)?;
+    let offsets = (FILE_BYTES..FILE_BYTES + APPENDED_BYTES_MAX).step_by(APPENDS.write_bytes);
+    Ok(flush_each_write(writes, APPENDS, offsets, duration.as_nanos() as u64)?.bytes_per_s)
 }
 
 fn flush_in_groups(
@@ -126,22 +148,28 @@ fn flush_in_groups(
     })
 }
 
+/// Writes at `offsets` until they or the time run out.
 fn flush_each_write(
     mut writes: DirectWriter<'_>,
     pattern: WritePattern,
+    mut offsets: impl Iterator<Item = u64>,
     end_ns: u64,
 ) -> io::Result<FlushedWrites> {
     let mut latencies = new_histogram();
     let (clock, write_bytes) = (Clock::start(), pattern.write_bytes as u64);
-    let (mut offset, mut flushed) = (0, 0);
+    let mut flushed = 0;
     // Writes that can be started, and when the others were.
     let mut idle: Vec<u64> = (0..u64::from(pattern.queue_depth)).collect();
     let mut start_ns = vec![0; idle.len()];
     while clock.now_ns() < end_ns && !sys::is_interrupted() {
-        while let Some(slot) = idle.pop() {
+        while let Some(slot) = idle.pop()
+            && let Some(offset) = offsets.next()
+        {
             start_ns[slot as usize] = clock.now_ns();
             writes.write_durably(offset, slot)?;
-            offset = (offset + write_bytes) % FILE_BYTES;
+        }
+        if writes.in_flight() == 0 {
+            break;
         }
         if let Some(slot) = writes.wait()? {
             latencies.saturating_record(clock.now_ns() - start_ns[slot as usize]);

@@ -88,7 +88,7 @@ pub fn measure(
         directory: directory.display().to_string(),
         file_system: crate::target::filesystem::filesystem_type(directory).unwrap_or_default(),
         disk_sequential_bytes_per_s: throughput_of(disk::sequential_throughput)?,
-        disk_append_bytes_per_s: throughput_of(disk::append_throughput)?,
+        disk_append_bytes_per_s: throughput_of(flushed_writes::append_throughput)?,
         disk_flush_4k_us: flush_latency(4 << 10)?,
         disk_flush_128k_us: flush_latency(128 << 10)?,
         loopback_round_trip_us: unless_interrupted(|| loopback::round_trip_latency(duration))?,

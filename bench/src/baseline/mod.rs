@@ -46,6 +46,8 @@ pub struct Baseline {
     /// The same while another thread writes and flushes 4 KiB at a time.
     #[serde(default)]
     pub wake_up_flushing_us: LatencySummary,
+    /// If these threads were paused regularly, the time from one pause to the next.
+    pub pause_period_us: Option<f64>,
     /// 64 bytes in each direction over TCP.
     pub loopback_round_trip_us: LatencySummary,
     /// One connection, one direction, writes of 1 MiB.
@@ -81,6 +83,7 @@ pub fn measure(
         })
         .collect::<io::Result<Vec<_>>>()?;
     let stream = unless_interrupted(|| loopback::stream(duration))?;
+    let flushing = wake_ups::measure_during(duration, || flush_latency(4 << 10).map(drop))?;
     Ok(Baseline {
         disk_flushed_bytes_per_s: flushed_writes::limit(&disk_flushed_writes),
         disk_flushed_writes,
@@ -94,10 +97,9 @@ pub fn measure(
         loopback_round_trip_us: unless_interrupted(|| loopback::round_trip_latency(duration))?,
         loopback_bytes_per_s: stream.bytes_per_s,
         loopback_send_cpu_s_per_gb: stream.send_cpu_s_per_gb,
-        wake_up_idle_us: wake_ups::latency_during(duration, || Ok(()))?,
-        wake_up_flushing_us: wake_ups::latency_during(duration, || {
-            flush_latency(4 << 10).map(drop)
-        })?,
+        wake_up_idle_us: wake_ups::measure_during(duration, || Ok(()))?.delay_us,
+        wake_up_flushing_us: flushing.delay_us,
+        pause_period_us: flushing.pause_period_us,
         crc32c_bytes_per_s: throughput_of(|_, duration| Ok(crc_throughput(duration)))?,
         copy_bytes_per_s: throughput_of(|_, duration| Ok(copy_throughput(duration)))?,
     })
@@ -183,6 +185,10 @@ pub fn format_lines(baseline: &Baseline) -> Vec<String> {
         format!("{:<34} {}", "CRC-32C, one core", format::byte_rate(baseline.crc32c_bytes_per_s)),
         format!("{:<34} {}", "memory copy, one core", format::byte_rate(baseline.copy_bytes_per_s)),
     ]);
+    lines.extend(baseline.pause_period_us.map(|period| {
+        let period = format::micros(period);
+        format!("note: during flushes, threads were paused every {period}; a CPU quota of the host or container is the likely cause")
+    }));
     lines
 }
 

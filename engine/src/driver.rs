@@ -14,6 +14,7 @@ use crate::limits::{EARLY_SUBMISSION_ACKS_MIN, FULL_DISK_RETRY_MS, ITERATION_CAL
 use crate::log_dir_move;
 use crate::metadata::controller::call::ReportOfflineLogDirs;
 use crate::partition::append::Clock;
+use crate::prefault::Prefaulter;
 use crate::rpc::{Message, ShardClient};
 use crate::shard::Shard;
 use crate::shard::call::{Acks, Append, AppendItem, AppendOrigin, ApplyMetadata, Reply};
@@ -49,6 +50,7 @@ pub struct Driver<E: Env> {
     client: ShardClient<E>,
     storage: Storage<E>,
     disks: DiskMonitor,
+    prefaulter: Prefaulter,
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
 }
@@ -66,7 +68,8 @@ impl<E: Env> Driver<E> {
         let env = client.env().clone();
         let log_dir = client.log_dirs().index_for_shard(client.shard());
         let disks = DiskMonitor::new(client.signals().disks.clone(), log_dir);
-        Self { env, shard, client, storage, disks, receivers, effects: Vec::new() }
+        let prefaulter = Prefaulter::default();
+        Self { env, shard, client, storage, disks, prefaulter, receivers, effects: Vec::new() }
     }
 
     /// Runs the shard until the broker shuts down and everything has been written to disk. Starts `serve` once the
@@ -74,6 +77,7 @@ impl<E: Env> Driver<E> {
     pub async fn run(mut self, mut serve: Option<ServerTask<E>>) -> ShardShutdown {
         while !self.client.is_stopping() {
             let has_more = self.run_iteration();
+            self.prefaulter.refill(&self.env, self.shard.tail_bytes());
             if self.client.may_serve()
                 && let Some(serve) = serve.take()
             {
@@ -174,12 +178,12 @@ impl<E: Env> Driver<E> {
     /// Acknowledgements come last, so that the disk works on the next commit while their responses are encoded and sent.
     fn execute_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
-        let starts_direct_commit =
-            effects.iter().any(|effect| matches!(effect, Effect::Run(Job::Flush { .. })))
-                && !effects.iter().any(|effect| matches!(effect, Effect::Run(Job::Commit(_))));
+        let writes_only_segments = effects.len() > EARLY_SUBMISSION_ACKS_MIN
+            && effects.iter().any(|effect| matches!(effect, Effect::Run(Job::Flush { .. })))
+            && !effects.iter().any(|effect| matches!(effect, Effect::Run(Job::Commit(_))));
         let is_ack = |effect: &Effect| matches!(effect, Effect::Reply(_, Reply::Append(_)));
         effects.extract_if(.., |effect| !is_ack(effect)).for_each(|effect| self.execute(effect));
-        if starts_direct_commit && effects.len() >= EARLY_SUBMISSION_ACKS_MIN {
+        if writes_only_segments && effects.len() >= EARLY_SUBMISSION_ACKS_MIN {
             self.env.submit_early();
         }
         effects.drain(..).for_each(|effect| self.execute(effect));

@@ -18,6 +18,7 @@ mod log_dir_move;
 pub mod memory;
 pub mod metadata;
 pub mod partition;
+mod prefault;
 pub mod record;
 pub mod rpc;
 pub mod shard;

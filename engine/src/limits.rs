@@ -172,6 +172,15 @@ pub const RECLAIM_FLUSHES_MAX: usize = 64;
 /// Free memory in bytes that an idle shard keeps for the next burst.
 pub const IDLE_FREE_BYTES: usize = 2 * 1024 * 1024;
 
+/// When fewer bytes of chunks are free, a background thread allocates this many more: the size of a huge page.
+pub const PREFAULT_BYTES: usize = bound(2 * 1024 * 1024, 32 * 1024);
+
+/// Nothing is allocated ahead for a shard whose tails have fewer bytes, so that a broker with little traffic stays small.
+pub const PREFAULT_TAIL_BYTES_MIN: usize = bound(2 * IDLE_FREE_BYTES, 512 * 1024);
+
+/// If the background thread is not available, the next attempt follows after this many milliseconds.
+pub const PREFAULT_RETRY_MS: u64 = 1_000;
+
 /// Delay in milliseconds before a write that failed because the disk was full is retried.
 pub const FULL_DISK_RETRY_MS: u64 = 1_000;
 

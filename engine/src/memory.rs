@@ -188,6 +188,28 @@ impl Pool {
         Chunk { block: Arc::new(self.allocate(CHUNK_BYTES)), len: 0 }
     }
 
+    /// Whether less than `bytes` of chunks are free, although the pool could keep that much more.
+    #[must_use]
+    pub fn lacks_free_chunks(&self, bytes: usize) -> bool {
+        self.size_class(CHUNK_BYTES).is_some_and(|free| free.len() * CHUNK_BYTES < bytes)
+            && self.used_bytes() + self.free_bytes.load(Ordering::Relaxed) + bytes <= self.bytes_max
+    }
+
+    /// Allocates `bytes` of new chunks and writes to them, so that later accesses cause no page faults. Dropping them adds them to
+    /// the free ones.
+    #[must_use]
+    pub fn prefault_chunks(self: &Arc<Self>, bytes: usize) -> Vec<Chunk> {
+        let new_chunk = |_| {
+            self.used_bytes.fetch_add(CHUNK_BYTES, Ordering::Relaxed);
+            // The compiler would omit writing zeros to memory that it knows to be zeroed.
+            let memory = std::hint::black_box(Block::allocate(CHUNK_BYTES));
+            let block = Block { memory, len: CHUNK_BYTES, pool: Arc::clone(self) };
+            block.zero(0..CHUNK_BYTES);
+            Chunk { block: Arc::new(block), len: 0 }
+        };
+        (0..bytes / CHUNK_BYTES).map(new_chunk).collect()
+    }
+
     fn allocate(self: &Arc<Self>, len: usize) -> Block {
         let len = len.max(BLOCK_BYTES).next_power_of_two();
         self.used_bytes.fetch_add(len, Ordering::Relaxed);
@@ -494,6 +516,20 @@ mod tests {
         // Above the limit, the pool keeps no free blocks.
         let _much = [pool.buffer(4 * CHUNK_BYTES), pool.buffer(4 * CHUNK_BYTES)];
         assert_eq!(pool.free_bytes.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn chunks_are_prefaulted_only_within_the_limit() {
+        let (pool, step) = (Pool::new(5 * CHUNK_BYTES), 2 * CHUNK_BYTES);
+        let mut used = Vec::new();
+        for _ in 0..2 {
+            assert!(pool.lacks_free_chunks(step));
+            drop(pool.prefault_chunks(step));
+            assert!(!pool.lacks_free_chunks(step));
+            used.extend([pool.chunk(), pool.chunk()]);
+        }
+        assert_eq!(pool.trim(0), 0, "the prefaulted chunks are in use");
+        assert!(!pool.lacks_free_chunks(step));
     }
 
     #[test]

@@ -110,6 +110,7 @@ pub const ENGINE: &[Layer] = &[
         &["io", "limits", "log", "metadata", "rpc", "shard", "storage", "types"],
         &[],
     ),
+    layer("prefault", &["io", "limits"], &[]),
     layer(
         "driver",
         &[
@@ -121,6 +122,7 @@ pub const ENGINE: &[Layer] = &[
             "limits",
             "metadata",
             "partition",
+            "prefault",
             "rpc",
             "shard",
             "types",

@@ -2,32 +2,45 @@
 #![expect(unsafe_code, reason = "signals have no safe interface in std")]
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::syscall::check;
+use crate::clock::Clock;
 
-static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+/// Signals within this time after the first one are duplicates of it: `timeout` signals both the process and its group.
+const DUPLICATE_WINDOW_MS: u64 = 1_000;
+const NEVER: u64 = u64::MAX;
 
-extern "C" fn on_interrupt(_signal: i32) {
-    INTERRUPTED.store(true, Ordering::Relaxed);
+static CLOCK: LazyLock<Clock> = LazyLock::new(Clock::start);
+/// The time of the first signal.
+static INTERRUPTED_AT_MS: AtomicU64 = AtomicU64::new(NEVER);
+
+extern "C" fn on_interrupt(signal: i32) {
+    let now_ms = CLOCK.now_ns() / 1_000_000;
+    let first_ms = INTERRUPTED_AT_MS.fetch_min(now_ms, Ordering::Relaxed);
+    if signal == libc::SIGINT && now_ms.saturating_sub(first_ms) > DUPLICATE_WINDOW_MS {
+        // SAFETY: takes no pointers, and is allowed in a signal handler.
+        unsafe { libc::_exit(128 + signal) }
+    }
 }
 
-/// The first SIGINT or SIGTERM makes `is_interrupted` return true, so that the run can end cleanly. The second one
-/// kills the process.
+/// The first SIGINT or SIGTERM makes `is_interrupted` return true, so that the run can end cleanly. Another SIGINT ends the
+/// process, unless it is a duplicate.
 pub fn install_signal_handlers() -> io::Result<()> {
+    LazyLock::force(&CLOCK);
     for signal in [libc::SIGINT, libc::SIGTERM] {
         // SAFETY: an all-zero sigaction is a valid value to fill in.
         let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
         action.sa_sigaction = on_interrupt as *const () as usize;
-        action.sa_flags = libc::SA_RESETHAND;
-        // SAFETY: the handler only stores to an atomic, which is allowed in a signal handler.
+        // SAFETY: the handler only reads the clock, updates an atomic and exits, which is allowed in a signal handler.
         check(unsafe { libc::sigaction(signal, &raw const action, std::ptr::null_mut()) })?;
     }
     Ok(())
 }
 
 pub fn is_interrupted() -> bool {
-    INTERRUPTED.load(Ordering::Relaxed)
+    INTERRUPTED_AT_MS.load(Ordering::Relaxed) != NEVER
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -64,6 +64,24 @@ fn interrupted_run_saves_an_incomplete_result() {
 }
 
 #[test]
+fn repeated_sigterm_does_not_lose_the_result() {
+    let stub = StubBroker::start(&["--delay", "300ms"]);
+    let directory = TempDir::new("repeated-sigterm");
+    let mut bench = RunningBench::start(
+        bench_command()
+            .args(["run", "--bootstrap", &stub.address, "--duration", "5m", "--warmup", "0s"])
+            .args(["--rate", "10", "--consumers", "0", "--out", directory.as_str()]),
+    );
+    bench.wait_for("measured");
+    for _ in 0..10 {
+        send_signal("TERM", &bench.child);
+    }
+    let (status, text) = bench.finish();
+    assert_eq!(status, Some(4), "{text}");
+    assert_eq!(read_result(&directory.0)["incomplete_reason"], "interrupted");
+}
+
+#[test]
 fn interrupted_baseline_reports_nothing() {
     let bench = RunningBench::start(
         bench_command()

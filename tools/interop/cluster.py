@@ -316,8 +316,18 @@ def watch(cluster):
                 say(f"{node.data.name} exited with {node.process.returncode}; end of {node.log}:\n{node.log_tail()}")
 
 
-def interrupt(*_):
-    raise KeyboardInterrupt
+def handle_signals():
+    """Makes SIGINT and SIGTERM raise KeyboardInterrupt, at most once a second, because wrappers such as `timeout` duplicate them."""
+    ignored_until = 0
+
+    def interrupt(*_):
+        nonlocal ignored_until
+        if time.monotonic() >= ignored_until:
+            ignored_until = time.monotonic() + 1
+            raise KeyboardInterrupt
+
+    for each in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(each, interrupt)
 
 
 def run(arguments):
@@ -352,8 +362,7 @@ def run(arguments):
 
 
 def main():
-    for each in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(each, interrupt)
+    handle_signals()
     try:
         run(options())
     except Failed as error:

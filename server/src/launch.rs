@@ -7,6 +7,7 @@ mod open_files;
 #[cfg(test)]
 mod settings_tests;
 mod shard_server;
+mod termination;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -35,6 +36,7 @@ use self::engine_settings::engine_settings;
 use self::listeners::{Addresses, resolve_addresses};
 use self::open_files::descriptors_for_connections;
 use self::shard_server::ServerTemplate;
+use self::termination::TerminationSignals;
 use crate::admin::{AdminError, AdminListener, AdminState, RunningBroker};
 use crate::cli::Cli;
 use crate::cluster::controlled_shutdown::{ControlledShutdown, ShutdownRequest};
@@ -48,7 +50,7 @@ use crate::limits::{
 use crate::metrics::Counters;
 use crate::net::listener::{ConnectionLimits, ConnectionQuotas};
 use crate::repeated_warnings::RepeatedWarnings;
-use crate::supervisor::{self, StallDetector, TerminationSignals};
+use crate::supervisor::{self, StallDetector};
 
 /// The broker cannot start. The message says what to do about it.
 #[derive(Debug, thiserror::Error)]
@@ -231,7 +233,7 @@ fn serve(
         admin_state.set_running(RunningBroker { cluster_id, signals: signals.clone() });
         announce(&config, &addresses, &identity, shards);
         supervisor::notify(&[NotifyState::Ready]);
-        watch_until_signal(termination, &config, &signals, &admin_state, repeated);
+        watch_until_signal(&termination, &config, &signals, &admin_state, repeated);
         has_failed = signals.shutdown.has_started();
         if !has_failed && config.cluster.as_ref().is_some_and(|cluster| cluster.controlled_shutdown)
         {
@@ -278,7 +280,7 @@ fn hand_over_partitions(shutdown: &ControlledShutdown) {
 
 /// Waits for a termination signal, or until the broker stops itself. Meanwhile checks that every shard still responds.
 fn watch_until_signal(
-    mut termination: TerminationSignals,
+    termination: &TerminationSignals,
     config: &BrokerConfig,
     signals: &BrokerSignals,
     admin_state: &AdminState,
@@ -292,10 +294,8 @@ fn watch_until_signal(
             repeated.end_interval();
         }
         signals.watchdog.wake_all();
-        if let Some(name) = termination.wait() {
-            tracing::info!(
-                "shutting down after {name}; Ctrl-C (SIGINT) now ends the process immediately"
-            );
+        if let Some(name) = termination.wait(Duration::from_millis(WATCHDOG_INTERVAL_MS)) {
+            tracing::info!("shutting down after {name}");
             return;
         }
         if signals.shutdown.has_started() {

@@ -1,17 +1,7 @@
-//! Integration with process supervisors such as systemd: readiness and watchdog notifications, termination signals, and the
-//! detection of stuck shards.
-
-use std::io::{self, Read};
-use std::os::unix::net::UnixStream;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+//! Integration with process supervisors such as systemd: readiness and watchdog notifications, and the detection of stuck shards.
 
 use millrace_engine::types::ShardId;
 use sd_notify::NotifyState;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::flag;
-use signal_hook::low_level::pipe;
 
 use crate::config::broker_config::WatchdogAction;
 use crate::limits::WATCHDOG_INTERVAL_MS;
@@ -20,51 +10,6 @@ use crate::limits::WATCHDOG_INTERVAL_MS;
 pub fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "cannot notify the supervisor");
-    }
-}
-
-/// The signals that shut the broker down: SIGINT and SIGTERM.
-#[derive(Debug)]
-pub struct TerminationSignals {
-    self_pipe: UnixStream,
-    received: Arc<AtomicUsize>,
-}
-
-impl TerminationSignals {
-    /// Installs the handlers. The first signal ends [`Self::wait`]. After it, SIGINT ends the process immediately. A repeated
-    /// SIGTERM does not, because programs such as `timeout` send it both to the process and to its group.
-    ///
-    /// # Errors
-    /// If a handler cannot be installed.
-    pub fn install() -> io::Result<Self> {
-        let (self_pipe, writer) = UnixStream::pair()?;
-        self_pipe.set_read_timeout(Some(Duration::from_millis(WATCHDOG_INTERVAL_MS)))?;
-        let is_terminating = Arc::new(AtomicBool::new(false));
-        let received = Arc::new(AtomicUsize::new(0));
-        // Handlers run in the order of their registration, so the first signal finds the flag unset.
-        flag::register_conditional_shutdown(SIGINT, 130, Arc::clone(&is_terminating))?;
-        for (signal, number) in [(SIGINT, SIGINT as usize), (SIGTERM, SIGTERM as usize)] {
-            flag::register(signal, Arc::clone(&is_terminating))?;
-            flag::register_usize(signal, Arc::clone(&received), number)?;
-            pipe::register(signal, writer.try_clone()?)?;
-        }
-        Ok(Self { self_pipe, received })
-    }
-
-    /// Whether there was a signal.
-    #[must_use]
-    pub fn is_received(&self) -> bool {
-        self.received.load(Ordering::SeqCst) != 0
-    }
-
-    /// Waits for a signal for at most [`WATCHDOG_INTERVAL_MS`]. Returns the name of the signal if there was one.
-    pub fn wait(&mut self) -> Option<&'static str> {
-        // The read ends with a byte or a timeout. `received` says whether there was a signal.
-        match (self.self_pipe.read(&mut [0]), self.received.load(Ordering::SeqCst)) {
-            (Err(_) | Ok(_), 0) => None,
-            (_, number) if number == SIGINT as usize => Some("SIGINT"),
-            _ => Some("SIGTERM"),
-        }
     }
 }
 

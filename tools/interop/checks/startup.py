@@ -87,17 +87,23 @@ def bare(context):
         os.chdir(home)
 
 
-@check("start: SIGINT and SIGTERM shut the broker down cleanly, also if SIGTERM is repeated", **ONLY)
+@check("start: SIGINT and SIGTERM shut the broker down cleanly, also if both arrive or SIGTERM is repeated", **ONLY)
 def signals(context):
     broker = context.fresh()
-    for number in (signal.SIGINT, signal.SIGTERM):
+    # The order in which the handlers of two signals run varies.
+    both = [([signal.SIGINT, signal.SIGTERM], 0)] * 12
+    for pending, repeats in ([signal.SIGINT], 0), ([signal.SIGTERM], 50), *both:
         with broker:
-            broker.process.send_signal(number)
-            for _ in range(50):
+            # A busy machine can also delay the broker until several signals are pending.
+            broker.freeze()
+            for number in pending:
+                broker.process.send_signal(number)
+            broker.resume()
+            for _ in range(repeats):
                 time.sleep(0.001)
                 broker.process.send_signal(signal.SIGTERM)
-            expect(broker.process.wait(20) == 0, f"{number.name}: exit code {broker.process.returncode}")
-            expect((broker.data / ".kafka_cleanshutdown").exists(), f"{number.name}: .kafka_cleanshutdown is missing")
+            expect(broker.process.wait(20) == 0, f"{pending}: exit code {broker.process.returncode}")
+            expect((broker.data / ".kafka_cleanshutdown").exists(), f"{pending}: .kafka_cleanshutdown is missing")
 
 
 @check("start: an unwritable log output does not affect the broker", **ONLY)

@@ -149,6 +149,22 @@ def stuck_shard_aborts(context):
         expect(broker.stop() == 0, "the shutdown was not clean")
 
 
+@check("supervision: SIGINT ends a shutdown that waits for a stuck shard", needs=("freezer",), **ONLY)
+def stuck_shutdown_is_interrupted(context):
+    with context.fresh(TEST_SETTINGS) as broker:
+        expect(is_serving(broker.port), "the broker does not respond")
+        with FrozenThread(shard_threads(broker.pid)[-1]):
+            broker.process.send_signal(signal.SIGTERM)
+            wait_for_log(broker, "now ends the process immediately", seconds=20)
+            broker.process.send_signal(signal.SIGINT)
+            # The main thread is a zombie until the frozen one is thawed.
+            deadline = time.monotonic() + 20
+            while "zombie" not in Path(f"/proc/{broker.pid}/status").read_text():
+                expect(time.monotonic() < deadline, "the broker still runs after SIGINT")
+                time.sleep(0.01)
+        expect(broker.process.wait(10) == 130, f"exit code {broker.process.returncode}")
+
+
 @check("supervision: SIGTERM under load shuts down cleanly within 5 s and loses no acknowledged record", **ONLY)
 def stop_under_load(context):
     topic, acked, errors = "stop.load", [], []

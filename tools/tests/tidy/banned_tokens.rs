@@ -31,7 +31,7 @@ const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the ba
 
 const FILES: &str = "use io::Env for files";
 const TIME: &str = "use io::Env for the time, or pass it as an argument";
-const THREADS: &str = "only engine/src/io and server/src/admin start threads";
+const THREADS: &str = "use io::Env for tasks and blocking work";
 const ORDER: &str = "hash order is not deterministic: use BTreeMap, BTreeSet or VecDeque";
 const LOCKS: &str = "the state of a shard belongs to its thread";
 const PRINT: &str = "use tracing, or write to a given io::Write";
@@ -96,7 +96,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["thread", "::", "Builder"],
         scope: BROKER,
-        except: &[IO, ADMIN],
+        except: &[IO, ADMIN, ("server/src/launch/termination.rs", "waits for signals")],
         instead: THREADS,
     },
     BannedTokens {

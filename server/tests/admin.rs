@@ -193,7 +193,7 @@ fn fetch(client: &mut broker::Client, offset: i64, max_wait_ms: i32) -> FetchRes
 fn fetch_latency_is_reported_by_stage() {
     const BATCHES: i64 = 40;
     const BATCH_BYTES: usize = 1_000_000;
-    const WAIT_MS: i32 = 300;
+    const WAIT_MS: i32 = 3_000;
     // The records do not fit into memory, so the first ones have to be read from disk.
     let overrides = ["millrace.shards=2", "millrace.memory.bytes=16777216"];
     let broker = Broker::start("admin-fetch-stages", &overrides);
@@ -226,7 +226,8 @@ fn fetch_latency_is_reported_by_stage() {
     // One request waited until its timeout. The wait belongs to no stage.
     let (waited, wait_ns) = (&merged["waited"], WAIT_MS as u64 * 1_000_000);
     assert_eq!(number(&waited["count"]), 1);
-    let shortest = wait_ns - wait_ns / 10;
+    // The time for the first read counts towards the timeout.
+    let shortest = (wait_ns - wait_ns / 10).saturating_sub(parts);
     assert!(number(&waited["sum_ns"]) > shortest, "{waited}");
     let by_shard = fetch["shards"].as_array().unwrap();
     let counts: u64 = by_shard.iter().map(|shard| number(&shard["total"]["count"])).sum();

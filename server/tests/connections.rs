@@ -9,7 +9,7 @@ mod broker;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use broker::{Broker, Client, pause};
+use broker::{Broker, Client};
 use millrace::protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequestConfig, IncrementalAlterConfigsRequestResource,
 };
@@ -53,13 +53,7 @@ fn connection_limits_can_be_changed_while_the_broker_runs() {
     // Connections above the total limit wait.
     alter(&mut first, "max.connections", "1");
     let mut waiting: Vec<_> = (0..4).map(|_| broker.connect()).collect();
-    for _ in 0..6_000 {
-        if broker.log().contains("connection limit reached") {
-            break;
-        }
-        pause(10);
-    }
-    assert!(broker.log().contains("connection limit reached"));
+    broker.wait_for_log("connection limit reached");
     alter(&mut first, "max.connections", "100");
     assert!(waiting.iter_mut().all(is_served));
 }

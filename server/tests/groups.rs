@@ -50,7 +50,7 @@ fn start(name: &str) -> (Broker, Client, TopicId) {
     // Enough groups to reach every coordinator.
     let groups = (0..500).map(|i| format!("probe-{i}").into()).collect();
     let probe = DescribeGroupsRequest { groups, include_authorized_operations: false };
-    for _ in 0..500 {
+    for _ in 0..6000 {
         if client.call(&probe, 0).groups.iter().all(|group| group.error_code == 0) {
             return (broker, client, created.topics[0].topic_id);
         }

@@ -142,12 +142,10 @@ fn invalid_requests_close_the_connection_with_a_logged_reason() {
     client.send_bytes(&[0, 0, 1, 0, 1, 2, 3]);
     client.stream.shutdown(std::net::Shutdown::Write).unwrap();
     assert!(client.is_closed());
-    pause(50);
-    let log = broker.log();
     for (_, reason) in &cases {
-        assert!(log.contains(reason), "{reason:?} is not in the log:\n{log}");
+        broker.wait_for_log(reason);
     }
-    assert!(log.contains("in the middle of a request"), "{log}");
+    broker.wait_for_log("in the middle of a request");
 }
 
 #[test]
@@ -457,6 +455,7 @@ fn stalled_consumers_are_disconnected_when_others_need_their_memory() {
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
     let records = response.responses[0].partitions[0].records.as_ref().unwrap();
     assert!(records.len() > 900_000);
+    broker.wait_for_log("stopped reading for");
     let log = broker.log();
     let cut = log.lines().filter(|line| line.contains("stopped reading for")).count();
     assert_eq!(cut, 1, "{log}");

@@ -10,11 +10,14 @@ use crate::protocol::frame::response_frame;
 use crate::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 /// Sends a DescribeCluster request to a node with this answer.
-fn call(answer: fn(&RequestHeader) -> Option<Frame>) -> Result<DescribeClusterResponse, NodeError> {
+fn call(
+    answer: fn(&RequestHeader) -> Option<Frame>,
+    timeout_ms: u64,
+) -> Result<DescribeClusterResponse, NodeError> {
     on_shard(move |env| async move {
         let node = start_node(&env, move |header, _| answer(header)).await;
         let connection = NodeConnection::connect(&env, &node, "7", 5_000).await?;
-        let response = connection.call(&DescribeClusterRequest::default(), 200).await;
+        let response = connection.call(&DescribeClusterRequest::default(), timeout_ms).await;
         assert_eq!(connection.is_closed(), response.is_err());
         response
     })
@@ -45,7 +48,7 @@ fn requests_in_flight_get_their_own_responses() {
 
 #[test]
 fn faulty_responses_end_the_connection() {
-    let cause = |answer| call(answer).map_err(|error| error.cause);
+    let cause = |answer| call(answer, 60_000).map_err(|error| error.cause);
     assert_eq!(cause(|_| Some(raw_frame(&[0xff; 4]))), Err(NodeErrorCause::ResponseSize(-1)));
     assert_eq!(
         cause(|_| Some(raw_frame(&[0x7f, 0xff, 0xff, 0xff]))),
@@ -53,7 +56,7 @@ fn faulty_responses_end_the_connection() {
     );
     // The size is allowed, but the bytes never arrive.
     let timeout = NodeErrorCause::Timeout { api: ApiKey::DescribeCluster, timeout_ms: 200 };
-    assert_eq!(cause(|_| Some(raw_frame(&[0x10, 0, 0, 0, 1]))), Err(timeout));
+    assert_eq!(call(|_| Some(raw_frame(&[0x10, 0, 0, 0, 1])), 200).unwrap_err().cause, timeout);
     assert_eq!(
         cause(|_| Some(raw_frame(&[0, 0, 0, 5, 0, 0, 0, 9, 0]))),
         Err(NodeErrorCause::Order { expected: 1, found: 9 })
@@ -99,5 +102,6 @@ fn unreachable_nodes_are_reported() {
     };
     // Nothing listens on port 1.
     assert!(matches!(connect("127.0.0.1", 1), NodeErrorCause::Connect(_)));
-    assert!(matches!(connect("name.invalid", 1), NodeErrorCause::Resolve(_)));
+    // The resolver rejects an empty label without asking a name server.
+    assert!(matches!(connect("name..invalid", 1), NodeErrorCause::Resolve(_)));
 }

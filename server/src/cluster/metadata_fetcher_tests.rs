@@ -11,7 +11,8 @@ use crate::protocol::messages::fetch::{FetchResponseCurrentLeader, FetchResponse
 
 fn fetcher(env: &RingEnv, controller: &HostPort) -> MetadataFetcher {
     let properties = format!(
-        "process.roles=broker\nnode.id=4\ncontroller.quorum.bootstrap.servers={controller}\n"
+        "process.roles=broker\nnode.id=4\ncontroller.quorum.bootstrap.servers={controller}\n\
+         controller.quorum.request.timeout.ms=60000\ncontroller.quorum.fetch.timeout.ms=60000\n"
     );
     let host = HostEnvironment { cores: 1, host_name: None };
     let config = load(properties.as_bytes(), &[], &host).unwrap().config;

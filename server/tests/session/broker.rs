@@ -45,13 +45,19 @@ impl Broker {
         }
         let process = command.stdout(Stdio::null()).stderr(log).spawn().unwrap();
         let broker = Self { process, port, dir };
-        for _ in 0..2000 {
-            if broker.log().contains("listening on") {
-                return broker;
+        broker.wait_for_log("listening on");
+        broker
+    }
+
+    /// Waits until the broker has logged `text`. It may do that after a client has seen the effect.
+    pub fn wait_for_log(&self, text: &str) {
+        for _ in 0..6000 {
+            if self.log().contains(text) {
+                return;
             }
             pause(10);
         }
-        panic!("the broker does not start:\n{}", broker.log());
+        panic!("{text:?} is not in the log:\n{}", self.log());
     }
 
     /// The log output of the broker.

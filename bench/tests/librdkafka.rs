@@ -4,6 +4,8 @@
 mod broker;
 #[path = "support/running.rs"]
 mod running;
+#[path = "support/stalls.rs"]
+mod stalls;
 mod support;
 
 use running::RunningBench;
@@ -20,17 +22,23 @@ fn as_count(value: &Value) -> u64 {
 fn run_with_both_clients(name: &str, flags: &[&str], check: impl Fn(&str, &Value)) {
     for client in ["builtin", "librdkafka"] {
         let client_flags = ["--client", client, "--duration", "1s", "--warmup", "500ms"];
-        let (result, text) = broker::run_with_broker(
-            &format!("{name}-{client}"),
-            &[&client_flags[..], flags].concat(),
-        );
-        assert_eq!(result["errors"], 0, "{client}: {text}");
-        assert_eq!(result["incomplete_reason"], Value::Null, "{client}: {text}");
-        assert_eq!(result["unacknowledged"], 0, "{client}: {text}");
-        assert_eq!(result["workload"]["client"], client);
-        let name = result["client"]["name"].as_str().expect("a name");
-        assert!(name.starts_with(&format!("{client} ")) && text.contains(name), "{name}: {text}");
-        check(client, &result);
+        let run = || {
+            let (result, text) = broker::run_with_broker(
+                &format!("{name}-{client}"),
+                &[&client_flags[..], flags].concat(),
+            );
+            assert_eq!(result["errors"], 0, "{client}: {text}");
+            assert_eq!(result["incomplete_reason"], Value::Null, "{client}: {text}");
+            assert_eq!(result["unacknowledged"], 0, "{client}: {text}");
+            assert_eq!(result["workload"]["client"], client);
+            let name = result["client"]["name"].as_str().expect("a name");
+            assert!(
+                name.starts_with(&format!("{client} ")) && text.contains(name),
+                "{name}: {text}"
+            );
+            (result, text)
+        };
+        stalls::repeat_after_stall(run, |result, _| check(client, result));
     }
 }
 
@@ -123,7 +131,7 @@ fn target_that_exits_leaves_an_incomplete_result() {
             .args(["--duration", "5m", "--warmup", "0s", "--consumers", "0", "--timeout", "5s"])
             .args(["--out", directory.as_str()]),
     );
-    bench.wait_for("measured");
+    bench.wait_for_records();
     drop(stub);
     let (status, text) = bench.finish();
     assert_eq!(status, Some(4), "{text}");

@@ -54,7 +54,7 @@ fn interrupted_run_saves_an_incomplete_result() {
             .args(["run", "--bootstrap", &stub.address, "--duration", "5m", "--warmup", "0s"])
             .args(["--rate", "100", "--consumers", "0", "--out", directory.as_str()]),
     );
-    bench.wait_for("measured");
+    bench.wait_for_records();
     send_signal("INT", &bench.child);
     let (status, text) = bench.finish();
     assert_eq!(status, Some(4), "{text}");

@@ -12,6 +12,8 @@ mod output;
 mod running;
 mod signal;
 mod stages;
+#[path = "../support/stalls.rs"]
+mod stalls;
 #[path = "../support/mod.rs"]
 mod support;
 mod targets;

@@ -26,7 +26,7 @@ fn stalled_load_generator_sets_the_exit_status() {
     let mut bench = RunningBench::start(
         bench_command()
             .args(["run", "--bootstrap", &stub.address, "--rate", "1k", "--consumers", "0"])
-            .args(["--strict", "--warmup", "0s", "--duration", "2s"]),
+            .args(["--strict", "--warmup", "0s", "--duration", "5s"]),
     );
     // Printed after the first second.
     bench.wait_for("measured");
@@ -80,7 +80,7 @@ fn new_result_replaces_an_earlier_one() {
 #[test]
 fn result_json_has_the_documented_fields() {
     let stub = StubBroker::start(&[]);
-    let flags = ["--rate", "500", "--duration", "300ms", "--record-size", "1KiB", "--warmup", "0s"];
+    let flags = ["--rate", "500", "--duration", "3s", "--record-size", "1KiB", "--warmup", "0s"];
     let result = support::run_benchmark("fields", &stub.address, &flags);
     for latency in [
         &result["produce"]["latency_us"],

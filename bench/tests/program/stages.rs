@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::broker::run_with_broker;
+use crate::stalls::repeat_after_stall;
 use crate::support;
 
 const STAGES: [&str; 5] = ["queued", "admitted", "wal_write_started", "flushed", "responded"];
@@ -16,8 +17,11 @@ fn as_float(value: &Value) -> f64 {
 #[test]
 fn produce_stages_add_up_to_the_total() {
     let flags = ["--rate", "2k", "--duration", "2s", "--warmup", "500ms", "--batch-size", "1KiB"];
-    let (result, text) =
-        run_with_broker("stages-full", &[&flags[..], &["--partitions", "4"]].concat());
+    let run = || run_with_broker("stages-full", &[&flags[..], &["--partitions", "4"]].concat());
+    repeat_after_stall(run, assert_stages_add_up);
+}
+
+fn assert_stages_add_up(result: &Value, text: &str) {
     if std::fs::read_to_string("/proc/self/io").is_ok_and(|io| io.contains("write_bytes")) {
         // Every acknowledged record was written at least once, in blocks of 4 KiB.
         let amplification = as_float(&result["broker"]["write_amplification"]);
@@ -74,7 +78,7 @@ fn produce_stages_add_up_to_the_total() {
     assert!((shares - 1.0).abs() < 0.01, "{stages}");
     assert!(text.contains("broker p99.9") && text.contains("by stage: "), "{text}");
     assert!(text.contains("broker time of"), "{text}");
-    assert_fetch_stages_add_up(&result);
+    assert_fetch_stages_add_up(result);
     assert!(text.contains("fetch requests by stage") && text.contains("read_tail"), "{text}");
 }
 

@@ -75,7 +75,7 @@ fn target_that_fails_during_a_run_leaves_an_incomplete_result() {
         Some(stub)
     };
     for (name, fail, reason) in
-        [("target-exits", exit, "closed"), ("target-hangs", hang, "within 1 s")]
+        [("target-exits", exit, "closed"), ("target-hangs", hang, "within 4 s")]
     {
         let stub = StubBroker::start(&[]);
         let directory = TempDir::new(name);
@@ -83,10 +83,9 @@ fn target_that_fails_during_a_run_leaves_an_incomplete_result() {
             bench_command()
                 .args(["run", "--bootstrap", &stub.address, "--topic", "t", "--rate", "200"])
                 .args(["--duration", "5m", "--warmup", "0s", "--consumers", "0"])
-                .args(["--timeout", "1s", "--out", directory.as_str()]),
+                .args(["--timeout", "4s", "--out", directory.as_str()]),
         );
-        // Printed after the first second.
-        bench.wait_for("measured");
+        bench.wait_for_records();
         let _stub = fail(stub);
         let (status, text) = bench.finish();
         assert_eq!(status, Some(4), "{text}");

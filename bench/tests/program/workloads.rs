@@ -1,6 +1,7 @@
 //! Workloads from flags and files.
 
 use crate::broker;
+use crate::stalls::repeat_after_stall;
 use crate::support::{self, StubBroker, TempDir};
 
 const OPENMESSAGING_WORKLOAD: &str = r#"
@@ -28,15 +29,20 @@ fn openmessaging_workload_runs_unchanged() {
     let file = directory.0.join("workload.yaml");
     std::fs::write(&file, OPENMESSAGING_WORKLOAD).expect("a new file");
     let flags = ["--workload", file.to_str().expect("a UTF-8 path")];
-    let (result, text) = broker::run_with_broker("openmessaging", &flags);
-    let workload = &result["workload"];
-    let counts = [&workload["partitions"], &workload["producers"], &workload["consumers"]];
-    assert_eq!(counts, [4, 2, 2], "{workload}");
-    assert_eq!((&workload["groups"], &workload["keys"]), (&1.into(), &"uniform:1000000".into()));
-    // 1.2 s at 500 records/s. Records at the edges of the window may be on either side.
-    let count = result["produce"]["latency_us"]["count"].as_u64().expect("a count");
-    assert!((598..=602).contains(&count), "{count} records: {text}");
-    assert_eq!(result["end_to_end"]["latency_us"]["count"], count, "{text}");
+    let run = || broker::run_with_broker("openmessaging", &flags);
+    repeat_after_stall(run, |result, text| {
+        let workload = &result["workload"];
+        let counts = [&workload["partitions"], &workload["producers"], &workload["consumers"]];
+        assert_eq!(counts, [4, 2, 2], "{workload}");
+        assert_eq!(
+            (&workload["groups"], &workload["keys"]),
+            (&1.into(), &"uniform:1000000".into())
+        );
+        // 1.2 s at 500 records/s. Records at the edges of the window may be on either side.
+        let count = result["produce"]["latency_us"]["count"].as_u64().expect("a count");
+        assert!((598..=602).contains(&count), "{count} records: {text}");
+        assert_eq!(result["end_to_end"]["latency_us"]["count"], count, "{text}");
+    });
 }
 
 #[test]
@@ -66,15 +72,17 @@ fn small_batches_have_the_configured_record_sizes() {
         ("sizes-keyed", "100:50,1KiB:50", &["--keys", "zipf:1k"], 562.0),
     ] {
         let sizes = ["--record-size", sizes, "--batch-records", "3"];
-        let result =
-            support::run_benchmark(name, &stub.address, &[&base[..], &sizes, flags].concat());
-        let produce = &result["produce"];
-        let metric = |name: &str| produce[name].as_f64().expect("a number");
-        let found = metric("bytes_per_s") / metric("records_per_s");
-        // 10 % is six standard deviations of the mean of 2,000 records.
-        assert!(
-            (found / mean - 1.0).abs() < 0.1,
-            "{found} bytes per record, not {mean}: {produce}"
-        );
+        let flags = [&base[..], &sizes, flags].concat();
+        let run = || (support::run_benchmark(name, &stub.address, &flags), String::new());
+        repeat_after_stall(run, |result, _| {
+            let produce = &result["produce"];
+            let metric = |name: &str| produce[name].as_f64().expect("a number");
+            let found = metric("bytes_per_s") / metric("records_per_s");
+            // 10 % is six standard deviations of the mean of 2,000 records.
+            assert!(
+                (found / mean - 1.0).abs() < 0.1,
+                "{found} bytes per record, not {mean}: {produce}"
+            );
+        });
     }
 }

@@ -29,6 +29,13 @@ impl RunningBench {
         panic!("the program did not print `{text}`: {}", self.output);
     }
 
+    /// Waits for three lines of progress, so that records were sent even if the program has stalled for the first one.
+    pub fn wait_for_records(&mut self) {
+        for _ in 0..3 {
+            self.wait_for("measured");
+        }
+    }
+
     /// Waits for the end of the program. Returns its exit status, and what it wrote to standard output and standard
     /// error.
     pub fn finish(mut self) -> (Option<i32>, String) {

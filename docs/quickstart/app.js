@@ -5,7 +5,7 @@ const { Kafka, logLevel } = require('kafkajs')
 process.removeAllListeners('warning')
 
 const brokers = (process.env.KAFKA_BROKERS || 'localhost:9092').split(',')
-const kafka = new Kafka({ clientId: 'app', brokers, logLevel: logLevel.ERROR })
+const kafka = new Kafka({ clientId: 'app', brokers, connectionTimeout: 10000, logLevel: logLevel.ERROR })
 
 const admin = kafka.admin()
 const producer = kafka.producer()

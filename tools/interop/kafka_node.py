@@ -7,6 +7,7 @@ Prints `ready HOST:PORT pid PID` once the broker accepts connections, and stops 
 """
 
 import argparse
+import itertools
 import random
 import signal
 import socket
@@ -86,10 +87,26 @@ def is_free(port):
             return False
 
 
+# Sockets that reserve ports among the processes of this suite, until the process ends.
+reservations = []
+
+
+def reserve(port):
+    """Reserves a port, so that no other check takes it while its node is stopped. Returns whether it was available."""
+    reservation = socket.socket(socket.AF_UNIX)
+    try:
+        reservation.bind(f"\0millrace-port-{port}")
+    except OSError:
+        reservation.close()
+        return False
+    reservations.append(reservation)
+    return True
+
+
 def free_ports(count):
     """Returns free ports outside of the range of ephemeral ports, so that no client takes the port of a stopped node."""
     ports = random.sample(range(20_000, 30_000), 100 + count)
-    return [port for port in ports if is_free(port)][:count]
+    return list(itertools.islice((port for port in ports if reserve(port) and is_free(port)), count))
 
 
 def free_port():

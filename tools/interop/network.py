@@ -1,7 +1,6 @@
 """A network in which each node has its own address, so that links between nodes can be cut, also in one direction only."""
 
 import ctypes
-import os
 import subprocess
 
 from loop_disk import run

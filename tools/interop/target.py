@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import time
 from pathlib import Path
 
 import kafka_node
@@ -15,6 +16,8 @@ TEST_SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.par
 # Runs a broker in a session of its own, where Ctrl-C does not reach it, and kills it when the process that started it ends. The
 # kernel divides the processors among sessions first (`sched_autogroup_enabled`), so other programs cannot starve its log cleaner.
 SESSION = ["setsid", "setpriv", "--pdeathsig", "KILL"]
+# millrace logs this when it is ready.
+LISTENING = " listening on "
 
 
 class Broker:
@@ -33,6 +36,8 @@ class Broker:
         # Command that starts the broker, inserted before its command line.
         self.prefix = []
         self.process = None
+        # Where the output of the current process begins in the log file.
+        self.log_start = 0
         self.work.mkdir(parents=True, exist_ok=True)
 
     @property
@@ -49,8 +54,10 @@ class Broker:
     def launch(self):
         """Starts the process without waiting for it. Appends its output to the log file."""
         with open(self.log, "ab") as log:
+            self.log_start = log.tell()
             self.process = subprocess.Popen(
-                [*SESSION, *self.prefix, *self.command()], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                [*SESSION, *self.prefix, *self.command()], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                env={**os.environ, "RUST_LOG": os.environ.get("RUST_LOG", "info") + ",millrace::launch=info"})
 
     def start(self):
         """Starts the process and waits until it accepts connections."""
@@ -60,11 +67,21 @@ class Broker:
     def wait(self):
         """Waits until the process accepts connections."""
         try:
+            if self.name == "millrace" and self.log.is_file():
+                self.wait_for_announcement()
             kafka_node.wait_for_port(self.port, self.process, self.start_seconds, self.host)
         except RuntimeError as error:
             self.kill()
             raise Failed(f"{error}; end of its log:\n{self.log_tail()}") from None
         return self
+
+    def wait_for_announcement(self):
+        """Waits until all shards listen. A connection does not prove that: even a killed process accepts them for a moment."""
+        deadline = time.monotonic() + self.start_seconds
+        while self.alive() and LISTENING.encode() not in self.log.read_bytes()[self.log_start:]:
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"the broker does not listen after {self.start_seconds} s")
+            time.sleep(0.01)
 
     def alive(self):
         return self.process is not None and self.process.poll() is None

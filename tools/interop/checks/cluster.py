@@ -156,9 +156,12 @@ def disable_features(context):
 
 def elect_preferred(context):
     """Gives every broker its share of the leaders again."""
-    [(code, out)] = tools([(ELECT, "--bootstrap-server", context.bootstrap, "--election-type", "preferred", "--all-topic-partitions")])
-    # On a busy machine, a replica may have left the in-sync replicas for a moment.
-    expect(code == 0 or "PreferredLeaderNotAvailable" in out, f"kafka-leader-election: {out}")
+    def is_elected():
+        [(code, out)] = tools([(ELECT, "--bootstrap-server", context.bootstrap, "--election-type", "preferred", "--all-topic-partitions")])
+        # On a busy machine, a replica may have left the in-sync replicas for a moment.
+        expect(code == 0 or "PreferredLeaderNotAvailable" in out, f"kafka-leader-election: {out}")
+        return code == 0
+    confluent.until(is_elected, "preferred leaders stay unavailable", 90)
 
 
 def crash_in_turn(context, brokers, load):

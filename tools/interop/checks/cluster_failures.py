@@ -15,7 +15,7 @@ from cluster import Cluster
 from loop_disk import LoopDisk
 from network import Network
 from . import confluent
-from .cluster import ELECT, NEEDS, ROUNDS, SESSION_MS, SETTINGS, TOPIC, Load, compare_replicas, partitions, wait_in_sync
+from .cluster import NEEDS, ROUNDS, SESSION_MS, SETTINGS, TOPIC, Load, compare_replicas, elect_preferred, partitions, wait_in_sync
 
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
 FAILURES = ROUNDS or 6
@@ -160,12 +160,12 @@ class Failures:
         plan.write_text(json.dumps({"version": 1, "partitions": rows}))
         at = ("--bootstrap-server", self.context.bootstrap)
         results = tools([(REASSIGN, *at, "--reassignment-json-file", plan, "--execute")])
-        wait_in_sync(self.context, "reassignment")
-        results += tools([(ELECT, *at, "--election-type", "preferred", "--all-topic-partitions"),
-                          (REASSIGN, *at, "--reassignment-json-file", plan, "--verify")])
-        expect(all(code == 0 for code, _ in results), f"output of the tools: {results}")
         confluent.until(lambda: all(sorted(each.replicas) == sorted(targets_of[each.id]) for topic, each in partitions(self.context)
-                                    if topic == "moved"), "the reassignment is not complete", 20)
+                                    if topic == "moved"), f"the reassignment is not complete: {results}", 60)
+        wait_in_sync(self.context, "reassignment")
+        elect_preferred(self.context)
+        results += tools([(REASSIGN, *at, "--reassignment-json-file", plan, "--verify")])
+        expect(all(code == 0 for code, _ in results), f"output of the tools: {results}")
         self.expect_progress("moved leaders")
 
     def happen(self, number, failure):

@@ -7,8 +7,8 @@ from client import tools
 from cluster import Cluster
 from loop_disk import LoopDisk
 from . import confluent
-from .cluster import SETTINGS, partitions, wait_in_sync
-from .cluster_failures import ELECT, REASSIGN
+from .cluster import SETTINGS, elect_preferred, partitions, wait_in_sync
+from .cluster_failures import REASSIGN
 from .log_dirs import LOG_DIRS, Load
 
 SPREAD, MOVED = "dirs.spread", "dirs.moved"
@@ -79,7 +79,7 @@ def several(context):
                 confluent.until(lambda: load.errors or len(load.read) > 1000, "the consumer reads nothing", 60)
                 move(context, {broker.id: str(broker.data) for broker in cluster.brokers.values()})
                 move(context, second)
-                run(context, (ELECT, "--election-type", "preferred", "--topic", MOVED, "--partition", 0))
+                elect_preferred(context)
                 held = described(context)
                 expect(all(f"{MOVED}-0" in held[broker][path] for broker, path in second.items()),
                        f"output of kafka-log-dirs: {held}")

@@ -79,7 +79,8 @@ def read_in_rack(context):
     """Expects that a consumer reads all records, and fetches them from the follower in its rack (KIP-392)."""
     from confluent_kafka import TopicPartition
     confluent.create(context, "racks", 1, replicas=3)
-    partition = confluent.admin(context).list_topics("racks", timeout=10).topics["racks"].partitions[0]
+    topic = confluent.until(lambda: confluent.admin(context).list_topics(timeout=10).topics.get("racks"), "the new topic is not listed")
+    partition = topic.partitions[0]
     follower = next(replica for replica in partition.replicas if replica != partition.leader)
     statistics = {}
     reader = confluent.consumer(context, "racks", **{

@@ -3,6 +3,7 @@
 import json
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from check import FRESH, check, expect
 from cluster import FIRST_CONTROLLER, Cluster
@@ -38,14 +39,24 @@ def move_throttled(context):
     plan = context.work / "throttled.json"
     plan.write_text(json.dumps({"version": 1, "partitions": [
         {"topic": THROTTLED, "partition": 0, "replicas": [target]}]}))
-    run(context, (REASSIGN, "--execute", "--reassignment-json-file", plan, "--throttle", BYTES_PER_SECOND))
-    began = time.monotonic()
+    # The move begins at some time while the tool runs.
+    with ThreadPoolExecutor() as pool:
+        began = time.monotonic()
+        tool = pool.submit(run, context, (REASSIGN, "--execute", "--reassignment-json-file", plan, "--throttle", BYTES_PER_SECOND))
+        while not tool.done():
+            asked = time.monotonic()
+            if placed(context, THROTTLED)[1] != [source]:
+                break
+            began = asked
+            time.sleep(0.1)
+        confluent.until(lambda: tool.done() and tool.exception() or placed(context, THROTTLED) == (target, [target]),
+                        "the partition is not moved", 30)
+        seconds, fastest = time.monotonic() - began, RECORDS * RECORD_BYTES / BYTES_PER_SECOND
+        tool.result()
+    expect(0.7 * fastest < seconds < 3 * fastest, f"the throttled move took {seconds:.1f} s, not {fastest:.1f}")
     rate = {f"{side}.replication.throttled.rate": str(BYTES_PER_SECOND) for side in ("leader", "follower")}
     found = configured(context, "--entity-type", "brokers", "--entity-name", source)
     expect(found == rate, f"configuration of broker {source}: {found}")
-    confluent.until(lambda: placed(context, THROTTLED) == (target, [target]), "the partition is not moved", 30)
-    seconds, fastest = time.monotonic() - began, RECORDS * RECORD_BYTES / BYTES_PER_SECOND
-    expect(0.7 * fastest < seconds < 3 * fastest, f"the throttled move took {seconds:.1f} s, not {fastest:.1f}")
     run(context, (REASSIGN, "--verify", "--reassignment-json-file", plan))
     for entity in (("--entity-type", "brokers", "--entity-name", source), ("--entity-type", "topics", "--entity-name", THROTTLED)):
         found = configured(context, *entity)

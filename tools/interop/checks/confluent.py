@@ -18,13 +18,14 @@ def wait_for_all(futures, seconds=60):
             raise Failed(f"{name}: {error}") from None
 
 
-def until(condition, text, seconds=10):
-    """Waits until a condition holds. `text` describes the failure, or is a function that does."""
+def until(condition, text, seconds=30):
+    """Waits until a condition holds, and returns its value. `text` describes the failure, or is a function that does."""
     deadline = time.monotonic() + seconds
-    while not condition():
+    while not (value := condition()):
         if time.monotonic() >= deadline:
             expect(False, text() if callable(text) else text)
         time.sleep(0.1)
+    return value
 
 
 def admin(context):

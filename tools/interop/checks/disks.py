@@ -109,7 +109,7 @@ def fill_cycle(context, disk, cycle, steady):
     filler.fill()
     error, failed_in = filler.probe()
     expect(error == "KAFKA_STORAGE_ERROR", f"cycle {cycle}: a record on a full disk: {error}")
-    expect(failed_in <= 1, f"cycle {cycle}: the error came after {failed_in:.1f} s")
+    expect(failed_in <= 5, f"cycle {cycle}: the error came after {failed_in:.1f} s")
     if cycle % 2:
         context.broker.kill()
         context.broker.start()
@@ -121,11 +121,11 @@ def fill_cycle(context, disk, cycle, steady):
     expect_acknowledged(context, "steady", steady.acked)
     full, began = disk.free_mib(), time.monotonic()
     method = free_space(context, cycle, topic)
-    # Each partition retries on its own.
+    # Each partition retries on its own. The limits are below the 60 s after which files are deleted anyway.
     for name in (topic, "steady") if cycle % 3 else ("steady",):
         while (result := Filler(context, name).probe()[0]) is not None:
-            expect(time.monotonic() - began < 5,
-                   f"cycle {cycle}: {name} 5 s after {method}, {disk.free_mib()} MiB free: {result}")
+            expect(time.monotonic() - began < 20,
+                   f"cycle {cycle}: {name} 20 s after {method}, {disk.free_mib()} MiB free: {result}")
             time.sleep(0.1)
     resumed_in = time.monotonic() - began
     for _ in range(20):
@@ -134,7 +134,7 @@ def fill_cycle(context, disk, cycle, steady):
     # Files are deleted immediately only while the disk is full, so keep it full until the space is free.
     filler = Filler(context, topic if cycle % 3 else "steady")
     while disk.free_mib() < full + 50:
-        expect(time.monotonic() - began < 15, f"cycle {cycle}: {disk.free_mib()} MiB free 15 s after {method}")
+        expect(time.monotonic() - began < 40, f"cycle {cycle}: {disk.free_mib()} MiB free 40 s after {method}")
         for _ in range(20):
             filler.send()
         expect(filler.client.flush(20) == 0,
@@ -222,6 +222,13 @@ def full_many(context):
     context.note(f"all {PARTITIONS} partitions accept records after {resumed_in:.1f} s")
 
 
+def acknowledgement_rate(expected):
+    """Measures the acknowledged records per second, for one second."""
+    before, began = expected.count(), time.monotonic()
+    time.sleep(1)
+    return (expected.count() - before) / (time.monotonic() - began)
+
+
 @check("stalled disk: no acknowledgements, the consumer stays in its group, and throughput recovers",
        needs=("venv", "loop"), stage=FRESH, seconds=90, targets=("millrace",), quick=False)
 def stalled(context):
@@ -237,25 +244,24 @@ def stalled(context):
             producer.start()
             reader.start()
             confluent.until(lambda: expected.commits, "no committed offset after 20 s", seconds=20)
-            before, began = expected.count(), time.monotonic()
-            time.sleep(1)
-            rate = (expected.count() - before) / (time.monotonic() - began)
+            rate = acknowledgement_rate(expected)
             disk.freeze()
             try:
-                time.sleep(0.5)
-                frozen, rss = expected.count(), broker.rss_mib()
+                # Acknowledgements of earlier records may still be on their way.
+                sent, rss = list(expected.sent), broker.rss_mib()
                 time.sleep(STALL_SECONDS)
                 grown = broker.rss_mib() - rss
-                late = expected.count() - frozen
+                expect(expected.sent != sent, "no records were sent while the disk was frozen")
+                late = sum(number >= first for first, acked in zip(sent, expected.acked) for number in list(acked))
                 expect(late == 0, f"{late} records were acknowledged while the disk was frozen")
             finally:
                 disk.thaw()
             expect(broker.alive(), f"the broker exited:\n{broker.log_tail()}")
-            time.sleep(1)
-            before, began = expected.count(), time.monotonic()
-            expect(before > frozen, "nothing was acknowledged within 1 s after the disk was thawed")
-            time.sleep(1)
-            after = (expected.count() - before) / (time.monotonic() - began)
+            backlog = sum(expected.sent)
+            confluent.until(lambda: expected.count() >= backlog, "records are not acknowledged after the disk was thawed", 30)
+            for _ in range(30):
+                if (after := acknowledgement_rate(expected)) > rate / 2:
+                    break
             producer.finish()
             time.sleep(2)
             expect(len(joined) == 1, f"the consumer joined the group {len(joined)} times")

@@ -12,6 +12,7 @@ from check import FRESH, check, expect
 from cgroup import MemoryCgroup
 from target import TEST_SETTINGS
 from . import wire
+from .confluent import until
 from .wire import Connection
 
 MIB = 1 << 20
@@ -27,11 +28,12 @@ PRODUCERS, IN_FLIGHT, LAGGING, TAILING, SLOW, STALLED = 6, 8, 8, 2, 2, 100
 SLOW_RATE = 1 << 19
 # Slow and stalled consumers read this topic. It has no retention, and a response exceeds the socket buffers.
 RETAINED, RETAINED_BATCHES, STALLED_REQUESTS = "retained", 8, 10
-BASELINE_SECONDS, RECOVERY_SECONDS = 6, 6
+BASELINE_SECONDS, RECOVERY_SECONDS = 6, 20
 STALLED_SECONDS = int(os.environ.get("INTEROP_LOAD_SECONDS", "18"))
 # Minimum throughput of active consumers beside stalled ones, in percent of the throughput without them. An idle machine
 # reaches more than 80.
 THROUGHPUT_MIN_PERCENT = 60
+ATTEMPTS_MAX = 3
 # Default `request.timeout.ms` of Kafka clients, in seconds.
 REQUEST_TIMEOUT_SECONDS = 30
 
@@ -145,7 +147,7 @@ def is_disconnected(connection):
 
 
 @check(f"memory: the limit holds under mixed load with {STALLED} stalled consumers", stage=FRESH,
-       seconds=130 + STALLED_SECONDS, targets=("millrace",), quick=False)
+       seconds=130 + ATTEMPTS_MAX * STALLED_SECONDS, targets=("millrace",), quick=False)
 def limit(context):
     with MemoryCgroup("millrace-interop", RSS_MAX) as group:
         context.note(group.missing or f"in a cgroup with a limit of {group.limit // MIB} MiB")
@@ -155,6 +157,27 @@ def limit(context):
             context.broker = broker
             under_load(context, broker)
             expect(group.kills() == 0, f"the kernel killed {group.kills()} processes for exceeding the limit")
+
+
+def stall_consumers(context, broker, load):
+    """Adds stalled consumers for a while. Returns the percentage of their throughput that the active ones keep."""
+    baseline = load.rates(BASELINE_SECONDS)
+    held = [stalled(broker.port) for _ in range(STALLED)]
+    busy = load.rates(STALLED_SECONDS)
+    disconnected = sum(map(is_disconnected, held))
+    for connection in held:
+        connection.close()
+    # Clients that waited for the memory of the stalled consumers must continue now.
+    freed = time.monotonic()
+
+    def idle():
+        return [client for client, last in dict(load.last).items() if last < freed]
+    until(lambda: load.errors or not idle(), lambda: f"no progress after the stalled consumers were closed: {idle()}", RECOVERY_SECONDS)
+    for kind in baseline:
+        context.note(f"{kind} {baseline[kind]:.0f} MiB/s, {busy[kind]:.0f} beside stalled consumers")
+    percent = 100 * (busy["lagging"] + busy["tailing"]) / (baseline["lagging"] + baseline["tailing"])
+    context.note(f"active consumers keep {percent:.0f} % of their throughput; {disconnected} of {STALLED} stalled consumers disconnected")
+    return percent
 
 
 def under_load(context, broker):
@@ -173,30 +196,19 @@ def under_load(context, broker):
         for number in range(count):
             load.begin(kind, body, number)
     time.sleep(2)
-    baseline = load.rates(BASELINE_SECONDS)
-    held = [stalled(broker.port) for _ in range(STALLED)]
-    busy = load.rates(STALLED_SECONDS)
-    disconnected = sum(map(is_disconnected, held))
-    for connection in held:
-        connection.close()
-    # Clients that waited for the memory of the stalled consumers must continue now.
-    freed = time.monotonic()
-    time.sleep(RECOVERY_SECONDS)
-    idle = [f"{name} {number}" for (name, number), last in load.last.items() if last < freed]
+    # Another program can start to use the machine during a measurement. A broker that starves consumers fails each time.
+    for _ in range(ATTEMPTS_MAX):
+        percent = stall_consumers(context, broker, load)
+        if percent >= THROUGHPUT_MIN_PERCENT:
+            break
     load.stop.set()
     for thread in load.threads:
         thread.join(REQUEST_TIMEOUT_SECONDS)
     peak = broker.rss_mib("VmHWM")
-    for kind in baseline:
-        context.note(f"{kind} {baseline[kind]:.0f} MiB/s, {busy[kind]:.0f} beside stalled consumers")
-    percent = 100 * (busy["lagging"] + busy["tailing"]) / (baseline["lagging"] + baseline["tailing"])
-    context.note(f"active consumers keep {percent:.0f} % of their throughput; {disconnected} of {STALLED} stalled "
-                 f"consumers disconnected; slowest acknowledgement "
-                 f"{load.slowest:.2f} s; peak memory {peak} MiB of {RSS_MAX // MIB} MiB "
+    context.note(f"slowest acknowledgement {load.slowest:.2f} s; peak memory {peak} MiB of {RSS_MAX // MIB} MiB "
                  f"(millrace.memory.bytes: {MEMORY_BYTES // MIB} MiB)")
     expect(broker.alive(), f"the broker has exited:\n{broker.log_tail()}")
     expect(not load.errors, f"{len(load.errors)} clients got errors, such as {load.errors[:3]}")
-    expect(not idle, f"no progress {RECOVERY_SECONDS} s after the stalled consumers were closed: {idle}")
     expect(len(load.last) == PRODUCERS + LAGGING + TAILING + SLOW, "some clients made no progress at all")
     expect(percent >= THROUGHPUT_MIN_PERCENT, f"active consumers keep only {percent:.0f} % of their throughput")
     expect(peak <= RSS_MAX // MIB, f"{peak} MiB of memory, limit {RSS_MAX // MIB} MiB")

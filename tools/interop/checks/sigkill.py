@@ -9,7 +9,7 @@ import threading
 import time
 
 from check import FRESH, check, expect
-from target import TEST_SETTINGS
+from target import LISTENING, TEST_SETTINGS
 from . import confluent
 from .files import dump_segments
 from .idempotent_producers import JavaProducer, Verifier
@@ -18,8 +18,6 @@ from .expected_state import ExpectedState, value
 TOPIC = "sigkill"
 PARTITIONS = 4
 GROUP = "sigkill-readers"
-# Logged when the broker accepts connections.
-LISTENING = " listening on "
 # Apache Kafka takes seconds to start, and there the run only validates the check itself.
 CYCLES = {"millrace": 50, "kafka": 8}
 EXTRA_CYCLES = max(int(os.environ.get("INTEROP_KILLS", "0")) - CYCLES["millrace"], 0)

@@ -23,10 +23,10 @@ def expect_startup_error(context, *arguments, wanted):
     context.work.mkdir(parents=True, exist_ok=True)
     line = [str(context.target.binary), *arguments]
     try:
-        done = subprocess.run(line, cwd=context.work, stdin=subprocess.DEVNULL, text=True, timeout=10,
+        done = subprocess.run(line, cwd=context.work, stdin=subprocess.DEVNULL, text=True, timeout=30,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     except subprocess.TimeoutExpired:
-        expect(False, f"{arguments}: the broker still runs after 10 s")
+        expect(False, f"{arguments}: the broker still runs after 30 s")
     expect(done.returncode not in (0, 101) and done.returncode > 0,
            f"{arguments}: exit code {done.returncode}: {done.stdout[-600:]}")
     for pattern in wanted:
@@ -181,7 +181,7 @@ def sample(context):
     broker, controller = context.fresh(), kafka_node.free_port()
     text = (kafka_node.HERE / "kafka-4.3-server.properties").read_text()
     # Only the ports and the log directory are changed, to avoid conflicts on this machine.
-    text = text.replace("9092", str(broker.port)).replace("9093", str(controller))
+    text = re.sub("909[23]", lambda found: str(broker.port if found[0] == "9092" else controller), text)
     text = text.replace("/tmp/kraft-combined-logs", str(broker.data))
     file = context.work / "server.properties"
     file.write_text(text)

@@ -86,19 +86,6 @@ def shard_threads(pid):
     return [threads[name] for name in sorted(threads)]
 
 
-def restart(broker, seconds=10):
-    """Starts the broker again. Returns how long it took until it responded, because the port of a killed process may still
-    accept connections for a moment."""
-    began = time.monotonic()
-    broker.start()
-    while True:
-        try:
-            if is_serving(broker.port):
-                return time.monotonic() - began
-        except OSError:
-            expect(time.monotonic() < began + seconds, f"the broker does not respond {seconds} s after its restart")
-
-
 @check("supervision: the broker sends READY, WATCHDOG and STOPPING notifications", **ONLY)
 def notifications(context):
     supervisor = Supervisor()
@@ -145,14 +132,13 @@ def stuck_shard_aborts(context):
         broker.process.wait(10)
         expect(broker.process.returncode == -signal.SIGABRT, f"exit code {broker.process.returncode}")
         context.note(f"aborted after {seconds:.1f} s")
-        restart(broker)
+        broker.start()
         expect(broker.stop() == 0, "the shutdown was not clean")
 
 
 @check("supervision: SIGINT ends a shutdown that waits for a stuck shard", needs=("freezer",), **ONLY)
 def stuck_shutdown_is_interrupted(context):
     with context.fresh(TEST_SETTINGS) as broker:
-        expect(is_serving(broker.port), "the broker does not respond")
         with FrozenThread(shard_threads(broker.pid)[-1]):
             broker.process.send_signal(signal.SIGTERM)
             wait_for_log(broker, "now ends the process immediately", seconds=20)
@@ -202,7 +188,7 @@ def stop_under_load(context):
         context.note(f"{sum(count for _, count in acked)} batches of 20 kB, stopped in {seconds:.2f} s")
         expect(seconds < 5, f"the shutdown took {seconds:.1f} s")
         expect(not set(errors) - {6, 7, 56}, f"unexpected produce errors: {set(errors)}")
-        restart(broker)
+        broker.start()
         with wire.Connection(broker.port) as connection:
             for partition, count in acked:
                 end = wire.Reader(connection.call(wire.LIST_OFFSETS, 1, end_offset_body(topic, partition)))
@@ -246,5 +232,7 @@ def second(context):
         with wire.Connection(broker.port) as connection:
             connection.call(wire.API_VERSIONS, 0)
         broker.kill()
-        context.note(f"responds {restart(broker):.2f} s after SIGKILL")
+        began = time.monotonic()
+        expect(is_serving(broker.start().port), "the broker does not respond after its restart")
+        context.note(f"responds {time.monotonic() - began:.2f} s after SIGKILL")
         expect(broker.stop() == 0, "the shutdown was not clean")

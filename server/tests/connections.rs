@@ -14,7 +14,7 @@ use millrace::protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequestConfig, IncrementalAlterConfigsRequestResource,
 };
 use millrace::protocol::messages::{ApiVersionsRequest, IncrementalAlterConfigsRequest};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 /// Changes a setting of all brokers.
 fn alter(client: &mut Client, name: &str, value: &str) {
@@ -63,6 +63,8 @@ fn backlog_limits_the_connections_that_wait_to_be_accepted() {
     let broker = Broker::start("connections-backlog", &["socket.listen.backlog.size=1"]);
     let process = Pid::from_child(&broker.process);
     kill_process(process, Signal::STOP).unwrap();
+    // The shard accepts connections until the signal has reached all threads.
+    waitpid(Some(process), WaitOptions::UNTRACED).unwrap();
     // The kernel ignores further attempts to connect. By default, all of them would succeed.
     let address = SocketAddr::from(([127, 0, 0, 1], broker.port));
     let connect = |_| TcpStream::connect_timeout(&address, Duration::from_millis(200));

@@ -4,6 +4,8 @@ use std::io::Read;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use crate::broker;
 use crate::running::RunningBench;
@@ -79,6 +81,28 @@ fn repeated_sigterm_does_not_lose_the_result() {
     let (status, text) = bench.finish();
     assert_eq!(status, Some(4), "{text}");
     assert_eq!(read_result(&directory.0)["incomplete_reason"], "interrupted");
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the program measures the time between signals")]
+fn only_a_later_sigint_ends_a_blocked_program() {
+    // The program waits for its workload, because nothing is written to the pipe.
+    let mut bench = RunningBench::start(
+        bench_command()
+            .args(["run", "--bootstrap", "127.0.0.1:1", "--workload", "/dev/stdin"])
+            .stdin(Stdio::piped()),
+    );
+    let began = Instant::now();
+    interrupt_at_start(&bench);
+    while bench.child.try_wait().expect("a child").is_none() {
+        assert!(began.elapsed() < Duration::from_secs(50), "SIGINT has no effect");
+        send_signal("INT", &bench.child);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let elapsed = began.elapsed();
+    let (status, text) = bench.finish();
+    assert_eq!(status, Some(130), "{text}");
+    assert!(elapsed >= Duration::from_secs(1), "a duplicate signal ended the program");
 }
 
 #[test]

@@ -29,7 +29,4 @@ fn shows_stall(result: &Value) -> bool {
         &result["client"]["wakeup_latency_us"],
     ];
     latencies.iter().any(|latency| latency["max"].as_f64().is_some_and(|us| us >= STALL_US_MIN))
-        || result["unsent"] != 0
-        || result["produce"]["records"] == 0
-        || result["consume"]["records"] == 0
 }

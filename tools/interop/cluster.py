@@ -317,13 +317,14 @@ def watch(cluster):
 
 
 def handle_signals():
-    """Makes SIGINT and SIGTERM raise KeyboardInterrupt, at most once a second, because wrappers such as `timeout` duplicate them."""
-    ignored_until = 0
+    """Makes SIGINT and SIGTERM raise KeyboardInterrupt. As in the broker, only SIGINT does so again, and not within a second,
+    because wrappers such as `timeout` duplicate signals."""
+    raised_at = None
 
-    def interrupt(*_):
-        nonlocal ignored_until
-        if time.monotonic() >= ignored_until:
-            ignored_until = time.monotonic() + 1
+    def interrupt(number, _):
+        nonlocal raised_at
+        if raised_at is None or (number == signal.SIGINT and time.monotonic() > raised_at + 1):
+            raised_at = time.monotonic()
             raise KeyboardInterrupt
 
     for each in (signal.SIGINT, signal.SIGTERM):

@@ -33,7 +33,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use self::engine_settings::engine_settings;
-use self::listeners::{Addresses, resolve_addresses};
+use self::listeners::{Addresses, reserve_addresses};
 use self::open_files::descriptors_for_connections;
 use self::shard_server::ServerTemplate;
 use self::termination::TerminationSignals;
@@ -164,6 +164,7 @@ struct Resources {
     /// Held until the shutdown has written its last file.
     locks: DirLocks,
     addresses: Addresses,
+    port_reservations: Vec<socket2::Socket>,
     admin_port: Option<AdminListener>,
     termination: TerminationSignals,
 }
@@ -171,9 +172,12 @@ struct Resources {
 impl Resources {
     fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
         check_io_uring_support().map_err(engine_error)?;
+        let locks = DirLocks::acquire(&config.log_dirs).map_err(engine_error)?;
+        let (addresses, port_reservations) = reserve_addresses(config)?;
         Ok(Self {
-            locks: DirLocks::acquire(&config.log_dirs).map_err(engine_error)?,
-            addresses: resolve_addresses(config)?,
+            locks,
+            addresses,
+            port_reservations,
             admin_port: AdminListener::open(config.admin.as_ref())?,
             termination: TerminationSignals::install().map_err(engine_error)?,
         })
@@ -189,7 +193,7 @@ fn serve(
     resources: Resources,
     repeated: &RepeatedWarnings,
 ) -> Result<(), LaunchError> {
-    let Resources { locks, addresses, admin_port, termination } = resources;
+    let Resources { locks, addresses, port_reservations, admin_port, termination } = resources;
     let shards = config.millrace.shards;
     let counters: Arc<[_]> = (0..shards).map(Counters::new).collect();
     let admin_state =
@@ -227,6 +231,7 @@ fn serve(
         started => started.map_err(engine_error)?,
     };
     let listening = wait_for_listeners(&reports, shards);
+    drop(port_reservations);
     let mut has_failed = false;
     if listening.is_ok() {
         let cluster_id = identity.cluster_id.clone();

@@ -17,8 +17,13 @@ const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);
 pub(super) type Addresses = Vec<(String, SocketAddr)>;
 
 /// Resolves the address of each listener. A port of 0 is replaced by a free one here, so that all shards bind the same.
-pub(super) fn resolve_addresses(config: &BrokerConfig) -> Result<Addresses, LaunchError> {
-    let mut addresses = Addresses::new();
+///
+/// While the returned sockets are open, the kernel does not choose their ports for others, such as the admin port or a connection to a
+/// controller. The shards listen only after recovery.
+pub(super) fn reserve_addresses(
+    config: &BrokerConfig,
+) -> Result<(Addresses, Vec<Socket>), LaunchError> {
+    let (mut addresses, mut reservations) = (Addresses::new(), Vec::new());
     for listener in &config.listeners {
         let host = if listener.bind.host.is_empty() { "0.0.0.0" } else { &listener.bind.host };
         let failed = |source| LaunchError::Listen {
@@ -31,28 +36,29 @@ pub(super) fn resolve_addresses(config: &BrokerConfig) -> Result<Addresses, Laun
         // Prefer IPv4 for names with addresses of both kinds, as Java does.
         let preferred = found.iter().find(|address| address.is_ipv4()).or(found.first());
         let address = preferred.ok_or_else(|| failed(io::ErrorKind::AddrNotAvailable.into()))?;
-        addresses.push((listener.name.clone(), wait_until_free(*address).map_err(failed)?));
+        let reservation = reserve_when_free(*address).map_err(failed)?;
+        let bound = reservation.local_addr().map_err(failed)?.as_socket().unwrap_or(*address);
+        addresses.push((listener.name.clone(), bound));
+        reservations.push(reservation);
     }
-    Ok(addresses)
+    Ok((addresses, reservations))
 }
 
-/// Returns the address with its final port. Fails if another process listens on it. Retries, because the sockets of a killed process
-/// remain until its last writes have ended.
-fn wait_until_free(address: SocketAddr) -> io::Result<SocketAddr> {
-    let mut probe = bind_probe(address);
+/// Fails if another process listens on the address. Retries, because the sockets of a killed process remain until its last writes have
+/// ended.
+fn reserve_when_free(address: SocketAddr) -> io::Result<Socket> {
     for _ in 0..BIND_ATTEMPTS_MAX {
-        if !probe.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
-            break;
+        match reserve(address) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => pause(BIND_RETRY_DELAY),
+            reserved => return reserved,
         }
-        pause(BIND_RETRY_DELAY);
-        probe = bind_probe(address);
     }
-    probe?.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable.into())
+    reserve(address)
 }
 
 /// Binds without `SO_REUSEPORT`, with which the shards would share the address with another broker. Does not listen, because scripts
 /// take an accepted connection as a sign that the broker is ready.
-fn bind_probe(address: SocketAddr) -> io::Result<Socket> {
+fn reserve(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
@@ -69,11 +75,16 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::config::{HostEnvironment, load};
 
     #[test]
-    fn probe_accepts_no_connections() {
-        let probe = bind_probe(([127, 0, 0, 1], 0).into()).unwrap();
-        let address = probe.local_addr().unwrap().as_socket().unwrap();
+    fn reserved_port_is_taken_but_accepts_no_connections() {
+        let host = HostEnvironment { cores: 1, host_name: None };
+        let config = load(b"listeners=PLAINTEXT://127.0.0.1:0", &[], &host).unwrap().config;
+        let (addresses, _reservations) = reserve_addresses(&config).unwrap();
+        let address = addresses[0].1;
+        let other = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        assert_eq!(other.bind(&address.into()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         assert_eq!(
             TcpStream::connect(address).unwrap_err().kind(),
             io::ErrorKind::ConnectionRefused
@@ -81,9 +92,9 @@ mod tests {
     }
 
     #[test]
-    fn probe_detects_another_listener() {
+    fn port_of_another_listener_cannot_be_reserved() {
         let other = TcpListener::bind("127.0.0.1:0").unwrap();
-        let error = bind_probe(other.local_addr().unwrap()).unwrap_err();
+        let error = reserve(other.local_addr().unwrap()).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
     }
 }

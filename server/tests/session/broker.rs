@@ -1,7 +1,7 @@
 //! Starts broker processes for tests, and a client that can send arbitrary bytes.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -27,25 +27,26 @@ impl Broker {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         drop(std::fs::remove_dir_all(&dir));
         std::fs::create_dir_all(&dir).unwrap();
-        let probe = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = probe.local_addr().unwrap().port();
-        drop(probe);
         let log = std::fs::File::create(dir.join("broker.log")).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
         let data = dir.join("data").display().to_string();
-        let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{port}");
         let log_dirs = format!("log.dirs={data}");
         let common = [
+            "listeners=PLAINTEXT://127.0.0.1:0",
             "millrace.shards=1",
             "millrace.wal.bytes=16777216",
             "millrace.admin.listener=127.0.0.1:0",
         ];
-        for pair in [&*listeners, &*log_dirs].iter().chain(&common).chain(overrides) {
+        for pair in [&*log_dirs].iter().chain(&common).chain(overrides) {
             command.args(["--override", pair]);
         }
         let process = command.stdout(Stdio::null()).stderr(log).spawn().unwrap();
-        let broker = Self { process, port, dir };
-        broker.wait_for_log("listening on");
+        let mut broker = Self { process, port: 0, dir };
+        // This line follows the one with the address.
+        broker.wait_for_log("log directories: ");
+        let log = broker.log();
+        let (_, rest) = log.split_once("listening on 127.0.0.1:").unwrap();
+        broker.port = rest.lines().next().unwrap().parse().unwrap();
         broker
     }
 

@@ -44,11 +44,12 @@ pub struct StartOptions<'s> {
     pub core: Option<usize>,
 }
 
-pub fn free_port() -> Result<u16, StartError> {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0");
-    listener
-        .and_then(|listener| listener.local_addr())
-        .map(|address| address.port())
+/// Two different ports that are free now.
+pub fn free_port_pair() -> Result<(u16, u16), StartError> {
+    let bind = || std::net::TcpListener::bind("127.0.0.1:0");
+    // The first one stays bound, or the kernel could choose it again.
+    bind()
+        .and_then(|first| Ok((first.local_addr()?.port(), bind()?.local_addr()?.port())))
         .map_err(io_error("cannot find a free port"))
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::broker::{BrokerProcess, StartOptions, free_port};
+use super::broker::{BrokerProcess, StartOptions, free_port_pair};
 use super::start_error::{StartError, io_error};
 
 pub const VERSION: &str = "4.3.1";
@@ -78,7 +78,7 @@ impl Kafka<'_> {
         created.map_err(io_error(format!("cannot create {}", self.directory.display())))?;
         let directory = fs::canonicalize(self.directory)
             .map_err(io_error("cannot resolve the data directory"))?;
-        let (port, controller) = (free_port()?, free_port()?);
+        let (port, controller) = free_port_pair()?;
         let settings = directory.join("server.properties");
         let written = fs::write(&settings, self.server_properties(&directory, port, controller));
         written.map_err(io_error(format!("cannot write {}", settings.display())))?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::broker::{BrokerProcess, StartOptions, free_port};
+use super::broker::{BrokerProcess, StartOptions, free_port_pair};
 use super::start_error::{StartError, io_error};
 
 pub struct Millrace<'m> {
@@ -23,7 +23,8 @@ impl Millrace<'_> {
         let data = self.directory.join("data");
         let created = fs::create_dir_all(&data);
         created.map_err(io_error(format!("cannot create {}", data.display())))?;
-        let address = format!("127.0.0.1:{}", free_port()?);
+        let (port, admin_port) = free_port_pair()?;
+        let address = format!("127.0.0.1:{port}");
         let mut command = Command::new(&program);
         command
             .arg("--override")
@@ -31,7 +32,7 @@ impl Millrace<'_> {
             .arg("--override")
             .arg(format!("log.dirs={}", data.display()))
             .arg("--override")
-            .arg(format!("millrace.admin.listener=127.0.0.1:{}", free_port()?));
+            .arg(format!("millrace.admin.listener=127.0.0.1:{admin_port}"));
         let mut label = "millrace".to_owned();
         for (name, value) in self.overrides {
             command.arg("--override").arg(format!("{name}={value}"));

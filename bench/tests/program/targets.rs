@@ -48,16 +48,14 @@ fn other_protocols_are_recognized() {
         stream.write_all(&[0x15, 3, 3, 0, 2, 2, 40]).ok();
         stream.read_to_end(&mut Vec::new()).ok();
     });
-    let unused = {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.local_addr().expect("an address").to_string()
-    };
+    // The kernel never chooses this port for another test.
+    let unused = "127.0.0.1:1";
     for (address, reason) in [
         (closing.as_str(), "closed the connection"),
         (http.as_str(), "an unknown protocol that starts with `HTTP`"),
         (ssh.as_str(), "starts with `SSH-`"),
         (tls.as_str(), "it uses TLS"),
-        (unused.as_str(), "cannot connect"),
+        (unused, "cannot connect"),
         ("nowhere.invalid:9092", "cannot resolve"),
     ] {
         let output = run_to_completion(&["run", "--bootstrap", address, "--duration", "1s"]);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::limits::{CHUNK_BYTES, REUSED_CHECKSUM_BYTES_MIN};
 use crate::memory::{AlignedSlice, Chunk, Pool, align_down};
-use crate::record::crc::combine;
+use crate::record::crc;
 use crate::record::layout::{ATTRIBUTES, CRC};
 use crate::types::{Offset, TimestampMs};
 
@@ -191,13 +191,13 @@ impl Tail {
         if len < REUSED_CHECKSUM_BYTES_MIN {
             let parts = self.chunk_ranges(from, to);
             return parts.fold(crc, |crc, (chunk, range)| {
-                crc32c::crc32c_append(crc, chunk.as_slice().get(range).unwrap_or_default())
+                crc::append(crc, chunk.as_slice().get(range).unwrap_or_default())
             });
         }
         let mut head = [0; ATTRIBUTES];
         self.copy_to(from, from + ATTRIBUTES as u64, &mut head);
         let own = u32::from_be_bytes([head[CRC], head[CRC + 1], head[CRC + 2], head[CRC + 3]]);
-        combine(crc32c::crc32c_append(crc, &head), own, len - ATTRIBUTES)
+        crc::combine(crc::append(crc, &head), own, len - ATTRIBUTES)
     }
 
     fn chunk_ranges(

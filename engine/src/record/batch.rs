@@ -1,6 +1,7 @@
 //! The header of a record batch, and the fields that the broker assigns.
 
 use super::compression::CompressionType;
+use super::crc;
 use super::layout::{
     ATTRIBUTES, BASE_OFFSET, BASE_SEQUENCE, BASE_TIMESTAMP, BATCH_LENGTH, COMPRESSION_CODEC_MASK,
     CONTROL_BIT, CRC, DELETE_HORIZON_BIT, HEADER_BYTES, LAST_OFFSET_DELTA, LOG_APPEND_TIME_BIT,
@@ -213,7 +214,7 @@ pub const fn decrement_sequence(sequence: i32, by: i32) -> i32 {
 /// Computes the checksum of a batch from its header and the bytes after it.
 #[must_use]
 pub fn checksum(head: &[u8; HEADER_BYTES], records: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&head[ATTRIBUTES..]), records)
+    crc::append(crc::append(0, &head[ATTRIBUTES..]), records)
 }
 
 /// Sets the fields that the leader assigns. The checksum does not cover them, so it stays valid.
@@ -240,7 +241,7 @@ pub fn stamp_timestamps(
     put(head, MAX_TIMESTAMP, max_timestamp.to_be_bytes());
     // A CRC is linear: it changes by the difference between the two headers, shifted past the records.
     let difference = head_crc_before ^ checksum(head, &[]);
-    let crc = super::crc::combine(difference, u32::from_be_bytes(field(head, CRC)), records_len);
+    let crc = crc::combine(difference, u32::from_be_bytes(field(head, CRC)), records_len);
     put(head, CRC, crc.to_be_bytes());
 }
 

@@ -1,8 +1,13 @@
-//! Combines the CRC-32C of two byte strings into that of their concatenation.
+//! The CRC-32C of records: computes it, and combines those of two byte strings into that of their concatenation.
 //!
 //! A CRC is a polynomial over GF(2) modulo [`POLYNOMIAL`], with the lowest power in the highest
 //! bit. Appending `n` bytes multiplies the CRC so far by x^8n. `crc32c::crc32c_combine` computes
 //! the same with matrices, which takes longer than computing the CRC of 64 KiB.
+
+use crc_fast::{CrcAlgorithm, Digest};
+
+/// From this length on, `crc_fast` is faster than `crc32c`, although it takes longer to start. Bytes.
+const VECTORIZED_BYTES_MIN: usize = 512;
 
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 const ONE: u32 = 1 << 31;
@@ -31,6 +36,17 @@ const fn multiply(a: u32, mut b: u32) -> u32 {
     product
 }
 
+/// Returns the CRC-32C of a byte string with the CRC `crc` followed by `bytes`.
+#[must_use]
+pub fn append(crc: u32, bytes: &[u8]) -> u32 {
+    if bytes.len() < VECTORIZED_BYTES_MIN {
+        return crc32c::crc32c_append(crc, bytes);
+    }
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
+    digest.update(bytes);
+    digest.finalize() as u32
+}
+
 /// Returns the CRC-32C of a byte string with the CRC `crc` followed by `len` bytes with the CRC
 /// `next`.
 #[must_use]
@@ -49,6 +65,16 @@ pub fn combine(crc: u32, next: u32, len: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_libraries_agree_for_any_length_and_alignment() {
+        let bytes: Vec<u8> =
+            (0..70_000_u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+        for len in (0..4 * VECTORIZED_BYTES_MIN).chain([4_096, 65_535, 69_000]) {
+            let (part, crc) = (&bytes[len % 67..][..len], (len as u32).wrapping_mul(0x0123_4567));
+            assert_eq!(append(crc, part), crc32c::crc32c_append(crc, part), "{len}");
+        }
+    }
 
     #[test]
     fn any_length_can_be_combined() {

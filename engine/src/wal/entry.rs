@@ -13,6 +13,7 @@ use super::format::{
 };
 use crate::limits::{BLOCK_BYTES, OUT_OF_LINE_BYTES_MIN};
 use crate::memory::{AlignedSlice, Buffer, Pool, align_down, align_up};
+use crate::record::crc;
 use crate::types::{LogId, Offset, ShardId};
 
 /// A byte range of a segment that an entry records.
@@ -133,7 +134,7 @@ impl EntryBuilder {
         let target = self.buffer.as_mut_slice().get_mut(self.inline_end..end);
         let target = target.expect("the entry was sized for this range");
         copy(target);
-        let crc = crc32c::crc32c_append(self.header.payload_crc, target);
+        let crc = crc::append(self.header.payload_crc, target);
         self.inline_end = end;
         self.add_item(range, crc);
     }

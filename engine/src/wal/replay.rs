@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::format::{EntryHeader, EntryItem, FormatError, read_entry_header, read_superblock};
 use crate::limits::BLOCK_BYTES;
+use crate::record::crc;
 use crate::types::{Generation, Offset, TopicPartition, Uuid};
 
 /// Bytes that a segment must contain.
@@ -127,7 +128,7 @@ fn parse_entry(
         .map(|range| rest.get(range.clone()).map(|part| file.slice_ref(part)))
         .collect();
     let payload = payload.filter(|parts| {
-        let crc = parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part));
+        let crc = parts.iter().fold(0, |crc, part| crc::append(crc, part));
         crc == header.payload_crc
     });
     let is_intact = payload.is_some();

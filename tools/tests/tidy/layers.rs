@@ -31,7 +31,7 @@ pub const ENGINE: &[Layer] = &[
     layer("topic_config", &["record"], &[]),
     layer("coordinator", &["limits", "record", "types"], &[]),
     layer("log", &["limits", "memory", "record", "types"], &[]),
-    layer("wal", &["limits", "memory", "types"], &[]),
+    layer("wal", &["limits", "memory", "record", "types"], &[]),
     layer("compaction", &["limits", "log", "record", "types"], &[]),
     // Coordinators know no partitions, logs or shards. Their records are batches of the metadata
     // log.

@@ -9,6 +9,7 @@ use crate::io::File;
 use crate::limits::{BATCH_BYTES_MAX, READ_BYTES_MAX};
 use crate::memory::{align_down, align_up};
 use crate::record::batch::BatchHeader;
+use crate::record::crc;
 use crate::record::layout::{ATTRIBUTES, HEADER_BYTES};
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
@@ -174,7 +175,7 @@ impl<F: File> SegmentReader<F> {
     pub fn is_intact(&self, position: u64, header: &BatchHeader) -> bool {
         let end = position + header.size_bytes() as u64;
         let parts = self.slices(position + ATTRIBUTES as u64, end);
-        parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part)) == header.crc
+        parts.iter().fold(0, |crc, part| crc::append(crc, part)) == header.crc
     }
 
     pub fn checksum_error(&self, position: u64) -> StorageError {

@@ -11,6 +11,10 @@ pub const BLOCK_BYTES: usize = 4096;
 /// Size in bytes of the chunks in which the newest records of a partition are kept in memory.
 pub const CHUNK_BYTES: usize = bound(64 * 1024, 8 * 1024);
 
+/// Copies of at least this many bytes into a chunk bypass the processor's caches. Smaller appends are often read again at once, for the
+/// write-ahead log.
+pub const NON_TEMPORAL_BYTES_MIN: usize = bound(8 * 1024, 1024);
+
 /// Largest record batch in bytes. `max.message.bytes` cannot be set higher.
 pub const BATCH_BYTES_MAX: usize = 100 * 1024 * 1024;
 

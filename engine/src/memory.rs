@@ -10,6 +10,8 @@
 // See docs/decisions/0002-aligned-memory.md.
 #![expect(unsafe_code, reason = "aligned allocation and append-while-shared need raw memory")]
 
+mod non_temporal;
+
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::fmt;
 use std::ops::Range;
@@ -20,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use crossbeam_queue::ArrayQueue;
 
-use crate::limits::{BLOCK_BYTES, CHUNK_BYTES};
+use crate::limits::{BLOCK_BYTES, CHUNK_BYTES, NON_TEMPORAL_BYTES_MIN};
 
 /// Size classes are powers of two from one block to 4 MiB.
 const SIZE_CLASS_COUNT: usize = 11;
@@ -82,8 +84,13 @@ impl Block {
         assert!(at + source.len() <= self.len);
         // SAFETY: the start is within the block, checked above.
         let target = unsafe { self.memory.as_ptr().add(at) };
-        // SAFETY: in bounds; the ranges cannot overlap, as no slice of this part was ever handed out.
-        unsafe { std::ptr::copy_nonoverlapping(source.as_ptr(), target, source.len()) }
+        // SAFETY: in bounds and initialised; no slice of this part was ever handed out.
+        let target = unsafe { std::slice::from_raw_parts_mut(target, source.len()) };
+        if source.len() >= NON_TEMPORAL_BYTES_MIN {
+            non_temporal::copy(source, target);
+        } else {
+            target.copy_from_slice(source);
+        }
     }
 
     fn zero(&self, range: Range<usize>) {

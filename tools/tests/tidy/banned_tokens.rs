@@ -44,6 +44,7 @@ pub const BANS: &[BannedTokens] = &[
         except: &[
             ("engine/src/io/ring/", "io_uring: one operation per block"),
             ("engine/src/memory.rs", "aligned memory: docs/decisions/0002-aligned-memory.md"),
+            ("engine/src/memory/", "non-temporal stores: docs/decisions/0002-aligned-memory.md"),
             ("bench/src/sys/", "safe wrappers of system calls"),
             (
                 "server/src/main.rs",

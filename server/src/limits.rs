@@ -15,7 +15,7 @@ pub const SEND_BYTES: usize = 1024 * 1024;
 pub const DIRECT_RECEIVE_BYTES: usize = 16 * 1024;
 
 /// How much of a frame that is probably large is received before its own buffer is allocated. Bytes.
-pub const LARGE_FRAME_START_BYTES: u32 = 4 * 1024;
+pub const LARGE_FRAME_START_BYTES: u32 = 512;
 
 /// Initial buffer size for a large frame. Bytes.
 pub const FRAME_INITIAL_BYTES: usize = 64 * 1024;

@@ -9,18 +9,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use super::*;
 use crate::api::{SERVED, simulated_broker};
-use crate::config::{HostEnvironment, load};
 use crate::protocol::ApiKey;
 use crate::protocol::messages::{self as m, Request};
-use millrace_engine::boot::EngineSettings;
 use millrace_engine::codec::{Records, Str};
-use millrace_engine::io::sim::Sim;
-use millrace_engine::metadata::record::Endpoint;
-use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::Uuid;
 
 const TOPIC: &str = "orders";
@@ -75,33 +69,10 @@ fn with_client<F>(test: impl FnOnce(Client) -> F + 'static)
 where
     F: Future<Output = ()> + 'static,
 {
-    let settings = EngineSettings {
-        memory_bytes: 32 << 20,
-        wal_bytes: 16 << 20,
-        endpoints: vec![Endpoint {
-            name: "PLAINTEXT".into(),
-            host: "localhost".into(),
-            port: 9092,
-            security_protocol: 0,
-        }],
-        ..EngineSettings::single_node(1, "/data".into(), TopicConfig::default())
-    };
-    let host = HostEnvironment { cores: 1, host_name: None };
-    let config = Arc::new(load(&b"node.id=1"[..], &[], &host).expect("valid").config);
     let authorizer = TestAuthorizer::default();
     let used = Some(Box::new(authorizer.clone()) as Box<dyn Authorizer>);
     let test = |client| test(Client { client, authorizer });
-    simulated_broker::run(&Sim::new(1), settings, config, used, test);
-}
-
-async fn create_topic(client: &Client) -> m::CreateTopicsResponse {
-    let topic = m::create_topics::CreateTopicsRequestTopic {
-        name: TOPIC.into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..Default::default()
-    };
-    client.send(&m::CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await
+    simulated_broker::run_with_defaults(used, test);
 }
 
 fn metadata(topics: Option<&[&str]>) -> m::MetadataRequest {
@@ -127,7 +98,7 @@ fn produce() -> m::ProduceRequest {
 #[test]
 fn denied_requests_have_the_errors_of_kafka() {
     with_client(|client| async move {
-        let created = create_topic(&client).await;
+        let created = client.create_topic(TOPIC).await;
         assert_eq!(created.topics[0].error_code, 0);
         let topic_id = created.topics[0].topic_id;
         let all = client.send(&metadata(None)).await;
@@ -136,7 +107,7 @@ fn denied_requests_have_the_errors_of_kafka() {
         client.authorizer.denies.set(true);
         let denied = ErrorCode::TopicAuthorizationFailed.code();
 
-        let created = create_topic(&client).await;
+        let created = client.create_topic(TOPIC).await;
         assert_eq!(created.topics[0].error_code, denied);
         assert!(created.topics[0].error_message.is_some() && created.topics[0].topic_id.is_zero());
 
@@ -169,7 +140,7 @@ fn denied_requests_have_the_errors_of_kafka() {
 #[test]
 fn authorized_operations_are_those_of_the_authorizer() {
     with_client(|client| async move {
-        create_topic(&client).await;
+        client.create_topic(TOPIC).await;
         let request = m::MetadataRequest {
             include_cluster_authorized_operations: true,
             include_topic_authorized_operations: true,
@@ -288,7 +259,7 @@ async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
 #[test]
 fn handlers_check_the_permissions_that_their_apis_declare() {
     with_client(|client| async move {
-        create_topic(&client).await;
+        client.create_topic(TOPIC).await;
         create_group(&client).await;
         let mut seen = CheckedPermissions::new();
         let group = || Str::from(GROUP);

@@ -287,10 +287,12 @@ struct FrameInfo {
 
 fn produce<E: Env>(
     broker: &Rc<Broker<E>>,
-    context: RequestContext,
+    mut context: RequestContext,
     reader: Reader,
     frame: FrameInfo,
 ) -> Result<ResponseFuture, RequestError> {
+    // Once the records are appended, nothing refers to the frame, and the next one can use its memory while that is in the cache.
+    context.header.client_id = context.header.client_id.map(|id| id.detached());
     let request: ProduceRequest = decode_body(&context.header, reader)?;
     let response = produce::start(broker, &context, request);
     let broker = Rc::clone(broker);

@@ -107,7 +107,7 @@ pub fn start<E: Env>(
                 }
             })
             .collect();
-        topics.push(TopicOutcome { name, topic_id, partitions: parts });
+        topics.push(TopicOutcome { name: name.detached(), topic_id, partitions: parts });
     }
     let origin = AppendOrigin::Client { zstd_allowed: meta.version() >= 7 };
     let sent =
@@ -302,4 +302,38 @@ fn first_error(response: &ProduceResponse) -> Option<String> {
         .filter_map(|partition| ErrorCode::from_code(partition.error_code))
         .find(|error| !error.is_none())
         .map(|error| format!("{error}: {}", error.message()))
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::record::builder::{BatchOptions, single_record};
+    use millrace_engine::types::Nanos;
+
+    use super::*;
+    use crate::api::{Outcome, dispatch, simulated_broker};
+    use crate::protocol::frame::{SIZE_BYTES, request_frame};
+
+    #[test]
+    fn frame_is_freed_before_the_response_is_sent() {
+        simulated_broker::run_with_defaults(None, |client| async move {
+            client.create_topic("orders").await;
+            let batch = single_record(BatchOptions::default(), -1, None, Some(b"value")).unwrap();
+            let partition = ProduceRequestPartition { index: 0, records: Some(batch.into()) };
+            let topic = ProduceRequestTopic {
+                name: "orders".into(),
+                partition_data: vec![partition],
+                ..Default::default()
+            };
+            let request =
+                ProduceRequest { acks: -1, topic_data: vec![topic], ..Default::default() };
+            let frame = request_frame(&request, 12, 7, Some("test")).unwrap().into_bytes();
+            let response =
+                dispatch(&client.broker, &client.peer, frame.slice(SIZE_BYTES..), Nanos(0))
+                    .unwrap();
+            assert!(!frame.is_unique());
+            client.sleep_ms(10_000).await;
+            assert!(frame.is_unique());
+            assert!(matches!(response.await, Outcome::Produced(..)));
+        });
+    }
 }

@@ -12,15 +12,18 @@ use millrace_engine::boot::{
 use millrace_engine::codec::{Message, Reader};
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Sim, SimEnv};
+use millrace_engine::metadata::record::Endpoint;
+use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::Nanos;
 
 use super::authorization::Authorizer;
 use super::{Broker, Outcome, Peer, Principal, dispatch};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, HostEnvironment, load};
 use crate::metrics::Counters;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::header::get_response_header;
-use crate::protocol::messages::Request;
+use crate::protocol::messages::create_topics::CreateTopicsRequestTopic;
+use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, Request};
 
 /// A client on the listener `PLAINTEXT`.
 #[derive(Clone)]
@@ -52,11 +55,45 @@ impl Client {
         R::Response::decode(version, &mut reader).unwrap()
     }
 
+    /// Creates a topic with one partition.
+    pub async fn create_topic(&self, name: &str) -> CreateTopicsResponse {
+        let topic = CreateTopicsRequestTopic {
+            name: name.into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        };
+        self.send(&CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await
+    }
+
     /// Lets simulated time pass.
     pub async fn sleep_ms(&self, ms: u64) {
         let env = self.broker.client.env();
         env.sleep_until(env.now().plus_ms(ms)).await;
     }
+}
+
+/// Like [`run`], with default settings.
+pub fn run_with_defaults<F>(
+    authorizer: Option<Box<dyn Authorizer>>,
+    test: impl FnOnce(Client) -> F + 'static,
+) where
+    F: Future<Output = ()> + 'static,
+{
+    let settings = EngineSettings {
+        memory_bytes: 32 << 20,
+        wal_bytes: 16 << 20,
+        endpoints: vec![Endpoint {
+            name: "PLAINTEXT".into(),
+            host: "localhost".into(),
+            port: 9092,
+            security_protocol: 0,
+        }],
+        ..EngineSettings::single_node(1, "/data".into(), TopicConfig::default())
+    };
+    let host = HostEnvironment { cores: 1, host_name: None };
+    let config = Arc::new(load(&b"node.id=1"[..], &[], &host).expect("valid").config);
+    run(&Sim::new(1), settings, config, authorizer, test);
 }
 
 /// Runs `test` on a simulated broker with one shard.

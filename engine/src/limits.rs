@@ -147,7 +147,7 @@ pub const CLEANER_MEMORY_DIVISOR: usize = 4;
 pub const APPEND_TIMEOUT_CHECK_MS: u64 = 100;
 
 /// After this time without appends, in milliseconds, the records of a partition are flushed to the segment
-/// and their memory is released.
+/// and their memory is released, unless consumers have read them in that time.
 pub const IDLE_MS: u64 = 5_000;
 
 /// How many partitions, groups and offsets a shard copies at a time for monitoring. This takes much less than a millisecond.

@@ -109,6 +109,8 @@ pub struct Partition<W> {
     pub last_append: Nanos,
     /// Time of the last fetch by a consumer or follower.
     pub last_read: Option<Nanos>,
+    /// Time of the last fetch that got records from memory.
+    pub last_cache_hit: Option<Nanos>,
     /// Records that were appended since the partition was opened.
     pub appended_records: u64,
     /// Bytes that were appended since the partition was opened.
@@ -190,6 +192,7 @@ impl<W> Partition<W> {
             acks: PendingAcks::default(),
             last_append: Nanos::default(),
             last_read: None,
+            last_cache_hit: None,
             appended_records: 0,
             appended_bytes: 0,
             is_committing: false,

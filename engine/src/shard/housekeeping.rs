@@ -175,18 +175,21 @@ impl Shard {
     }
 
     /// Writes the tails of idle partitions to their segments, truncates the files to their content, and
-    /// lets go of their memory.
+    /// releases their memory unless consumers still read from it and other partitions have enough.
     fn flush_idle(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+        let cache_bytes_max = self.cache_bytes_max();
+        let is_recent = |time: Nanos| now.monotonic.ms_since(time) < IDLE_MS;
         for (id, slot) in &mut self.partitions {
             let PartitionState::Open(partition) = slot else { continue };
             let is_settled = partition.memory_bytes() == 0 && !partition.needs_flush_or_trim();
-            let is_recent = now.monotonic.ms_since(partition.last_append) < IDLE_MS;
-            if is_settled || is_recent || partition.is_dirty() {
+            if is_settled || is_recent(partition.last_append) || partition.is_dirty() {
                 continue;
             }
+            let keeps_cache = partition.last_cache_hit.is_some_and(is_recent)
+                && self.tail_bytes <= cache_bytes_max;
             if partition.can_write() && partition.needs_flush_or_trim() {
                 effects.push(flush_and_trim(*id, partition));
-            } else if partition.unwritten_bytes() == 0 {
+            } else if partition.unwritten_bytes() == 0 && !keeps_cache {
                 self.tail_bytes -= partition.release_memory(0);
             }
         }

@@ -16,6 +16,11 @@ impl Shard {
         self.settings.memory_bytes.saturating_sub(cleaner)
     }
 
+    /// While tails use more than this, partitions give up cached records although they have readers. Bytes.
+    pub(super) fn cache_bytes_max(&self) -> usize {
+        self.tail_bytes_max() / 2
+    }
+
     /// Whether new appends have to wait.
     pub(super) fn is_memory_full(&self) -> bool {
         self.tail_bytes > self.tail_bytes_max()
@@ -72,7 +77,7 @@ impl Shard {
     /// memory that is still in the processor's cache.
     pub(super) fn trim_cache(&mut self, now: Nanos, id: TopicPartition) {
         self.cached_partitions.insert(id);
-        let is_short = self.tail_bytes > self.tail_bytes_max() / 2;
+        let is_short = self.tail_bytes > self.cache_bytes_max();
         if let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id)
             && (is_short || partition.last_read.is_none_or(|read| now.ms_since(read) > UNREAD_MS))
         {

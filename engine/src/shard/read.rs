@@ -70,6 +70,11 @@ impl Shard {
             };
             match result {
                 Ok(ItemRead::Done(part)) => {
+                    if part.bytes > 0
+                        && let Some(partition) = self.partition_mut(item.partition)
+                    {
+                        partition.last_cache_hit = Some(now.monotonic);
+                    }
                     bytes_left = bytes_left.saturating_sub(part.bytes);
                     needs_one &= part.bytes == 0;
                     results.push(Some(Ok(part)));

@@ -22,13 +22,17 @@ pub fn item(index: i32, offset: Offset) -> ReadItem {
 }
 
 pub fn read(shard: &mut TestShard, number: u64, item: ReadItem) {
+    read_at(shard, 1, number, item);
+}
+
+pub fn read_at(shard: &mut TestShard, at: u64, number: u64, item: ReadItem) {
     let read = Read {
         items: vec![item],
         bytes_max: 1 << 20,
         isolation: Isolation::Uncommitted,
         reader: Reader::default(),
     };
-    shard.call(1, number, read);
+    shard.call(at, number, read);
 }
 
 fn read_result(shard: &TestShard, number: u64) -> Option<&Result<ReadPart, ReadError>> {

@@ -1,9 +1,12 @@
 //! Which records a shard keeps in memory, and how it frees memory.
 
-use millrace_engine::limits::{CHUNK_BYTES, MEMORY_RECLAIM_FLUSHES, TAIL_CACHE_BYTES, UNREAD_MS};
+use millrace_engine::limits::{
+    CHUNK_BYTES, IDLE_MS, MEMORY_RECLAIM_FLUSHES, TAIL_CACHE_BYTES, UNREAD_MS,
+};
+use millrace_engine::shard::event::Event;
 use millrace_engine::types::Nanos;
 
-use crate::shard::fetch::{item, read};
+use crate::shard::fetch::{item, read, read_at};
 use crate::shard::harness::TestShard;
 
 const BATCH_BYTES: usize = 500_000;
@@ -13,6 +16,13 @@ fn append_batches(shard: &mut TestShard, at: u64, count: u64) {
         shard.append(at, at + number, &[(0, BATCH_BYTES)]);
         shard.commit_all(at);
     }
+}
+
+/// Runs the periodic work that has become due since time 0.
+fn tick(shard: &mut TestShard, at: u64) {
+    shard.shard.schedule(TestShard::clock(0));
+    shard.event(at, Event::Tick);
+    shard.commit_all(at);
 }
 
 #[test]
@@ -28,6 +38,32 @@ fn only_partitions_with_readers_have_a_large_cache() {
 
     append_batches(&mut shard, Nanos(0).plus_ms(2 * UNREAD_MS).0, 1);
     assert!(small_cache.contains(&shard.shard.tail_bytes()));
+}
+
+#[test]
+fn cache_of_an_idle_partition_stays_only_while_fetches_get_records_from_it() {
+    let mut shard = TestShard::new(1);
+    append_batches(&mut shard, 1, 2);
+    for (round, offset, is_cached) in [(1, 1, true), (2, 1, true), (3, 1, true), (4, 2, false)] {
+        let at = Nanos(0).plus_ms(round * (IDLE_MS + 1)).0;
+        read_at(&mut shard, at, 100 + round, item(0, offset));
+        tick(&mut shard, at);
+        assert_eq!(shard.shard.tail_bytes() > 0, is_cached, "round {round}");
+    }
+}
+
+#[test]
+fn cache_of_an_idle_partition_is_released_despite_readers_if_memory_is_short() {
+    let mut shard = TestShard::with_opening_partitions(1, 3 * BATCH_BYTES);
+    shard.open(0, 0);
+    append_batches(&mut shard, 1, 2);
+    assert!(shard.shard.tail_bytes() >= 2 * BATCH_BYTES);
+    for round in 1..=3 {
+        let at = Nanos(0).plus_ms(round * (IDLE_MS + 1)).0;
+        read_at(&mut shard, at, 100 + round, item(0, 1));
+        tick(&mut shard, at);
+    }
+    assert_eq!(shard.shard.tail_bytes(), 0);
 }
 
 #[test]

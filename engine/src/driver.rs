@@ -107,6 +107,8 @@ impl<E: Env> Driver<E> {
 
     /// Runs one event-loop iteration. Returns whether there may be more to do right away.
     fn run_iteration(&mut self) -> bool {
+        // Other shards start on their calls while this one processes its own.
+        self.client.flush_queues();
         let now = self.now();
         let mut taken = 0;
         while taken < ITERATION_CALLS_MAX

@@ -245,7 +245,7 @@ impl<E: Env> ShardClient<E> {
             stats.cross_shard_calls_sent += 1;
             let sent = self.0.env.now();
             self.send(shard, Message::Call { caller, sent, call });
-            // The driver flushes the queues at the end of its iteration.
+            // The driver flushes the queues in its next iteration.
             self.0.env.notify();
         }
         self.0.stats.set(stats);

@@ -80,6 +80,9 @@ pub const STRATEGY_TRIAL_WINDOWS_MIN: u32 = 8;
 /// See [`STRATEGY_TRIAL_WINDOWS_MIN`].
 pub const STRATEGY_TRIAL_WINDOWS_MAX: u32 = 256;
 
+/// A strategy with less than half of the best throughput is not tried again for this many milliseconds, because clients notice each trial.
+pub const SLOW_STRATEGY_RETRY_MS: u64 = 64 * STRATEGY_WINDOW_MS;
+
 /// While partitions are committed one at a time, none is left out of more commits in a row. More would save operations and
 /// raise the p99 latency.
 pub const SKIPPED_COMMITS_MAX: u32 = 5;

@@ -4,8 +4,8 @@
 //! clients spread their records. So a shard under heavy load tries each strategy, and keeps the one with the highest throughput.
 
 use crate::limits::{
-    SATURATED_TIME_PERCENT, STRATEGY_TRIAL_WINDOWS_MAX, STRATEGY_TRIAL_WINDOWS_MIN,
-    STRATEGY_WARMUP_MS, STRATEGY_WINDOW_MS,
+    SATURATED_TIME_PERCENT, SLOW_STRATEGY_RETRY_MS, STRATEGY_TRIAL_WINDOWS_MAX,
+    STRATEGY_TRIAL_WINDOWS_MIN, STRATEGY_WARMUP_MS, STRATEGY_WINDOW_MS,
 };
 use crate::types::Nanos;
 
@@ -109,14 +109,19 @@ impl StrategySelector {
         if has_load_changed || (self.current == Strategy::Log && !window.is_saturated(now)) {
             *self = Self::default();
         } else {
-            self.current = self.next_trial().unwrap_or_else(|| self.fastest());
+            self.current = self.next_trial(now).unwrap_or_else(|| self.fastest());
         }
     }
 
     /// The strategy with the oldest estimate, if it is time to try it. Trials get rarer while the load stays the same.
-    fn next_trial(&mut self) -> Option<Strategy> {
+    fn next_trial(&mut self, now: Nanos) -> Option<Strategy> {
         let updated = |strategy: &Strategy| self.estimates[*strategy as usize].map(|e| e.updated);
-        let oldest = STRATEGIES.into_iter().min_by_key(updated)?;
+        let half_of_best = self.bytes_per_ms(self.fastest()) / 2;
+        let may_be_tried = |strategy: &Strategy| {
+            self.bytes_per_ms(*strategy) >= half_of_best
+                || updated(strategy).is_none_or(|at| now.ms_since(at) >= SLOW_STRATEGY_RETRY_MS)
+        };
+        let oldest = STRATEGIES.into_iter().filter(may_be_tried).min_by_key(updated)?;
         if updated(&oldest).is_none() {
             return Some(oldest);
         }
@@ -131,11 +136,13 @@ impl StrategySelector {
     }
 
     fn fastest(&self) -> Strategy {
-        let score = |strategy: &Strategy| {
-            let rate = self.estimates[*strategy as usize].map_or(0, |e| e.bytes_per_ms);
-            rate * (100 + strategy.bonus_percent())
-        };
+        let score =
+            |strategy: &Strategy| self.bytes_per_ms(*strategy) * (100 + strategy.bonus_percent());
         STRATEGIES.into_iter().max_by_key(score).unwrap_or_default()
+    }
+
+    fn bytes_per_ms(&self, strategy: Strategy) -> u64 {
+        self.estimates[strategy as usize].map_or(0, |estimate| estimate.bytes_per_ms)
     }
 }
 
@@ -185,6 +192,14 @@ mod tests {
             run(&mut selector, 3 * STRATEGY_TRIAL_WINDOWS_MAX, rates, |_, _| ());
             let counts = run(&mut selector, 1_000, rates, |_, _| ());
             assert!(counts[fastest as usize] >= 985, "{rates:?}: {counts:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_much_slower_strategy_waits_longer_for_its_next_trial() {
+        for (rates, trials) in [([100, 80, 120], [2, 2]), ([40, 80, 120], [1, 3])] {
+            let [log, direct, _] = run(&mut StrategySelector::default(), 50, rates, |_, _| ());
+            assert_eq!([log, direct], trials, "{rates:?}");
         }
     }
 

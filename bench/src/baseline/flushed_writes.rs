@@ -43,10 +43,11 @@ pub struct FlushedWrites {
 
 const SIZES: [usize; 5] = [4 << 10, 16 << 10, 128 << 10, 512 << 10, 1 << 20];
 const QUEUE_DEPTHS: [u32; 2] = [1, 8];
-/// As much in flight as the producers of the scenario bulk-produce have.
-const APPENDS: WritePattern =
-    WritePattern { write_bytes: 256 << 10, queue_depth: 8, flush: FlushMethod::EachWrite };
-const APPENDED_BYTES_MAX: u64 = 512 << 20;
+const APPEND_QUEUE_DEPTH: u32 = 8;
+/// Limits the disk space of a measurement.
+const APPENDS_MAX: u64 = 2048;
+/// The unit of direct I/O.
+const BLOCK_BYTES: usize = 4 << 10;
 
 /// The patterns that usually reach the limit of a disk.
 pub fn fastest_patterns() -> Vec<WritePattern> {
@@ -92,17 +93,29 @@ pub fn measure(
     }
 }
 
-/// Bytes per second of flushed writes to reserved blocks, as in a segment file. Each flush also has to record new extents.
-pub fn append_throughput(directory: &Path, duration: Duration) -> io::Result<f64> {
+/// Bytes per second of flushed writes to reserved blocks, as in a segment file. Each flush also has to record new extents. This
+/// limits a broker that writes each byte once, if its producers wait for responses when `bytes_in_flight` are not acknowledged.
+pub fn append_throughput(
+    directory: &Path,
+    bytes_in_flight: usize,
+    duration: Duration,
+) -> io::Result<f64> {
+    let write_bytes = (bytes_in_flight / APPEND_QUEUE_DEPTH as usize).next_multiple_of(BLOCK_BYTES);
+    let pattern = WritePattern {
+        write_bytes,
+        queue_depth: APPEND_QUEUE_DEPTH,
+        flush: FlushMethod::EachWrite,
+    };
+    let bytes_max = APPENDS_MAX * write_bytes as u64;
     let (_scratch, file) = create_scratch_file(directory)?;
-    match fallocate(&file, FallocateFlags::empty(), FILE_BYTES, APPENDED_BYTES_MAX) {
+    match fallocate(&file, FallocateFlags::empty(), FILE_BYTES, bytes_max) {
         Err(Errno::OPNOTSUPP) => {}
         allocated => allocated?,
     }
-    let buffer = AlignedBuffer::new(APPENDS.write_bytes);
-    let writes = DirectWriter::new(file, &buffer, APPENDS.queue_depth)?;
-    let offsets = (FILE_BYTES..FILE_BYTES + APPENDED_BYTES_MAX).step_by(APPENDS.write_bytes);
-    Ok(flush_each_write(writes, APPENDS, offsets, duration.as_nanos() as u64)?.bytes_per_s)
+    let buffer = AlignedBuffer::new(write_bytes);
+    let writes = DirectWriter::new(file, &buffer, pattern.queue_depth)?;
+    let offsets = (FILE_BYTES..FILE_BYTES + bytes_max).step_by(write_bytes);
+    Ok(flush_each_write(writes, pattern, offsets, duration.as_nanos() as u64)?.bytes_per_s)
 }
 
 fn flush_in_groups(

@@ -1,6 +1,7 @@
 //! Measures what this machine can do without a broker: disk, loopback, CRC and memory. It is the upper bound for any
 //! broker.
 
+mod commit_latency;
 pub mod direct_io;
 pub mod disk;
 pub mod flushed_writes;
@@ -11,6 +12,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use millrace_engine::record::crc;
 use serde::{Deserialize, Serialize};
 
 use self::flushed_writes::{FlushMethod, FlushedWrites, WritePattern};
@@ -20,6 +22,9 @@ use crate::units::format;
 
 /// Duration per measurement if the baseline is part of another command.
 pub const QUICK_DURATION: Duration = Duration::from_millis(700);
+
+/// As much as the producers of the scenario bulk-produce have in flight.
+const APPEND_BYTES_IN_FLIGHT: usize = 2 << 20;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Baseline {
@@ -40,6 +45,9 @@ pub struct Baseline {
     pub disk_flush_4k_us: LatencySummary,
     /// A direct write of 128 KiB followed by a flush.
     pub disk_flush_128k_us: LatencySummary,
+    /// From the time at which a record is due until it is flushed, at a constant rate: the lowest latency of a broker in an open loop.
+    #[serde(default)]
+    pub commit_latency_us: LatencySummary,
     /// How late sleeping threads wake up.
     #[serde(default)]
     pub wake_up_idle_us: LatencySummary,
@@ -91,7 +99,10 @@ pub fn measure(
         directory: directory.display().to_string(),
         file_system: crate::target::filesystem::filesystem_type(directory).unwrap_or_default(),
         disk_sequential_bytes_per_s: throughput_of(disk::sequential_throughput)?,
-        disk_append_bytes_per_s: throughput_of(flushed_writes::append_throughput)?,
+        disk_append_bytes_per_s: throughput_of(|directory, duration| {
+            flushed_writes::append_throughput(directory, APPEND_BYTES_IN_FLIGHT, duration)
+        })?,
+        commit_latency_us: unless_interrupted(|| commit_latency::measure(directory, duration))?,
         disk_flush_4k_us: flush_latency(4 << 10)?,
         disk_flush_128k_us: flush_latency(128 << 10)?,
         loopback_round_trip_us: unless_interrupted(|| loopback::round_trip_latency(duration))?,
@@ -130,7 +141,7 @@ fn crc_throughput(duration: Duration) -> f64 {
     let bytes = vec![0x5a_u8; 128 << 10];
     let mut sum = 0;
     let rate =
-        throughput(duration, bytes.len(), || sum ^= crc32c::crc32c(std::hint::black_box(&bytes)));
+        throughput(duration, bytes.len(), || sum ^= crc::append(0, std::hint::black_box(&bytes)));
     std::hint::black_box(sum);
     rate
 }
@@ -173,6 +184,7 @@ pub fn format_lines(baseline: &Baseline) -> Vec<String> {
         ),
         latency("direct 4 KiB write and flush", &baseline.disk_flush_4k_us),
         latency("direct 128 KiB write and flush", &baseline.disk_flush_128k_us),
+        percentiles("group commit, open loop, 2000/s", &baseline.commit_latency_us),
         percentiles("wake-up, idle disk", &baseline.wake_up_idle_us),
         percentiles("wake-up, during flushes", &baseline.wake_up_flushing_us),
         latency("loopback round trip, 64 bytes", &baseline.loopback_round_trip_us),

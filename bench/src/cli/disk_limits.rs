@@ -10,7 +10,7 @@ use super::load::LoadArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::{RunningTarget, TargetSpec};
 use super::workload_file;
-use crate::report::disk_limits::{DiskLimitsRow, format_table};
+use crate::report::disk_limits::{DiskLimitsRow, DiskMeasurements, format_table};
 use crate::result::notes::disk_limit_note;
 use crate::scenario::SCENARIOS;
 use crate::session::SessionError;
@@ -97,9 +97,13 @@ impl DiskLimitsArgs {
         rows: &mut Vec<DiskLimitsRow>,
     ) -> Result<(), CompareError> {
         for (name, load) in loads {
-            let mut limits = Vec::new();
+            let mut limits = DiskMeasurements::default();
             let measure_limit = |target: &RunningTarget| {
-                self.common.disk_bytes_per_s(target).map(|limit| limits.push(limit))
+                limits.overwrites.push(self.common.disk_bytes_per_s(target)?);
+                limits
+                    .appends
+                    .extend(self.common.append_bytes_per_s(target, load.bytes_in_flight())?);
+                Ok(())
             };
             let title = format!("{disk} disk, {name}");
             let results =

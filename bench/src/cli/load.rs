@@ -234,6 +234,11 @@ impl LoadArgs {
         self.check_client()
     }
 
+    /// The most that producers send before they wait for a response, with one batch in each request.
+    pub fn bytes_in_flight(&self) -> usize {
+        self.producers * usize::from(self.in_flight) * self.batch_size as usize
+    }
+
     /// Length of the run including its warm-up.
     pub fn total_duration(&self) -> Duration {
         self.warmup + self.measured_duration()

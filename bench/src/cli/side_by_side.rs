@@ -111,6 +111,21 @@ impl SideBySideArgs {
         Ok(flushed_writes::limit(&measured.map_err(io_error("cannot measure the disk"))?))
     }
 
+    /// What the disk of a broker can append to new blocks and flush, with this many bytes in flight. `None` for a limited disk.
+    pub fn append_bytes_per_s(
+        &self,
+        target: &RunningTarget,
+        bytes_in_flight: usize,
+    ) -> Result<Option<f64>, StartError> {
+        if target.disk_limit().is_some() {
+            return Ok(None);
+        }
+        let (directory, duration) = (self.start.directory(), baseline::QUICK_DURATION);
+        let measured = flushed_writes::append_throughput(directory, bytes_in_flight, duration);
+        await_idle_disks();
+        measured.map(Some).map_err(io_error("cannot measure the disk"))
+    }
+
     /// Prints the tables and notes, and writes the results to a file if one was requested. If a measurement has failed, the
     /// results before it are reported, and then its error is returned.
     pub fn finish(

@@ -8,6 +8,15 @@ use crate::compare::stats::median;
 use crate::result::RunResult;
 use crate::units::format;
 
+/// What the disk could write and flush between the runs of a workload. Bytes per second.
+#[derive(Debug, Default)]
+pub struct DiskMeasurements {
+    /// The fastest way to write: to blocks that were written before.
+    pub overwrites: Vec<f64>,
+    /// To new blocks, with as many bytes in flight as the producers have.
+    pub appends: Vec<f64>,
+}
+
 /// One workload with one target on one disk.
 #[derive(Debug, Serialize)]
 pub struct DiskLimitsRow {
@@ -16,14 +25,16 @@ pub struct DiskLimitsRow {
     pub medians: WorkloadRow,
     /// What the disk can write and flush. Null if the target was not limited by it.
     pub limit_bytes_per_s: Option<f64>,
+    /// The same for new blocks, with as many bytes in flight as the producers have. Null for a limited disk.
+    pub append_bytes_per_s: Option<f64>,
 }
 
 impl DiskLimitsRow {
-    /// `limits` are the measurements of the disk between the runs, in bytes per second. `None` without complete runs.
+    /// `None` without complete runs.
     pub fn new(
         [disk, workload, target]: [&str; 3],
         runs: &[RunResult],
-        limits: &[f64],
+        limits: &DiskMeasurements,
     ) -> Option<Self> {
         let summary = &runs.first()?.target;
         let is_exempt = summary.disk_limit.is_some_and(|limit| !limit.includes_page_cache)
@@ -31,11 +42,12 @@ impl DiskLimitsRow {
         Some(Self {
             disk: disk.into(),
             medians: WorkloadRow::new(workload, target, runs)?,
-            limit_bytes_per_s: median(limits).filter(|_| !is_exempt),
+            limit_bytes_per_s: median(&limits.overwrites).filter(|_| !is_exempt),
+            append_bytes_per_s: median(&limits.appends),
         })
     }
 
-    fn cells(&self) -> [String; 9] {
+    fn cells(&self) -> [String; HEADER.len()] {
         let medians = &self.medians;
         let share = |limit: f64| format!("{:.2}", medians.bytes_per_s / limit.max(1.0));
         let optional = |value: Option<f64>, unit: &str| {
@@ -47,6 +59,7 @@ impl DiskLimitsRow {
             medians.target.clone(),
             format!("{:.0}", medians.bytes_per_s / 1e6),
             self.limit_bytes_per_s.map_or_else(|| "not limited".into(), share),
+            self.append_bytes_per_s.map(share).unwrap_or_default(),
             optional(medians.write_amplification, ""),
             format!("{} / {}", format::micros(medians.p50_us), format::micros(medians.p99_us)),
             optional(medians.cpu_s_per_gb, " s/GB"),
@@ -55,32 +68,36 @@ impl DiskLimitsRow {
     }
 }
 
-const HEADER: [&str; 9] = [
+const HEADER: [&str; 10] = [
     "disk",
     "workload",
     "target",
     "MB/s",
     "share of limit",
+    "of appends",
     "bytes written per byte",
     "p50 / p99",
     "broker CPU",
     "per request",
 ];
 
-/// A Markdown table with one line per row, and for each disk and workload the limit of the disk.
+/// A Markdown table with one line per row, and for each disk and workload the limits of the disk.
 pub fn format_table(rows: &[DiskLimitsRow]) -> Vec<String> {
     let mut cells = vec![HEADER.map(str::to_owned)];
     for group in
         rows.chunk_by(|a, b| (&a.disk, &a.medians.workload) == (&b.disk, &b.medians.workload))
     {
         cells.extend(group.iter().map(DiskLimitsRow::cells));
-        let limits: Vec<f64> = group.iter().filter_map(|row| row.limit_bytes_per_s).collect();
-        if let (Some(first), Some(limit)) = (group.first(), median(&limits)) {
-            let mut line = [const { String::new() }; 9];
+        let limit = group.iter().find_map(|row| row.limit_bytes_per_s);
+        let appends = group.iter().find_map(|row| row.append_bytes_per_s);
+        for (name, bytes_per_s) in [("limit of the disk", limit), ("appends to the disk", appends)]
+        {
+            let Some((first, bytes_per_s)) = group.first().zip(bytes_per_s) else { continue };
+            let mut line = [const { String::new() }; HEADER.len()];
             line[0].clone_from(&first.disk);
             line[1].clone_from(&first.medians.workload);
-            line[2] = "limit of the disk".into();
-            line[3] = format!("{:.0}", limit / 1e6);
+            line[2] = name.into();
+            line[3] = format!("{:.0}", bytes_per_s / 1e6);
             cells.push(line);
         }
     }
@@ -102,7 +119,12 @@ mod tests {
             cpu_s_per_gb: Some(0.5),
             cpu_us_per_request: None,
         };
-        DiskLimitsRow { disk: "local".into(), medians, limit_bytes_per_s }
+        DiskLimitsRow {
+            disk: "local".into(),
+            medians,
+            limit_bytes_per_s,
+            append_bytes_per_s: Some(95e6),
+        }
     }
 
     #[test]
@@ -112,11 +134,13 @@ mod tests {
         let cells = |line: usize| -> Vec<&str> {
             lines[line].trim_matches('|').split('|').map(str::trim).collect()
         };
-        assert_eq!(lines.len(), 5);
-        let expected = ["millrace", "90", "0.90", "1.04", "1.50 ms / 20.00 ms", "0.50 s/GB"];
-        assert_eq!(cells(2)[2..8], expected);
+        assert_eq!(lines.len(), 6);
+        let expected =
+            ["millrace", "90", "0.90", "0.95", "1.04", "1.50 ms / 20.00 ms", "0.50 s/GB"];
+        assert_eq!(cells(2)[2..9], expected);
         assert_eq!(cells(3)[2..5], ["Kafka 4.3.1", "200", "not limited"]);
         assert_eq!(cells(4)[..4], ["local", "bulk-produce", "limit of the disk", "100"]);
+        assert_eq!(cells(5)[2..4], ["appends to the disk", "95"]);
         assert!(lines.iter().all(|line| line.len() == lines[0].len()), "{lines:#?}");
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::num::NonZero;
-use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use millrace_engine::fault_injection::{InjectedFault, active_fault, set_active_fault};
@@ -23,10 +22,8 @@ enum Detector {
     Clusters,
 }
 
-/// Maximum number of runs per detector.
+/// Maximum number of runs per detector. There is no time limit, so that the result is the same on a busy machine.
 const RUNS_MAX: u64 = 120;
-/// Approximate time limit of the search for one fault.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// Incarnations of the broker in a run, without and with power cuts at changes of the disk.
 const INCARNATIONS: u64 = 20;
 const POWER_CUT_INCARNATIONS: u64 = 2;
@@ -137,11 +134,9 @@ pub fn detect_all(threads: NonZero<usize>, out: &mut dyn Write) -> io::Result<u6
 fn search(fault: InjectedFault) -> SearchResult {
     set_active_fault(Some(fault));
     let began = clock::now();
-    let until = began + SEARCH_TIMEOUT;
     let (mut detection, mut unrelated_failures) = (None, Vec::new());
     for detector in detectors(fault) {
-        let mut seeds = (1..=RUNS_MAX).take_while(|_| clock::now() < until);
-        detection = seeds.find_map(|seed| match run_detector(*detector, seed)? {
+        detection = (1..=RUNS_MAX).find_map(|seed| match run_detector(*detector, seed)? {
             FailedRun::Detection(detection) => Some(detection),
             FailedRun::Unrelated(failure) => {
                 unrelated_failures.push(failure);

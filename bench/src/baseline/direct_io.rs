@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use io_uring::{IoUring, opcode, types};
 
 /// Sufficient for direct I/O on all common disks.
-const ALIGN: usize = 4096;
+pub const ALIGN: usize = 4096;
 
 pub struct AlignedBuffer {
     bytes: Vec<u8>,

@@ -8,7 +8,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use super::direct_io::{AlignedBuffer, DirectWriter};
+use super::direct_io::{ALIGN, AlignedBuffer, DirectWriter};
 use super::disk::{FILE_BYTES, create_scratch_file};
 use crate::clock::Clock;
 use crate::measure::latency::{LatencySummary, new_histogram};
@@ -46,8 +46,6 @@ const QUEUE_DEPTHS: [u32; 2] = [1, 8];
 const APPEND_QUEUE_DEPTH: u32 = 8;
 /// Limits the disk space of a measurement.
 const APPENDS_MAX: u64 = 2048;
-/// The unit of direct I/O.
-const BLOCK_BYTES: usize = 4 << 10;
 
 /// The patterns that usually reach the limit of a disk.
 pub fn fastest_patterns() -> Vec<WritePattern> {
@@ -100,7 +98,7 @@ pub fn append_throughput(
     bytes_in_flight: usize,
     duration: Duration,
 ) -> io::Result<f64> {
-    let write_bytes = (bytes_in_flight / APPEND_QUEUE_DEPTH as usize).next_multiple_of(BLOCK_BYTES);
+    let write_bytes = (bytes_in_flight / APPEND_QUEUE_DEPTH as usize).next_multiple_of(ALIGN);
     let pattern = WritePattern {
         write_bytes,
         queue_depth: APPEND_QUEUE_DEPTH,

@@ -45,7 +45,7 @@ pub struct Baseline {
     pub disk_flush_4k_us: LatencySummary,
     /// A direct write of 128 KiB followed by a flush.
     pub disk_flush_128k_us: LatencySummary,
-    /// From the time at which a record is due until it is flushed, at a constant rate: the lowest latency of a broker in an open loop.
+    /// From the time at which a record is due until it is flushed, at a constant rate and without a broker.
     #[serde(default)]
     pub commit_latency_us: LatencySummary,
     /// How late sleeping threads wake up.

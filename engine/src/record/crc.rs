@@ -6,7 +6,7 @@
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// From this length on, `crc_fast` is faster than `crc32c`, although it takes longer to start. Bytes.
+/// Shorter inputs use `crc32c`, which needs no setup. Bytes.
 const VECTORIZED_BYTES_MIN: usize = 512;
 
 const POLYNOMIAL: u32 = 0x82f6_3b78;

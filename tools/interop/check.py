@@ -25,6 +25,8 @@ class Check:
     seconds: int = 60
     targets: tuple = ("millrace", "kafka")
     quick: bool = True
+    # Runs only with `--long`, or if `--only` names it.
+    long: bool = False
 
 
 CHECKS = []

@@ -29,7 +29,8 @@ def options():
                         help="path of the millrace binary")
     parser.add_argument("--only", action="append", default=[], metavar="REGEX",
                         help="run only checks whose name matches (can be repeated)")
-    parser.add_argument("--quick", action="store_true", help="skip the long checks")
+    parser.add_argument("--quick", action="store_true", help="skip the slower checks")
+    parser.add_argument("--long", action="store_true", help="also run the checks that take minutes")
     parser.add_argument("--jobs", type=int, default=2, metavar="N",
                         help="run N checks at once (default: 2, because many checks mostly wait)")
     parser.add_argument("--list", action="store_true", help="list the checks and exit")
@@ -162,6 +163,8 @@ def select(arguments):
             say(f"skipped for target {arguments.target}: {each.name}")
         elif arguments.quick and not each.quick and not arguments.only:
             say(f"skipped by --quick: {each.name}")
+        elif each.long and not arguments.long and not arguments.only:
+            say(f"skipped without --long: {each.name}")
         else:
             selected.append(each)
     return selected

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Runs all checks of millrace: format, lints, tests, simulation, and unmodified Kafka clients against the broker.
 
-    tools/test                     everything
+    tools/test                     every step
+    tools/test --long              also the client checks that take minutes
     tools/test --only unit         one step: fmt, simulator, build, unit, clients, simulate or clippy
     tools/test --only 'kcat|rdk'   the client checks whose name matches
-    tools/test --quick             without the long client checks
+    tools/test --quick             without the slower client checks
     tools/test --target kafka      the client checks against Apache Kafka, which tests the suite itself
 
 Everything is built once, in the `checked` profile: optimized, with assertions. Simulations and lints run at low priority
@@ -158,13 +159,14 @@ def options():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", action="append", default=[], metavar="NAME")
     parser.add_argument("--quick", action="store_true")
+    parser.add_argument("--long", action="store_true")
     parser.add_argument("--target", choices=["millrace", "kafka"], default="millrace")
     return parser.parse_args()
 
 
 def plan(arguments):
     """The steps to run, in order."""
-    extra = ["--target", arguments.target] + (["--quick"] if arguments.quick else [])
+    extra = ["--target", arguments.target] + [f"--{flag}" for flag in ("quick", "long") if getattr(arguments, flag)]
     chosen = [name for name in STEPS if name in arguments.only]
     patterns = [only for only in arguments.only if only not in STEPS]
     for pattern in patterns:

@@ -49,7 +49,7 @@ pub(super) fn delete(
     let mut results = Vec::with_capacity(group_ids.len());
     for group_id in group_ids {
         let result = validate_group_delete(groups, &group_id).map(|group| {
-            changes.extend(offsets.tombstones(&group.id, ctx.clock.wall_ms, |_, _| true));
+            changes.extend(offsets.tombstones(&group.id, ctx.clock.wall_ms, |_, _, _| true));
             changes.extend(group_tombstone(&group.id, ctx.clock.wall_ms));
         });
         if result.is_ok()

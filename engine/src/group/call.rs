@@ -341,6 +341,8 @@ pub struct PartitionOffset {
     pub leader_epoch: LeaderEpoch,
     /// The text from the commit.
     pub metadata: String,
+    /// Whether the call requires stable offsets, and an open transaction has one for this partition. The offset is -1 then.
+    pub is_unstable: bool,
 }
 
 /// `OffsetDelete`.

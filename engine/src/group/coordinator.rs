@@ -18,8 +18,9 @@ use super::{
 use crate::coordinator::{Action, Coordinator, Token};
 use crate::metadata::MetadataImage;
 use crate::record::batches::RecordBatch;
+use crate::record::control::ControlRecord;
 use crate::record::records::Record;
-use crate::types::{Clock, Nanos, TopicId};
+use crate::types::{Clock, Nanos, ProducerId, TopicId};
 
 /// The result of replaying a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,15 +59,21 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn replay(&mut self, batch: &RecordBatch<'_>) -> usize {
-        if batch.header.is_control() {
-            return 0;
-        }
+        let header = &batch.header;
+        let transaction = header.is_transactional().then_some(header.producer_id);
         let mut malformed = 0;
         for record in batch.records() {
-            let is_applied = record.is_ok_and(|Record { key, value, .. }| {
+            let is_applied = record.is_ok_and(|record @ Record { key, value, .. }| {
+                if header.is_control() {
+                    let control = ControlRecord::parse(&record);
+                    if let Ok(ControlRecord::EndTransaction(marker)) = control {
+                        self.offsets.replay_marker(header.producer_id, marker.commit);
+                    }
+                    return control.is_ok();
+                }
                 // Copies, because a slice would keep the whole batch in memory.
                 let [key, value] = [key, value].map(|part| part.map(Bytes::copy_from_slice));
-                self.replay_record(key.as_ref(), value.as_ref()).is_ok()
+                self.replay_in(transaction, key.as_ref(), value.as_ref()).is_ok()
             });
             malformed += usize::from(!is_applied);
         }
@@ -87,6 +94,16 @@ impl Coordinator for GroupCoordinator {
         };
         let deleted: Vec<_> = self.offsets.topics().into_iter().filter(is_deleted).collect();
         self.on_topics_deleted(clock, &deleted, actions);
+        let unstable = self.offsets.transactional().groups();
+        if let Some(first) = unstable.first() {
+            tracing::warn!(
+                groups = unstable.len(),
+                first = &***first,
+                "groups have offsets in open transactions, which this broker cannot end, so their \
+                consumers wait (move the partition of __consumer_offsets to a Kafka broker until \
+                the transactions have ended, or delete the offsets with kafka-consumer-groups)"
+            );
+        }
     }
 
     fn call(
@@ -214,12 +231,22 @@ impl GroupCoordinator {
         }
     }
 
-    /// Applies one record of the log.
+    /// Applies one record of the log that is not part of a transaction.
     ///
     /// # Errors
     /// If the record is malformed. The state is unchanged then.
     pub fn replay_record(
         &mut self,
+        key: Option<&Bytes>,
+        value: Option<&Bytes>,
+    ) -> Result<ReplayOutcome, GroupRecordError> {
+        self.replay_in(None, key, value)
+    }
+
+    /// Applies a record, which may belong to the transaction of a producer. Only offsets wait for the end of a transaction.
+    fn replay_in(
+        &mut self,
+        transaction: Option<ProducerId>,
         key: Option<&Bytes>,
         value: Option<&Bytes>,
     ) -> Result<ReplayOutcome, GroupRecordError> {
@@ -234,7 +261,7 @@ impl GroupCoordinator {
                     let group = ClassicGroup::new(group_id.clone(), value.committed_ms);
                     self.groups.insert(group_id.clone(), group);
                 }
-                self.offsets.replay(&group_id, &topic, partition, value);
+                self.offsets.replay((group_id, topic.into(), partition), value, transaction);
             }
             GroupRecord::Group { group_id, value: Some(value) } => {
                 let group_id = GroupId::from(group_id);

@@ -8,8 +8,9 @@ use crate::types::TimestampMs;
 
 /// Removes expired offsets, and groups that have neither members nor offsets left.
 ///
-/// Offsets of topics that a member is subscribed to do not expire. The retention time of other offsets starts when
-/// the group becomes empty, or at the commit if the group is stable or never had members.
+/// An offset does not expire while a member is subscribed to its topic, or an open transaction has an offset for its partition.
+/// The retention time of other offsets starts when the group becomes empty, or at the commit if the group is stable or never had
+/// members.
 pub(super) fn remove_expired(
     groups: &mut Groups,
     offsets: &mut OffsetStore,
@@ -19,12 +20,13 @@ pub(super) fn remove_expired(
     let mut changes = Vec::new();
     let mut unused = Vec::new();
     for (group_id, group) in &*groups {
-        let expired = offsets.tombstones(group_id, wall_ms, |topic, value| {
+        let expired = offsets.tombstones(group_id, wall_ms, |topic, partition, value| {
             let base = group.retention_base(value.committed_ms);
             !group.is_subscribed(topic)
+                && !offsets.transactional().contains(group_id, topic, partition)
                 && base.is_some_and(|base| is_expired(value, base, wall_ms, retention_ms))
         });
-        let has_offsets = expired.len() < offsets.latest(group_id).count();
+        let has_offsets = expired.len() < offsets.held(group_id).count();
         changes.extend(expired);
         if !has_offsets && group.is_idle() {
             changes.extend(group_tombstone(group_id, wall_ms));

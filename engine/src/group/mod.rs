@@ -17,6 +17,7 @@ pub mod record;
 pub mod stats;
 mod subscription;
 mod timers;
+mod transactional_offsets;
 
 #[cfg(test)]
 mod tests;

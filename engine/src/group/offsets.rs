@@ -12,9 +12,10 @@ use super::classic::ClassicGroup;
 use super::context::Context;
 use super::in_flight::{AppendNumber, OnCommit};
 use super::record::{StoredOffset, offset_record};
+use super::transactional_offsets::TransactionalOffsets;
 use super::{GroupId, GroupReply, Groups, NAME_BYTES_MAX};
 use crate::coordinator::{CoordinatorRecord, Token};
-use crate::types::{Offset, TimestampMs, TopicId};
+use crate::types::{Offset, ProducerId, TimestampMs, TopicId};
 
 /// Identifies an offset by group, topic and partition.
 pub(super) type OffsetKey = (GroupId, Arc<str>, i32);
@@ -52,32 +53,68 @@ type OffsetsByTopic = BTreeMap<Arc<str>, OffsetsByPartition>;
 #[derive(Debug, Default)]
 pub(super) struct OffsetStore {
     groups: BTreeMap<GroupId, OffsetsByTopic>,
+    transactional: TransactionalOffsets,
 }
 
 impl OffsetStore {
-    /// Applies a record of the log. A tombstone has no value.
+    /// Applies a record of the log, which may belong to the transaction of a producer. A tombstone has no value.
     pub(super) fn replay(
         &mut self,
-        group_id: &GroupId,
-        topic: &str,
-        partition: i32,
+        key: OffsetKey,
         value: Option<StoredOffset>,
+        transaction: Option<ProducerId>,
     ) {
-        let key = (group_id.clone(), Arc::from(topic), partition);
-        self.entry(&key).committed = value;
-        self.remove_if_empty(&key);
+        match (value, transaction) {
+            (Some(value), Some(producer_id)) => self.transactional.add(producer_id, key, value),
+            (value, _) => {
+                self.override_transactions(&key, value.as_ref());
+                self.entry(&key).committed = value;
+                self.remove_if_empty(&key);
+            }
+        }
     }
 
+    /// Applies the marker that ends the transaction of a producer.
+    pub(super) fn replay_marker(&mut self, producer_id: ProducerId, is_commit: bool) {
+        for (key, value) in self.transactional.end(producer_id, is_commit) {
+            self.entry(&key).committed = Some(value);
+        }
+    }
+
+    /// A record outside of transactions follows those of all open transactions in the log.
+    fn override_transactions(&mut self, key: &OffsetKey, value: Option<&StoredOffset>) {
+        match value {
+            Some(_) => self.transactional.supersede(key),
+            None => self.transactional.remove(key),
+        }
+    }
+
+    /// The offsets of open transactions.
+    pub(super) fn transactional(&self) -> &TransactionalOffsets {
+        &self.transactional
+    }
+
+    /// The groups that have offsets, also in open transactions. A group can occur twice.
     pub(super) fn groups(&self) -> impl Iterator<Item = &GroupId> {
-        self.groups.keys()
+        self.groups.keys().chain(self.transactional.groups())
     }
 
     /// Whether the group has an offset, committed or not.
     pub(super) fn has_offsets(&self, group_id: &str) -> bool {
-        self.latest(group_id).next().is_some()
+        self.held(group_id).next().is_some()
     }
 
-    /// The most recent offsets of a group, committed or not.
+    /// The most recent offsets of a group, and the offsets of open transactions for partitions that have no other.
+    pub(super) fn held(
+        &self,
+        group_id: &str,
+    ) -> impl Iterator<Item = (&Arc<str>, i32, &StoredOffset)> {
+        let open = self.transactional.of_group(group_id);
+        let open = open.filter(|(key, _)| self.get(key).and_then(OffsetState::latest).is_none());
+        self.latest(group_id).chain(open.map(|(key, value)| (&key.1, key.2, value)))
+    }
+
+    /// The most recent offsets of a group outside of open transactions, committed or not.
     pub(super) fn latest(
         &self,
         group_id: &str,
@@ -162,12 +199,12 @@ impl OffsetStore {
     }
 
     /// Handles `OffsetFetch`. By default it returns committed values. With `require_stable`, it returns the most recent
-    /// values and waits for their commit.
+    /// values and waits for their commit, and reports the partitions that have an offset in an open transaction.
     pub(super) fn fetch(&self, call: &OffsetFetchCall, token: Token, ctx: &mut Context<'_>) {
         let none = OffsetsByTopic::new();
         let topics = self.groups.get(call.group_id.as_str()).unwrap_or(&none);
         let mut reader =
-            OffsetReader { require_stable: call.require_stable, wait_for_append: None };
+            OffsetReader { call, transactional: &self.transactional, wait_for_append: None };
         let found = match &call.topics {
             Some(requested) => {
                 requested.iter().map(|topic| reader.read_topic(topics, topic)).collect()
@@ -211,7 +248,9 @@ impl OffsetStore {
                 partitions.push((partition, Ok(())));
                 let topic = self.topic_name(&group.id, &name);
                 let key = (group.id.clone(), topic, partition);
-                if self.get(&key).and_then(OffsetState::latest).is_some() {
+                if self.get(&key).and_then(OffsetState::latest).is_some()
+                    || self.transactional.contains(&group.id, &name, partition)
+                {
                     changes.extend(offset_change(key, None, ctx.clock.wall_ms));
                 }
             }
@@ -221,24 +260,26 @@ impl OffsetStore {
         ctx.reply_when_committed(token, GroupReply::OffsetDelete(Ok(results)));
     }
 
-    /// Builds tombstones for the offsets of a group that `should_delete` selects.
+    /// Builds tombstones for the offsets of a group that `should_delete` selects by topic, partition and value.
     pub(super) fn tombstones(
         &self,
         group_id: &GroupId,
         wall_ms: TimestampMs,
-        mut should_delete: impl FnMut(&str, &StoredOffset) -> bool,
+        mut should_delete: impl FnMut(&str, i32, &StoredOffset) -> bool,
     ) -> Vec<Change> {
-        let selected =
-            self.latest(group_id).filter(|(topic, _, value)| should_delete(topic, value));
+        let held = self.held(group_id);
+        let selected = held.filter(|(topic, index, value)| should_delete(topic, *index, value));
+        // Several transactions can have an offset for one partition.
+        let partitions: BTreeSet<_> = selected.map(|(topic, index, _)| (topic, index)).collect();
         let keys =
-            selected.map(|(topic, partition, _)| (group_id.clone(), topic.clone(), partition));
+            partitions.into_iter().map(|(topic, index)| (group_id.clone(), topic.clone(), index));
         // Building a record cannot fail here, because the names were in a record before.
         keys.filter_map(|key| offset_change(key, None, wall_ms).ok()).collect()
     }
 
     /// The topics that have offsets: name, and the topic id of the commit.
     pub(super) fn topics(&self) -> BTreeSet<(String, TopicId)> {
-        let all = self.groups.keys().flat_map(|group_id| self.latest(group_id));
+        let all = self.groups().flat_map(|group_id| self.held(group_id));
         all.map(|(topic, _, value)| (topic.to_string(), value.topic_id)).collect()
     }
 
@@ -250,8 +291,9 @@ impl OffsetStore {
     ) {
         let by_name = topics.iter().map(|(name, id)| (name.as_str(), *id));
         let by_name = by_name.collect::<BTreeMap<_, _>>();
-        let tombstones = self.groups.keys().flat_map(|group_id| {
-            self.tombstones(group_id, ctx.clock.wall_ms, |topic, value| {
+        let groups: BTreeSet<_> = self.groups().collect();
+        let tombstones = groups.into_iter().flat_map(|group_id| {
+            self.tombstones(group_id, ctx.clock.wall_ms, |topic, _, value| {
                 by_name.get(topic).is_some_and(|id| is_same_topic(*id, value.topic_id))
             })
         });
@@ -270,6 +312,7 @@ impl OffsetStore {
             for Change { record, offset } in changes {
                 records.push(record);
                 if let Some((key, value)) = offset {
+                    self.override_transactions(&key, value.as_ref());
                     self.entry(&key).pending.push_back((number, value));
                     on_commit.offsets.push(key);
                 }
@@ -329,12 +372,13 @@ impl OffsetStore {
 }
 
 /// Reads offsets, and remembers which append must be committed before they may be returned.
-struct OffsetReader {
-    require_stable: bool,
+struct OffsetReader<'a> {
+    call: &'a OffsetFetchCall,
+    transactional: &'a TransactionalOffsets,
     wait_for_append: Option<AppendNumber>,
 }
 
-impl OffsetReader {
+impl OffsetReader<'_> {
     /// Reads the requested partitions of a topic.
     fn read_topic(&mut self, topics: &OffsetsByTopic, topic: &OffsetFetchTopic) -> TopicOffsets {
         let states = topics.get(topic.name.as_str());
@@ -342,7 +386,7 @@ impl OffsetReader {
             let state = states.and_then(|states| states.get(partition));
             let value = state.and_then(|state| self.read(state));
             let value = value.filter(|value| is_same_topic(topic.topic_id, value.topic_id));
-            partition_offset(*partition, value)
+            self.partition_offset(&topic.name, *partition, value)
         });
         let partitions = partitions.collect();
         TopicOffsets { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
@@ -353,10 +397,11 @@ impl OffsetReader {
         let mut by_id = BTreeMap::<TopicId, Vec<PartitionOffset>>::new();
         for (partition, state) in states {
             if let Some(value) = self.read(state) {
-                by_id
-                    .entry(value.topic_id)
-                    .or_default()
-                    .push(partition_offset(*partition, Some(value)));
+                by_id.entry(value.topic_id).or_default().push(self.partition_offset(
+                    name,
+                    *partition,
+                    Some(value),
+                ));
             }
         }
         let topics = by_id.into_iter().map(|(topic_id, partitions)| {
@@ -367,21 +412,30 @@ impl OffsetReader {
     }
 
     fn read<'a>(&mut self, state: &'a OffsetState) -> Option<&'a StoredOffset> {
-        if !self.require_stable {
+        if !self.call.require_stable {
             return state.committed.as_ref();
         }
         let newest_append = state.pending.back().map(|(number, _)| *number);
         self.wait_for_append = self.wait_for_append.max(newest_append);
         state.latest()
     }
-}
 
-fn partition_offset(partition: i32, value: Option<&StoredOffset>) -> PartitionOffset {
-    PartitionOffset {
-        partition,
-        offset: value.map_or(-1, |value| value.offset),
-        leader_epoch: value.map_or(-1, |value| value.leader_epoch),
-        metadata: value.map(|value| value.metadata.clone()).unwrap_or_default(),
+    fn partition_offset(
+        &self,
+        topic: &str,
+        partition: i32,
+        value: Option<&StoredOffset>,
+    ) -> PartitionOffset {
+        let is_unstable = self.call.require_stable
+            && self.transactional.contains(&self.call.group_id, topic, partition);
+        let value = value.filter(|_| !is_unstable);
+        PartitionOffset {
+            partition,
+            offset: value.map_or(-1, |value| value.offset),
+            leader_epoch: value.map_or(-1, |value| value.leader_epoch),
+            metadata: value.map(|value| value.metadata.clone()).unwrap_or_default(),
+            is_unstable,
+        }
     }
 }
 

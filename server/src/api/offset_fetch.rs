@@ -2,10 +2,11 @@
 //!
 //! Fetches the committed offsets of one group, or of several from version 8. From version 2, null topics request all
 //! topics of a group. From version 10, topics are identified by id. With `require_stable` (from version 7), the
-//! response waits for commits in progress (KIP-447). A partition without a committed offset has the offset -1 and no
-//! error. Offsets committed to a deleted topic with the same name do not count.
+//! response waits for commits in progress, and a partition with an offset in an open transaction has the error
+//! `UNSTABLE_OFFSET_COMMIT` (KIP-447). A partition without a committed offset has the offset -1 and no error. Offsets
+//! committed to a deleted topic with the same name do not count.
 //!
-//! Not supported: member ids and epochs of the consumer protocol (KIP-848), transactional offset commits.
+//! Not supported: member ids and epochs of the consumer protocol (KIP-848).
 
 use millrace_engine::group::call::{
     OffsetFetchCall, OffsetFetchTopic, PartitionOffset, TopicOffsets,
@@ -136,12 +137,13 @@ fn topic_response(
 }
 
 fn partition(found: PartitionOffset) -> OffsetFetchResponseGroupTopicPartition {
+    let error = if found.is_unstable { ErrorCode::UnstableOffsetCommit } else { ErrorCode::None };
     OffsetFetchResponseGroupTopicPartition {
         partition_index: found.partition,
         committed_offset: found.offset,
         committed_leader_epoch: found.leader_epoch,
         metadata: Some(found.metadata.into()),
-        error_code: 0,
+        error_code: error.code(),
     }
 }
 
@@ -226,6 +228,18 @@ mod tests {
         let response =
             legacy_response(error_response(2, group(TopicId::ZERO), ErrorCode::NotCoordinator));
         assert_eq!((response.topics.len(), response.error_code), (0, 16));
+    }
+
+    #[test]
+    fn an_offset_in_an_open_transaction_is_reported_as_unstable() {
+        let found = |is_unstable| PartitionOffset {
+            partition: 4,
+            offset: -1,
+            leader_epoch: -1,
+            metadata: String::new(),
+            is_unstable,
+        };
+        assert_eq!([true, false].map(|it| partition(found(it)).error_code), [88, 0]);
     }
 
     #[test]

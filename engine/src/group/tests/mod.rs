@@ -10,3 +10,4 @@ mod records;
 mod restarts;
 mod simulation;
 mod static_members;
+mod transactions;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::shard::event::StorageError;
-use crate::signals::Wakers;
+use crate::wakers::Wakers;
 
 /// The state of all log directories, shared by all threads. Directories are named by their index in `log.dirs`.
 #[derive(Clone)]
@@ -131,15 +131,10 @@ impl DiskMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::signals::BrokerSignals;
 
     #[test]
     fn a_shard_reacts_to_each_change_once() {
-        let signals = BrokerSignals::new(Vec::new());
-        let health = DiskHealth {
-            full_counts: (0..3).map(|_| AtomicU64::new(0)).collect(),
-            ..signals.disks
-        };
+        let health = DiskHealth::new(3, Wakers::new(Vec::new()));
         let mut monitors = [1, 1, 2].map(|log_dir| DiskMonitor::new(health.clone(), log_dir));
         monitors[0].report_full();
         assert_eq!(

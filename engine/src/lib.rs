@@ -27,4 +27,5 @@ pub mod storage;
 pub mod topic_config;
 pub mod typed_call;
 pub mod types;
+mod wakers;
 pub mod wal;

@@ -8,6 +8,7 @@ use crate::disk_health::DiskHealth;
 use crate::io::Wake;
 use crate::io::notify::Notify;
 use crate::types::{Nanos, ShardId};
+use crate::wakers::Wakers;
 
 /// The signals of one broker. Clones share them.
 #[derive(Clone)]
@@ -29,7 +30,7 @@ impl BrokerSignals {
     #[must_use]
     pub fn new(wakers: Vec<Arc<dyn Wake>>) -> Self {
         let shards = wakers.len();
-        let wakers = Wakers(wakers.into());
+        let wakers = Wakers::new(wakers);
         Self {
             shutdown: ShutdownSignal { is_set: Arc::default(), wakers: wakers.clone() },
             // Every log directory has a shard of its own at least.
@@ -105,16 +106,6 @@ impl SharedRate {
         let add = |at| Some(now.0.max(at).saturating_add(duration_ns).min(latest));
         let _previous =
             self.within_limit_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
-    }
-}
-
-/// The wakers of all shards.
-#[derive(Clone)]
-pub(crate) struct Wakers(Arc<[Arc<dyn Wake>]>);
-
-impl Wakers {
-    pub(crate) fn wake_all(&self) {
-        self.0.iter().for_each(|waker| waker.wake());
     }
 }
 

@@ -40,6 +40,14 @@ impl<W> PendingAcks<W> {
             .or_else(|| release(&mut self.all, offsets.high_watermark()))
     }
 
+    /// Whether [`PendingAcks::release`] has a waiter to return.
+    #[must_use]
+    pub fn has_ready(&self, offsets: &LogOffsets) -> bool {
+        let is_ready =
+            |queue: &AckQueue<W>, reached| queue.front().is_some_and(|(end, _)| *end <= reached);
+        is_ready(&self.leader, offsets.durable()) || is_ready(&self.all, offsets.high_watermark())
+    }
+
     /// All waiters.
     pub fn iter(&self) -> impl Iterator<Item = &W> {
         self.leader.iter().chain(&self.all).map(|(_, waiter)| waiter)

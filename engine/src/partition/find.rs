@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::Partition;
 use super::epochs::EpochEnd;
+use super::reading::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 use crate::log::index::OffsetPosition;
 use crate::log::segment::OpenSegment;
-use crate::shard::call::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 
 /// Where the records are.

@@ -14,6 +14,7 @@ pub mod in_sync;
 pub mod offsets;
 pub mod producer_snapshot;
 pub mod producers;
+pub mod reading;
 pub mod replacement;
 pub mod replication;
 pub mod retention;

@@ -31,6 +31,7 @@ use crate::metadata::delta::MetadataUpdate;
 use crate::metadata::observer::CommittedMetadata;
 use crate::partition::AppendError;
 pub use crate::partition::epochs::EpochEnd;
+pub use crate::partition::reading::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 pub use crate::partition::replication::{ReplicaPosition, ReplicationError};
 use crate::typed_call::{TypedCall, typed_calls};
 use crate::types::{
@@ -314,17 +315,6 @@ pub struct Appended {
     pub log_start_offset: Offset,
 }
 
-/// Which records a reader may see.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Isolation {
-    /// Up to the high watermark.
-    Uncommitted,
-    /// Up to the last stable offset (KIP-98).
-    Committed,
-    /// Up to the log end, for followers.
-    LogEnd,
-}
-
 /// The reader of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reader {
@@ -440,46 +430,6 @@ impl ReadPart {
     }
 }
 
-/// A partition cannot be read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
-    /// The shard does not have the partition.
-    #[error("this broker does not lead the partition")]
-    NotLeader,
-    /// The partition is being created or recovered. A [`DelayedFetch`] waits for it.
-    #[error("the partition is still opening")]
-    Opening,
-    /// The leader was elected recently, and does not know yet which of its records are committed.
-    #[error("the leader does not know the high watermark yet")]
-    NotAvailable,
-    /// The offset is before the start or after the end of the log.
-    #[error("the offset is outside the log ({log_start_offset} to {log_end_offset})")]
-    OutOfRange {
-        /// The first offset of the log.
-        log_start_offset: Offset,
-        /// The offset after the last record.
-        log_end_offset: Offset,
-    },
-    /// The reader's leader epoch is older than the partition's.
-    #[error("the leader epoch is older than the partition's")]
-    FencedEpoch,
-    /// The reader's leader epoch is newer than the partition's.
-    #[error("the leader epoch is newer than the partition's")]
-    UnknownEpoch,
-    /// The log directory has failed.
-    #[error("the log directory failed")]
-    Storage,
-    /// The records are corrupt on disk. Other records of the partition can be read.
-    #[error("the records are corrupt on disk")]
-    Corrupt,
-    /// The cleanup policy of the topic does not allow the operation.
-    #[error("the topic's cleanup.policy does not allow it")]
-    Policy,
-    /// Other replicas did not do the same in time.
-    #[error("the other replicas did not respond in time")]
-    TimedOut,
-}
-
 /// Waits until several partitions have enough new records, a read of one of them would fail, or the deadline has passed.
 /// The reply does not say which: the caller reads again.
 #[derive(Debug)]
@@ -494,19 +444,6 @@ pub struct DelayedFetch {
     pub deadline: Nanos,
 }
 
-/// The offset to look up (ListOffsets).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OffsetSpec {
-    /// The first offset (-2).
-    Earliest,
-    /// The offset after the last visible record (-1).
-    Latest,
-    /// The offset of the record with the largest timestamp (-3, KIP-734).
-    MaxTimestamp,
-    /// The offset of the first record with at least this timestamp.
-    AtTime(TimestampMs),
-}
-
 /// Looks up one offset.
 #[derive(Debug, Clone, Copy)]
 pub struct OffsetQuery {
@@ -518,17 +455,6 @@ pub struct OffsetQuery {
     pub leader_epoch: LeaderEpoch,
     /// Which records are visible.
     pub isolation: Isolation,
-}
-
-/// The result of an offset lookup. Fields are -1 if unknown or not found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct OffsetAndTimestamp {
-    /// The offset, or -1.
-    pub offset: Offset,
-    /// The timestamp of the record, or -1.
-    pub timestamp: TimestampMs,
-    /// The leader epoch of the record, or -1.
-    pub leader_epoch: LeaderEpoch,
 }
 
 /// Looks up the end of a leader epoch.

@@ -5,59 +5,51 @@
 //! for the driver to execute. An iteration of the driver's event loop passes several events and then calls
 //! [`Shard::end_iteration`], which puts everything that was appended into one commit. Only one commit to the
 //! write-ahead log runs at a time; later appends wait for the next one.
+//!
+//! The state is divided among owners, which are grouped in folders. Their fields are private to the folder, so other code uses methods.
 
-pub mod append;
 pub mod call;
-pub mod checkpoint;
-pub mod cleaner;
 pub mod commit;
-mod commit_strategy;
-pub mod controller_host;
-pub mod conversion;
 pub mod coordinators;
 pub mod event;
-pub mod housekeeping;
-pub mod in_sync;
+mod fetch;
+mod invariants;
 pub mod inventory;
-pub mod leadership;
-pub mod log_dir_moves;
-pub mod memory_budget;
-pub mod metadata_follower;
-pub mod opening;
+mod maintenance;
+mod partitions;
 pub mod pending;
-pub mod purgatory;
-pub mod query;
-pub mod read;
-pub mod reconcile;
-pub mod record_deletions;
-pub mod recovery;
-pub mod replica_changes;
 pub mod replication;
-pub mod scrub;
-pub mod stages;
 pub mod stats;
-pub mod truncation;
-pub mod write_path;
+mod timers;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+// Other modules need not know the folders.
+pub use commit::{append, conversion, stages, write_path};
+pub use coordinators::{controller_host, metadata_follower};
+pub use fetch::{purgatory, query, read};
+pub use maintenance::{checkpoint, cleaner, housekeeping, log_dir_moves, scrub};
+pub use partitions::{memory_budget, opening, reconcile, recovery, truncation};
+pub use replication::{in_sync, leadership, record_deletions, replica_changes};
+
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use append::QueuedAppend;
 use call::{Acks, Call, Caller};
 use checkpoint::Checkpointing;
 use cleaner::LogCleaner;
 use commit::CommitPipeline;
 use controller_host::ControllerHost;
-use conversion::Conversions;
 use coordinators::GroupCoordinators;
 use event::{Effect, Event, StorageError};
-use housekeeping::Deadlines;
+use housekeeping::Housekeeping;
 use in_sync::InSyncChanges;
 use log_dir_moves::LogDirMoves;
+use memory_budget::TailMemory;
 use metadata_follower::MetadataFollower;
 use opening::QueuedItem;
-use pending::{CallItem, PendingAppends, PendingQueries, PendingReads};
+use partitions::full_disk::FullDisk;
+use partitions::log_starts::LogStarts;
+use pending::{CallItem, PendingQueries, PendingReads};
 use purgatory::FetchPurgatory;
 use query::{DELETE_RECORDS, EPOCH_ENDS, OFFSETS, PRODUCERS, SIZES};
 use reconcile::DirectoryRemovals;
@@ -162,13 +154,8 @@ pub struct Shard {
     dynamic_settings: DynamicSettings,
     pool: Arc<Pool>,
     partitions: BTreeMap<TopicPartition, PartitionState>,
-    /// Appends that wait for memory, in order of arrival.
-    deferred_appends: VecDeque<QueuedAppend>,
     replication: Replication,
-    /// Appends that wait until a batch has the compression of its topic.
-    conversions: Conversions,
     commits: CommitPipeline,
-    appends: PendingAppends,
     stages: Stages,
     reads: PendingReads,
     queries: PendingQueries,
@@ -178,9 +165,7 @@ pub struct Shard {
     recovery: Recovery,
     truncations: Truncations,
     moves: LogDirMoves,
-    log_starts: LogOffsets,
-    /// Whether `log_starts` has changed since it was written to disk.
-    has_unsaved_log_starts: bool,
+    log_starts: LogStarts,
     groups: GroupCoordinators,
     /// Only on shard 0 of a single node.
     controller: Option<ControllerHost>,
@@ -188,16 +173,17 @@ pub struct Shard {
     metadata_follower: Option<MetadataFollower>,
     /// Only shard 0 publishes.
     metadata_publisher: MetadataPublisher,
-    deadlines: Deadlines,
+    housekeeping: Housekeeping,
+    full_disk: FullDisk,
+    /// When the last iteration started.
+    last_iteration: Nanos,
     checkpointing: Checkpointing,
     in_sync: InSyncChanges,
     deletions: RecordDeletions,
     replica_changes: ReplicaChangeLog,
     scrubbing: Scrubbing,
     cleaner: LogCleaner,
-    tail_bytes: usize,
-    /// Partitions that may have records in memory which are also in their segments.
-    cached_partitions: BTreeSet<TopicPartition>,
+    memory: TailMemory,
     is_offline: bool,
     is_closing: bool,
     directory_removals: DirectoryRemovals,
@@ -264,11 +250,8 @@ impl Shard {
             dynamic_settings,
             pool,
             partitions: BTreeMap::new(),
-            deferred_appends: VecDeque::new(),
             replication: Replication::new(high_watermarks),
-            conversions: Conversions::default(),
             commits: CommitPipeline::new(wal, was_clean),
-            appends: PendingAppends::default(),
             stages: Stages::default(),
             reads: PendingReads::default(),
             queries: PendingQueries::default(),
@@ -278,21 +261,21 @@ impl Shard {
             recovery: Recovery::new(redo, segment_checkpoints, old_registration),
             truncations: Truncations::default(),
             moves: LogDirMoves::default(),
-            log_starts,
-            has_unsaved_log_starts: false,
+            log_starts: LogStarts::new(log_starts),
             groups: GroupCoordinators::default(),
             controller: None,
             metadata_follower: None,
             metadata_publisher: MetadataPublisher::default(),
-            deadlines: Deadlines::default(),
+            housekeeping: Housekeeping::default(),
+            full_disk: FullDisk::default(),
+            last_iteration: Nanos::default(),
             checkpointing: Checkpointing::new(recovery_points, has_old_wal),
             in_sync: InSyncChanges::default(),
             deletions: RecordDeletions::default(),
             replica_changes: ReplicaChangeLog::default(),
             scrubbing: Scrubbing::default(),
             cleaner: LogCleaner::new(clean_offsets),
-            tail_bytes: 0,
-            cached_partitions: BTreeSet::new(),
+            memory: TailMemory::default(),
             is_offline: false,
             is_closing: false,
             directory_removals: DirectoryRemovals::default(),
@@ -436,7 +419,7 @@ impl Shard {
             }
             Call::AwaitRecovery(call) => self.on_await_recovery(caller.of(&call), effects),
             Call::AllowWalGrowth(call) => {
-                self.commits.may_grow_wal = true;
+                self.allow_wal_growth();
                 effects.push(caller.of(&call).with(()));
             }
             Call::CommitMetadata(call) => {
@@ -450,6 +433,11 @@ impl Shard {
                 self.on_apply_metadata(now, caller.of(&call), call, effects)
             }
         }
+    }
+
+    /// The ids of all partitions, for loops that change the shard.
+    fn partition_ids(&self) -> Vec<TopicPartition> {
+        self.partitions.keys().copied().collect()
     }
 
     fn partition(&self, id: TopicPartition) -> Option<&Partition<PendingAppend>> {

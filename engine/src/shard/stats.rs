@@ -58,13 +58,13 @@ pub struct ShardStats {
 impl Shard {
     pub(super) fn stats(&self) -> ShardStats {
         let mut stats = ShardStats {
-            tail_bytes: self.tail_bytes,
-            appends_deferred: self.deferred_appends.len(),
-            commits: self.stages.commits_started,
-            flushes: self.stages.flushes_started,
+            tail_bytes: self.memory.bytes(),
+            appends_deferred: self.commits.deferred_count(),
+            commits: self.stages.commits_started(),
+            flushes: self.stages.flushes_started(),
             is_offline: self.is_offline,
-            scrubbed_bytes: self.scrubbing.bytes,
-            last_scrub_ms: self.scrubbing.last_ms,
+            scrubbed_bytes: self.scrubbing.scrubbed_bytes(),
+            last_scrub_ms: self.scrubbing.last_pass_ms(),
             cleaner: self.cleaner.stats(),
             replication: self.replication_stats(),
             ..ShardStats::default()

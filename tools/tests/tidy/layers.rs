@@ -98,8 +98,9 @@ pub const ENGINE: &[Layer] = &[
         ],
         &[],
     ),
-    layer("signals", &["disk_health", "io", "types"], &[]),
-    layer("disk_health", &["shard", "signals"], &[]),
+    layer("wakers", &["io"], &[]),
+    layer("disk_health", &["shard", "wakers"], &[]),
+    layer("signals", &["disk_health", "io", "types", "wakers"], &[]),
     layer(
         "rpc",
         &["io", "coordinator", "group", "metadata", "shard", "signals", "typed_call", "types"],
@@ -361,9 +362,4 @@ pub struct Exception {
 }
 
 /// Files that import against the tables. The test fails for exceptions that are no longer needed.
-pub const EXCEPTIONS: &[Exception] = &[Exception {
-    file: "engine/src/partition/find.rs",
-    module: "shard",
-    reason: "uses `Isolation`, `OffsetSpec`, `OffsetAndTimestamp` and `ReadError` of shard::call, which should move \
-             to `partition`",
-}];
+pub const EXCEPTIONS: &[Exception] = &[];

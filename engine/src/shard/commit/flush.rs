@@ -1,0 +1,153 @@
+//! Writes the tails of partitions to their segment files, and handles the results of all writes to segments.
+
+use crate::limits::{URGENT_FLUSH_BYTES, URGENT_RECLAIM_FLUSHES};
+use crate::partition::append::Clock;
+use crate::partition::{AppendError, Partition};
+use crate::shard::event::{Effect, Job, StorageError, WritePriority, WrittenSegment};
+use crate::shard::{PartitionState, PendingAppend, Shard};
+use crate::types::TopicPartition;
+
+impl Shard {
+    /// Starts to write the end of a log to its segment files if at least `bytes` are missing there, or any bytes of
+    /// a segment that is being sealed.
+    pub(in crate::shard) fn flush_if_large(
+        &mut self,
+        id: TopicPartition,
+        bytes: u64,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.is_offline {
+            return;
+        }
+        let Some(partition) = self.partition_mut(id) else { return };
+        let is_rolling = partition.open_segments().count() > 1;
+        let bytes = if is_rolling { 1 } else { bytes };
+        if partition.scheduled_bytes() < bytes || !partition.can_write() {
+            return;
+        }
+        let is_behind = partition.scheduled_bytes() >= URGENT_FLUSH_BYTES;
+        let (dir, writes) = (partition.dir.clone(), partition.write_scheduled());
+        // During this write, appends can only go through the log. If it is slower than they arrive, the next one follows at once, and
+        // the partition never returns to direct commits.
+        let is_urgent = is_behind
+            || self.is_reclaiming_memory()
+            || self.commits.path.prefers_direct()
+            || self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES;
+        effects.push(Effect::Run(Job::Flush {
+            partition: id,
+            dir,
+            writes,
+            truncate_to_content: false,
+            fsync: true,
+            priority: if is_urgent { WritePriority::Urgent } else { WritePriority::Background },
+        }));
+    }
+
+    /// Starts to write a partition to its segment files, to free memory or files of the write-ahead log. After the
+    /// disk was full, the write is retried only after a delay.
+    pub(in crate::shard) fn flush_to_reclaim(
+        &mut self,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        if !self.full_disk.blocks(id) {
+            self.flush_if_large(id, 1, effects);
+        }
+    }
+
+    pub(in crate::shard) fn on_segments_written(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        written: &[WrittenSegment],
+        result: Result<(), StorageError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.commits.path.segment_write_ended(id);
+        if self.commits.running.direct.remove(&id) {
+            self.end_commit_if_finished(now.monotonic);
+        }
+        if let Err(failure) = result {
+            self.on_write_failed(now, id, written, &failure, effects);
+            return;
+        }
+        let had_no_room = self.full_disk.unblock(id);
+        if had_no_room {
+            self.groups.on_disk_available(id);
+        }
+        let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else { return };
+        if had_no_room {
+            tracing::info!(topic = %partition.topic, partition = id.partition,
+                "the disk has free space again: the partition accepts appends");
+        }
+        let mut bytes = 0;
+        for write in written {
+            bytes += partition.write_completed(write.segment, write.end, write.end_offset);
+        }
+        let is_catching_up = partition.is_catching_up();
+        let end = partition.written_offset();
+        let dir = partition.dir.clone();
+        while let Some(seal) = self.memory.track(partition, Partition::seal) {
+            effects.push(Effect::Run(Job::Seal { dir: dir.clone(), seal }));
+        }
+        self.checkpointing.written(bytes);
+        if !is_catching_up {
+            self.commits.path.segments_written(bytes);
+        }
+        self.commits.wal.release(id, end);
+        self.trim_cache(now.monotonic, id);
+        self.on_durable(now, id, end, effects);
+    }
+
+    fn on_write_failed(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        written: &[WrittenSegment],
+        failure: &StorageError,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.on_failure(failure, effects);
+        if !failure.is_full {
+            return;
+        }
+        let Some(partition) = self.partition_mut(id) else { return };
+        let durable = partition.offsets.durable();
+        for write in written {
+            partition.write_failed(write.segment);
+        }
+        if partition.scheduled_bytes() == 0 {
+            // The file was only to be truncated, so there is nothing to retry.
+            return;
+        }
+        // The bytes stay in memory and are written later. Waiting clients get an error, because the records are not durable.
+        let is_news = self.full_disk.block(now.monotonic, id);
+        let Some(partition) = self.partition_mut(id) else { return };
+        // Coordinators wait until their records are durable after all.
+        let is_client = |waiter: &PendingAppend| {
+            matches!(waiter, PendingAppend::Produce { .. } | PendingAppend::Replication(_))
+        };
+        let waiters = partition.acks.release_matching(is_client);
+        if is_news {
+            tracing::warn!(%failure, topic = %partition.topic, partition = id.partition, durable,
+                "disk full: appends to this partition are rejected until there is free space");
+        }
+        self.update_groups(now, effects, |groups, operations| groups.on_disk_full(id, operations));
+        self.fail_uncommitted_calls(id, effects);
+        for waiter in waiters {
+            self.complete_append(now, id, waiter, Err(AppendError::Storage), effects);
+        }
+    }
+}
+
+/// Writes the end of a log to its segment files. The active file is truncated to its content, unless space is
+/// reserved after it.
+pub(in crate::shard) fn flush_and_trim(
+    id: TopicPartition,
+    partition: &mut Partition<PendingAppend>,
+) -> Effect {
+    let truncate_to_content = !partition.has_reserved_space();
+    let (dir, writes) = (partition.dir.clone(), partition.flush_and_trim());
+    let (fsync, priority) = (true, WritePriority::Background);
+    Effect::Run(Job::Flush { partition: id, dir, writes, truncate_to_content, fsync, priority })
+}

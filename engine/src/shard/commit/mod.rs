@@ -1,0 +1,412 @@
+//! Commits make appended records durable, either through the write-ahead log or directly in segment files.
+
+pub mod append;
+mod commit_strategy;
+pub mod conversion;
+pub(super) mod flush;
+pub mod stages;
+mod wal_files;
+pub mod write_path;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::limits::{DIRECT_APPEND_BYTES_MAX, FLUSH_BYTES, WAL_ENTRY_BYTES_MAX};
+use crate::partition::append::Clock;
+use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
+use crate::partition::{AppendError, Partition};
+use crate::shard::event::{Commit, Effect, Job, StorageError, WalWrite, WritePriority};
+use crate::shard::pending::PendingAppends;
+use crate::shard::{PartitionState, Shard};
+use crate::types::{LogId, Nanos, Offset, TopicPartition};
+use crate::wal::allocator::{Wal, WalPosition};
+use crate::wal::entry::{EntryBuilder, EntrySize, RedoRange};
+use append::QueuedAppend;
+use conversion::Conversions;
+use wal_files::WalGrowth;
+use write_path::WritePath;
+
+/// Appends from their arrival until they are durable, and the write-ahead log.
+#[derive(Debug)]
+pub struct CommitPipeline {
+    /// Calls whose appends have not all completed.
+    calls: PendingAppends,
+    /// Appends that wait for memory, in order of arrival.
+    deferred: VecDeque<QueuedAppend>,
+    /// Appends that wait until a batch has the compression of its topic.
+    conversions: Conversions,
+    wal: Wal,
+    wal_growth: WalGrowth,
+    /// Partitions with appends that are not part of a commit yet.
+    dirty: BTreeSet<TopicPartition>,
+    running: RunningCommit,
+    path: WritePath,
+}
+
+/// The commit that several partitions share. The next one starts when all of its writes have ended, so that it has
+/// as many appends as possible.
+#[derive(Debug, Default)]
+pub struct RunningCommit {
+    /// While an entry of the write-ahead log is being written: its partitions, and the offset up to which each becomes
+    /// durable.
+    logged: Option<Vec<(TopicPartition, Offset)>>,
+    /// Partitions whose appends are being written directly to their segments.
+    direct: BTreeSet<TopicPartition>,
+}
+
+impl RunningCommit {
+    fn is_finished(&self) -> bool {
+        self.logged.is_none() && self.direct.is_empty()
+    }
+}
+
+impl CommitPipeline {
+    pub(super) fn new(wal: Wal, may_grow_wal: bool) -> Self {
+        Self {
+            calls: PendingAppends::default(),
+            deferred: VecDeque::new(),
+            conversions: Conversions::default(),
+            wal,
+            wal_growth: WalGrowth::new(may_grow_wal),
+            dirty: BTreeSet::new(),
+            running: RunningCommit::default(),
+            path: WritePath::default(),
+        }
+    }
+
+    /// Includes the partition in the next commit if it has new records.
+    pub(super) fn note_appends<W>(&mut self, partition: &Partition<W>) {
+        if partition.is_dirty() {
+            self.dirty.insert(partition.id);
+        }
+    }
+
+    /// Partitions with appends that are not part of a commit yet.
+    pub(super) fn dirty(&self) -> impl Iterator<Item = TopicPartition> {
+        self.dirty.iter().copied()
+    }
+
+    /// Lets these appends continue at the end of the iteration, before those that wait for memory, which arrived later.
+    pub(super) fn resume(&mut self, appends: impl DoubleEndedIterator<Item = QueuedAppend>) {
+        for append in appends.rev() {
+            self.deferred.push_front(append);
+        }
+    }
+
+    /// Number of batches that wait for memory.
+    pub(super) fn deferred_count(&self) -> usize {
+        self.deferred.len()
+    }
+
+    /// Whether an append waits for memory or for its conversion.
+    pub(super) fn has_queued(&self) -> bool {
+        !self.deferred.is_empty() || !self.conversions.is_empty()
+    }
+
+    /// Whether a joint commit is being written.
+    pub(super) fn is_running(&self) -> bool {
+        !self.running.is_finished()
+    }
+
+    /// Partitions whose records only the write-ahead log has on disk, starting with the oldest records.
+    pub(super) fn pinning_wal(&self) -> impl Iterator<Item = TopicPartition> {
+        self.wal.pinned_by()
+    }
+
+    /// The partition needs nothing from the write-ahead log any more.
+    pub(super) fn release_wal(&mut self, id: TopicPartition) {
+        self.wal.release_all(id);
+    }
+
+    /// Removes a partition that was closed. Its files of the write-ahead log stay pinned.
+    pub(super) fn remove_partition(&mut self, id: TopicPartition) {
+        self.dirty.remove(&id);
+        if let Some(logged) = &mut self.running.logged {
+            logged.retain(|(partition, _)| *partition != id);
+        }
+    }
+}
+
+impl Shard {
+    /// Ends an iteration of the event loop: commits what was appended, unless a commit is running.
+    pub fn end_iteration(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+        // In this order: appends that wait for the memory released here are not woken separately.
+        self.reclaim_memory(effects);
+        self.retry_deferred_appends(now, effects);
+        self.retry_deferred_replications(now, effects);
+        self.report_leaders(effects);
+        self.start_conversions(effects);
+        self.stages.admitted(now.monotonic, &mut self.commits.calls);
+        self.notify_followers(effects);
+        if !self.is_offline && !self.commits.dirty.is_empty() {
+            self.begin_commit(now.monotonic, effects);
+        }
+        self.reclaim_wal(effects);
+        self.grow_wal(now.monotonic, effects);
+        self.log_starts.save(effects);
+        self.save_clean_offsets(effects);
+        self.stages.begin(now.monotonic, effects);
+        if cfg!(debug_assertions) {
+            self.assert_invariants();
+        }
+    }
+
+    /// Decides which partitions wait for a later joint commit than the one that starts now.
+    fn choose_skipped(&mut self) {
+        let ready = self.commits.dirty.iter().filter_map(|id| {
+            let PartitionState::Open(partition) = self.partitions.get(id)? else { return None };
+            let is_ready =
+                partition.can_write() && !partition.is_catching_up() && !self.full_disk.blocks(*id);
+            is_ready.then(|| (*id, partition.unscheduled_bytes()))
+        });
+        self.commits.path.choose_skipped(ready);
+    }
+
+    /// Starts to commit what was appended. Large amounts are written directly to their segments, each partition on
+    /// its own. All others share a commit, of which only one runs at a time: most are in one entry of the write-ahead log.
+    fn begin_commit(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
+        let can_join = self.commits.running.is_finished();
+        let is_serial = self.commits.path.is_serial();
+        if can_join {
+            self.choose_skipped();
+        } else if is_serial {
+            return;
+        }
+        let direct_bytes = self.commits.path.direct_append_bytes();
+        let delays_separate = self.commits.path.delays_separate_writes();
+        let mut ranges: Vec<(TopicPartition, WalRange)> = Vec::new();
+        let mut size = EntrySize::default();
+        for id in std::mem::take(&mut self.commits.dirty) {
+            let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
+                continue;
+            };
+            if self.full_disk.blocks(id) {
+                // Its earlier write is retried after a delay, and later records must not overtake it.
+                continue;
+            }
+            let bytes = partition.unscheduled_bytes();
+            let is_delayed =
+                delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX && !partition.is_catching_up();
+            let plan = match is_delayed || self.commits.path.is_skipped(id) {
+                true => CommitPlan::Later,
+                false => partition.plan_commit(can_join, direct_bytes),
+            };
+            match plan {
+                CommitPlan::Later => {
+                    self.commits.dirty.insert(id);
+                }
+                CommitPlan::Segments(writes) => {
+                    let dir = partition.dir.clone();
+                    let written: u64 = writes.iter().map(SegmentWrite::bytes).sum();
+                    let takes_turns = is_serial && !partition.is_catching_up();
+                    let priority = if can_join && (takes_turns || written < DIRECT_APPEND_BYTES_MAX)
+                    {
+                        self.commits.running.direct.insert(id);
+                        self.commits.path.joint_write_started(now, bytes);
+                        WritePriority::Urgent
+                    } else {
+                        self.begin_separate_write(now, id, bytes)
+                    };
+                    effects.push(self.segment_write(id, dir, writes, priority));
+                }
+                CommitPlan::Wal(range) => {
+                    let larger = size.with(&wal_range(partition.log_id(), range));
+                    if larger.bytes() > WAL_ENTRY_BYTES_MAX {
+                        partition.unschedule(range);
+                        self.commits.dirty.insert(id);
+                    } else {
+                        size = larger;
+                        ranges.push((id, range));
+                    }
+                }
+            }
+        }
+        if !ranges.is_empty() {
+            self.commit_to_wal(now, &ranges, size, effects);
+        }
+    }
+
+    fn commit_to_wal(
+        &mut self,
+        now: Nanos,
+        ranges: &[(TopicPartition, WalRange)],
+        size: EntrySize,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(wal) = self.wal_write(ranges, size) else {
+            self.commit_without_wal(now, ranges, effects);
+            return;
+        };
+        for (_, range) in ranges {
+            self.commits.path.joint_write_started(now, range.to - range.from);
+        }
+        let logged = ranges.iter().map(|&(id, range)| (id, range.to_offset)).collect();
+        self.commits.running.logged = Some(logged);
+        let fsync = self.settings.fsync;
+        effects.push(Effect::Run(Job::Commit(Commit { wal, fsync })));
+    }
+
+    /// Commits without the write-ahead log, which is full: directly to segment files if possible, or later.
+    fn commit_without_wal(
+        &mut self,
+        now: Nanos,
+        ranges: &[(TopicPartition, WalRange)],
+        effects: &mut Vec<Effect>,
+    ) {
+        for &(id, range) in ranges {
+            let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
+                continue;
+            };
+            partition.unschedule(range);
+            if partition.can_write() {
+                let (dir, writes) = (partition.dir.clone(), partition.commit_to_segments());
+                let priority = self.begin_separate_write(now, id, range.to - range.from);
+                effects.push(self.segment_write(id, dir, writes, priority));
+            } else {
+                self.commits.dirty.insert(id);
+            }
+        }
+    }
+
+    /// Notes that a partition commits this many bytes on its own, and returns how the write shares the disk.
+    fn begin_separate_write(
+        &mut self,
+        now: Nanos,
+        id: TopicPartition,
+        bytes: u64,
+    ) -> WritePriority {
+        if self.partition(id).is_some_and(Partition::is_catching_up) {
+            return WritePriority::CatchUp;
+        }
+        let path = &mut self.commits.path;
+        path.separate_write_started(id, bytes);
+        if path.expects_small_appends(now) { WritePriority::Urgent } else { WritePriority::Bulk }
+    }
+
+    fn segment_write(
+        &self,
+        partition: TopicPartition,
+        dir: Arc<Path>,
+        writes: Vec<SegmentWrite>,
+        priority: WritePriority,
+    ) -> Effect {
+        let fsync = self.settings.fsync;
+        let truncate_to_content = false;
+        Effect::Run(Job::Flush { partition, dir, writes, truncate_to_content, fsync, priority })
+    }
+
+    /// Builds the entry of the write-ahead log for these ranges. None if the log is full.
+    fn wal_write(
+        &mut self,
+        ranges: &[(TopicPartition, WalRange)],
+        size: EntrySize,
+    ) -> Option<WalWrite> {
+        let place = self.commits.wal.allocate(size.bytes())?;
+        if place.begins_file {
+            self.checkpointing.make_urgent();
+        }
+        for &(id, range) in ranges {
+            self.commits.wal.pin(id, place.file_sequence, range.to_offset);
+        }
+        Some(self.wal_entry(place, ranges, size))
+    }
+
+    fn wal_entry(
+        &mut self,
+        position: WalPosition,
+        ranges: &[(TopicPartition, WalRange)],
+        size: EntrySize,
+    ) -> WalWrite {
+        let mut entry = EntryBuilder::new(&self.pool, self.commits.wal.shard(), position, size);
+        for &(id, range) in ranges {
+            let partition = self.partition_mut(id).expect("a scheduled partition is open");
+            let (run, WalRange { from, to, .. }) = (wal_range(partition.log_id(), range), range);
+            if run.is_out_of_line() {
+                let pieces = partition.scheduled_slices(range);
+                let tail = &partition.active().tail;
+                entry.add_out_of_line(&run, pieces, |crc| tail.append_checksum(crc, from, to));
+            } else {
+                let tail = &partition.active().tail;
+                entry.add_inline(&run, |target| tail.copy_to(from, to, target));
+            }
+        }
+        WalWrite { position, slices: entry.finish() }
+    }
+
+    pub(super) fn on_committed(
+        &mut self,
+        now: Clock,
+        result: Result<(), StorageError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(logged) = self.commits.running.logged.take() else { return };
+        if let Err(failure) = result {
+            // The file was written in full when it was created, so this cannot be a full disk. The entry may be
+            // torn, and recovery would not reach later entries.
+            self.on_failure(&StorageError { is_full: false, ..failure }, effects);
+            return;
+        }
+        self.end_commit_if_finished(now.monotonic);
+        for (id, end) in logged {
+            self.on_durable(now, id, end, effects);
+        }
+    }
+
+    fn end_commit_if_finished(&mut self, now: Nanos) {
+        if self.commits.running.is_finished() {
+            self.commits.path.commit_ended(now);
+        }
+    }
+
+    /// Every record of a partition before `end` is durable.
+    fn on_durable(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        end: Offset,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.checkpointing.advanced();
+        let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else { return };
+        partition.advance_durable(end);
+        self.commits.note_appends(partition);
+        self.complete_acknowledged(now, id, effects);
+        self.complete_delayed_fetches(id, effects);
+        self.announce_to_followers(id, effects);
+        self.flush_if_large(id, FLUSH_BYTES, effects);
+    }
+
+    /// Replies to appends that are durable or replicated as far as their `acks` require.
+    pub(super) fn complete_acknowledged(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        while let Some(partition) = self.partition_mut(id)
+            && let Some(waiter) = partition.acks.release(&partition.offsets)
+        {
+            self.complete_append(now, id, waiter, Ok(()), effects);
+        }
+    }
+
+    /// Fails all appends that wait for durability.
+    pub(super) fn fail_all_appends(&mut self, effects: &mut Vec<Effect>) {
+        let now = Clock { monotonic: self.last_iteration, wall_ms: 0 };
+        for id in self.partition_ids() {
+            let Some(partition) = self.partition_mut(id) else { continue };
+            let waiters: Vec<_> = partition.acks.release_all().collect();
+            for waiter in waiters {
+                self.complete_append(now, id, waiter, Err(AppendError::Storage), effects);
+            }
+        }
+        for append in std::mem::take(&mut self.commits.deferred) {
+            self.complete_append_item(append.place, Err(AppendError::Storage), None, effects);
+        }
+    }
+}
+
+fn wal_range(log: LogId, range: WalRange) -> RedoRange {
+    RedoRange { log, segment: range.segment, from: range.from, to: range.to }
+}

@@ -1,0 +1,367 @@
+//! Reads and delayed fetches. Records in memory are returned at once; others are read from segment files by a job.
+
+use bytes::Bytes;
+
+use super::purgatory::LogPosition;
+use crate::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, READ_BYTES_MAX};
+use crate::partition::Partition;
+use crate::partition::append::Clock;
+use crate::partition::epochs::EpochEnd;
+use crate::partition::find::{DiskRead, Found};
+use crate::partition::offsets::LogOffsets;
+use crate::record::batches::whole_batches;
+use crate::shard::call::{
+    DelayedFetch, Isolation, Read, ReadError, ReadItem, ReadPart, Reader, ReplyTo,
+};
+use crate::shard::event::{DiskRecords, Effect, Job, StorageError};
+use crate::shard::pending::CallItem;
+use crate::shard::{PartitionState, Shard};
+use crate::types::{Offset, TopicPartition};
+
+/// An item of a read whose records are being read from disk.
+#[derive(Debug)]
+pub struct PendingDiskRead {
+    slot: usize,
+    item: ReadItem,
+    needs_one: bool,
+    isolation: Isolation,
+    /// The result without its records.
+    part: ReadPart,
+}
+
+/// The result of reading one partition, or how to read it from disk.
+enum ItemRead {
+    Done(ReadPart),
+    Disk(ReadPart, DiskRead),
+}
+
+impl Shard {
+    pub(in crate::shard) fn on_read(
+        &mut self,
+        now: Clock,
+        reply: ReplyTo<Read>,
+        read: Read,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Read { items, bytes_max, isolation, reader } = read;
+        if let Reader::Follower(follower) = &reader {
+            self.replica_changes.record_fetch(follower.broker, now.monotonic);
+        }
+        let call = self.reads.next();
+        let mut bytes_left = bytes_max;
+        let mut needs_one = true;
+        let mut disk_reads = Vec::new();
+        let mut results = Vec::with_capacity(items.len());
+        for (slot, mut item) in items.into_iter().enumerate() {
+            if let Some(partition) = self.partition_mut(item.partition) {
+                partition.last_read = Some(now.monotonic);
+            }
+            let is_held_back = item.bytes_max == 0 && matches!(reader, Reader::Follower(_));
+            item.bytes_max = item.bytes_max.min(bytes_left);
+            let referral = match &reader {
+                Reader::Consumer { rack: None } => Ok(None),
+                Reader::Consumer { rack: Some(rack) } => Ok(self.refer_consumer(rack, &item)),
+                Reader::Follower(follower) => {
+                    self.record_follower_fetch(now, *follower, &item, effects).map(|()| None)
+                }
+            };
+            let result = match referral {
+                Ok(None) => self.read_item(&item, needs_one && !is_held_back, isolation),
+                Ok(Some(part)) => Ok(ItemRead::Done(part)),
+                Err(error) => Err(error),
+            };
+            match result {
+                Ok(ItemRead::Done(part)) => {
+                    if part.bytes > 0
+                        && let Some(partition) = self.partition_mut(item.partition)
+                    {
+                        partition.last_cache_hit = Some(now.monotonic);
+                    }
+                    bytes_left = bytes_left.saturating_sub(part.bytes);
+                    needs_one &= part.bytes == 0;
+                    results.push(Some(Ok(part)));
+                }
+                Ok(ItemRead::Disk(part, plan)) => {
+                    // It is not known yet how much the disk read returns, so the others get what it is sure to leave.
+                    bytes_left = bytes_left.saturating_sub(plan.bytes_max.max(1));
+                    self.start_disk_read(CallItem { call, slot }, item.partition, plan, effects);
+                    disk_reads.push(PendingDiskRead { slot, item, needs_one, isolation, part });
+                    needs_one = false;
+                    results.push(None);
+                }
+                Err(error) => results.push(Some(Err(error))),
+            }
+        }
+        if let Some((reply, parts)) = self.reads.add(reply, disk_reads, results) {
+            effects.push(reply.with(parts));
+        }
+    }
+
+    fn read_item(
+        &self,
+        item: &ReadItem,
+        needs_one: bool,
+        isolation: Isolation,
+    ) -> Result<ItemRead, ReadError> {
+        let partition =
+            self.partition(item.partition).ok_or(self.unavailable_reason(item.partition))?;
+        partition.check_reader(item.leader_epoch, isolation)?;
+        let mut part = ReadPart {
+            diverging: partition.diverging(item.last_fetched_epoch, item.offset),
+            is_in_older_segment: item.offset < partition.active().base_offset,
+            ..ReadPart::empty(item.offset, &partition.offsets)
+        };
+        match part.diverging {
+            // The reader has records of an epoch that this log has never had.
+            Some(EpochEnd::UNKNOWN) => {
+                return Err(ReadError::OutOfRange {
+                    log_start_offset: part.log_start_offset,
+                    log_end_offset: part.log_end_offset,
+                });
+            }
+            Some(_) => return Ok(ItemRead::Done(part)),
+            None => {}
+        }
+        match partition.find(item.offset, item.bytes_max, needs_one, isolation)? {
+            Found::Memory { records, next_offset } => {
+                part.set_records(records, next_offset, CHUNK_BYTES);
+                Ok(ItemRead::Done(part))
+            }
+            Found::Disk(plan) => Ok(ItemRead::Disk(part, plan)),
+            Found::End => Ok(ItemRead::Done(part)),
+        }
+    }
+
+    fn start_disk_read(
+        &self,
+        place: CallItem,
+        id: TopicPartition,
+        plan: DiskRead,
+        effects: &mut Vec<Effect>,
+    ) {
+        let dir = self.partition(id).expect("the read was planned by the partition").dir.clone();
+        let CallItem { call: read, slot } = place;
+        effects.push(Effect::Run(Job::Read { read, slot, dir, plan }));
+    }
+
+    pub(in crate::shard) fn on_read_done(
+        &mut self,
+        place: CallItem,
+        result: Result<DiskRecords, StorageError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(disk_reads) = self.reads.context_mut(place.call) else { return };
+        let Some(at) = disk_reads.iter().position(|read| read.slot == place.slot) else { return };
+        let mut read = disk_reads.swap_remove(at);
+        let result = match result {
+            Ok(DiskRecords { slices, next_offset })
+                if slices.is_empty()
+                    && next_offset > read.item.offset
+                    && next_offset < read.part.visible_end(read.isolation) =>
+            {
+                read.item.offset = next_offset;
+                return self.continue_read(place, read, effects);
+            }
+            Ok(DiskRecords { slices, next_offset }) => {
+                read.part.is_from_disk = true;
+                read.part.set_records(slices, next_offset, READ_BYTES_MAX);
+                Ok(read.part)
+            }
+            Err(error) => Err(self.on_read_error(&error, effects)),
+        };
+        self.complete_read(place, result, effects);
+    }
+
+    /// Continues in the next segment, because compaction removed all records from the offset to the end of this one.
+    fn continue_read(&mut self, place: CallItem, read: PendingDiskRead, effects: &mut Vec<Effect>) {
+        let PendingDiskRead { item, needs_one, isolation, .. } = read;
+        match self.read_item(&item, needs_one, isolation) {
+            Ok(ItemRead::Done(part)) => self.complete_read(place, Ok(part), effects),
+            Ok(ItemRead::Disk(part, plan)) => {
+                self.start_disk_read(place, item.partition, plan, effects);
+                if let Some(disk_reads) = self.reads.context_mut(place.call) {
+                    let slot = place.slot;
+                    disk_reads.push(PendingDiskRead { slot, item, needs_one, isolation, part });
+                }
+            }
+            Err(error) => self.complete_read(place, Err(error), effects),
+        }
+    }
+
+    fn complete_read(
+        &mut self,
+        place: CallItem,
+        result: Result<ReadPart, ReadError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        if let Some((reply, _, parts)) = self.reads.complete_item(place, result) {
+            effects.push(reply.with(parts));
+        }
+    }
+
+    /// Handles a failed read, and returns the error for the caller. Corruption was logged when it was found.
+    pub(super) fn on_read_error(
+        &mut self,
+        error: &StorageError,
+        effects: &mut Vec<Effect>,
+    ) -> ReadError {
+        if error.is_corruption {
+            tracing::debug!(%error, "a read found corrupt records");
+            return ReadError::Corrupt;
+        }
+        tracing::error!(%error, "cannot read from a segment file");
+        self.hand_over_unreadable(error, effects);
+        ReadError::Storage
+    }
+
+    /// Takes the log directory offline if its disk cannot read and other brokers can lead all of its partitions. Otherwise it stays
+    /// online: a single unreadable block does not prevent other reads, nor appends.
+    pub(in crate::shard) fn hand_over_unreadable(
+        &mut self,
+        error: &StorageError,
+        effects: &mut Vec<Effect>,
+    ) {
+        if error.is_read_error && self.others_have_log_dir() {
+            self.on_failure(error, effects);
+        }
+    }
+
+    /// Whether other brokers have in-sync replicas of all partitions in this log directory.
+    fn others_have_log_dir(&self) -> bool {
+        let node_id = self.settings.node_id;
+        let log_dir = self.log_dirs.index_for_shard(self.settings.shard);
+        let all = self.image.topics.iter_by_id().flat_map(|topic| &topic.partitions);
+        let mut own = all
+            .filter(|partition| partition.replicas.contains(&node_id))
+            .filter(|partition| self.log_dirs.index_for_partition(partition) == Some(log_dir))
+            .peekable();
+        own.peek().is_some() && own.all(|partition| partition.is_in_sync_elsewhere(node_id))
+    }
+
+    /// Why a partition is not open.
+    pub(in crate::shard) fn unavailable_reason(&self, id: TopicPartition) -> ReadError {
+        match self.partitions.get(&id) {
+            Some(PartitionState::Failed | PartitionState::Offline) => ReadError::Storage,
+            Some(PartitionState::Opening(_)) => ReadError::Opening,
+            Some(PartitionState::Open(_)) | None => ReadError::NotLeader,
+        }
+    }
+
+    pub(in crate::shard) fn on_delayed_fetch(
+        &mut self,
+        now: Clock,
+        reply: ReplyTo<DelayedFetch>,
+        fetch: DelayedFetch,
+        effects: &mut Vec<Effect>,
+    ) {
+        let positions: Option<Vec<_>> =
+            fetch.items.iter().map(|item| self.fetch_position(item, fetch.isolation)).collect();
+        let Some(positions) = positions.filter(|_| fetch.deadline > now.monotonic) else {
+            return effects.push(reply.with(()));
+        };
+        self.fetch_purgatory.add(reply, &fetch, &positions);
+        // Records may have been committed since the caller read.
+        for item in &fetch.items {
+            self.complete_delayed_fetches(item.partition, effects);
+        }
+    }
+
+    /// Where a delayed fetch waits in one partition. None if a read would fail.
+    fn fetch_position(&self, item: &ReadItem, isolation: Isolation) -> Option<LogPosition> {
+        match self.partitions.get(&item.partition)? {
+            PartitionState::Opening(_) => Some(LogPosition { offset: item.offset, bytes: None }),
+            PartitionState::Open(partition) => {
+                partition.check_reader(item.leader_epoch, isolation).ok()?;
+                Some(LogPosition::of(partition, item.offset))
+            }
+            PartitionState::Failed | PartitionState::Offline => None,
+        }
+    }
+
+    /// Completes the delayed fetches whose time is up.
+    pub(in crate::shard) fn expire_delayed_fetches(
+        &mut self,
+        now: Clock,
+        effects: &mut Vec<Effect>,
+    ) {
+        let expired = self.fetch_purgatory.take_expired(now.monotonic);
+        effects.extend(expired.into_iter().map(|reply| reply.with(())));
+    }
+
+    /// Completes all delayed fetches of a partition whose state or leader has changed.
+    pub(in crate::shard) fn complete_all_delayed_fetches(
+        &mut self,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        let fetches = self.fetch_purgatory.take_all(id);
+        effects.extend(fetches.into_iter().map(|reply| reply.with(())));
+    }
+
+    /// Completes the delayed fetches that have enough records after more of this partition became visible.
+    pub(in crate::shard) fn complete_delayed_fetches(
+        &mut self,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        if !self.fetch_purgatory.has_waiters(id) {
+            return;
+        }
+        let Some(PartitionState::Open(partition)) = self.partitions.get(&id) else { return };
+        let visible = |isolation| LogPosition::of(partition, partition.visible_end(isolation));
+        let ready = self.fetch_purgatory.take_ready(id, visible);
+        effects.extend(ready.into_iter().map(|reply| reply.with(())));
+    }
+}
+
+impl LogPosition {
+    fn of<W>(partition: &Partition<W>, offset: Offset) -> Self {
+        Self { offset, bytes: partition.log_position(offset) }
+    }
+}
+
+impl ReadPart {
+    /// A result without records.
+    pub(in crate::shard) fn empty(next_offset: Offset, offsets: &LogOffsets) -> Self {
+        Self {
+            next_offset,
+            high_watermark: offsets.high_watermark(),
+            last_stable_offset: offsets.last_stable(),
+            log_start_offset: offsets.log_start(),
+            log_end_offset: offsets.log_end(),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the records, which are slices of memory blocks of `block_bytes`. Each slice pins its whole block, so short
+    /// slices are copied.
+    fn set_records(&mut self, mut records: Vec<Bytes>, next_offset: Offset, block_bytes: usize) {
+        for slice in &mut records {
+            self.bytes += slice.len();
+            if slice.len() < block_bytes / COPIED_SLICE_DIVISOR {
+                *slice = Bytes::copy_from_slice(slice);
+                self.pinned_bytes += slice.len();
+            } else {
+                self.pinned_bytes += slice.len().max(block_bytes);
+            }
+        }
+        self.records = records;
+        self.next_offset = next_offset;
+    }
+
+    /// Removes the batches at the end that do not fit into `bytes_max`. `offset` is the one that was read from.
+    pub fn truncate(&mut self, bytes_max: usize, offset: Offset) {
+        let (bytes, next_offset) = whole_batches(&self.records, bytes_max);
+        let mut left = bytes;
+        for slice in &mut self.records {
+            slice.truncate(left);
+            left -= slice.len();
+        }
+        self.records.retain(|slice| !slice.is_empty());
+        self.bytes = bytes;
+        self.next_offset = next_offset.unwrap_or(offset);
+        if bytes == 0 {
+            self.pinned_bytes = 0;
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Schedules the checkpoint files of a shard.
+//!
+//! A recovery point is an offset before which a log is known to be flushed, so that recovery never mistakes corruption there
+//! for a torn write. The write-ahead log proves this for recent records; recovery points cover what it no longer contains.
+//! They are written periodically, and soon after a WAL file was recycled. After a crash they are written before the WAL files of
+//! the previous run are removed, because only those may show how much had been acknowledged.
+//!
+//! Segment checkpoints ([`crate::partition::segment_checkpoint`]) are written together with them, but less often.
+
+use std::sync::Arc;
+
+use crate::limits::{
+    CHECKPOINT_INTERVAL_MS_MIN, SEGMENT_CHECKPOINT_INTERVAL_BYTES, SEGMENT_CHECKPOINTS_BYTES_MAX,
+};
+use crate::log::offset_checkpoint::LogOffsets;
+use crate::partition::append::Clock;
+use crate::partition::segment_checkpoint;
+use crate::shard::event::{CheckpointFile, Effect, Job, StorageError};
+use crate::shard::{PartitionState, Shard};
+use crate::types::{LogId, Nanos};
+
+/// When the checkpoint files are written next, and why.
+#[derive(Debug, Default)]
+pub struct Checkpointing {
+    /// Records became durable since the last write.
+    is_stale: bool,
+    /// A WAL file was started since the last write.
+    is_urgent: bool,
+    at: Option<Nanos>,
+    /// Time of the last write.
+    last: Option<Nanos>,
+    /// Bytes written to segments since the last segment checkpoints.
+    bytes_since_segment_checkpoint: u64,
+    last_segment_checkpoint: Option<Nanos>,
+    /// Recovery points of the previous run, for partitions that are not open.
+    recovered: Arc<LogOffsets>,
+    old_wal: OldWal,
+}
+
+/// Whether the WAL files of the previous run are still needed.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum OldWal {
+    /// They are needed, and nothing waits for their removal.
+    #[default]
+    Needed,
+    /// A checkpoint that makes them unnecessary was requested.
+    CheckpointRequested,
+    /// The recovery points on disk say everything that they do.
+    Superseded,
+}
+
+impl Checkpointing {
+    /// Starts with the recovery points of the previous run.
+    #[must_use]
+    pub fn new(recovered: Arc<LogOffsets>, has_old_wal: bool) -> Self {
+        let old_wal = if has_old_wal { OldWal::Needed } else { OldWal::Superseded };
+        Self { recovered, old_wal, ..Self::default() }
+    }
+
+    /// Whether the WAL files of the previous run can be removed. If not, this requests the recovery points that replace
+    /// them, and [`Checkpointing::old_wal_superseded`] follows.
+    pub fn supersede_old_wal(&mut self) -> bool {
+        if self.old_wal == OldWal::Needed {
+            self.old_wal = OldWal::CheckpointRequested;
+            (self.is_stale, self.is_urgent) = (true, true);
+        }
+        self.old_wal == OldWal::Superseded
+    }
+
+    /// The requested recovery points are on disk.
+    pub fn old_wal_superseded(&mut self) {
+        self.old_wal = OldWal::Superseded;
+    }
+
+    /// Records became durable, so the recovery points on disk are outdated.
+    pub fn advanced(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// A WAL file was started: the records that it contained before are no longer covered by the WAL.
+    pub fn make_urgent(&mut self) {
+        self.is_urgent = true;
+    }
+
+    /// `bytes` were written to segments.
+    pub fn written(&mut self, bytes: u64) {
+        self.bytes_since_segment_checkpoint += bytes;
+        self.is_urgent |= self.bytes_since_segment_checkpoint >= SEGMENT_CHECKPOINT_INTERVAL_BYTES;
+    }
+
+    /// Recovery read `bytes` behind a segment checkpoint. The next recovery should not have to.
+    pub fn replayed(&mut self, bytes: u64) {
+        self.advanced();
+        self.written(bytes);
+    }
+
+    /// A write failed. It may have been that of the checkpoint files, so they are written again.
+    pub fn failed(&mut self, failure: &StorageError) {
+        self.is_stale |= failure.is_full;
+        self.is_urgent |= failure.is_full && self.old_wal == OldWal::CheckpointRequested;
+    }
+
+    /// When the checkpoint files are due.
+    #[must_use]
+    pub fn next(&self) -> Nanos {
+        self.at.unwrap_or(Nanos::NEVER)
+    }
+}
+
+impl Shard {
+    pub(in crate::shard) fn schedule_checkpoint(&mut self, now: Clock) {
+        let interval_ms = self.settings.checkpoint_interval_ms;
+        let checkpointing = &mut self.checkpointing;
+        if !checkpointing.is_stale || (checkpointing.at.is_some() && !checkpointing.is_urgent) {
+            return;
+        }
+        // Without flushes, no offset is known to be durable.
+        if !self.settings.fsync || self.is_offline {
+            return;
+        }
+        let soonest = checkpointing.last.map(|last| last.plus_ms(CHECKPOINT_INTERVAL_MS_MIN));
+        let soonest = soonest.unwrap_or(now.monotonic).max(now.monotonic);
+        let regular = now.monotonic.plus_ms(interval_ms).max(soonest);
+        let at = if checkpointing.is_urgent { soonest } else { regular };
+        checkpointing.at = Some(checkpointing.next().min(at));
+        checkpointing.is_urgent = false;
+    }
+
+    pub(in crate::shard) fn write_checkpoints(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+        let checkpointing = &mut self.checkpointing;
+        (checkpointing.is_stale, checkpointing.is_urgent) = (false, false);
+        (checkpointing.at, checkpointing.last) = (None, Some(now.monotonic));
+        let is_awaited = checkpointing.old_wal == OldWal::CheckpointRequested;
+        if self.is_offline {
+            return;
+        }
+        self.write_segment_checkpoints_if_due(now, effects);
+        let mut entries = LogOffsets::new();
+        for (id, slot) in &self.partitions {
+            if let PartitionState::Open(partition) = slot {
+                let end = partition.unrecoverable_tail.unwrap_or(partition.offsets.durable());
+                entries.insert(partition.log_id(), end);
+            } else {
+                let recovered = self.checkpointing.recovered.range(LogId::generations_of(*id));
+                entries.extend(recovered.map(|(log, point)| (*log, *point)));
+            }
+        }
+        let file = CheckpointFile::RecoveryPoints;
+        effects.push(Effect::Run(Job::WriteCheckpoint { file, entries, is_awaited }));
+    }
+
+    fn write_segment_checkpoints_if_due(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+        let interval_ms = self.settings.checkpoint_interval_ms;
+        let Checkpointing { bytes_since_segment_checkpoint, last_segment_checkpoint, .. } =
+            self.checkpointing;
+        let is_old = last_segment_checkpoint.is_none_or(|last_segment_checkpoint| {
+            now.monotonic.ms_since(last_segment_checkpoint) >= interval_ms
+        });
+        if bytes_since_segment_checkpoint == 0
+            || (!is_old && bytes_since_segment_checkpoint < SEGMENT_CHECKPOINT_INTERVAL_BYTES)
+        {
+            return;
+        }
+        if self.recovery.is_opening_any() {
+            // Partitions that are not open yet still need the checkpoints of the previous run.
+            return;
+        }
+        (
+            self.checkpointing.bytes_since_segment_checkpoint,
+            self.checkpointing.last_segment_checkpoint,
+        ) = (0, Some(now.monotonic));
+        let open = self.partitions.iter().filter_map(|(id, slot)| match slot {
+            PartitionState::Open(partition) => Some((*id, partition.segment_checkpoint()?)),
+            PartitionState::Opening(_) | PartitionState::Failed | PartitionState::Offline => None,
+        });
+        let mut bytes = 0;
+        let open = open.take_while(|(_, checkpoint)| {
+            bytes += checkpoint.bytes();
+            bytes <= SEGMENT_CHECKPOINTS_BYTES_MAX
+        });
+        let content = segment_checkpoint::encode(open).into();
+        effects.push(Effect::Run(Job::WriteSegmentCheckpoints(content)));
+    }
+}

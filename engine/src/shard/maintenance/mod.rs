@@ -1,0 +1,8 @@
+//! Work in the background: checkpoints, retention, compaction, scrubbing, moves between log directories, and shutdown.
+
+pub mod checkpoint;
+pub mod cleaner;
+pub mod housekeeping;
+pub mod log_dir_moves;
+pub mod scrub;
+mod shutdown;

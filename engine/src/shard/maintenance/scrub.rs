@@ -1,0 +1,86 @@
+//! Schedules the scrub, which reads all sealed segments and finds corruption.
+
+use std::sync::Arc;
+
+use crate::partition::append::Clock;
+use crate::shard::event::{Effect, Job, ScrubLog, ScrubSummary};
+use crate::shard::{PartitionState, Shard};
+use crate::types::{Nanos, TimestampMs};
+
+/// When and how fast to verify sealed segments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ScrubSettings {
+    /// Time between the end of one pass and the start of the next; 0 disables verification. Milliseconds.
+    pub interval_ms: u64,
+    /// Maximum read rate.
+    pub bytes_per_second: u64,
+}
+
+/// The state of the background verification.
+#[derive(Debug, Default)]
+pub struct Scrubbing {
+    at: Option<Nanos>,
+    is_running: bool,
+    /// Bytes that were read since the start.
+    bytes: u64,
+    /// Wall-clock time at which the last pass ended.
+    last_ms: Option<TimestampMs>,
+}
+
+impl Scrubbing {
+    pub(in crate::shard) fn scrubbed_bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(in crate::shard) fn last_pass_ms(&self) -> Option<TimestampMs> {
+        self.last_ms
+    }
+
+    /// When the next pass starts.
+    #[must_use]
+    pub fn next(&self) -> Nanos {
+        self.at.unwrap_or(Nanos::NEVER)
+    }
+}
+
+impl Shard {
+    pub(in crate::shard) fn schedule_scrub(&mut self, now: Clock) {
+        let interval_ms = self.settings.scrub.interval_ms;
+        let is_idle = self.scrubbing.at.is_none() && !self.scrubbing.is_running;
+        if interval_ms > 0 && is_idle && !self.partitions.is_empty() {
+            self.scrubbing.at = Some(now.monotonic.plus_ms(interval_ms));
+        }
+    }
+
+    pub(in crate::shard) fn begin_scrub(&mut self, _: Clock, effects: &mut Vec<Effect>) {
+        (self.scrubbing.at, self.scrubbing.is_running) = (None, true);
+        let open = self.partitions.values().filter_map(|slot| match slot {
+            PartitionState::Open(partition) if !partition.sealed().is_empty() => Some(ScrubLog {
+                dir: Arc::clone(&partition.dir),
+                segments: partition.sealed().to_vec(),
+                epochs: partition.epochs.clone(),
+                has_offset_gaps: partition.has_offset_gaps(),
+            }),
+            _ => None,
+        });
+        let logs = open.collect();
+        let bytes_per_second = self.settings.scrub.bytes_per_second;
+        effects.push(Effect::Run(Job::Scrub { logs, bytes_per_second }));
+    }
+
+    pub(in crate::shard) fn on_scrubbed(&mut self, now: Clock, done: ScrubSummary) {
+        let ScrubSummary { segments, bytes, indexes, snapshots, failures } = done;
+        tracing::info!(
+            segments,
+            bytes,
+            indexes,
+            snapshots,
+            failures,
+            "scrub completed; corrupt records were logged when they were found"
+        );
+        self.scrubbing.is_running = false;
+        self.scrubbing.bytes += bytes;
+        self.scrubbing.last_ms = Some(now.wall_ms);
+        self.schedule_scrub(now);
+    }
+}

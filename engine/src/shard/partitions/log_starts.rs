@@ -1,0 +1,48 @@
+//! Log start offsets that differ from the base offset of their first segment, so that only a checkpoint file can restore them.
+
+use crate::log::offset_checkpoint::LogOffsets;
+use crate::shard::event::{CheckpointFile, Effect, Job};
+use crate::types::{LogId, Offset, TopicPartition};
+
+/// The log start offsets of a shard's partitions.
+#[derive(Debug)]
+pub(in crate::shard) struct LogStarts {
+    offsets: LogOffsets,
+    /// Whether `offsets` has to be written to disk.
+    is_unsaved: bool,
+}
+
+impl LogStarts {
+    pub fn new(offsets: LogOffsets) -> Self {
+        Self { offsets, is_unsaved: false }
+    }
+
+    pub fn offsets(&self) -> &LogOffsets {
+        &self.offsets
+    }
+
+    pub fn set(&mut self, log: LogId, start: Offset) {
+        self.offsets.insert(log, start);
+        self.is_unsaved = true;
+    }
+
+    /// A log has a new generation. `start` is none if it is the base offset of the first segment.
+    pub fn replace(&mut self, log: LogId, start: Option<Offset>) {
+        self.forget(log.partition);
+        self.offsets.extend(start.map(|start| (log, start)));
+        self.is_unsaved = true;
+    }
+
+    /// Forgets the offsets of a partition, of whichever generation.
+    pub fn forget(&mut self, id: TopicPartition) {
+        self.offsets.extract_if(LogId::generations_of(id), |_, _| true).for_each(drop);
+    }
+
+    /// Writes the offsets if any has changed.
+    pub fn save(&mut self, effects: &mut Vec<Effect>) {
+        if std::mem::take(&mut self.is_unsaved) {
+            let (file, entries) = (CheckpointFile::LogStarts, self.offsets.clone());
+            effects.push(Effect::Run(Job::WriteCheckpoint { file, entries, is_awaited: false }));
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Keeps the memory of recent records within the shard's budget: releases what is in segment files, writes the rest
+//! to them, and defers appends if that is not enough.
+
+use std::collections::BTreeSet;
+
+use crate::limits::{MEMORY_RECLAIM_FLUSHES, TAIL_CACHE_BYTES, UNREAD_MS};
+use crate::partition::Partition;
+use crate::shard::event::Effect;
+use crate::shard::{PartitionState, Shard};
+use crate::types::{Nanos, TopicPartition};
+
+/// Accounts for the memory of the tails of all open partitions. Every change of a tail's size goes through it.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct TailMemory {
+    bytes: usize,
+    /// Partitions that may have records in memory which are also in their segments.
+    cached: BTreeSet<TopicPartition>,
+}
+
+impl TailMemory {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// A partition was opened.
+    pub fn add<W>(&mut self, partition: &Partition<W>) {
+        self.bytes += partition.memory_bytes();
+        self.cached.insert(partition.id);
+    }
+
+    /// A partition was closed.
+    pub fn remove<W>(&mut self, partition: &Partition<W>) {
+        self.bytes -= partition.memory_bytes();
+        self.cached.remove(&partition.id);
+    }
+
+    /// Runs an operation that may grow or shrink the tail of a partition.
+    #[inline]
+    pub fn track<W, T>(
+        &mut self,
+        partition: &mut Partition<W>,
+        change: impl FnOnce(&mut Partition<W>) -> T,
+    ) -> T {
+        let before = partition.memory_bytes();
+        let result = change(partition);
+        self.bytes = self.bytes + partition.memory_bytes() - before;
+        result
+    }
+
+    /// Releases the cached records of a partition, except for the last `keep` bytes.
+    pub fn release<W>(&mut self, partition: &mut Partition<W>, keep: u64) {
+        self.bytes -= partition.release_memory(keep);
+    }
+}
+
+impl Shard {
+    /// The memory for recent records. While a log is cleaned, the offset map of the cleaner takes a part of it. Bytes.
+    fn tail_bytes_max(&self) -> usize {
+        let cleaner = match self.cleaner.is_running() {
+            true => self.cleaner_limits().dedupe_buffer_bytes,
+            false => 0,
+        };
+        self.settings.memory_bytes.saturating_sub(cleaner)
+    }
+
+    /// While tails use more than this, partitions give up cached records although they have readers. Bytes.
+    pub(in crate::shard) fn cache_bytes_max(&self) -> usize {
+        self.tail_bytes_max() / 2
+    }
+
+    /// Whether new appends have to wait.
+    pub(in crate::shard) fn is_memory_full(&self) -> bool {
+        self.memory.bytes > self.tail_bytes_max()
+    }
+
+    /// Whether little memory is left, although cached records are released before that.
+    pub(in crate::shard) fn is_memory_nearly_full(&self) -> bool {
+        self.memory.bytes > self.tail_bytes_max() / 8 * 7
+    }
+
+    /// Whether memory is full and will stay so, because the disk that its records have to be written to is full or
+    /// has failed.
+    pub(in crate::shard) fn is_memory_unreclaimable(&self) -> bool {
+        self.is_memory_full() && (self.is_offline || self.full_disk.blocks_any())
+    }
+
+    /// Whether deferred work has to keep waiting for memory. That is pointless if the broker is stopping, or if the disk cannot
+    /// take what fills the memory.
+    pub(in crate::shard) fn must_wait_for_memory(&self) -> bool {
+        self.is_memory_full() && !self.is_closing && !self.is_memory_unreclaimable()
+    }
+
+    /// Whether so much is used that the shard releases memory.
+    pub(in crate::shard) fn is_reclaiming_memory(&self) -> bool {
+        self.memory.bytes > self.tail_bytes_max() / 4 * 3
+    }
+
+    /// Once three quarters of the budget are used, releases the oldest cached records first, and then starts to
+    /// write records that only memory and the write-ahead log hold. Commits wait for the same disk, so it writes only a few partitions
+    /// at a time unless memory is nearly full.
+    pub(in crate::shard) fn reclaim_memory(&mut self, effects: &mut Vec<Effect>) {
+        for keep in [TAIL_CACHE_BYTES, 0] {
+            if !self.is_reclaiming_memory() {
+                return;
+            }
+            let cached = std::mem::take(&mut self.memory.cached);
+            for id in &cached {
+                if let Some(PartitionState::Open(partition)) = self.partitions.get_mut(id) {
+                    self.memory.release(partition, keep);
+                }
+            }
+            if keep > 0 {
+                self.memory.cached = cached;
+            }
+        }
+        let ids: Vec<_> = if self.is_memory_nearly_full() {
+            self.partition_ids()
+        } else if self.is_reclaiming_memory() {
+            let can_flush =
+                |id: &TopicPartition| self.partition(*id).is_some() && !self.full_disk.blocks(*id);
+            self.commits.pinning_wal().filter(can_flush).take(MEMORY_RECLAIM_FLUSHES).collect()
+        } else {
+            return;
+        };
+        for id in ids {
+            self.flush_to_reclaim(id, effects);
+        }
+    }
+
+    /// Records of a partition have been written to its segments, so memory only caches them.
+    /// Releases the older ones if memory is getting short, or if it has no readers. Appends then reuse
+    /// memory that is still in the processor's cache.
+    pub(in crate::shard) fn trim_cache(&mut self, now: Nanos, id: TopicPartition) {
+        self.memory.cached.insert(id);
+        let is_short = self.memory.bytes > self.cache_bytes_max();
+        if let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id)
+            && (is_short || partition.last_read.is_none_or(|read| now.ms_since(read) > UNREAD_MS))
+        {
+            self.memory.release(partition, TAIL_CACHE_BYTES);
+        }
+    }
+
+    /// Memory used by recent records. Bytes.
+    #[must_use]
+    pub fn tail_bytes(&self) -> usize {
+        self.memory.bytes
+    }
+}

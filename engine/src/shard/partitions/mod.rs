@@ -1,0 +1,10 @@
+//! The life of partitions on a shard: how they are opened, truncated and removed, and whether they have room for records.
+
+pub(super) mod admission;
+pub(super) mod full_disk;
+pub(super) mod log_starts;
+pub mod memory_budget;
+pub mod opening;
+pub mod reconcile;
+pub mod recovery;
+pub mod truncation;

@@ -1,0 +1,378 @@
+//! Applies metadata updates to a shard: opens partitions that were created, removes those that were
+//! deleted, and passes on new leader epochs and topic configurations.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::log::file_names::directory_name;
+use crate::metadata::broker_config::BrokerOverrides;
+use crate::metadata::configs::ResourceKind;
+use crate::metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
+use crate::metadata::topics::{PartitionImage, TopicImage};
+use crate::partition::append::Clock;
+use crate::partition::{AppendError, Partition, RecoveredLog};
+use crate::shard::call::{ApplyMetadata, ReplyTo};
+use crate::shard::event::{Effect, Job, Open, StorageError};
+use crate::shard::leadership::leadership;
+use crate::shard::{PartitionState, Shard};
+use crate::topic_config::TopicConfig;
+use crate::types::{LogId, TopicPartition};
+
+/// Directories of deleted partitions that have not been renamed yet.
+#[derive(Debug, Default)]
+pub struct DirectoryRemovals {
+    running: usize,
+    /// Callers that wait until the names can be used again.
+    waiters: Vec<ReplyTo<ApplyMetadata>>,
+}
+
+impl Shard {
+    pub(in crate::shard) fn on_apply_metadata(
+        &mut self,
+        now: Clock,
+        reply_to: ReplyTo<ApplyMetadata>,
+        call: ApplyMetadata,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.apply_metadata(now, call.0, effects);
+        self.directory_removals.waiters.push(reply_to);
+        self.reply_if_image_applied(effects);
+    }
+
+    pub(super) fn apply_metadata(
+        &mut self,
+        now: Clock,
+        MetadataUpdate { image, delta }: MetadataUpdate,
+        effects: &mut Vec<Effect>,
+    ) {
+        let before = std::mem::replace(&mut self.image, Arc::clone(&image));
+        effects.push(Effect::ApplyImage(image));
+        let mut reconfigured = Vec::new();
+        if delta.has_broker_configs() {
+            self.apply_broker_configs(&mut reconfigured);
+        }
+        let node_id = self.settings.node_id;
+        let had_replica = |of: &PartitionOfTopic<'_>| {
+            before.topics.partition(of.id()).is_some_and(|old| old.replicas.contains(&node_id))
+        };
+        let has_replica = |of: &PartitionOfTopic<'_>| of.partition.replicas.contains(&node_id);
+        let changed = || delta.partitions_changed();
+        let unassigned = changed().filter(|of| had_replica(of) && !has_replica(of));
+        for removed in delta.partitions_deleted().chain(unassigned) {
+            self.remove_partition(now, removed, effects);
+            self.log_starts.forget(removed.id());
+        }
+        let assigned = changed().filter(|of| !had_replica(of) && has_replica(of));
+        let added = delta.partitions_created().chain(assigned);
+        let offline: Vec<_> = added.filter(|added| !self.open_partition(*added, effects)).collect();
+        if let Some(first) = offline.first() {
+            tracing::error!(
+                partitions = offline.len(),
+                first = format!("{}-{}", first.topic.name, first.partition.index),
+                "PARTITIONS ARE OFFLINE: their log directory failed or is missing from log.dirs; restart \
+                the broker with the directory to get them back"
+            );
+        }
+        if delta.cluster.is_some() {
+            self.apply_cluster_to_followers(now, effects);
+        }
+        for changed in changed().filter(|of| had_replica(of) && has_replica(of)) {
+            let old = before.topics.partition(changed.id());
+            let has_dir = |of: &PartitionImage| self.log_dirs.index_for_partition(of).is_some();
+            if old.is_some_and(|old| !has_dir(old)) && has_dir(changed.partition) {
+                // Its disk was lost, and it begins again in another directory.
+                self.partitions.remove(&changed.id());
+                self.open_partition(changed, effects);
+            } else {
+                self.apply_log_dir(now, changed, effects);
+            }
+            self.apply_leadership(now, changed, effects);
+        }
+        self.apply_configs(&delta, &mut reconfigured);
+        // After the changes of leaders: with a lower `min.insync.replicas`, appends that wait may be complete.
+        for id in reconfigured {
+            let replicated = self.partition(id).filter(|partition| partition.followers().is_some());
+            if let Some(earlier) = replicated.map(|partition| partition.offsets.high_watermark()) {
+                self.apply_in_sync_replicas(now, id, earlier, effects);
+            }
+        }
+        self.load_coordinators_if_registered(now, effects);
+        let deleted = delta.topics_deleted().map(|topic| (topic.name.to_string(), topic.id));
+        let deleted: Vec<_> = deleted.collect();
+        if !deleted.is_empty() {
+            self.delete_topic_offsets(now, &deleted, effects);
+        }
+    }
+
+    /// Whether this shard has a replica of the partition.
+    fn is_local(&self, of: PartitionOfTopic<'_>) -> bool {
+        self.log_dirs.shard_for(&self.image, of.id(), self.settings.shards) == self.settings.shard
+            && of.partition.replicas.contains(&self.settings.node_id)
+    }
+
+    /// Opens a partition that was created or assigned to this broker, if it belongs to this shard. Returns false if it
+    /// does, but its log directory is not available.
+    fn open_partition(&mut self, added: PartitionOfTopic<'_>, effects: &mut Vec<Effect>) -> bool {
+        let id = added.id();
+        if !self.is_local(added) || self.partitions.contains_key(&id) {
+            return true;
+        }
+        if self.log_dirs.index_for_partition(added.partition).is_none() {
+            self.partitions.insert(id, PartitionState::Offline);
+            return false;
+        }
+        self.begin_opening(id, &added.topic.name, added.partition, effects);
+        true
+    }
+
+    /// Retries to open a partition after its disk was full.
+    pub(super) fn reopen_partition(&mut self, id: TopicPartition, effects: &mut Vec<Effect>) {
+        let Some(topic) = self.image.topics.by_id(id.topic_id).cloned() else { return };
+        let Some(partition) = topic.partition(id.partition) else { return };
+        self.begin_opening(id, &topic.name, partition, effects);
+    }
+
+    pub(in crate::shard) fn begin_opening(
+        &mut self,
+        id: TopicPartition,
+        topic: &Arc<str>,
+        partition: &PartitionImage,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.recovery.opens_running += 1;
+        self.partitions.insert(id, PartitionState::Opening(Vec::new()));
+        let open = Open {
+            partition: id,
+            dir: self.dir_of(topic, id),
+            config: self.config_of(topic),
+            leader_epoch: partition.leader_epoch,
+            is_leader: partition.leader == self.settings.node_id,
+            // Kept until the partition is open, because opening is retried if the disk is full.
+            redo: self.recovery.redo.get(&id).cloned().unwrap_or_default(),
+            log_start_offsets: self
+                .log_starts
+                .offsets()
+                .range(LogId::generations_of(id))
+                .map(|(log, start)| (*log, *start))
+                .collect(),
+            segment_checkpoint: self.recovery.segment_checkpoints.get(&id).cloned(),
+            truncation: self.pending_truncation(id),
+            copy: self.moves.copy_to_open(id),
+            topic: Arc::clone(topic),
+        };
+        effects.push(Effect::Run(Job::Open(Box::new(open))));
+    }
+
+    pub(super) fn dir_of(&self, topic: &str, id: TopicPartition) -> Arc<Path> {
+        Arc::from(self.settings.log_dir.join(directory_name(topic, id.partition)))
+    }
+
+    fn config_of(&self, topic: &str) -> Arc<TopicConfig> {
+        let Some(overrides) = self.image.configs.get_topic(topic) else {
+            return Arc::clone(&self.dynamic_settings.topic_defaults);
+        };
+        let (config, errors) =
+            TopicConfig::parse_lenient(overrides, &self.dynamic_settings.topic_defaults);
+        for error in errors {
+            tracing::warn!(topic, %error, "ignoring a setting of a topic; its other settings apply");
+        }
+        Arc::new(config)
+    }
+
+    /// Applies the dynamic configuration of the broker, which can change the defaults of all topics.
+    fn apply_broker_configs(&mut self, reconfigured: &mut Vec<TopicPartition>) {
+        let overrides = BrokerOverrides::of(&self.image.configs, self.settings.node_id);
+        let settings = self.settings.broker_config.settings(&overrides);
+        if self.dynamic_settings == settings {
+            return;
+        }
+        if self.dynamic_settings.cleaner != settings.cleaner {
+            self.cleaner.reschedule();
+        }
+        self.dynamic_settings = settings;
+        for topic in Arc::clone(&self.image).topics.iter() {
+            self.apply_topic_config(topic, reconfigured);
+        }
+    }
+
+    fn apply_configs(&mut self, delta: &MetadataDelta, reconfigured: &mut Vec<TopicPartition>) {
+        let topics = delta.configs.keys().filter(|resource| resource.kind == ResourceKind::TOPIC);
+        for resource in topics {
+            if let Some(topic) = self.image.topics.by_name(&resource.name).cloned() {
+                self.apply_topic_config(&topic, reconfigured);
+            }
+        }
+    }
+
+    /// Adds the open partitions of the topic to `reconfigured`.
+    fn apply_topic_config(&mut self, topic: &TopicImage, reconfigured: &mut Vec<TopicPartition>) {
+        let ids = topic.partitions.iter().map(|partition| partition.index);
+        let ids = ids.map(|partition| TopicPartition { topic_id: topic.id, partition });
+        // Partitions that are being opened read the configuration when they are open.
+        let open: Vec<_> = ids.filter(|id| self.partition(*id).is_some()).collect();
+        if open.is_empty() {
+            return;
+        }
+        let config = self.config_of(&topic.name);
+        for id in open {
+            if let Some(partition) = self.partition_mut(id) {
+                partition.config = Arc::clone(&config);
+                reconfigured.push(id);
+            }
+        }
+    }
+
+    pub(in crate::shard) fn on_opened(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        result: Result<Box<RecoveredLog>, StorageError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.recovery.opens_running -= 1;
+        self.finish_opening(now, id, result, effects);
+        self.reply_if_recovered(effects);
+    }
+
+    fn finish_opening(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        result: Result<Box<RecoveredLog>, StorageError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let waiting = match self.partitions.remove(&id) {
+            Some(PartitionState::Opening(waiting)) => waiting,
+            // The partition was deleted in the meantime.
+            _ => return,
+        };
+        let topic = self.image.topics.by_id(id.topic_id).cloned();
+        let partition = topic.as_ref().and_then(|topic| topic.partition(id.partition));
+        let state = match (result, topic.as_ref(), partition) {
+            (Ok(recovered), Some(topic), Some(partition)) => {
+                self.full_disk.unblock(id);
+                if let Some(checkpoint) = self.recovery.forget(id) {
+                    let end = recovered.active.bytes();
+                    self.checkpointing.replayed(end.saturating_sub(checkpoint.position));
+                }
+                let name = Arc::clone(&topic.name);
+                let dir = self.dir_of(&name, id);
+                let config = self.config_of(&name);
+                let high_watermark =
+                    self.recovered_high_watermark(id, partition, recovered.generation);
+                let epochs = recovered.epochs.latest();
+                let mut opened =
+                    Partition::replica(id, name, dir, config, high_watermark, *recovered);
+                let expiration_ms = self.dynamic_settings.producer_expiration_ms;
+                opened.producers.expire(now.wall_ms, expiration_ms);
+                opened.apply_leadership(
+                    self.settings.node_id,
+                    now.monotonic,
+                    &leadership(partition),
+                );
+                if opened.followers().is_some() {
+                    self.watch_followers(now.monotonic);
+                }
+                if opened.epochs.latest() != epochs {
+                    // It became the leader while it was being opened.
+                    let (dir, text) = (Arc::clone(&opened.dir), opened.epochs.to_text().into());
+                    effects.push(Effect::Run(Job::WriteEpochs { dir, text }));
+                }
+                // Clients are about to return, so do not release the reserved space at once.
+                opened.last_append = now.monotonic;
+                self.memory.add(&opened);
+                self.commits.release_wal(id);
+                self.finish_move(id);
+                PartitionState::Open(Box::new(opened))
+            }
+            (Err(failure), Some(topic), _) if failure.is_full => {
+                if self.full_disk.block(now.monotonic, id) {
+                    tracing::warn!(%failure, topic = %topic.name, partition = id.partition,
+                        "disk full: the partition stays closed until there is space");
+                }
+                self.on_failure(&failure, effects);
+                PartitionState::Failed
+            }
+            (Err(failure), _, _) => {
+                self.full_disk.unblock(id);
+                self.recovery.forget(id);
+                tracing::error!(%failure, "cannot open partition: it stays offline until the broker restarts");
+                if partition.is_some_and(|partition| partition.leader == self.settings.node_id) {
+                    self.hand_over_unreadable(&failure, effects);
+                }
+                PartitionState::Failed
+            }
+            _ => return self.resume_queued(now, waiting, effects),
+        };
+        self.partitions.insert(id, state);
+        self.replication.leader_changed(id);
+        self.finish_truncation(now, id, effects);
+        self.load_coordinator(now, id, effects);
+        self.announce_to_followers(id, effects);
+        self.resume_queued(now, waiting, effects);
+        self.complete_all_delayed_fetches(id, effects);
+    }
+
+    pub(in crate::shard) fn remove_partition(
+        &mut self,
+        now: Clock,
+        deleted: PartitionOfTopic<'_>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let id = deleted.id();
+        let Some(state) = self.partitions.remove(&id) else { return };
+        self.moves.forget(id);
+        self.replica_changes.remove(id);
+        self.replication.leader_changed(id);
+        self.commits.remove_partition(id);
+        self.commits.release_wal(id);
+        self.recovery.forget(id);
+        self.full_disk.unblock(id);
+        self.unload_coordinator(now, id, effects);
+        self.forget_cleaning(id);
+        self.finish_truncation(now, id, effects);
+        self.complete_all_delayed_fetches(id, effects);
+        self.complete_deletions(id, effects);
+        let mut delay_ms = self.dynamic_settings.topic_defaults.file_delete_delay_ms;
+        match state {
+            PartitionState::Open(mut partition) => {
+                delay_ms = partition.config.file_delete_delay_ms;
+                self.memory.remove(&partition);
+                for append in partition.acks.release_all() {
+                    self.complete_append(now, id, append, Err(AppendError::NotLeader), effects);
+                }
+            }
+            // The calls fail now, because the partition does not exist any more.
+            PartitionState::Opening(waiting) => self.resume_queued(now, waiting, effects),
+            PartitionState::Failed => {}
+            // The next start that finds the directory quarantines it.
+            PartitionState::Offline => return,
+        }
+        let at = now.monotonic.plus_ms(u64::try_from(delay_ms).unwrap_or_default());
+        let dir = self.dir_of(&deleted.topic.name, id);
+        self.directory_removals.running += 1;
+        effects.push(Effect::Run(Job::RemoveDirectory { dir, at }));
+    }
+
+    pub(in crate::shard) fn on_directory_removed(
+        &mut self,
+        result: Result<(), StorageError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.directory_removals.running -= 1;
+        if let Err(failure) = result {
+            // The next start quarantines the directory.
+            self.on_failure(&failure, effects);
+        }
+        self.reply_if_image_applied(effects);
+    }
+
+    /// Tells shard 0 that the update is applied once the directories of deleted partitions are
+    /// renamed, so that topics of the same name can be created.
+    pub(super) fn reply_if_image_applied(&mut self, effects: &mut Vec<Effect>) {
+        if self.directory_removals.running == 0 {
+            let waiting = std::mem::take(&mut self.directory_removals.waiters).into_iter();
+            effects.extend(waiting.map(|reply| reply.with(())));
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! What the previous run left behind, until all partitions are open.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::partition::segment_checkpoint::SegmentCheckpoint;
+use crate::shard::call::{AwaitRecovery, RecoveryResult, ReplyTo};
+use crate::shard::event::Effect;
+use crate::shard::{PartitionState, Shard};
+use crate::types::TopicPartition;
+use crate::wal::replay::RedoByPartition;
+
+/// The state of the recovery after a start.
+#[derive(Debug)]
+pub struct Recovery {
+    /// Redo records of partitions that are not open yet.
+    pub(super) redo: RedoByPartition,
+    /// Segment checkpoints of partitions that are not open yet.
+    pub(super) segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
+    /// The broker epoch of the previous run, until the metadata of the cluster have another one.
+    old_registration: Option<i64>,
+    /// Number of partitions that are being opened.
+    pub(super) opens_running: usize,
+    /// Callers that wait until all partitions are open.
+    waiters: Vec<ReplyTo<AwaitRecovery>>,
+}
+
+impl Recovery {
+    pub(in crate::shard) fn new(
+        redo: RedoByPartition,
+        segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
+        old_registration: Option<i64>,
+    ) -> Self {
+        Self { redo, segment_checkpoints, old_registration, opens_running: 0, waiters: Vec::new() }
+    }
+
+    /// Whether any partition is being opened.
+    pub(in crate::shard) fn is_opening_any(&self) -> bool {
+        self.opens_running > 0
+    }
+
+    /// Whether the metadata still have the registration of the previous run.
+    pub(in crate::shard) fn has_old_registration(&self) -> bool {
+        self.old_registration.is_some()
+    }
+
+    /// Notes the broker epoch that the metadata have now. Returns whether it has just replaced that of the previous run.
+    pub(in crate::shard) fn replace_registration(&mut self, epoch: Option<i64>) -> bool {
+        self.old_registration.take_if(|old| Some(*old) != epoch).is_some()
+    }
+
+    /// Drops what is known about a partition, which is open or will not be opened. Returns its segment checkpoint.
+    pub(in crate::shard) fn forget(
+        &mut self,
+        id: TopicPartition,
+    ) -> Option<Arc<SegmentCheckpoint>> {
+        self.redo.remove(&id);
+        self.segment_checkpoints.remove(&id)
+    }
+}
+
+impl Shard {
+    pub(in crate::shard) fn on_await_recovery(
+        &mut self,
+        reply: ReplyTo<AwaitRecovery>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.recovery.waiters.push(reply);
+        self.reply_if_recovered(effects);
+    }
+
+    /// Replies to callers that wait for recovery, once all partitions are open and recovery points have replaced the WAL files of
+    /// the previous run.
+    pub(in crate::shard) fn reply_if_recovered(&mut self, effects: &mut Vec<Effect>) {
+        if self.recovery.opens_running > 0 || self.recovery.waiters.is_empty() {
+            return;
+        }
+        let is_handed_over = !self.settings.fsync || self.checkpointing.supersede_old_wal();
+        if !is_handed_over && !self.is_offline {
+            return;
+        }
+        // Redo records for a missing log directory are still needed.
+        let is_missing = |(id, slot): (&TopicPartition, &PartitionState)| match slot {
+            PartitionState::Failed => true,
+            PartitionState::Offline => self.recovery.redo.contains_key(id),
+            PartitionState::Open(_) | PartitionState::Opening(_) => false,
+        };
+        let is_complete = is_handed_over && !self.partitions.iter().any(is_missing);
+        let result = RecoveryResult { is_complete };
+        effects.extend(self.recovery.waiters.drain(..).map(|reply| reply.with(result)));
+    }
+}

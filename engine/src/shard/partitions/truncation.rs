@@ -1,0 +1,154 @@
+//! Truncation, which removes records from the end of a log. How it survives a crash is described in
+//! `docs/decisions/0020-changing-logs.md`.
+
+use std::collections::BTreeMap;
+
+use super::opening::QueuedItem;
+use crate::partition::acks::PendingAcks;
+use crate::partition::append::Clock;
+use crate::partition::{AppendError, Partition};
+use crate::shard::call::{ReplyTo, TruncateLog, TruncationError};
+use crate::shard::event::{Effect, Truncation};
+use crate::shard::{PartitionState, PendingAppend, Shard};
+use crate::types::{Offset, TopicPartition};
+use crate::wal::replay::RedoRecord;
+
+/// Truncations in progress, by partition.
+#[derive(Debug, Default)]
+pub struct Truncations(BTreeMap<TopicPartition, PendingTruncation>);
+
+impl Truncations {
+    pub(in crate::shard) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.0.keys().copied()
+    }
+}
+
+#[derive(Debug)]
+struct PendingTruncation {
+    reply: Option<ReplyTo<TruncateLog>>,
+    truncation: Truncation,
+    high_watermark: Offset,
+    /// Appends that were not durable yet. Some of them may be before the cut.
+    acks: PendingAcks<PendingAppend>,
+}
+
+impl Shard {
+    /// Removes records from the end of a log. The partition is closed, cut by the job that opens it, and opened again.
+    pub(in crate::shard) fn on_truncate_log(
+        &mut self,
+        now: Clock,
+        reply: ReplyTo<TruncateLog>,
+        request: TruncateLog,
+        effects: &mut Vec<Effect>,
+    ) {
+        let TruncateLog { partition: id, end_offset } = request;
+        if self.is_opening(id) {
+            let resume = move |shard: &mut Self, now, effects: &mut _| {
+                shard.on_truncate_log(now, reply, request, effects);
+            };
+            return self.wait_until_open(id, QueuedItem::other(resume), effects);
+        }
+        let result = match self.partition(id) {
+            _ if self.is_offline => Err(TruncationError::Storage),
+            _ if self.moves.is_closed(id) => Err(TruncationError::Unavailable),
+            Some(partition)
+                if end_offset >= partition.offsets.log_end()
+                    && partition.unrecoverable_tail.is_none() =>
+            {
+                Ok(partition.offsets.log_end())
+            }
+            Some(_) if self.image.topics.partition(id).is_some() => {
+                let end_offset = end_offset.max(0);
+                return self.begin_truncation(now, Some(reply), id, end_offset, effects);
+            }
+            Some(_) | None => Err(TruncationError::Unavailable),
+        };
+        effects.push(reply.with(result));
+    }
+
+    fn begin_truncation(
+        &mut self,
+        now: Clock,
+        reply: Option<ReplyTo<TruncateLog>>,
+        id: TopicPartition,
+        end_offset: Offset,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(first_segment) = self.partition(id).map(Partition::first_segment) else { return };
+        let truncation =
+            Truncation { first_segment, end_offset, is_restart: false, has_offset_gaps: false };
+        self.reopen_truncated(now, reply, id, truncation, effects);
+    }
+
+    /// Closes a partition, and opens it again with a part of its log.
+    pub(in crate::shard) fn reopen_truncated(
+        &mut self,
+        now: Clock,
+        reply: Option<ReplyTo<TruncateLog>>,
+        id: TopicPartition,
+        truncation: Truncation,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(image) = self.image.topics.partition(id).cloned() else { return };
+        let Some(PartitionState::Open(mut partition)) = self.partitions.remove(&id) else { return };
+        self.moves.forget(id);
+        self.commits.remove_partition(id);
+        self.unload_coordinator(now, id, effects);
+        self.memory.remove(&partition);
+        // Recovery gets what the segment files lack from memory instead of the write-ahead log.
+        let generation = partition.log_id().generation;
+        let redo = partition
+            .unwritten_ranges()
+            .into_iter()
+            .map(|(segment, position, bytes)| RedoRecord { generation, segment, position, bytes });
+        self.recovery.redo.insert(id, redo.collect());
+        let acks = std::mem::take(&mut partition.acks);
+        let high_watermark = partition.offsets.high_watermark();
+        let pending = PendingTruncation { reply, truncation, high_watermark, acks };
+        self.truncations.0.insert(id, pending);
+        self.begin_opening(id, &partition.topic, &image, effects);
+    }
+
+    /// What the job that opens a partition has to remove.
+    pub(super) fn pending_truncation(&self, id: TopicPartition) -> Option<Truncation> {
+        self.truncations.0.get(&id).map(|pending| pending.truncation)
+    }
+
+    /// The high watermark that a partition had before it was closed to be truncated.
+    pub(in crate::shard) fn high_watermark_before_truncation(
+        &self,
+        id: TopicPartition,
+    ) -> Option<Offset> {
+        self.truncations.0.get(&id).map(|pending| pending.high_watermark)
+    }
+
+    /// Answers everyone who waited for a truncation, after the partition was opened again or could not be.
+    pub(super) fn finish_truncation(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(pending) = self.truncations.0.remove(&id) else { return };
+        let PendingTruncation { reply, mut acks, .. } = pending;
+        let offsets = self.partition(id).map(|partition| partition.offsets);
+        let result = offsets.map(|offsets| offsets.log_end()).ok_or(TruncationError::Storage);
+        if let Some(partition) = self.partition(id) {
+            let (log, offsets) = (partition.log_id(), partition.offsets);
+            let start =
+                Some(offsets.log_start()).filter(|start| *start > partition.first_segment());
+            self.log_starts.replace(log, start);
+            self.truncate_clean_offset(id);
+            self.checkpointing.advanced();
+            self.checkpointing.make_urgent();
+            while let Some(waiter) = acks.release(&offsets) {
+                self.complete_append(now, id, waiter, Ok(()), effects);
+            }
+        }
+        let error = if offsets.is_some() { AppendError::NotLeader } else { AppendError::Storage };
+        for waiter in acks.release_all() {
+            self.complete_append(now, id, waiter, Err(error.clone()), effects);
+        }
+        effects.extend(reply.map(|reply| reply.with(result)));
+    }
+}

@@ -1,0 +1,79 @@
+//! Keeps the high watermarks of replicated partitions across restarts.
+
+use std::sync::Arc;
+
+use crate::log::offset_checkpoint::LogOffsets;
+use crate::metadata::topics::PartitionImage;
+use crate::shard::event::{CheckpointFile, Effect, Job};
+use crate::shard::{PartitionState, Shard};
+use crate::types::{Clock, Generation, LogId, Offset, TopicPartition};
+
+impl Shard {
+    /// The high watermark with which a partition is opened.
+    pub(in crate::shard) fn recovered_high_watermark(
+        &self,
+        id: TopicPartition,
+        image: &PartitionImage,
+        generation: Generation,
+    ) -> Offset {
+        if image.replicas.len() < 2 {
+            return Offset::MAX;
+        }
+        let log = LogId { partition: id, generation };
+        let recovered = || self.replication.high_watermarks.get(&log).copied();
+        self.high_watermark_before_truncation(id).or_else(recovered).unwrap_or(0)
+    }
+
+    pub(in crate::shard) fn schedule_high_watermarks(&mut self, now: Clock) {
+        if self.replication.is_watched && self.replication.next_checkpoint.is_none() {
+            let interval_ms = self.settings.high_watermark_checkpoint_ms;
+            self.replication.next_checkpoint = Some(now.monotonic.plus_ms(interval_ms));
+        }
+    }
+
+    /// Writes the high watermarks, also without changes: otherwise a disk that fails while its partitions are idle would not be noticed,
+    /// and others would count on these replicas.
+    pub(in crate::shard) fn checkpoint_high_watermarks(
+        &mut self,
+        _: Clock,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.replication.next_checkpoint = None;
+        let entries = self.replicated_offsets();
+        self.write_high_watermarks(entries, effects);
+    }
+
+    /// Writes the high watermarks if they have changed.
+    pub(in crate::shard) fn save_high_watermarks(&mut self, effects: &mut Vec<Effect>) {
+        let entries = self.replicated_offsets();
+        if entries != *self.replication.high_watermarks {
+            self.write_high_watermarks(entries, effects);
+        }
+    }
+
+    /// The high watermarks of partitions with several replicas.
+    fn replicated_offsets(&self) -> LogOffsets {
+        let mut entries = LogOffsets::new();
+        for (id, state) in &self.partitions {
+            if let PartitionState::Open(partition) = state {
+                let image = self.image.topics.partition(*id);
+                if image.is_some_and(|image| image.replicas.len() > 1) {
+                    entries.insert(partition.log_id(), partition.offsets.high_watermark());
+                }
+            } else {
+                let known = self.replication.high_watermarks.range(LogId::generations_of(*id));
+                entries.extend(known.map(|(log, offset)| (*log, *offset)));
+            }
+        }
+        entries
+    }
+
+    fn write_high_watermarks(&mut self, entries: LogOffsets, effects: &mut Vec<Effect>) {
+        if self.is_offline {
+            return;
+        }
+        self.replication.high_watermarks = Arc::new(entries.clone());
+        let file = CheckpointFile::HighWatermarks;
+        effects.push(Effect::Run(Job::WriteCheckpoint { file, entries, is_awaited: false }));
+    }
+}

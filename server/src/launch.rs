@@ -12,43 +12,32 @@ mod termination;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use millrace_engine::boot::cluster::ClusterMember;
 use millrace_engine::boot::lock::DirLocks;
-use millrace_engine::boot::{
-    self, BootError, BrokerIdentity, BrokerSignals, ClusterMemberFactory, EngineSettings,
-    ShardServer,
-};
+use millrace_engine::boot::{self, BootError, BrokerIdentity, BrokerSignals, EngineSettings};
 use millrace_engine::io::host_check::check_io_uring_support;
-use millrace_engine::io::ring::RingEnv;
-use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::types::ShardId;
 use sd_notify::NotifyState;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use self::engine_settings::engine_settings;
-use self::listeners::{Addresses, reserve_addresses};
+pub use self::listeners::Addresses;
+use self::listeners::reserve_addresses;
 use self::open_files::descriptors_for_connections;
-use self::shard_server::ServerTemplate;
+pub use self::shard_server::ServerTemplate;
 use self::termination::TerminationSignals;
 use crate::admin::{AdminError, AdminListener, AdminState, RunningBroker};
 use crate::cli::Cli;
-use crate::cluster::controlled_shutdown::{ControlledShutdown, ShutdownRequest};
-use crate::cluster::lifecycle::join_hook;
-use crate::cluster::metadata_fetcher::MetadataFetcher;
+use crate::cluster::controlled_shutdown::ControlledShutdown;
 use crate::config::broker_config::Durability;
 use crate::config::{BrokerConfig, HostEnvironment, Level, LoadedConfig, document};
 use crate::limits::{
     CONTROLLED_SHUTDOWN_TIMEOUT_S, REPEATED_WARNINGS_INTERVAL_MS, WATCHDOG_INTERVAL_MS,
 };
-use crate::metrics::Counters;
-use crate::net::listener::{ConnectionLimits, ConnectionQuotas};
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::supervisor::{self, StallDetector};
 
@@ -195,32 +184,20 @@ fn serve(
 ) -> Result<(), LaunchError> {
     let Resources { locks, addresses, port_reservations, admin_port, termination } = resources;
     let shards = config.millrace.shards;
-    let counters: Arc<[_]> = (0..shards).map(Counters::new).collect();
+    let (mut server, reports) =
+        ServerTemplate::new(Arc::clone(&config), addresses, descriptors_for_connections(shards));
+    let (addresses, counters) = (Arc::clone(&server.addresses), Arc::clone(&server.counters));
     let admin_state =
         Arc::new(AdminState::new(Arc::clone(&config), Arc::clone(&counters), repeated.clone()));
-    let (startup_result, reports) = channel();
-    let server = ServerTemplate {
-        config: Arc::clone(&config),
-        quotas: Arc::new(ConnectionQuotas::new(descriptors_for_connections(shards))),
-        limits: Arc::new(ConnectionLimits::resolve(&config.network)),
-        addresses: Arc::new(addresses),
-        admin_queue: admin_state.queue(),
-        counters,
-        startup_result,
-    };
+    server.admin_queue = admin_state.queue();
     let admin = admin_port.map(|port| port.serve(Arc::clone(&admin_state))).transpose();
     let admin = admin.map_err(engine_error)?;
     let failed_log_dirs = locks.failed_log_dirs.clone();
-    let settings =
-        EngineSettings { failed_log_dirs, ..engine_settings(&config, &server.addresses) };
-    let (addresses, counters) = (Arc::clone(&server.addresses), Arc::clone(&server.counters));
-    let shard_server = move |_shard: ShardId| -> ShardServer<RingEnv> {
-        let server = server.clone();
-        Box::new(move |client, identity| Box::pin(server.serve(client, identity)))
-    };
+    let settings = EngineSettings { failed_log_dirs, ..server.engine_settings() };
     let (shutdown, shutdown_request) = ControlledShutdown::new();
     let endpoints = settings.endpoints.clone();
-    let member = cluster_member(&config, endpoints, shutdown_request);
+    let member = server.cluster_member(endpoints, shutdown_request);
+    let shard_server = move |_shard: ShardId| server.shard_server();
     let is_cancelled = || termination.is_received();
     let started = boot::start(settings, member, &is_cancelled, shard_server);
     let (engine, signals, identity) = match started {
@@ -253,19 +230,6 @@ fn serve(
     counters.iter().for_each(|counters| counters.log());
     drop(locks);
     if has_failed { Err(LaunchError::Stopped) } else { listening }
-}
-
-/// Connects the engine with the controllers. `None` for a single node.
-fn cluster_member(
-    config: &Arc<BrokerConfig>,
-    endpoints: Vec<Endpoint>,
-    shutdown: ShutdownRequest,
-) -> Option<ClusterMemberFactory> {
-    let (config, cluster) = (Arc::clone(config), config.cluster.clone()?);
-    Some(Box::new(move |env| ClusterMember {
-        quorum: Rc::new(MetadataFetcher::new(env, &config, &cluster)),
-        join: join_hook(config, endpoints, shutdown),
-    }))
 }
 
 /// Waits until other brokers lead the partitions of this one, so that clients can continue without a pause.

@@ -1,6 +1,6 @@
 //! Everything nondeterministic that a shard uses, behind one trait with two implementations.
 //!
-//! [`Env`] provides files, clocks, random numbers and tasks. [`ring`] implements it with io_uring on the
+//! [`Env`] provides files, sockets, clocks, random numbers and tasks. [`ring`] implements it with io_uring on the
 //! threads that [`runtime`] starts; [`sim`] simulates it from a seed in a single thread. Types that do I/O
 //! have an `Env` type parameter; types without one cannot do I/O.
 
@@ -9,6 +9,7 @@ pub mod clock;
 mod conformance_tests;
 pub mod host_check;
 pub mod join_all;
+pub mod network;
 pub mod notify;
 pub mod ring;
 pub mod runtime;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::network::Network;
 use crate::memory::{AlignedSlice, Pool};
 use crate::types::{Nanos, TimestampMs};
 
@@ -48,7 +50,7 @@ pub enum OpenMode {
 }
 
 /// The environment of one shard. Cheap to clone. It stays on the shard's thread.
-pub trait Env: Clone + 'static {
+pub trait Env: Network + Clone + 'static {
     /// An open file.
     type File: File;
 

@@ -33,7 +33,7 @@ pub(super) async fn create<E: Env>(
 
 async fn create_in_cluster<E: Env>(
     broker: &Broker<E>,
-    controllers: &Controllers,
+    controllers: &Controllers<E>,
     context: &RequestContext,
     topics: Vec<NewTopic>,
 ) {

@@ -42,7 +42,7 @@ pub struct Broker<E: Env> {
     /// Decides what clients may access. `None` allows everything.
     pub authorizer: Option<Box<dyn Authorizer>>,
     /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
-    pub controllers: Option<Controllers>,
+    pub controllers: Option<Controllers<E>>,
     /// The request and connection counters of this shard.
     pub metrics: Metrics,
     /// How long Produce and Fetch requests spent in each stage.

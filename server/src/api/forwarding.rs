@@ -104,7 +104,7 @@ forwarded! {
 
 /// Limits the versions that ApiVersions advertises to those that the controllers can process. Returns `None` if there are none.
 pub(super) fn common_versions(
-    controllers: Option<&Controllers>,
+    controllers: Option<&Controllers<impl Env>>,
     api: ApiKey,
     (min, max): (i16, i16),
 ) -> Option<(i16, i16)> {

@@ -98,7 +98,7 @@ async fn next_producer_id<E: Env>(broker: &Broker<E>) -> Result<ProducerId, Erro
 
 async fn allocate_in_cluster<E: Env>(
     broker: &Broker<E>,
-    controllers: &Controllers,
+    controllers: &Controllers<E>,
 ) -> Result<ProducerIdBlock, ErrorCode> {
     match controllers.allocate_producer_ids(broker.client.broker_epoch()).await {
         Ok((first, len)) => Ok(ProducerIdBlock { first, len }),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_engine::codec::{DecodeError, EncodeError, Message, Reader};
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::{RingEnv, Stream};
+use millrace_engine::io::network::{SocketOptions, StreamSocket};
 use millrace_engine::metadata::features::METADATA_VERSION;
 
 pub use crate::config::listeners::Endpoint as HostPort;
@@ -131,8 +131,8 @@ impl ResponseSlot {
 }
 
 /// The state that callers share with the task of the connection.
-struct Shared {
-    stream: Stream,
+struct Shared<S> {
+    stream: S,
     unsent: RefCell<Vec<Bytes>>,
     has_unsent: Event,
     /// Requests without a response, oldest first. The slot is gone if the caller has given up.
@@ -141,7 +141,7 @@ struct Shared {
     closed: RefCell<Option<NodeErrorCause>>,
 }
 
-impl Shared {
+impl<S: StreamSocket> Shared<S> {
     /// Closes the connection and fails all requests. The first cause wins.
     fn close(&self, cause: NodeErrorCause) {
         let cause = self.closed.borrow_mut().get_or_insert(cause).clone();
@@ -201,7 +201,7 @@ impl Shared {
         if buffer.is_empty() {
             // Occupies no memory while the connection is idle.
             drop(buffer);
-            let received = self.stream.recv().await?;
+            let received = self.stream.recv_up_to(u32::MAX).await?;
             return Ok((BytesMut::from(&received[..]), received.len()));
         }
         let missing = missing_bytes(&buffer);
@@ -242,9 +242,9 @@ fn missing_bytes(buffer: &[u8]) -> usize {
 
 /// A connection to another node. Several requests may be in flight. After an error that
 /// [can be retried](NodeErrorCause::is_retriable), the caller has to open a new connection.
-pub struct NodeConnection {
-    env: RingEnv,
-    shared: Rc<Shared>,
+pub struct NodeConnection<E: Env> {
+    env: E,
+    shared: Rc<Shared<E::Stream>>,
     node: Arc<str>,
     client_id: String,
     next_correlation_id: Cell<i32>,
@@ -264,13 +264,13 @@ pub(super) fn api_versions_request() -> ApiVersionsRequest {
     }
 }
 
-impl NodeConnection {
+impl<E: Env> NodeConnection<E> {
     /// Connects to a node and negotiates versions. Host names are resolved on the shard's helper thread.
     ///
     /// # Errors
     /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
     pub async fn connect(
-        env: &RingEnv,
+        env: &E,
         address: &HostPort,
         client_id: &str,
         timeout_ms: u64,
@@ -419,26 +419,26 @@ impl NodeConnection {
     }
 }
 
-impl Drop for NodeConnection {
+impl<E: Env> Drop for NodeConnection<E> {
     fn drop(&mut self) {
         self.shared.close(NodeErrorCause::Disconnected("it is not needed any more".to_owned()));
     }
 }
 
-impl std::fmt::Debug for NodeConnection {
+impl<E: Env> std::fmt::Debug for NodeConnection<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NodeConnection").field("node", &self.node).finish_non_exhaustive()
     }
 }
 
 /// Tries the addresses of the host until one accepts the connection.
-async fn open(env: &RingEnv, address: &HostPort) -> Result<Stream, NodeErrorCause> {
+async fn open<E: Env>(env: &E, address: &HostPort) -> Result<E::Stream, NodeErrorCause> {
     let mut failure = "the host has no address".to_owned();
     for candidate in resolve(env, address).await? {
-        match Stream::connect(env.ring(), candidate).await {
+        match env.connect(candidate).await {
             Ok(stream) => {
                 // Only delays requests if it fails.
-                drop(stream.set_nodelay(true));
+                drop(stream.configure(SocketOptions::default()));
                 return Ok(stream);
             }
             Err(error) => failure = error.to_string(),
@@ -447,7 +447,7 @@ async fn open(env: &RingEnv, address: &HostPort) -> Result<Stream, NodeErrorCaus
     Err(NodeErrorCause::Connect(failure))
 }
 
-async fn resolve(env: &RingEnv, address: &HostPort) -> Result<Vec<SocketAddr>, NodeErrorCause> {
+async fn resolve(env: &impl Env, address: &HostPort) -> Result<Vec<SocketAddr>, NodeErrorCause> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);
     }

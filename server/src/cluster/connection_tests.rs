@@ -1,4 +1,4 @@
-//! Requests over real sockets, to a node that is sometimes faulty.
+//! Requests to a node that is sometimes faulty.
 
 use futures_lite::future::zip;
 use millrace_engine::codec::Frame;

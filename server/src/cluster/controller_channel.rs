@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use millrace_engine::codec::Wire;
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::RingEnv;
 use millrace_engine::types::{Nanos, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
@@ -18,15 +17,15 @@ use crate::protocol::messages::{FetchRequest, Request};
 use crate::protocol::{ApiKey, ErrorCode};
 
 /// A connection to the active controller, which several tasks of a shard can use at the same time.
-pub struct ControllerChannel {
-    env: RingEnv,
+pub struct ControllerChannel<E: Env> {
+    env: E,
     client_id: String,
     timeout_ms: u64,
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     /// Index of the next one to ask for the leader of the quorum.
     next: Cell<usize>,
-    connection: RefCell<Option<Rc<NodeConnection>>>,
+    connection: RefCell<Option<Rc<NodeConnection<E>>>>,
     is_searching: Cell<bool>,
     /// The versions that the last active controller supports.
     versions: RefCell<BTreeMap<ApiKey, (i16, i16)>>,
@@ -34,16 +33,11 @@ pub struct ControllerChannel {
     features: RefCell<BTreeMap<String, i16>>,
 }
 
-impl ControllerChannel {
+impl<E: Env> ControllerChannel<E> {
     /// Creates a channel that connects when it is first used. `controllers` are `controller.quorum.bootstrap.servers` or the addresses in
     /// `controller.quorum.voters`. `timeout_ms` limits the duration of a call, with all retries.
     #[must_use]
-    pub fn new(
-        env: &RingEnv,
-        controllers: Vec<HostPort>,
-        client_id: String,
-        timeout_ms: u64,
-    ) -> Self {
+    pub fn new(env: &E, controllers: Vec<HostPort>, client_id: String, timeout_ms: u64) -> Self {
         Self {
             env: env.clone(),
             client_id,
@@ -129,7 +123,7 @@ impl ControllerChannel {
     }
 
     /// The connection to the active controller. Only one task at a time looks for it.
-    async fn connection(&self, deadline: Nanos) -> Result<Rc<NodeConnection>, NodeError> {
+    async fn connection(&self, deadline: Nanos) -> Result<Rc<NodeConnection<E>>, NodeError> {
         loop {
             let current = self.connection.borrow().as_ref().map(Rc::clone);
             if let Some(connection) = current.filter(|connection| !connection.is_closed()) {
@@ -149,7 +143,7 @@ impl ControllerChannel {
     }
 
     /// Asks the next configured controller for the active one, and connects to that.
-    async fn find(&self) -> Result<NodeConnection, NodeError> {
+    async fn find(&self) -> Result<NodeConnection<E>, NodeError> {
         let index = self.next.get();
         self.next.set((index + 1) % self.controllers.len().max(1));
         let address = self.controllers.get(index).expect("at least one controller is configured");
@@ -164,13 +158,13 @@ impl ControllerChannel {
         }
     }
 
-    async fn connect(&self, address: &HostPort) -> Result<NodeConnection, NodeError> {
+    async fn connect(&self, address: &HostPort) -> Result<NodeConnection<E>, NodeError> {
         let timeout_ms = CONTROLLER_CONNECT_TIMEOUT_MS;
         NodeConnection::connect(&self.env, address, &self.client_id, timeout_ms).await
     }
 }
 
-impl std::fmt::Debug for ControllerChannel {
+impl<E: Env> std::fmt::Debug for ControllerChannel<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ControllerChannel")
             .field("controllers", &self.controllers)
@@ -207,7 +201,7 @@ fn is_not_controller(response: &impl Wire) -> bool {
 ///
 /// Followers of the metadata log find the leader in the same way: every response to a Fetch request names it. Other requests that do so need
 /// more permissions than those of a broker.
-async fn find_leader(controller: &NodeConnection) -> Result<Option<HostPort>, NodeError> {
+async fn find_leader(controller: &NodeConnection<impl Env>) -> Result<Option<HostPort>, NodeError> {
     // Epoch 0 is always outdated, so the response contains no records.
     let partition = FetchRequestPartition {
         current_leader_epoch: 0,

@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use millrace_engine::io::sim::SimEnv;
+
 use super::*;
 use crate::cluster::test_node::{leader_of, on_shard, start_node};
 use crate::protocol::frame::response_frame;
@@ -15,7 +17,7 @@ struct Quorum {
 }
 
 /// Starts a controller whose responses contain its index.
-async fn start_controller(env: &RingEnv, quorum: &Rc<Quorum>, index: usize) -> HostPort {
+async fn start_controller(env: &SimEnv, quorum: &Rc<Quorum>, index: usize) -> HostPort {
     let state = Rc::clone(quorum);
     let address = start_node(env, move |header, _| {
         if header.api == ApiKey::Fetch {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use millrace_engine::codec::{Message, Reader, Str};
+use millrace_engine::io::Env;
 use millrace_engine::message;
 use millrace_engine::metadata::features::KRAFT_VERSION;
 use millrace_engine::types::{NodeId, ProducerId};
@@ -80,15 +81,15 @@ impl ForwardError {
 
 /// The controllers of the cluster, as seen by the request handlers of one shard.
 #[derive(Debug)]
-pub struct Controllers {
-    channel: ControllerChannel,
+pub struct Controllers<E: Env> {
+    channel: ControllerChannel<E>,
     node_id: NodeId,
 }
 
-impl Controllers {
+impl<E: Env> Controllers<E> {
     /// Sends the requests of this broker over `channel`.
     #[must_use]
-    pub const fn new(channel: ControllerChannel, node_id: NodeId) -> Self {
+    pub const fn new(channel: ControllerChannel<E>, node_id: NodeId) -> Self {
         Self { channel, node_id }
     }
 

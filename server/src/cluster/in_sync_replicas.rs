@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::RingEnv;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::in_sync::{
     AwaitInSyncChanges, FinishInSyncChanges, InSyncChange, InSyncDecision, InSyncOutcome,
@@ -23,7 +22,11 @@ use crate::protocol::messages::alter_partition::{
 use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
 /// Sends the proposals of the shard that `client` is on, until the broker stops.
-pub async fn run(client: ShardClient<RingEnv>, controller: ControllerChannel, node_id: NodeId) {
+pub async fn run<E: Env>(
+    client: ShardClient<E>,
+    controller: ControllerChannel<E>,
+    node_id: NodeId,
+) {
     let env = client.env();
     while !client.is_stopping() {
         let changes = client.call(client.shard(), AwaitInSyncChanges).await;

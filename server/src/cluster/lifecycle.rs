@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use millrace_engine::boot::cluster::{JoinCluster, JoinContext};
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::RingEnv;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::feature_ranges;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
@@ -116,11 +115,11 @@ pub struct MemberSettings {
 
 /// Lets the broker join its cluster when the engine has started it. `endpoints` are the advertised listeners.
 #[must_use]
-pub fn join_hook(
+pub fn join_hook<E: Env>(
     config: Arc<BrokerConfig>,
     endpoints: Vec<Endpoint>,
     shutdown: ShutdownRequest,
-) -> JoinCluster<RingEnv> {
+) -> JoinCluster<E> {
     Box::new(move |client, context: JoinContext| {
         let settings = MemberSettings {
             node_id: config.node_id,
@@ -137,11 +136,11 @@ pub fn join_hook(
 }
 
 /// This broker as a member of its cluster. It lives on shard 0.
-pub struct Member {
-    client: ShardClient<RingEnv>,
+pub struct Member<E: Env> {
+    client: ShardClient<E>,
     settings: MemberSettings,
     incarnation_id: Uuid,
-    controllers: ControllerChannel,
+    controllers: ControllerChannel<E>,
     shutdown: ShutdownRequest,
     /// Whether all partitions are open.
     is_recovered: Cell<bool>,
@@ -158,11 +157,11 @@ struct Status {
     offline_log_dirs: Vec<Uuid>,
 }
 
-impl Member {
+impl<E: Env> Member<E> {
     /// Creates a member that is not registered yet.
     #[must_use]
     pub fn new(
-        client: ShardClient<RingEnv>,
+        client: ShardClient<E>,
         settings: MemberSettings,
         shutdown: ShutdownRequest,
     ) -> Self {

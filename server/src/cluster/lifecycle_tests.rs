@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use millrace_engine::boot::BrokerSignals;
 use millrace_engine::codec::Message;
+use millrace_engine::io::sim::SimEnv;
 
 use super::*;
 use crate::cluster::connection::HostPort;
@@ -20,7 +21,7 @@ use crate::protocol::messages::BrokerRegistrationResponse;
 type Answers = Rc<RefCell<VecDeque<ErrorCode>>>;
 
 /// Starts a controller. It lets brokers shut down with their third heartbeat.
-async fn start_controller(env: &RingEnv, answers: &[ErrorCode]) -> HostPort {
+async fn start_controller(env: &SimEnv, answers: &[ErrorCode]) -> HostPort {
     let answers = Answers::new(RefCell::new(answers.iter().copied().collect()));
     let heartbeats = Cell::new(0);
     start_node(env, move |header, mut reader| match header.api {
@@ -49,7 +50,11 @@ async fn start_controller(env: &RingEnv, answers: &[ErrorCode]) -> HostPort {
     .await
 }
 
-fn member(env: &RingEnv, controller: HostPort, timeout_ms: u64) -> (Member, ControlledShutdown) {
+fn member(
+    env: &SimEnv,
+    controller: HostPort,
+    timeout_ms: u64,
+) -> (Member<SimEnv>, ControlledShutdown) {
     let properties = "process.roles=broker\nnode.id=4\ncontroller.listener.names=CONTROLLER\n\
                       listeners=PLAINTEXT://127.0.0.1:9092\n\
                       controller.quorum.bootstrap.servers=127.0.0.1:1\n";
@@ -117,8 +122,8 @@ fn shutdown_waits_for_the_controller() {
             member.pause(1).await;
         }
         shutdown.request();
-        let finished = env.run_blocking(move || shutdown.wait(Duration::from_secs(20))).await;
-        finished.unwrap()
+        member.pause(1_000).await;
+        shutdown.wait(Duration::ZERO)
     });
     assert!(is_allowed);
 }

@@ -12,7 +12,6 @@ use futures_lite::future::BoxedLocal;
 use millrace_engine::boot::cluster::{ObserverIdentity, Quorum, QuorumError};
 use millrace_engine::codec::Records;
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::RingEnv;
 use millrace_engine::metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
@@ -44,10 +43,13 @@ const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 
 /// Speaks to the quorum. Clones share the connection.
 #[derive(Clone)]
-pub struct MetadataFetcher(Rc<State>);
+pub struct MetadataFetcher<E: Env>(Rc<State<E>>);
 
-struct State {
-    env: RingEnv,
+/// A connection with the address that it goes to.
+type OpenConnection<E> = (HostPort, Rc<NodeConnection<E>>);
+
+struct State<E: Env> {
+    env: E,
     node_id: NodeId,
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
@@ -56,17 +58,17 @@ struct State {
     next: Cell<usize>,
     /// The addresses of leaders, as controllers have reported them.
     endpoints: RefCell<BTreeMap<NodeId, HostPort>>,
-    connection: RefCell<Option<(HostPort, Rc<NodeConnection>)>>,
+    connection: RefCell<Option<OpenConnection<E>>>,
     /// Failures since the last successful request.
     failures: Cell<u32>,
     /// Whether the controllers were found to be recent enough.
     is_accepted: Cell<bool>,
 }
 
-impl MetadataFetcher {
+impl<E: Env> MetadataFetcher<E> {
     /// Creates a fetcher, which connects when it is first used.
     #[must_use]
-    pub fn new(env: RingEnv, config: &BrokerConfig, cluster: &ClusterConfig) -> Self {
+    pub fn new(env: E, config: &BrokerConfig, cluster: &ClusterConfig) -> Self {
         Self(Rc::new(State {
             env,
             node_id: config.node_id,
@@ -81,7 +83,7 @@ impl MetadataFetcher {
     }
 }
 
-impl Quorum for MetadataFetcher {
+impl<E: Env> Quorum for MetadataFetcher<E> {
     fn cluster_id(&self) -> BoxedLocal<Result<String, QuorumError>> {
         let state = Rc::clone(&self.0);
         Box::pin(async move {
@@ -115,7 +117,7 @@ impl Quorum for MetadataFetcher {
     }
 }
 
-impl State {
+impl<E: Env> State<E> {
     async fn sleep(&self, ms: u64) {
         self.env.sleep_until(self.env.now().plus_ms(ms)).await;
     }
@@ -138,7 +140,10 @@ impl State {
     }
 
     /// The connection to a controller: to the leader if its address is known, otherwise to the next configured one.
-    async fn connection(&self, leader: Option<NodeId>) -> Result<Rc<NodeConnection>, QuorumError> {
+    async fn connection(
+        &self,
+        leader: Option<NodeId>,
+    ) -> Result<Rc<NodeConnection<E>>, QuorumError> {
         let known = leader.and_then(|id| self.endpoints.borrow().get(&id).cloned());
         let current = self.connection.borrow().clone();
         let is_usable = |address: &HostPort| known.as_ref().is_none_or(|known| known == address);
@@ -328,7 +333,7 @@ fn join(records: &Records) -> Bytes {
 
 /// The reply for an error of the partition that another controller may not have.
 fn not_leader(
-    connection: &NodeConnection,
+    connection: &NodeConnection<impl Env>,
     code: Option<ErrorCode>,
 ) -> Result<FetchedMetadata, QuorumError> {
     match code {
@@ -352,14 +357,14 @@ fn quorum_error(error: &NodeError) -> QuorumError {
     }
 }
 
-fn incomplete(connection: &NodeConnection) -> QuorumError {
+fn incomplete(connection: &NodeConnection<impl Env>) -> QuorumError {
     QuorumError::Unavailable(format!(
         "controller {} has sent an incomplete response",
         connection.node()
     ))
 }
 
-fn unavailable(connection: &NodeConnection, code: Option<ErrorCode>) -> QuorumError {
+fn unavailable(connection: &NodeConnection<impl Env>, code: Option<ErrorCode>) -> QuorumError {
     if code == Some(ErrorCode::MismatchedEndpointType) {
         return QuorumError::Unavailable(format!(
             "{} is a broker, not a controller: correct controller.quorum.bootstrap.servers",
@@ -372,7 +377,7 @@ fn unavailable(connection: &NodeConnection, code: Option<ErrorCode>) -> QuorumEr
 
 /// Interprets the error code of a whole response.
 fn check_error(
-    connection: &NodeConnection,
+    connection: &NodeConnection<impl Env>,
     code: i16,
     cluster_id: &str,
 ) -> Result<(), QuorumError> {

@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::RingEnv;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     AwaitFollowed, EpochEnd, Fetched, FollowedPartition, GetReplicaPositions, ReplicaPosition,
@@ -40,10 +39,14 @@ const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 /// Replicates all partitions of this shard whose leaders are other brokers. Does not return.
-pub async fn replicate(client: ShardClient<RingEnv>, config: Arc<ClusterConfig>, node_id: NodeId) {
+pub async fn replicate<E: Env>(
+    client: ShardClient<E>,
+    config: Arc<ClusterConfig>,
+    node_id: NodeId,
+) {
     let received = client.signals().throttled.from_leaders.clone();
     let throttle = Rc::new(ReplicationThrottle::of_follower(node_id, received));
-    let mut fetchers: BTreeMap<NodeId, Rc<Fetcher>> = BTreeMap::new();
+    let mut fetchers: BTreeMap<NodeId, Rc<Fetcher<E>>> = BTreeMap::new();
     let mut leaders: BTreeMap<TopicPartition, NodeId> = BTreeMap::new();
     loop {
         for FollowedPartition { partition, leader } in
@@ -82,8 +85,8 @@ struct Session {
 }
 
 /// Fetches partitions from one leader.
-struct Fetcher {
-    client: ShardClient<RingEnv>,
+struct Fetcher<E: Env> {
+    client: ShardClient<E>,
     config: Arc<ClusterConfig>,
     throttle: Rc<ReplicationThrottle>,
     node_id: NodeId,
@@ -105,9 +108,9 @@ enum ConnectionEnd {
     Failed(String),
 }
 
-impl Fetcher {
+impl<E: Env> Fetcher<E> {
     fn new(
-        client: ShardClient<RingEnv>,
+        client: ShardClient<E>,
         config: Arc<ClusterConfig>,
         throttle: Rc<ReplicationThrottle>,
         (node_id, leader): (NodeId, NodeId),
@@ -175,7 +178,7 @@ impl Fetcher {
         delay_ms.min(self.config.replication.backoff_ms.max(1))
     }
 
-    async fn connect(&self) -> Result<NodeConnection, String> {
+    async fn connect(&self) -> Result<NodeConnection<E>, String> {
         let image = self.client.image();
         let listener = &self.config.inter_broker_listener;
         let broker = image.cluster.broker(self.leader).ok_or("the broker is not registered")?;
@@ -191,7 +194,7 @@ impl Fetcher {
     }
 
     /// Fetches until the connection ends.
-    async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection) -> ConnectionEnd {
+    async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection<E>) -> ConnectionEnd {
         // Epoch 0 closes the session of the previous connection, unless another shard of the leader has it.
         let mut session = Session { id: self.session_id.get(), epoch: 0 };
         loop {
@@ -548,7 +551,7 @@ impl Fetcher {
 
     async fn find_offset(
         &self,
-        connection: &NodeConnection,
+        connection: &NodeConnection<E>,
         topic: &Str,
         id: TopicPartition,
         leader_epoch: LeaderEpoch,

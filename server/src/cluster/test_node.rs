@@ -2,13 +2,12 @@
 
 use std::future::Future;
 use std::rc::Rc;
-use std::sync::mpsc;
 
 use bytes::{Bytes, BytesMut};
 use millrace_engine::codec::{Frame, Reader};
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::{Listener, RingEnv, Stream};
-use millrace_engine::io::runtime::{Runtime, ShardSpec};
+use millrace_engine::io::network::{ListenSocket, Network, StreamSocket};
+use millrace_engine::io::sim::{Sim, SimEnv, SimStream};
 use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
 
 use super::connection::HostPort;
@@ -24,22 +23,19 @@ use crate::protocol::messages::fetch::{
 use crate::protocol::messages::{ApiVersionsResponse, FetchResponse};
 use crate::protocol::{ApiKey, ErrorCode, RequestHeader};
 
-/// Runs a test on a shard and returns its output.
-pub fn on_shard<T, F>(main: impl FnOnce(RingEnv) -> F + Send + 'static) -> T
+/// Runs a test on a shard of a simulated machine and returns its output.
+pub fn on_shard<T: 'static, F>(main: impl FnOnce(SimEnv) -> F) -> T
 where
-    T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    let (sender, result) = mpsc::channel();
-    let main = move |env| async move { sender.send(main(env).await).unwrap() };
-    Runtime::start(vec![(ShardSpec::new(0, None).unwrap(), main)]).unwrap().join();
-    result.recv().unwrap()
+    let sim = Sim::new(1);
+    sim.run(main(sim.env(0))).unwrap()
 }
 
 /// Starts a node on a free port. ApiVersions offers all versions that the broker knows. `answer` gets every other request, and
 /// returns the frame to send, or `None` to close the connection.
 pub async fn start_node(
-    env: &RingEnv,
+    env: &SimEnv,
     answer: impl Fn(&RequestHeader, Reader) -> Option<Frame> + 'static,
 ) -> HostPort {
     start_node_with(env, versions_of(METADATA_VERSION_MAX), answer).await
@@ -47,12 +43,12 @@ pub async fn start_node(
 
 /// The same, with another response to ApiVersions.
 pub async fn start_node_with(
-    env: &RingEnv,
+    env: &SimEnv,
     versions: ApiVersionsResponse,
     answer: impl Fn(&RequestHeader, Reader) -> Option<Frame> + 'static,
 ) -> HostPort {
     let any = "127.0.0.1:0".parse().unwrap();
-    let listener = Listener::bind(env.ring(), any, 16).await.unwrap();
+    let listener = env.listen(any, 16).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let (spawner, answer) = (env.clone(), Rc::new((versions, answer)));
     env.spawn(async move {
@@ -66,7 +62,7 @@ pub async fn start_node_with(
 }
 
 async fn serve(
-    stream: &Stream,
+    stream: &SimStream,
     versions: &ApiVersionsResponse,
     answer: &impl Fn(&RequestHeader, Reader) -> Option<Frame>,
 ) {
@@ -84,7 +80,7 @@ async fn serve(
                 return;
             }
         }
-        match stream.recv().await {
+        match stream.recv_up_to(u32::MAX).await {
             Ok(received) if !received.is_empty() => buffer.extend_from_slice(&received),
             _ => return,
         }

@@ -14,7 +14,7 @@ const BIND_ATTEMPTS_MAX: usize = 300;
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The name of each listener with its address.
-pub(super) type Addresses = Vec<(String, SocketAddr)>;
+pub type Addresses = Vec<(String, SocketAddr)>;
 
 /// Resolves the address of each listener. A port of 0 is replaced by a free one here, so that all shards bind the same.
 ///

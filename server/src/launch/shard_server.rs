@@ -3,21 +3,25 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::{Receiver, Sender, channel};
 
-use millrace_engine::boot::BrokerIdentity;
+use millrace_engine::boot::cluster::ClusterMember;
+use millrace_engine::boot::{BrokerIdentity, EngineSettings, ShardServer};
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::RingEnv;
+use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
 
 use super::LaunchError;
-use super::engine_settings::request_memory_bytes;
+use super::engine_settings::{engine_settings, request_memory_bytes};
 use super::listeners::Addresses;
 use crate::admin::queue::AdminQueue;
 use crate::api::Broker;
+use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::in_sync_replicas;
+use crate::cluster::lifecycle::join_hook;
+use crate::cluster::metadata_fetcher::MetadataFetcher;
 use crate::cluster::replica_fetcher;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
@@ -26,21 +30,70 @@ use crate::memory_budget::MemoryBudget;
 use crate::metrics::Counters;
 use crate::net::listener::{Acceptor, ConnectionLimits, ConnectionQuotas};
 
-/// What every shard needs to start its server.
+/// What every shard needs to start its server, in any environment.
 #[derive(Clone)]
-pub(super) struct ServerTemplate {
-    pub(super) config: Arc<BrokerConfig>,
-    pub(super) quotas: Arc<ConnectionQuotas>,
-    pub(super) limits: Arc<ConnectionLimits>,
+pub struct ServerTemplate {
+    config: Arc<BrokerConfig>,
+    quotas: Arc<ConnectionQuotas>,
+    limits: Arc<ConnectionLimits>,
     pub(super) addresses: Arc<Addresses>,
     pub(super) admin_queue: Arc<AdminQueue>,
     pub(super) counters: Arc<[Arc<Counters>]>,
-    pub(super) startup_result: Sender<Result<(), LaunchError>>,
+    startup_result: Sender<Result<(), LaunchError>>,
 }
 
 impl ServerTemplate {
+    /// Prepares a server that listens on `addresses`, and has `descriptors_max` file descriptors for connections. Each shard reports to
+    /// the receiver whether it listens.
+    #[must_use]
+    pub fn new(
+        config: Arc<BrokerConfig>,
+        addresses: Addresses,
+        descriptors_max: u32,
+    ) -> (Self, Receiver<Result<(), LaunchError>>) {
+        let (startup_result, reports) = channel();
+        let shards = config.millrace.shards;
+        let template = Self {
+            quotas: Arc::new(ConnectionQuotas::new(descriptors_max)),
+            limits: Arc::new(ConnectionLimits::resolve(&config.network)),
+            addresses: Arc::new(addresses),
+            admin_queue: Arc::new(AdminQueue::new(shards)),
+            counters: (0..shards).map(Counters::new).collect(),
+            startup_result,
+            config,
+        };
+        (template, reports)
+    }
+
+    /// The settings of the engine that this server runs on.
+    #[must_use]
+    pub fn engine_settings(&self) -> EngineSettings {
+        engine_settings(&self.config, &self.addresses)
+    }
+
+    /// The server of one shard.
+    #[must_use]
+    pub fn shard_server<E: Env>(&self) -> ShardServer<E> {
+        let server = self.clone();
+        Box::new(move |client, identity| Box::pin(server.serve(client, identity)))
+    }
+
+    /// Connects the engine with the controllers, given the environment of shard 0. `None` for a single node.
+    #[must_use]
+    pub fn cluster_member<E: Env>(
+        &self,
+        endpoints: Vec<Endpoint>,
+        shutdown: ShutdownRequest,
+    ) -> Option<Box<dyn FnOnce(E) -> ClusterMember<E> + Send>> {
+        let (config, cluster) = (Arc::clone(&self.config), self.config.cluster.clone()?);
+        Some(Box::new(move |env| ClusterMember {
+            quorum: Rc::new(MetadataFetcher::new(env, &config, &cluster)),
+            join: join_hook(config, endpoints, shutdown),
+        }))
+    }
+
     /// Listens on one shard, reports whether that worked, and logs the counters until the shard stops.
-    pub(super) async fn serve(self, client: ShardClient<RingEnv>, identity: BrokerIdentity) {
+    async fn serve<E: Env>(self, client: ShardClient<E>, identity: BrokerIdentity) {
         let shards = u64::from(client.shards().max(1));
         let bytes =
             usize::try_from(request_memory_bytes(&self.config) / shards).unwrap_or(usize::MAX);
@@ -72,7 +125,7 @@ impl ServerTemplate {
 }
 
 /// The connection for requests that the controllers of a cluster process. `None` in a single node.
-async fn connect_to_controllers(broker: &Broker<RingEnv>) -> Option<Controllers> {
+async fn connect_to_controllers<E: Env>(broker: &Broker<E>) -> Option<Controllers<E>> {
     let cluster = broker.config.cluster.as_ref()?;
     let controllers = Controllers::new(controller_channel(broker, cluster), broker.node_id());
     controllers.connect().await;
@@ -80,7 +133,7 @@ async fn connect_to_controllers(broker: &Broker<RingEnv>) -> Option<Controllers>
 }
 
 /// Starts the tasks of a shard that talk to other nodes of the cluster.
-fn spawn_cluster_tasks(broker: &Broker<RingEnv>) {
+fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
     let Some(cluster) = &broker.config.cluster else { return };
     let (client, node_id) = (&broker.client, broker.node_id());
     let replication =
@@ -91,7 +144,7 @@ fn spawn_cluster_tasks(broker: &Broker<RingEnv>) {
     client.env().spawn(in_sync_replicas::run(client.clone(), controller, node_id));
 }
 
-fn controller_channel(broker: &Broker<RingEnv>, cluster: &ClusterConfig) -> ControllerChannel {
+fn controller_channel<E: Env>(broker: &Broker<E>, cluster: &ClusterConfig) -> ControllerChannel<E> {
     let (controllers, client_id) = (cluster.controllers.clone(), broker.node_id().to_string());
     ControllerChannel::new(broker.client.env(), controllers, client_id, cluster.request_timeout_ms)
 }

@@ -1,4 +1,4 @@
-//! Drives one connection on the io_uring runtime.
+//! Drives one connection.
 //!
 //! Two futures run side by side: one receives requests and starts them, the other one polls them and sends
 //! their responses. Two more watch for idle connections and for clients that stop reading.
@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::{RingEnv, Stream};
+use millrace_engine::io::network::StreamSocket;
 use millrace_engine::types::Nanos;
 
 use super::disconnect::CloseReason;
@@ -29,9 +29,9 @@ use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::stages::{CompletedRequest, QueueClock};
 
 /// An established connection.
-pub struct Connection {
-    broker: Rc<Broker<RingEnv>>,
-    stream: Stream,
+pub struct Connection<E: Env, S> {
+    broker: Rc<Broker<E>>,
+    stream: S,
     peer: Rc<Peer>,
     session: RefCell<Session>,
     /// The memory of requests in progress.
@@ -64,15 +64,10 @@ struct AckProgress {
     wait_count: u64,
 }
 
-impl Connection {
+impl<E: Env, S: StreamSocket> Connection<E, S> {
     /// Creates the state of a new connection. `budget` limits the memory of its requests.
     #[must_use]
-    pub fn new(
-        broker: Rc<Broker<RingEnv>>,
-        stream: Stream,
-        peer: Rc<Peer>,
-        budget: &MemoryBudget,
-    ) -> Self {
+    pub fn new(broker: Rc<Broker<E>>, stream: S, peer: Rc<Peer>, budget: &MemoryBudget) -> Self {
         let session = RefCell::new(Session::new(broker.config.network.request_bytes_max));
         let now = broker.client.env().now();
         Self {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use millrace_engine::io::Env;
-use millrace_engine::io::ring::{Listener, RingEnv, Stream};
+use millrace_engine::io::network::{ListenSocket, SocketOptions, StreamSocket};
 use millrace_engine::types::Nanos;
 
 use super::connection::Connection;
@@ -179,9 +179,9 @@ impl AcceptRateLimiter {
 }
 
 /// Accepts the connections of one shard.
-pub struct Acceptor {
+pub struct Acceptor<E: Env> {
     /// The broker that serves the connections.
-    pub broker: Rc<Broker<RingEnv>>,
+    pub broker: Rc<Broker<E>>,
     /// The memory budget for requests.
     pub request_memory: MemoryBudget,
     /// Limits on the number of connections, shared by all shards.
@@ -190,14 +190,14 @@ pub struct Acceptor {
     pub limits: RefCell<(Arc<BrokerConfig>, Arc<ConnectionLimits>)>,
 }
 
-impl Acceptor {
+impl<E: Env> Acceptor<E> {
     /// Binds `address` and accepts connections for the listener `name` in the background.
     ///
     /// # Errors
     /// The error of the operating system if the address cannot be bound.
     pub async fn listen(self: &Rc<Self>, name: &str, address: SocketAddr) -> io::Result<()> {
         let env = self.broker.client.env();
-        let listener = Listener::bind(env.ring(), address, self.backlog()).await?;
+        let listener = env.listen(address, self.backlog()).await?;
         let (acceptor, name) = (Rc::clone(self), Rc::from(name));
         env.spawn(async move { acceptor.accept(&listener, &name).await });
         Ok(())
@@ -210,7 +210,7 @@ impl Acceptor {
         if is_explicit { config.network.backlog } else { LISTEN_BACKLOG }
     }
 
-    async fn accept(self: Rc<Self>, listener: &Listener, name: &Rc<str>) {
+    async fn accept(self: Rc<Self>, listener: &E::Listener, name: &Rc<str>) {
         let env = self.broker.client.env();
         let mut is_paused = false;
         let mut limiter = AcceptRateLimiter::new(self.broker.client.shards());
@@ -283,7 +283,7 @@ impl Acceptor {
     }
 
     /// Serves a new connection in a task of its own, unless there are too many.
-    fn serve(self: &Rc<Self>, stream: Stream, listener: &Rc<str>, limits: &ConnectionLimits) {
+    fn serve(self: &Rc<Self>, stream: E::Stream, listener: &Rc<str>, limits: &ConnectionLimits) {
         let address = stream.peer_addr();
         let permit = match self.quotas.acquire(limits, address.map(|address| address.ip())) {
             Ok(permit) => permit,
@@ -294,7 +294,7 @@ impl Acceptor {
                 return;
             }
         };
-        if let Err(error) = set_socket_options(&stream, &self.broker.config) {
+        if let Err(error) = stream.configure(socket_options(&self.broker.config)) {
             tracing::debug!(%error, "cannot configure the socket of a new connection");
             return;
         }
@@ -322,18 +322,10 @@ impl Acceptor {
     }
 }
 
-/// Sets socket options. Unless configured explicitly, the kernel sizes the socket buffers automatically:
-/// Kafka's default of 100 KiB would slow down fetches.
-fn set_socket_options(stream: &Stream, config: &BrokerConfig) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let (send, receive) = socket_buffers(config);
-    if let Some(bytes) = send {
-        stream.set_send_buffer_bytes(bytes)?;
-    }
-    if let Some(bytes) = receive {
-        stream.set_receive_buffer_bytes(bytes)?;
-    }
-    Ok(())
+/// Unless configured explicitly, the kernel sizes the socket buffers automatically: Kafka's default of 100 KiB would slow down fetches.
+fn socket_options(config: &BrokerConfig) -> SocketOptions {
+    let (send_buffer_bytes, receive_buffer_bytes) = socket_buffers(config);
+    SocketOptions { send_buffer_bytes, receive_buffer_bytes }
 }
 
 /// The configured sizes of the send and the receive buffer.

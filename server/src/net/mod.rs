@@ -3,8 +3,8 @@
 //! Each connection is a pipeline:
 //!
 //! 1. Transport: `listener` accepts sockets, `connection` receives and sends bytes. All listeners are
-//!    PLAINTEXT. A TLS handshake belongs in `Acceptor::serve`, before the `Connection` is created; if it hands
-//!    the session keys to the kernel (kTLS), the scatter-gather send path stays as it is.
+//!    PLAINTEXT. A TLS handshake belongs in `Acceptor::serve`, before the `Connection` is created, which takes
+//!    any `StreamSocket`; if it hands the session keys to the kernel (kTLS), the scatter-gather send path stays as it is.
 //! 2. Authentication: `Acceptor::serve` determines the [`Principal`](crate::api::Principal), here always
 //!    `User:ANONYMOUS`. A client certificate would be evaluated in the same place. SASL exchanges its messages
 //!    in Kafka requests, so `api::dispatch` would handle them and reject all others until they succeed.

@@ -8,7 +8,7 @@
 //!   calls without an io_uring operation. `sys`: direct system calls.
 //! * `reactor`: the task that submits operations, delivers completions and sleeps. Other tasks only queue
 //!   operations; the reactor submits those of one event-loop iteration with a single system call.
-//! * `env`: the `Env` that the rest of the engine uses.
+//! * `env`, `network`: the `Env` that the rest of the engine uses.
 //!
 //! Memory that the kernel reads or writes belongs to the operation until it has completed. If the future is
 //! dropped earlier, the operation is orphaned and the ring keeps the memory.
@@ -20,6 +20,7 @@ mod env;
 mod file;
 mod file_system;
 mod listener;
+mod network;
 mod op;
 mod queues;
 pub(super) mod reactor;

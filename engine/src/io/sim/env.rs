@@ -2,6 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,7 +12,9 @@ use bytes::Bytes;
 use super::disk::{Edit, os_error};
 use super::fault::{Fault, FaultRule, OpKind};
 use super::namespace::{Inode, Node};
+use super::socket::{SimListener, SimStream};
 use super::world::{Oneshot, SimShard, World};
+use crate::io::network::Network;
 use crate::io::timers::Sleep;
 use crate::io::{DirEntry, Env, File, OpenMode, Wake};
 use crate::limits::BLOCK_BYTES;
@@ -315,6 +318,27 @@ impl SimEnv {
             }
             Err(error) => Err(error),
         }
+    }
+}
+
+impl Network for SimEnv {
+    type Listener = SimListener;
+    type Stream = SimStream;
+
+    async fn listen(&self, address: SocketAddr, _backlog: u32) -> io::Result<SimListener> {
+        self.world.interface.borrow().listen(address)
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<SimStream> {
+        let interface = Rc::clone(&self.world.interface.borrow());
+        interface.connect(address).await
+    }
+
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.compute_for_client(job).await
     }
 }
 

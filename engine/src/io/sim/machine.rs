@@ -2,12 +2,15 @@
 
 use std::cell::RefCell;
 use std::future::Future;
+use std::net::IpAddr;
 use std::rc::Rc;
 
 use super::disk::Disk;
 use super::env::SimEnv;
 use super::fault::{FaultRule, OpKind};
 use super::prng::Prng;
+use super::socket::Interface;
+use super::wire::Wire;
 use super::world::World;
 use crate::types::{Nanos, ShardId};
 
@@ -50,6 +53,11 @@ impl Sim {
 
     fn from_parts(seed: u64, prng: Prng, start: Nanos, disk: Disk) -> Self {
         Self { world: Rc::new(World::new(seed, prng, start, disk)) }
+    }
+
+    /// Connects the machine to a network. Until then it has the address 127.0.0.1, and reaches only itself.
+    pub fn attach(&self, wire: &Rc<Wire>, address: IpAddr) {
+        self.world.interface.replace(Interface::new(Rc::clone(wire), address));
     }
 
     /// Returns the environment of a shard. It is invalid after [`Sim::kill`] or [`Sim::power_cut`].
@@ -188,6 +196,7 @@ impl Sim {
 
     /// Cuts the power and restarts the machine. Any part of the data that was not flushed may be lost.
     pub fn power_cut(&self) {
+        self.world.interface.replace_with(|interface| interface.cut_power());
         self.world.abort_tasks();
         let mut prng = self.world.prng.borrow_mut();
         self.world.disk.borrow_mut().power_cut(&mut prng);

@@ -5,6 +5,7 @@
 //! * `disk`: files and directories, and what a power failure would leave of them. `sparse_file` holds the
 //!   content of a file, `namespace` the directory tree.
 //! * `fault`: operations that fail, stall, or return wrong data.
+//! * `socket`: TCP connections; `wire`: the network between machines.
 //! * `machine`: the [`Sim`] that tests control. `env`: the [`Env`](crate::io::Env) that shards use.
 //!
 //! The same seed gives the same run. [`Sim::trace_hash`] covers every task poll, every disk operation and
@@ -36,12 +37,16 @@ mod hash;
 mod machine;
 mod namespace;
 pub mod prng;
+mod socket;
 mod sparse_file;
+mod wire;
 mod world;
 
 pub use self::env::{SimEnv, SimFile};
 pub use self::fault::{Fault, FaultRule, OpKind};
 pub use self::machine::{Sim, Stalled};
+pub use self::socket::{SimListener, SimStream};
+pub use self::wire::{Link, Wire};
 
 #[cfg(test)]
 mod tests;

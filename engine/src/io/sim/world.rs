@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -16,6 +17,8 @@ use super::disk::Disk;
 use super::fault::{Faults, OpKind};
 use super::hash::hash_combine;
 use super::prng::Prng;
+use super::socket::Interface;
+use super::wire::Wire;
 use crate::io::Wake;
 use crate::io::notify::Notify;
 use crate::io::timers::{TimerDriver, Timers};
@@ -81,6 +84,7 @@ pub(super) struct World {
     /// Counts restarts of the machine, so that handles from before the last one are recognized.
     pub(super) incarnation: Cell<u64>,
     pub(super) disk: RefCell<Disk>,
+    pub(super) interface: RefCell<Rc<Interface>>,
     pub(super) faults: RefCell<Faults>,
     /// The kind of every disk operation so far, by operation number.
     pub(super) op_kinds: RefCell<Vec<OpKind>>,
@@ -116,6 +120,7 @@ impl World {
             trace: Cell::new(seed),
             incarnation: Cell::new(0),
             disk: RefCell::new(disk),
+            interface: RefCell::new(Interface::new(Wire::new(seed), Ipv4Addr::LOCALHOST.into())),
             faults: RefCell::new(Faults::default()),
             op_kinds: RefCell::default(),
             failed_files: RefCell::default(),

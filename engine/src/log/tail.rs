@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::limits::{CHUNK_BYTES, REUSED_CHECKSUM_BYTES_MIN};
 use crate::memory::{AlignedSlice, Chunk, Pool, align_down};
 use crate::record::crc;
-use crate::record::layout::{ATTRIBUTES, CRC};
+use crate::record::layout::{ATTRIBUTES, CRC, MAGIC, MAGIC_AT};
 use crate::types::{Offset, TimestampMs};
 
 /// Position of a batch of the tail.
@@ -188,14 +188,17 @@ impl Tail {
 
     fn append_batch_checksum(&self, crc: u32, from: u64, to: u64) -> u32 {
         let len = index(to - from);
-        if len < REUSED_CHECKSUM_BYTES_MIN {
+        let mut head = [0; ATTRIBUTES];
+        if len >= REUSED_CHECKSUM_BYTES_MIN {
+            self.copy_to(from, from + ATTRIBUTES as u64, &mut head);
+        }
+        // Small batches are read, and so are messages of older formats, which have another kind of checksum.
+        if head[MAGIC_AT] != MAGIC as u8 {
             let parts = self.chunk_ranges(from, to);
             return parts.fold(crc, |crc, (chunk, range)| {
                 crc::append(crc, chunk.as_slice().get(range).unwrap_or_default())
             });
         }
-        let mut head = [0; ATTRIBUTES];
-        self.copy_to(from, from + ATTRIBUTES as u64, &mut head);
         let own = u32::from_be_bytes([head[CRC], head[CRC + 1], head[CRC + 2], head[CRC + 3]]);
         crc::combine(crc::append(crc, &head), own, len - ATTRIBUTES)
     }

@@ -16,6 +16,7 @@ mod shutdown;
 mod start;
 mod unfinished_moves;
 
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -54,6 +55,8 @@ pub struct EngineSettings {
     pub log_dirs: Vec<PathBuf>,
     /// Indexes of log directories that cannot be used. The first one always can.
     pub failed_log_dirs: Vec<usize>,
+    /// The locks of the log directories ([`lock::DirLocks::files`]). Every shard holds them until its last disk operation has completed.
+    pub lock_files: Vec<Arc<OwnedFd>>,
     /// Number of shards, at least one per log directory.
     pub shards: ShardId,
     /// The core that each shard is pinned to; `None` leaves the choice to the kernel.
@@ -108,6 +111,7 @@ impl EngineSettings {
             rack: None,
             log_dirs: vec![log_dir],
             failed_log_dirs: Vec::new(),
+            lock_files: Vec::new(),
             shards: 1,
             cores: Vec::new(),
             memory_bytes: 64 << 20,

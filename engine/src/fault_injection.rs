@@ -79,6 +79,8 @@ define_faults! {
     ReorderWhileOpening = "reorder-while-opening",
     /// The log cleaner replaces segments by one that is not flushed.
     SwapBeforeFlush = "swap-before-flush",
+    /// The lock on a log directory ends with a killed process, whose disk operations complete while its successor runs.
+    ReleaseLockEarly = "release-lock-early",
     /// A follower keeps records that its leader does not have.
     KeepDivergingRecords = "keep-diverging-records",
     /// A follower reports records to its leader before they are flushed.

@@ -378,20 +378,27 @@ impl Chunk {
         self.block.slice(0..self.len)
     }
 
-    /// The blocks that hold `range`, to be written to disk: the start is rounded down, the end is
-    /// rounded up, and the rest of the last block is zeroed.
+    /// The blocks that hold `range`, to be written to disk: the start is rounded down and the end is rounded up.
+    ///
+    /// A last block that can still grow is a copy, padded with zeros. Memory must not change while it is written, because btrfs, iSCSI
+    /// and disks with protection information compute a checksum of it before it is transferred.
     ///
     /// # Panics
     /// If the range exceeds the written bytes.
-    #[must_use]
-    pub fn aligned_slice(&mut self, range: Range<usize>) -> AlignedSlice {
+    pub fn aligned_slices(&self, range: Range<usize>) -> impl Iterator<Item = AlignedSlice> {
         assert!(range.end <= self.len);
         let start = range.start - range.start % BLOCK_BYTES;
         let end = range.end.next_multiple_of(BLOCK_BYTES);
-        if end > self.len {
-            self.block.zero(self.len..end);
-        }
-        AlignedSlice { block: Arc::clone(&self.block), range: start..end }
+        let shared_end = if end > self.len { end - BLOCK_BYTES } else { end };
+        let shared = (start < shared_end)
+            .then(|| AlignedSlice { block: Arc::clone(&self.block), range: start..shared_end });
+        let copied = (shared_end < end).then(|| {
+            let copy = self.block.pool.buffer(BLOCK_BYTES);
+            copy.block.copy_in(0, self.block.slice(shared_end..self.len));
+            copy.block.zero(self.len - shared_end..BLOCK_BYTES);
+            copy.into_aligned_slice()
+        });
+        shared.into_iter().chain(copied)
     }
 }
 
@@ -401,7 +408,7 @@ impl fmt::Debug for Chunk {
     }
 }
 
-/// Whole blocks on their way to the disk: address and length are multiples of the block.
+/// Whole blocks on their way to the disk: address and length are multiples of the block, and the bytes never change.
 #[derive(Clone)]
 pub struct AlignedSlice {
     block: Arc<Block>,
@@ -427,16 +434,14 @@ impl AlignedSlice {
         self.range.is_empty()
     }
 
-    /// The address of the first byte, for the kernel. The owner may append to the last block
-    /// while the kernel reads it. A torn last block is expected and harmless, as
-    /// those bytes are not acknowledged before they are written again.
+    /// The address of the first byte, for the kernel.
     #[must_use]
     pub fn as_ptr(&self) -> *const u8 {
         // SAFETY: the range was checked against the block when the slice was created.
         unsafe { self.block.memory.as_ptr().add(self.range.start) }
     }
 
-    /// A copy of the bytes, for simulated disks. Only the shard that appends to the memory may call this.
+    /// A copy of the bytes, for simulated disks.
     #[must_use]
     pub fn to_vec(&self) -> Vec<u8> {
         self.block.slice(self.range.clone()).to_vec()
@@ -482,14 +487,18 @@ mod tests {
     }
 
     #[test]
-    fn aligned_slice_of_reused_memory_is_padded_with_zeros() {
+    fn partial_block_is_padded_with_zeros_and_does_not_change_with_later_appends() {
         let pool = Pool::new(1 << 20);
         let mut dirty = pool.chunk();
         dirty.append(&[9; CHUNK_BYTES]);
         drop(dirty);
+        pool.buffer(BLOCK_BYTES).as_mut_slice().fill(9);
         let mut chunk = pool.chunk();
         chunk.append(&[1; BLOCK_BYTES + 10]);
-        let slice = chunk.aligned_slice(BLOCK_BYTES + 5..BLOCK_BYTES + 10);
+        let slices: Vec<_> = chunk.aligned_slices(5..BLOCK_BYTES + 10).collect();
+        chunk.append(&[2; 10]);
+        let [whole, slice] = slices.as_slice() else { panic!("{slices:?}") };
+        assert_eq!(whole.as_ptr(), chunk.as_slice().as_ptr(), "whole blocks are not copied");
         assert_eq!(slice.len(), BLOCK_BYTES);
         assert!((slice.as_ptr() as usize).is_multiple_of(BLOCK_BYTES));
         let bytes = slice.to_vec();

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
+use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_engine::boot::lock::{DirLocks, LockError};
+use millrace_engine::boot::lock::{DirLock, DirLocks, LockError};
 use millrace_engine::boot::{EngineSettings, ShardServer, start};
 use millrace_engine::io::Env;
 use millrace_engine::io::ring::RingEnv;
@@ -195,6 +196,31 @@ fn duplicate_log_dir_is_an_error_and_unusable_one_is_skipped() {
     assert_eq!(locks.failed_log_dirs, [1]);
     let locks = DirLocks::acquire(&[below]);
     assert!(matches!(locks, Err(LockError::Io { .. })), "{locks:?}");
+}
+
+/// When a process is killed, its descriptors are closed at once, and its io_uring instances only when their operations have completed.
+#[test]
+fn log_dir_stays_locked_until_the_last_ring_has_stopped() {
+    let dir = scratch("held");
+    let locks = DirLocks::acquire(std::slice::from_ref(&dir)).expect("it is not in use");
+    let lock_like_kafka = |file: &std::fs::File| {
+        rustix::fs::fcntl_lock(file, rustix::fs::FlockOperation::NonBlockingLockExclusive)
+    };
+    let settings = EngineSettings { lock_files: locks.files(), ..settings(&dir, 2) };
+    let serve = |_: ShardId| -> ShardServer<RingEnv> { Box::new(|_, _| Box::pin(async {})) };
+    let (running, stop, _) = start(settings, None, &|| false, serve).expect("the broker starts");
+    drop(locks);
+    let early = DirLock::acquire_within(&dir, Duration::from_millis(10));
+    assert!(matches!(early, Err(LockError::WritesInFlight { .. })), "{early:?}");
+    let file = std::fs::File::options().write(true).open(dir.join(".lock")).expect("it exists");
+    assert_eq!(lock_like_kafka(&file), Err(rustix::io::Errno::AGAIN));
+    std::thread::scope(|scope| {
+        let successor = scope.spawn(|| DirLock::acquire(&dir));
+        stop.shutdown.start();
+        running.join();
+        successor.join().expect("it does not panic").expect("the successor gets the lock");
+    });
+    assert_eq!(lock_like_kafka(&file), Ok(()));
 }
 
 /// The shards are already running when the registration fails. They must stop, so that the start returns.

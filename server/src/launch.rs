@@ -10,6 +10,7 @@ mod shard_server;
 mod termination;
 
 use std::io::{self, IsTerminal, Write};
+use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -150,8 +151,8 @@ fn print_config(config: &BrokerConfig) -> io::Result<()> {
 
 /// What the broker needs from the operating system before it reads its data.
 struct Resources {
-    /// Held until the shutdown has written its last file.
-    locks: DirLocks,
+    /// Held until the process has ended, because helper threads may still change files after the shards have stopped.
+    locks: ManuallyDrop<DirLocks>,
     addresses: Addresses,
     port_reservations: Vec<socket2::Socket>,
     admin_port: Option<AdminListener>,
@@ -161,7 +162,7 @@ struct Resources {
 impl Resources {
     fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
         check_io_uring_support().map_err(engine_error)?;
-        let locks = DirLocks::acquire(&config.log_dirs).map_err(engine_error)?;
+        let locks = ManuallyDrop::new(DirLocks::acquire(&config.log_dirs).map_err(engine_error)?);
         let (addresses, port_reservations) = reserve_addresses(config)?;
         Ok(Self {
             locks,
@@ -192,8 +193,8 @@ fn serve(
     server.admin_queue = admin_state.queue();
     let admin = admin_port.map(|port| port.serve(Arc::clone(&admin_state))).transpose();
     let admin = admin.map_err(engine_error)?;
-    let failed_log_dirs = locks.failed_log_dirs.clone();
-    let settings = EngineSettings { failed_log_dirs, ..server.engine_settings() };
+    let (failed_log_dirs, lock_files) = (locks.failed_log_dirs.clone(), locks.files());
+    let settings = EngineSettings { failed_log_dirs, lock_files, ..server.engine_settings() };
     let (shutdown, shutdown_request) = ControlledShutdown::new();
     let endpoints = settings.endpoints.clone();
     let member = server.cluster_member(endpoints, shutdown_request);
@@ -228,7 +229,6 @@ fn serve(
     drop(admin);
     repeated.end_interval();
     counters.iter().for_each(|counters| counters.log());
-    drop(locks);
     if has_failed { Err(LaunchError::Stopped) } else { listening }
 }
 

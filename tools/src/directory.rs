@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use millrace_engine::boot::lock::LockError;
+use millrace_engine::boot::lock::{LockError, shared_lock_hint};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, METADATA_TOPIC, PartitionDirectoryName,
@@ -231,9 +231,15 @@ pub(crate) fn with_path(path: &Path, error: &io::Error) -> io::Error {
 pub(crate) fn lock_error(error: &LockError) -> io::Error {
     io::Error::other(match error {
         LockError::InUse { path } => {
-            format!("{} is in use by a broker: stop it first", path.display())
+            format!(
+                "{} is in use by a broker: stop it first{}",
+                path.display(),
+                shared_lock_hint(path)
+            )
         }
-        LockError::SameDirectory { .. } | LockError::Io { .. } => error.to_string(),
+        LockError::WritesInFlight { .. }
+        | LockError::SameDirectory { .. }
+        | LockError::Io { .. } => error.to_string(),
     })
 }
 

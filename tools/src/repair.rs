@@ -42,8 +42,10 @@ pub struct Summary {
 /// # Errors
 /// If the directory is in use or cannot be read or written, or if writing to `out` fails.
 pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result<Summary> {
-    let dir = LogDirectory::read(path)?;
+    // Locking would create the directory if it is not a log directory. Until it is locked, a broker may still change it.
+    LogDirectory::read(path)?;
     let _lock = DirLock::acquire(path).map_err(|error| lock_error(&error))?;
+    let dir = LogDirectory::read(path)?;
     let redo = match dir.is_clean {
         true => Default::default(),
         false => wal::redo(&wal::read(&dir.wal_files), &dir),
@@ -106,12 +108,16 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
 /// trust them instead of reading the changed files.
 fn remove_segment_checkpoints(dir: &LogDirectory) -> io::Result<()> {
     for name in dir.other_files.iter().filter(|name| is_segment_checkpoints_file_name(name)) {
-        match fs::remove_file(dir.path.join(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
-        }
+        remove_if_present(&dir.path.join(name))?;
     }
     fs::File::open(&dir.path)?.sync_all()
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 fn find_corruption(
@@ -141,7 +147,9 @@ fn rewrite_segment(files: &PartitionFiles, found: &SegmentReport) -> io::Result<
         let index = |position| usize::try_from(position).unwrap_or(usize::MAX);
         original.get(index(from)..index(to).min(original.len())).unwrap_or_default()
     };
-    let mut file = fs::File::create(&temporary)?;
+    // A leftover may have another name, so it is not overwritten.
+    remove_if_present(&temporary)?;
+    let mut file = fs::File::create_new(&temporary)?;
     let mut from = 0;
     for range in &found.corrupt_ranges {
         file.write_all(part(from, range.position))?;

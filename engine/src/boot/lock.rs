@@ -1,16 +1,24 @@
 //! The lock file `.lock`, as in Kafka: one process at a time may use a log directory.
 
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
-use rustix::fs::{FlockOperation, fcntl_lock};
+use crate::io::ring::file_lock::{LockAttempt, try_lock};
 
-/// The lock on one log directory. It is released on drop.
+const LOCK_FILE: &str = ".lock";
+/// How long to wait for the disk operations of a process that has ended. Linux gives up on a disk command after 30 s by default.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The lock on one log directory. It is released on drop, or when the last shard that holds it has stopped.
 #[derive(Debug)]
 pub struct DirLock {
-    _file: File,
+    file: Arc<OwnedFd>,
 }
 
 /// A log directory cannot be locked.
@@ -19,9 +27,18 @@ pub enum LockError {
     /// Another process holds the lock.
     #[error(
         "log directory {} is in use by another broker, which holds the lock on its file .lock: stop that broker, \
-         or set log.dirs to another directory", path.display()
+         or set log.dirs to another directory{}", path.display(), shared_lock_hint(path)
     )]
     InUse {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The process that held the lock has ended, but its disk operations have not.
+    #[error(
+        "log directory {} is still being written by a broker that has ended, because the disk does not complete its \
+         operations: check the disk, then try again", path.display()
+    )]
+    WritesInFlight {
         /// The directory.
         path: PathBuf,
     },
@@ -46,6 +63,17 @@ pub enum LockError {
     },
 }
 
+/// The remedy for a directory that has the same lock file as another one, or nothing.
+#[must_use]
+pub fn shared_lock_hint(path: &Path) -> &'static str {
+    match std::fs::metadata(path.join(LOCK_FILE)) {
+        Ok(metadata) if metadata.nlink() > 1 => {
+            " (.lock has several names: if this directory is a copy made of hard links, delete .lock in the copy)"
+        }
+        _ => "",
+    }
+}
+
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -62,7 +90,7 @@ fn remedy(error: &io::Error) -> &'static str {
 /// The locks on all log directories.
 #[derive(Debug)]
 pub struct DirLocks {
-    _locks: Vec<DirLock>,
+    locks: Vec<DirLock>,
     /// Indexes of log directories that cannot be used.
     pub failed_log_dirs: Vec<usize>,
 }
@@ -95,7 +123,13 @@ impl DirLocks {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Self { _locks: locks, failed_log_dirs })
+        Ok(Self { locks, failed_log_dirs })
+    }
+
+    /// The locked files, for [`super::EngineSettings::lock_files`].
+    #[must_use]
+    pub fn files(&self) -> Vec<Arc<OwnedFd>> {
+        self.locks.iter().map(|lock| Arc::clone(&lock.file)).collect()
     }
 }
 
@@ -107,25 +141,45 @@ fn device_and_inode(path: &Path) -> Result<(u64, u64), LockError> {
 }
 
 impl DirLock {
-    /// Creates the directory if necessary and locks it.
+    /// Creates the directory if necessary and locks it. If a process that used it has just ended, waits until its writes are complete,
+    /// because they could overwrite newer ones.
     ///
     /// # Errors
     /// If another process holds the lock, or the directory cannot be created or written.
     pub fn acquire(path: &Path) -> Result<Self, LockError> {
+        Self::acquire_within(path, DRAIN_TIMEOUT)
+    }
+
+    /// Like [`DirLock::acquire`], with another limit for the wait.
+    ///
+    /// # Errors
+    /// See [`DirLock::acquire`].
+    pub fn acquire_within(path: &Path, timeout: Duration) -> Result<Self, LockError> {
         let failed = |source| LockError::Io { path: path.to_owned(), source };
         std::fs::create_dir_all(path).map_err(failed)?;
         let file = OpenOptions::new()
             .create(true)
             .truncate(false)
             .write(true)
-            .open(path.join(".lock"))
+            .open(path.join(LOCK_FILE))
             .map_err(failed)?;
-        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Self { _file: file }),
-            Err(rustix::io::Errno::ACCESS | rustix::io::Errno::AGAIN) => {
-                Err(LockError::InUse { path: path.to_owned() })
+        let mut waited = Duration::ZERO;
+        loop {
+            match try_lock(&file).map_err(failed)? {
+                LockAttempt::Acquired => return Ok(Self { file: Arc::new(file.into()) }),
+                LockAttempt::InUse => return Err(LockError::InUse { path: path.to_owned() }),
+                LockAttempt::Draining if waited >= timeout => {
+                    return Err(LockError::WritesInFlight { path: path.to_owned() });
+                }
+                LockAttempt::Draining => {}
             }
-            Err(errno) => Err(failed(errno.into())),
+            if waited.is_zero() {
+                tracing::info!(log_dir = %path.display(), timeout_s = timeout.as_secs(),
+                    "waiting for the disk operations of the broker that used this log directory before");
+            }
+            #[expect(clippy::disallowed_methods, reason = "no shard runs yet")]
+            std::thread::sleep(DRAIN_POLL_INTERVAL);
+            waited += DRAIN_POLL_INTERVAL;
         }
     }
 }

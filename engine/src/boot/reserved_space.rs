@@ -12,17 +12,19 @@ use crate::log::segment::OpenSegment;
 use crate::memory::align_up;
 use crate::shard::RecoveredState;
 use crate::storage::write::wal_file::is_reserve_file_name;
+use crate::storage::write::wal_file::is_temporary_wal_file_name;
 use crate::storage::write::wal_file::reserve_recovery_space;
 use crate::storage::write::wal_file::wal_file_name;
 use crate::types::ShardId;
 
-/// Frees the space that the previous start reserved.
+/// Frees the space that the previous start reserved, and that of WAL files which it did not complete.
 pub(super) async fn release_reserved_space<E: Env>(
     env: &E,
     log_dir: &Path,
     entries: &[DirEntry],
 ) -> Result<(), BootError> {
-    for entry in entries.iter().filter(|entry| is_reserve_file_name(&entry.name)) {
+    let is_unused = |name| is_reserve_file_name(name) || is_temporary_wal_file_name(name);
+    for entry in entries.iter().filter(|entry| is_unused(&entry.name)) {
         let path = entry.path.clone();
         env.remove_file(&path).await.map_err(|source| BootError::Io { path, source })?;
     }
@@ -69,6 +71,10 @@ pub(super) async fn reserve_after_metadata_log<E: Env>(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         opened => opened.map_err(io_error)?,
     };
+    if file.link_count().map_err(io_error)? > 1 {
+        // The first write copies the file, and reserves the space.
+        return Ok(());
+    }
     let len = align_up(active.bytes()) + METADATA_RESERVED_BYTES;
     match file.allocate(len).await {
         Ok(()) => active.allocated_bytes = len,

@@ -80,7 +80,9 @@ pub fn clean_shutdown_files(
 /// Replaces a file atomically and durably.
 fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
-    let mut file = File::create(&temporary)?;
+    // A leftover may have another name, so it is not overwritten. If it cannot be removed, the creation fails.
+    drop(fs::remove_file(&temporary));
+    let mut file = File::create_new(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, dir.join(name))?;

@@ -119,7 +119,7 @@ impl EngineHandle {
 /// # Errors
 /// If a thread cannot be started, or a log directory cannot be used. [`BootError::Stopped`] after `is_cancelled` returned true.
 pub fn start<S>(
-    settings: EngineSettings,
+    mut settings: EngineSettings,
     mut cluster: Option<ClusterMemberFactory>,
     is_cancelled: &dyn Fn() -> bool,
     serve: S,
@@ -130,6 +130,7 @@ where
     if usize::from(settings.shards) < settings.log_dirs.len() {
         return Err("there are more log directories than shards: raise millrace.shards".into());
     }
+    let lock_files = std::mem::take(&mut settings.lock_files);
     let settings = Arc::new(settings);
     let mut specs = Vec::new();
     for shard in 0..settings.shards {
@@ -137,6 +138,7 @@ where
         let mut spec = ShardSpec::new(shard, core)?;
         // Keep released memory while there is load: page faults cost far more than reuse.
         spec.pool_bytes_max = settings.per_shard(settings.pool_bytes);
+        spec.lock_files.clone_from(&lock_files);
         specs.push(spec);
     }
     let wakes: Vec<_> = specs.iter().map(|spec| spec.waker() as Arc<dyn Wake>).collect();
@@ -412,6 +414,11 @@ async fn open_metadata_log<E: Env>(
         copy: None,
     };
     let mut recovered = recover_metadata_log(storage, open).await?;
+    // Topics must be deletable on a full disk, which takes a write to the last block of this log.
+    if let Err(error) = env.disable_copy_on_write(&dir).await {
+        tracing::warn!(dir = %dir.display(), %error,
+            "cannot disable copy-on-write for the metadata log: deleting topics may fail while the disk is full");
+    }
     let loaded = load_metadata_log(env, storage, &dir, &recovered).await?;
     let unsupported = bootstrap::unsupported_features(&loaded.image);
     if !unsupported.is_empty() {

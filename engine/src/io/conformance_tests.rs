@@ -96,6 +96,13 @@ async fn scenario(env: impl Env, root: PathBuf) -> String {
     record("rename", outcome(env.rename(&at("a/f"), &at("a/g")).await));
     record("rename over", outcome(env.rename(&at("a/s"), &at("a/g")).await));
     record("open handle of a replaced file", format!("{:?}", file.size().await));
+    record("names of a replaced file", format!("{:?}", file.link_count()));
+    let renamed = env.open(&at("a/g"), OpenMode::ReadOnly).await.unwrap();
+    record("names of a renamed file", format!("{:?}", renamed.link_count()));
+    env.write_file_atomically(&at("a/g.tmp"), Bytes::from("leftover")).await.unwrap();
+    let leftover = env.open(&at("a/g.tmp"), OpenMode::ReadOnly).await.unwrap();
+    env.write_file_atomically(&at("a/g"), Bytes::from("new")).await.unwrap();
+    assert_eq!(leftover.size().await.unwrap(), 8, "a leftover is removed, not overwritten");
     record("rename onto a directory", outcome(env.rename(&at("a/g"), &at("a/b")).await));
     record("rename a directory", outcome(env.rename(&at("a"), &at("c")).await));
     record("rename into itself", outcome(env.rename(&at("c"), &at("c/b/d")).await));
@@ -134,5 +141,5 @@ fn simulated_and_real_disk_behave_identically() {
     Runtime::start(vec![(ShardSpec::new(0, None).unwrap(), main)]).unwrap().join();
     std::fs::remove_dir_all(&root).unwrap();
     assert_eq!(simulated, result.recv().unwrap());
-    assert_eq!(simulated.lines().count(), 45);
+    assert_eq!(simulated.lines().count(), 47);
 }

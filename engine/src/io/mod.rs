@@ -103,6 +103,11 @@ pub trait Env: Network + Clone + 'static {
     ) -> impl Future<Output = io::Result<()>>;
     /// Creates a directory and missing parents, durably. Succeeds if it exists already.
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
+    /// Asks btrfs to overwrite the files that are created in a directory from now on in place, which needs no free space. Other file
+    /// systems do that anyway, or cannot.
+    fn disable_copy_on_write(&self, _dir: &Path) -> impl Future<Output = io::Result<()>> {
+        async { Ok(()) }
+    }
     /// Returns the entries of a directory, sorted by name.
     fn list_dir(&self, path: &Path) -> impl Future<Output = io::Result<Vec<DirEntry>>>;
     /// Removes a file.
@@ -159,6 +164,11 @@ pub trait File: Clone + 'static {
     fn truncate(&self, len: u64) -> impl Future<Output = io::Result<()>>;
     /// Returns the file's length in bytes.
     fn size(&self) -> impl Future<Output = io::Result<u64>>;
+    /// Returns how many names the file has. A file with more than one must not be changed.
+    ///
+    /// # Errors
+    /// The system's error.
+    fn link_count(&self) -> io::Result<u64>;
     /// Returns when the file was last modified, in milliseconds since the Unix epoch.
     fn modified_ms(&self) -> impl Future<Output = io::Result<TimestampMs>>;
     /// Returns a position after which the file contains only zeros, such as the end of the last extent with

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
@@ -34,6 +35,8 @@ pub struct ShardSpec {
     pub ring: RingOptions,
     /// Free memory that the shard's pool keeps for reuse, in bytes.
     pub pool_bytes_max: usize,
+    /// Locked files that have to stay open as long as any operation of the shard is in flight.
+    pub lock_files: Vec<Arc<OwnedFd>>,
     waker: Arc<RingWaker>,
 }
 
@@ -49,6 +52,7 @@ impl ShardSpec {
             core,
             ring: RingOptions::default(),
             pool_bytes_max: 64 << 20,
+            lock_files: Vec::new(),
             waker: Arc::new(RingWaker::new()?),
         })
     }
@@ -85,7 +89,7 @@ impl Runtime {
             let shard = spec.shard;
             let thread = thread::Builder::new()
                 .name(format!("shard-{shard}"))
-                .spawn(move || run_shard(&spec, main, &started))
+                .spawn(move || run_shard(spec, main, &started))
                 .map_err(|source| StartError::System { shard, source })?;
             match report.recv() {
                 Ok(result) => result?,
@@ -129,17 +133,20 @@ fn build_executor(spec: &ShardSpec) -> Result<LocalExecutor, StartError> {
 fn build_env(spec: &ShardSpec) -> Result<RingEnv, StartError> {
     let ring = Ring::new(spec.ring, spec.waker())
         .map_err(|source| StartError::from_ring_setup(spec.shard, source))?;
+    ring.hold_files(&spec.lock_files)
+        .map_err(|source| StartError::System { shard: spec.shard, source })?;
     let pool = Pool::new(spec.pool_bytes_max);
     Ok(RingEnv::new(spec.shard, ring, pool))
 }
 
 /// The body of a shard's thread. Reports through `started` whether the shard could start.
-fn run_shard<M, F>(spec: &ShardSpec, main: M, started: &Sender<Result<(), StartError>>)
+fn run_shard<M, F>(spec: ShardSpec, main: M, started: &Sender<Result<(), StartError>>)
 where
     M: FnOnce(RingEnv) -> F + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let built = build_executor(spec).and_then(|executor| Ok((executor, build_env(spec)?)));
+    let built = build_executor(&spec).and_then(|executor| Ok((executor, build_env(&spec)?)));
+    drop(spec);
     let (executor, env) = match built {
         Ok(built) => built,
         Err(error) => {

@@ -70,6 +70,8 @@ pub struct OpenSegment {
     pub scheduled: u64,
     /// Offset of the first batch at or after `scheduled`.
     pub scheduled_offset: Offset,
+    /// Position up to which scheduled bytes may be missing in the write-ahead log, because it had no space for them.
+    pub unlogged: u64,
     /// Length of the segment file. What follows `written` is reserved space, not content.
     pub allocated_bytes: u64,
     /// Whether a write to the segment file is running; there is never more than one, so that an
@@ -104,6 +106,7 @@ impl OpenSegment {
             written_offset: base_offset,
             scheduled: 0,
             scheduled_offset: base_offset,
+            unlogged: 0,
             allocated_bytes: 0,
             is_writing: false,
             max_timestamp: -1,
@@ -138,6 +141,7 @@ impl OpenSegment {
             written_offset: next_offset,
             scheduled: end,
             scheduled_offset: next_offset,
+            unlogged: 0,
             allocated_bytes: end,
             is_writing: false,
             max_timestamp,

@@ -225,20 +225,21 @@ impl Tail {
     ///
     /// # Panics
     /// If the range is not in memory.
-    pub fn aligned_slices(&mut self, from: u64, to: u64) -> (u64, Vec<AlignedSlice>) {
+    #[must_use]
+    pub fn aligned_slices(&self, from: u64, to: u64) -> (u64, Vec<AlignedSlice>) {
         assert!(to <= self.end);
         assert!(from >= self.chunks_start, "the range is in memory");
         let chunks_start = self.chunks_start;
         let first = index((from - chunks_start) / CHUNK_BYTES as u64);
         let mut pieces = Vec::new();
-        for (i, chunk) in self.chunks.iter_mut().enumerate().skip(first) {
+        for (i, chunk) in self.chunks.iter().enumerate().skip(first) {
             let start = chunks_start + (i * CHUNK_BYTES) as u64;
             if start >= to {
                 break;
             }
             let begin = index(from.max(start) - start);
             let end = index(to.min(start + CHUNK_BYTES as u64) - start);
-            pieces.push(chunk.aligned_slice(begin..end));
+            pieces.extend(chunk.aligned_slices(begin..end));
         }
         (align_down(from), pieces)
     }

@@ -102,12 +102,13 @@ impl<W> Partition<W> {
         let is_rolling = self.open.len() > 1 && self.has_unscheduled_closing();
         let is_separate = bytes + self.scheduled_bytes() >= DIRECT_APPEND_BYTES_MAX;
         let is_direct = bytes >= direct_bytes && (can_join || is_separate);
-        if (is_direct || is_rolling) && self.can_write() {
+        let needs_segments = is_rolling || self.has_unlogged_records();
+        if (is_direct || needs_segments) && self.can_write() {
             return CommitPlan::Segments(self.commit_to_segments());
         }
         // Records that follow a running write to the segment must not become durable before it, or recovery would
         // find a gap.
-        if is_rolling || self.is_committing || !can_join || bytes > WAL_ENTRY_BYTES_MAX / 2 {
+        if needs_segments || self.is_committing || !can_join || bytes > WAL_ENTRY_BYTES_MAX / 2 {
             return CommitPlan::Later;
         }
         let active = self.active_mut();
@@ -140,6 +141,20 @@ impl<W> Partition<W> {
         assert_eq!(active.base_offset, range.segment);
         assert_eq!(active.scheduled, range.to);
         active.schedule(range.from, range.from_offset);
+    }
+
+    /// The write-ahead log could not take what was scheduled. It has to be in the segment files before the log takes later records, or
+    /// recovery would find a gap.
+    pub fn wal_write_failed(&mut self) {
+        for segment in &mut self.open {
+            segment.unlogged = segment.scheduled;
+        }
+    }
+
+    /// Whether scheduled records can only become durable in the segment files. See [`Partition::wal_write_failed`].
+    #[must_use]
+    pub fn has_unlogged_records(&self) -> bool {
+        self.open.iter().any(|segment| segment.written < segment.unlogged)
     }
 
     /// Schedules everything that was appended, to be committed directly in the segment files.

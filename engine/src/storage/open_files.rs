@@ -1,6 +1,6 @@
 //! Open segment and WAL files, shared by the storage jobs of a shard.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -28,11 +28,17 @@ enum FileKey {
 pub struct OpenFiles<E: Env> {
     env: E,
     cache: Rc<RefCell<LruCache<FileKey, E::File>>>,
+    /// Counts evictions of segments. A file that was being opened during one may have been replaced, and must not be cached.
+    evictions: Cell<u64>,
 }
 
 impl<E: Env> OpenFiles<E> {
     pub fn new(env: E) -> Self {
-        Self { env, cache: Rc::new(RefCell::new(LruCache::new(OPEN_FILES_MAX))) }
+        Self {
+            env,
+            cache: Rc::new(RefCell::new(LruCache::new(OPEN_FILES_MAX))),
+            evictions: Cell::new(0),
+        }
     }
 
     fn cached(&self, key: FileKey) -> Option<E::File> {
@@ -54,12 +60,15 @@ impl<E: Env> OpenFiles<E> {
         if let Some(file) = self.cached(key) {
             return Ok(Some(file));
         }
+        let evictions = self.evictions.get();
         for state in [FileState::Live, FileState::Deleted] {
             let name = LogFileName { offset: base, kind: FileKind::Log, state };
             let path = dir.path.join(name.to_string());
             match self.env.open(&path, OpenMode::ReadWrite).await {
                 Ok(file) => {
-                    self.insert(key, &file);
+                    if self.evictions.get() == evictions {
+                        self.insert(key, &file);
+                    }
                     return Ok(Some(file));
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -131,7 +140,12 @@ impl<E: Env> OpenFiles<E> {
         Ok(opened)
     }
 
+    pub fn evict_wal_file(&self, file: WalFileId) {
+        self.cache.borrow_mut().remove(&FileKey::Wal(file));
+    }
+
     pub fn evict_segment(&self, dir: &PartitionDir, base: Offset) {
+        self.evictions.update(|count| count + 1);
         self.cache.borrow_mut().remove(&FileKey::Segment(dir.incarnation, base));
     }
 

@@ -137,10 +137,7 @@ impl Wal {
             return Some(position);
         }
         let file = self.free_files.pop_front()?;
-        if let Some(full) = self.active_file.take() {
-            self.full_files.insert(full.sequence, full.file);
-            self.recycle_files();
-        }
+        self.end_file();
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         let position = BLOCK_BYTES as u64 + bytes;
@@ -152,6 +149,14 @@ impl Wal {
             entry_sequence: 0,
             begins_file: true,
         })
+    }
+
+    /// Ends the file in use, so that the next entry starts another one.
+    pub fn end_file(&mut self) {
+        if let Some(full) = self.active_file.take() {
+            self.full_files.insert(full.sequence, full.file);
+            self.recycle_files();
+        }
     }
 
     /// Pins the file with this sequence until the segments of `partition` contain everything before `end`.

@@ -1,6 +1,7 @@
 //! Brokers on a full or stalled disk: reads and deletions still work, and appends resume by themselves.
 
 use std::cell::Cell;
+use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::TopicId;
 
 use crate::broker::harness::{
-    SimClient, append, create_topic, delete_topic, partition, read_all, start, with_broker,
+    LOG_DIR, SimClient, append, create_topic, delete_topic, partition, read_all, start, with_broker,
 };
 
 const CAPACITY: u64 = 80 << 20;
@@ -165,6 +166,88 @@ fn all_topics_resume_when_space_for_their_pending_records_is_freed() {
             }
         });
     }
+}
+
+/// Even the write-ahead log cannot be overwritten then.
+#[test]
+fn appends_resume_after_a_copy_on_write_disk_was_full() {
+    let sim = Rc::new(Sim::new(50));
+    sim.copy_on_write();
+    let world = Rc::clone(&sim);
+    let end = with_broker(&sim, |client| async move {
+        create_topic(&client, "t").await;
+        for _ in 0..3 {
+            client.env().sleep_until(client.env().now().plus_ms(1_500)).await;
+            append(&client, "t", 100).await.expect("the disk has space");
+            world.set_disk_capacity(Some(0));
+            append_until_full_concurrently(&client, &vec!["t".to_owned(); 3], 100).await;
+            client.env().sleep_until(client.env().now().plus_ms(2_500)).await;
+            world.set_disk_capacity(None);
+            await_append(&client, "t").await;
+        }
+        append(&client, "t", 100).await.expect("the disk has space") + 1
+    });
+    sim.power_cut();
+    with_broker(&sim, move |client| async move { read_all(&client, "t", end).await });
+}
+
+/// The failed entry may be torn, and a slow write to the segment, which does not include its records, ends after it.
+#[test]
+fn records_for_which_the_wal_has_no_space_are_committed_in_their_segment() {
+    for (seed, kind) in [(51, OpKind::Write), (52, OpKind::Sync), (53, OpKind::Write)] {
+        let sim = Rc::new(Sim::new(seed));
+        let world = Rc::clone(&sim);
+        let end = with_broker(&sim, move |client| async move {
+            create_topic(&client, "t").await;
+            create_topic(&client, "other").await;
+            client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+            let stall = Fault::Stall(3_000_000_000);
+            world.add_fault(FaultRule::Next(OpKind::Write, "t-0/0".to_owned(), stall));
+            while world.triggered_faults().is_empty() {
+                append(&client, "t", 10_000).await.expect("the disk has space");
+            }
+            world.add_fault(FaultRule::Next(kind, "millrace-wal-".to_owned(), Fault::NoSpace));
+            let after_the_gap = async {
+                // The write-ahead log is in use again by then.
+                client.env().sleep_until(client.env().now().plus_ms(1_500)).await;
+                let offset = append(&client, "t", 100).await.expect("the segment has space");
+                append(&client, "other", 100).await.expect("the disk has space");
+                offset + 1
+            };
+            let unlogged = async {
+                append(&client, "t", 10_000).await.expect("the segment has space");
+                future::pending().await
+            };
+            future::or(after_the_gap, unlogged).await
+        });
+        assert_eq!(sim.triggered_faults().len(), 2);
+        sim.power_cut();
+        with_broker(&sim, move |client| async move {
+            read_all(&client, "t", end).await;
+            read_all(&client, "other", 1).await;
+        });
+    }
+}
+
+#[test]
+fn segments_are_still_deleted_after_a_directory_flush_found_the_disk_full() {
+    let sim = Rc::new(Sim::new(54));
+    let world = Rc::clone(&sim);
+    with_broker(&sim, |client| async move {
+        create_topic(&client, "t").await;
+        for _ in 0..9 {
+            append(&client, "t", 1_000_000).await.expect("the disk has space");
+        }
+        client.env().sleep_until(client.env().now().plus_ms(2 * IDLE_MS)).await;
+        for _ in 0..2 {
+            world.add_fault(FaultRule::Next(OpKind::SyncDir, "t-0".to_owned(), Fault::NoSpace));
+        }
+        delete_records(&client, "t", 8).await;
+        client.env().sleep_until(client.env().now().plus_ms(400_000)).await;
+        let files = client.env().list_dir(&Path::new(LOG_DIR).join("t-0")).await.unwrap();
+        let logs: Vec<_> = files.iter().filter(|file| file.name.contains(".log")).collect();
+        assert_eq!((logs.len(), world.triggered_faults().len()), (1, 2), "{logs:?}");
+    });
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 mod checkpoints;
 mod full_disk;
+mod hard_links;
 mod harness;
 mod log_dir_moves;
 mod log_dirs;

@@ -37,6 +37,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         rack: config.rack.clone(),
         log_dirs: config.log_dirs.clone(),
         failed_log_dirs: Vec::new(),
+        lock_files: Vec::new(),
         shards: millrace.shards,
         cores: shard_cores(config),
         memory_bytes: bytes(

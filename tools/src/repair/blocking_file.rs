@@ -65,6 +65,10 @@ impl File for BlockingFile {
         Ok(self.0.metadata()?.len())
     }
 
+    fn link_count(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.nlink())
+    }
+
     async fn modified_ms(&self) -> io::Result<TimestampMs> {
         let metadata = self.0.metadata()?;
         Ok(metadata.mtime() * 1_000 + metadata.mtime_nsec() / 1_000_000)

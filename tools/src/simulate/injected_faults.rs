@@ -55,6 +55,7 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::DropLastPartialBlock
         | InjectedFault::IgnoreLeaderEpoch
         | InjectedFault::ReorderWhileOpening
+        | InjectedFault::ReleaseLockEarly
         | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
         InjectedFault::KeepDivergingRecords
         | InjectedFault::ReplicateBeforeFlush

@@ -35,8 +35,8 @@ const LOCK_FILE: &str = ".lock";
 /// If the directory is in use or cannot be read, or if writing to `out` fails. Problems *in* the
 /// directory are not errors. They are part of the summary.
 pub fn verify(path: &Path, deep: bool, out: &mut dyn Write) -> io::Result<Summary> {
-    let dir = LogDirectory::read(path)?;
     let _lock = lock(path)?;
+    let dir = LogDirectory::read(path)?;
     let mut report = Report::new(out);
     let stopped = if dir.is_clean { "stopped cleanly" } else { "not stopped cleanly" };
     report.print_line(&format!(
@@ -86,11 +86,9 @@ pub(crate) fn lock(path: &Path) -> io::Result<Option<DirLock>> {
     }
     match DirLock::acquire(path) {
         Ok(lock) => Ok(Some(lock)),
-        Err(error @ (LockError::InUse { .. } | LockError::SameDirectory { .. })) => {
-            Err(lock_error(&error))
-        }
         // A read-only copy is not in use by a broker.
         Err(LockError::Io { .. }) => Ok(None),
+        Err(error) => Err(lock_error(&error)),
     }
 }
 

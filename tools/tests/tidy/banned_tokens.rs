@@ -103,7 +103,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["thread", "::", "sleep"],
         scope: BROKER,
-        except: &[LAUNCH],
+        except: &[LAUNCH, LOCK],
         instead: TIME,
     },
     BannedTokens {

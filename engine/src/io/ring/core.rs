@@ -10,7 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::RawFd;
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -148,6 +148,19 @@ impl Ring {
             stopping: Cell::new(false),
             can_truncate,
         })))
+    }
+
+    /// Keeps files open, and with them their locks, until [`Ring::stop`]. If the process ends before that, the kernel closes them after
+    /// the last operation of this io_uring has completed. May be called once.
+    ///
+    /// # Errors
+    /// The error of registering the files.
+    pub(crate) fn hold_files(&self, files: &[Arc<OwnedFd>]) -> io::Result<()> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        let fds: Vec<RawFd> = files.iter().map(AsRawFd::as_raw_fd).collect();
+        self.0.state.borrow().queues.submitter().register_files(&fds)
     }
 
     pub(super) fn buffers(&self) -> &BufferRing {
@@ -421,7 +434,12 @@ impl Ring {
         }
         // The timers' wakers keep tasks alive, and the tasks keep the ring alive.
         self.0.timers.clear();
-        Ok(())
+        // The kernel destroys an io_uring in the background, so its files would stay locked for a moment after a clean shutdown.
+        match self.0.state.borrow().queues.submitter().unregister_files() {
+            // It holds none.
+            Err(error) if error.raw_os_error() == Some(libc::ENXIO) => Ok(()),
+            unregistered => unregistered,
+        }
     }
 }
 

@@ -151,6 +151,10 @@ impl Env for RingEnv {
         self.0.file_system.create_dir(path).await
     }
 
+    async fn disable_copy_on_write(&self, dir: &Path) -> io::Result<()> {
+        self.0.file_system.disable_copy_on_write(dir).await
+    }
+
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         self.0.file_system.list_dir(path).await
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use io_uring::opcode;
 use io_uring::types::{Fd, FsyncFlags};
-use rustix::fs::{SeekFrom, seek};
+use rustix::fs::{AtFlags, SeekFrom, StatxFlags, seek, statx};
 use rustix::io::Errno;
 
 use super::blocking::BlockingThread;
@@ -101,8 +101,7 @@ impl RingFile {
                 entry.offset(position).rw_flags(flags).build()
             }
         };
-        // SAFETY: the array is on the heap, and each `AlignedSlice` keeps its memory alive and unchanged,
-        // except for bytes after its content, which may be written while the kernel reads the last block.
+        // SAFETY: the array is on the heap, and each `AlignedSlice` keeps its memory alive and unchanged.
         unsafe { self.0.ring.start(entry, payload) }
     }
 
@@ -236,6 +235,11 @@ impl File for RingFile {
     async fn size(&self) -> io::Result<u64> {
         // Does not block: the inode of an open file is in memory.
         Ok(self.file().metadata()?.len())
+    }
+
+    fn link_count(&self) -> io::Result<u64> {
+        // Not `fstat`: once the modification time has been read, Linux 6.13 updates it with the next write, however soon that is.
+        Ok(statx(self.file(), c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK)?.stx_nlink.into())
     }
 
     async fn modified_ms(&self) -> io::Result<TimestampMs> {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use io_uring::opcode;
 use io_uring::types::{Fd, FsyncFlags};
+use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::blocking::BlockingThread;
 use super::core::Ring;
@@ -179,8 +180,15 @@ impl FileSystem {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
-        let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_TRUNC;
-        let file = self.open_raw(&temporary, flags).await?;
+        let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_EXCL;
+        let file = match self.open_raw(&temporary, flags).await {
+            // A leftover may have another name, so it is not overwritten.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                self.remove_file(&temporary).await?;
+                self.open_raw(&temporary, flags).await?
+            }
+            created => created?,
+        };
         let mut total = 0;
         while total < content.len() {
             let rest = content.get(total..).unwrap_or_default();
@@ -252,6 +260,21 @@ impl FileSystem {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Does what `chattr +C` does to a directory, if it is on btrfs.
+    ///
+    /// # Errors
+    /// The system's error.
+    pub async fn disable_copy_on_write(&self, dir: &Path) -> io::Result<()> {
+        let dir = self.open_raw(dir, libc::O_RDONLY | libc::O_DIRECTORY).await?;
+        let set_flag = move || {
+            if fstatfs(&dir)?.f_type == libc::BTRFS_SUPER_MAGIC {
+                ioctl_setflags(&dir, ioctl_getflags(&dir)? | IFlags::NOCOW)?;
+            }
+            Ok(())
+        };
+        self.blocking.run(set_flag).await?
     }
 
     /// Returns the entries of a directory, sorted by name.

@@ -5,7 +5,7 @@
 //!   waking the shard from other threads.
 //! * `core`: operations in flight and their waiting tasks; `op`: one operation as a future.
 //! * `listener`, `stream` (with `receive` and `send`): TCP. `file_system`, `file`: disk. `blocking`: system
-//!   calls without an io_uring operation. `sys`: direct system calls.
+//!   calls without an io_uring operation. `sys`: direct system calls. `file_lock`: locks that outlast all operations.
 //! * `reactor`: the task that submits operations, delivers completions and sleeps. Other tasks only queue
 //!   operations; the reactor submits those of one event-loop iteration with a single system call.
 //! * `env`, `network`: the `Env` that the rest of the engine uses.
@@ -18,6 +18,7 @@ mod buffers;
 mod core;
 mod env;
 mod file;
+pub(crate) mod file_lock;
 mod file_system;
 mod listener;
 mod network;

@@ -118,6 +118,8 @@ pub(super) struct Disk {
     pub version: u64,
     /// The maximum total size of all files in bytes.
     pub capacity: Option<u64>,
+    /// Whether overwriting needs free space, too.
+    pub copies_on_write: bool,
 }
 
 pub(super) fn os_error(code: i32) -> io::Error {
@@ -139,6 +141,7 @@ impl Disk {
             next_id: 0,
             version: 0,
             capacity: None,
+            copies_on_write: false,
         }
     }
 
@@ -193,15 +196,14 @@ impl Disk {
         }
     }
 
-    /// Opens a file. `create` is `None` to open an existing file only; otherwise the file is created if it
-    /// is missing, and `Some(false)` is an error if it exists.
-    pub(super) fn open(&mut self, path: &Path, create: Option<bool>) -> io::Result<Inode> {
+    /// Opens an existing file, or with `create` a new one.
+    pub(super) fn open(&mut self, path: &Path, create: bool) -> io::Result<Inode> {
         let inode = match (self.live.get(path), create) {
             (Some(Node::Dir), _) => return Err(os_error(libc::EISDIR)),
-            (Some(Node::File(_)), Some(false)) => return Err(os_error(libc::EEXIST)),
+            (Some(Node::File(_)), true) => return Err(os_error(libc::EEXIST)),
             (Some(Node::File(inode)), _) => inode,
-            (None, None) => return Err(os_error(libc::ENOENT)),
-            (None, Some(_)) => {
+            (None, false) => return Err(os_error(libc::ENOENT)),
+            (None, true) => {
                 let dir = parent_dir(path);
                 self.check_dir(&dir)?;
                 let inode = self.allocate_id();
@@ -305,6 +307,19 @@ impl Disk {
         Ok(())
     }
 
+    /// Gives everything below `from` a second, durable name below `to`.
+    pub(super) fn link_tree(&mut self, from: &Path, to: &Path) {
+        let below = self.live.descendants(from).map(|(name, node)| (rebased(name, from, to), node));
+        for (name, node) in below.chain([(to.to_owned(), Node::Dir)]).collect::<Vec<_>>() {
+            self.live.insert(&name, node);
+            self.durable.insert(&name, node);
+        }
+    }
+
+    pub(super) fn link_count(&self, inode: Inode) -> u64 {
+        self.live.link_count(inode)
+    }
+
     /// Completes a flush of a directory. `mark` is the last change id when it started.
     pub(super) fn sync_dir(&mut self, path: &Path, mark: u64) -> io::Result<()> {
         self.check_dir(path)?;
@@ -354,12 +369,14 @@ impl Disk {
         let Some(capacity) = self.capacity else { return Ok(()) };
         let Some(file) = self.files.get(&inode) else { return Ok(()) };
         let len = file.live.len();
-        let growth = edit.len_after(len).saturating_sub(len);
-        let linked: BTreeSet<&Node> = self.live.nodes().collect();
+        let growth = match edit {
+            Edit::Write(_, bytes) if self.copies_on_write => bytes.len() as u64,
+            _ => edit.len_after(len).saturating_sub(len),
+        };
         let used: u64 = self
             .files
             .iter()
-            .filter(|(inode, file)| file.handles > 0 || linked.contains(&Node::File(**inode)))
+            .filter(|(inode, file)| file.handles > 0 || self.link_count(**inode) > 0)
             .map(|(_, file)| file.live.len())
             .sum();
         if growth > 0 && used + growth > capacity { Err(os_error(libc::ENOSPC)) } else { Ok(()) }

@@ -245,7 +245,14 @@ impl File for SimFile {
         if bytes.is_empty() {
             return Ok(());
         }
-        self.submit_edit(OpKind::Write, Edit::Write(position, Bytes::from(bytes))).await
+        let mut submitted = Bytes::from(bytes);
+        let result =
+            self.submit_edit(OpKind::Write, Edit::Write(position, submitted.clone())).await;
+        for slice in &slices {
+            let is_stable = submitted.split_to(slice.len()) == slice.to_vec();
+            assert!(is_stable, "memory has changed while it was written to disk");
+        }
+        result
     }
 
     async fn sync_data(&self) -> io::Result<()> {
@@ -276,6 +283,10 @@ impl File for SimFile {
         self.handle.world.disk.borrow_mut().size(self.handle.inode)
     }
 
+    fn link_count(&self) -> io::Result<u64> {
+        Ok(self.handle.world.disk.borrow().link_count(self.handle.inode))
+    }
+
     async fn modified_ms(&self) -> io::Result<TimestampMs> {
         self.handle.world.disk.borrow_mut().modified_ms(self.handle.inode)
     }
@@ -286,12 +297,7 @@ impl File for SimFile {
 }
 
 impl SimEnv {
-    async fn open_file(
-        &self,
-        path: &Path,
-        create: Option<bool>,
-        writable: bool,
-    ) -> io::Result<SimFile> {
+    async fn open_file(&self, path: &Path, create: bool, writable: bool) -> io::Result<SimFile> {
         let shared_world = Rc::clone(&self.world);
         let incarnation = self.world.incarnation.get();
         // The handle is created with the file, which is thus closed if the future has been dropped.
@@ -399,15 +405,15 @@ impl Env for SimEnv {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<SimFile> {
         let (create, writable) = match mode {
-            OpenMode::ReadWrite => (None, true),
-            OpenMode::CreateNew => (Some(false), true),
-            OpenMode::ReadOnly => (None, false),
+            OpenMode::ReadWrite => (false, true),
+            OpenMode::CreateNew => (true, true),
+            OpenMode::ReadOnly => (false, false),
         };
         self.open_file(path, create, writable).await
     }
 
     async fn read_file(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-        let file = self.open_file(path, None, false).await?;
+        let file = self.open_file(path, false, false).await?;
         let too_large = || io::Error::new(io::ErrorKind::InvalidData, "the file is too large");
         let size = usize::try_from(file.size().await?).map_err(|_| too_large())?;
         if size > bytes_max {
@@ -420,8 +426,13 @@ impl Env for SimEnv {
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(".tmp");
         let temporary = PathBuf::from(temporary);
-        let file = self.open_file(&temporary, Some(true), true).await?;
-        file.submit_edit(OpKind::Truncate, Edit::Truncate(0)).await?;
+        let file = match self.open_file(&temporary, true, true).await {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                self.remove_file(&temporary).await?;
+                self.open_file(&temporary, true, true).await?
+            }
+            created => created?,
+        };
         file.submit_edit(OpKind::Write, Edit::Write(0, bytes)).await?;
         file.sync_data().await?;
         self.rename(&temporary, path).await?;

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::net::IpAddr;
+use std::path::Path;
 use std::rc::Rc;
 
 use super::disk::Disk;
@@ -131,6 +132,16 @@ impl Sim {
         self.world.disk.borrow_mut().capacity = bytes;
     }
 
+    /// Makes every write need free space, also one that overwrites, as on btrfs.
+    pub fn copy_on_write(&self) {
+        self.world.disk.borrow_mut().copies_on_write = true;
+    }
+
+    /// Copies a directory with everything below it as hard links, like `cp -al`, in an instant and durably.
+    pub fn link_tree(&self, from: &Path, to: &Path) {
+        self.world.disk.borrow_mut().link_tree(from, to);
+    }
+
     /// Runs all tasks until `future` completes, and returns its output.
     ///
     /// # Errors
@@ -186,10 +197,15 @@ impl Sim {
         self.world.wall_adjustment_ms.set(self.world.wall_adjustment_ms.get() + ms);
     }
 
-    /// Kills the process, as SIGKILL does. Disk operations in flight still complete.
+    /// Kills the process, as SIGKILL does. Disk operations in flight still complete, before the next process starts: that one waits for
+    /// the lock on its log directories, which lasts as long as they do.
     pub fn kill(&self) {
-        self.world.complete_all();
-        self.world.abort_tasks();
+        if inject_fault!(ReleaseLockEarly) {
+            self.world.abort_tasks_before_operations();
+        } else {
+            self.world.complete_all();
+            self.world.abort_tasks();
+        }
         self.world.disk.borrow_mut().close_all_handles();
         self.world.trace(&[3]);
     }

@@ -16,32 +16,49 @@ pub(super) enum Node {
 
 /// All directories and files by absolute path, in byte order.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Namespace(BTreeMap<OsString, Node>);
+pub(super) struct Namespace {
+    nodes: BTreeMap<OsString, Node>,
+    /// The number of names of each file that has any.
+    link_counts: BTreeMap<Inode, u64>,
+}
 
 impl Namespace {
     /// Creates a tree that contains only the root.
     pub(super) fn new() -> Self {
-        Self(BTreeMap::from([(OsString::from("/"), Node::Dir)]))
+        Self { nodes: BTreeMap::from([(OsString::from("/"), Node::Dir)]), ..Self::default() }
     }
 
     pub(super) fn get(&self, path: &Path) -> Option<Node> {
-        self.0.get(path.as_os_str()).copied()
+        self.nodes.get(path.as_os_str()).copied()
     }
 
     pub(super) fn insert(&mut self, path: &Path, node: Node) {
-        self.0.insert(path.as_os_str().to_owned(), node);
+        self.remove(path);
+        self.nodes.insert(path.as_os_str().to_owned(), node);
+        if let Node::File(inode) = node {
+            *self.link_counts.entry(inode).or_default() += 1;
+        }
     }
 
     pub(super) fn remove(&mut self, path: &Path) {
-        self.0.remove(path.as_os_str());
+        if let Some(Node::File(inode)) = self.nodes.remove(path.as_os_str()) {
+            match self.link_count(inode) {
+                1 => self.link_counts.remove(&inode),
+                count => self.link_counts.insert(inode, count - 1),
+            };
+        }
+    }
+
+    pub(super) fn link_count(&self, inode: Inode) -> u64 {
+        self.link_counts.get(&inode).copied().unwrap_or_default()
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.nodes.len()
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.0.values()
+        self.nodes.values()
     }
 
     /// Everything below a directory. Each directory comes before its entries.
@@ -51,7 +68,7 @@ impl Namespace {
             prefix.push("/");
         }
         let bounds = (Bound::Included(prefix.as_os_str()), Bound::Unbounded);
-        let candidates = self.0.range::<OsStr, _>(bounds);
+        let candidates = self.nodes.range::<OsStr, _>(bounds);
         let is_below =
             move |name: &OsStr| name.as_encoded_bytes().starts_with(prefix.as_encoded_bytes());
         let below = candidates.take_while(move |(name, _)| is_below(name));
@@ -60,9 +77,12 @@ impl Namespace {
 
     /// Removes everything whose directory is missing.
     pub(super) fn prune(&mut self) {
-        let all = self.clone();
-        let is_dir = |path: &Path| all.get(path) == Some(Node::Dir);
-        self.0.retain(|name, _| Path::new(name).ancestors().skip(1).all(is_dir));
+        let is_dir = |path: &Path| self.get(path) == Some(Node::Dir);
+        let is_orphan = |name: &&OsString| !Path::new(name).ancestors().skip(1).all(is_dir);
+        let orphans: Vec<OsString> = self.nodes.keys().filter(is_orphan).cloned().collect();
+        for name in orphans {
+            self.remove(Path::new(&name));
+        }
     }
 
     /// Moves a node, with everything below it, from `from` to `to`.

@@ -29,6 +29,8 @@ use crate::types::{Nanos, ShardId};
 const POOL_BYTES_MAX: usize = 16 << 20;
 /// Longest simulated duration of polling a task, in nanoseconds.
 const POLL_NANOS_MAX: u64 = 400;
+/// How long an operation can outlast its process, in nanoseconds.
+const LATE_OPERATION_NANOS_MAX: u64 = 100_000_000;
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 type Completion = Box<dyn FnOnce(&World)>;
@@ -283,6 +285,15 @@ impl World {
                 Some((_, completion)) => completion(self),
                 None => return,
             }
+        }
+    }
+
+    /// Drops all tasks. Their operations complete at arbitrary times afterwards.
+    pub(super) fn abort_tasks_before_operations(&self) {
+        let operations = self.in_flight.take();
+        self.abort_tasks();
+        for completion in operations.into_values() {
+            self.complete_after(self.below(LATE_OPERATION_NANOS_MAX), completion);
         }
     }
 

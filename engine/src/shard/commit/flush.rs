@@ -9,7 +9,7 @@ use crate::types::TopicPartition;
 
 impl Shard {
     /// Starts to write the end of a log to its segment files if at least `bytes` are missing there, or any bytes of
-    /// a segment that is being sealed.
+    /// a segment that is being sealed, or any that the write-ahead log could not take.
     pub(in crate::shard) fn flush_if_large(
         &mut self,
         id: TopicPartition,
@@ -21,7 +21,8 @@ impl Shard {
         }
         let Some(partition) = self.partition_mut(id) else { return };
         let is_rolling = partition.open_segments().count() > 1;
-        let bytes = if is_rolling { 1 } else { bytes };
+        let is_awaited = partition.has_unlogged_records();
+        let bytes = if is_rolling || is_awaited { 1 } else { bytes };
         if partition.scheduled_bytes() < bytes || !partition.can_write() {
             return;
         }
@@ -30,6 +31,7 @@ impl Shard {
         // During this write, appends can only go through the log. If it is slower than they arrive, the next one follows at once, and
         // the partition never returns to direct commits.
         let is_urgent = is_behind
+            || is_awaited
             || self.is_reclaiming_memory()
             || self.commits.path.prefers_direct()
             || self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES;

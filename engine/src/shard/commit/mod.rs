@@ -38,6 +38,8 @@ pub struct CommitPipeline {
     conversions: Conversions,
     wal: Wal,
     wal_growth: WalGrowth,
+    /// When the write-ahead log is used again after a write to it found the disk full.
+    wal_retry_at: Nanos,
     /// Partitions with appends that are not part of a commit yet.
     dirty: BTreeSet<TopicPartition>,
     running: RunningCommit,
@@ -69,6 +71,7 @@ impl CommitPipeline {
             conversions: Conversions::default(),
             wal,
             wal_growth: WalGrowth::new(may_grow_wal),
+            wal_retry_at: Nanos::default(),
             dirty: BTreeSet::new(),
             running: RunningCommit::default(),
             path: WritePath::default(),
@@ -234,7 +237,8 @@ impl Shard {
         size: EntrySize,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(wal) = self.wal_write(ranges, size) else {
+        let is_usable = self.commits.wal_retry_at <= now;
+        let Some(wal) = is_usable.then(|| self.wal_write(ranges, size)).flatten() else {
             self.commit_without_wal(now, ranges, effects);
             return;
         };
@@ -247,7 +251,7 @@ impl Shard {
         effects.push(Effect::Run(Job::Commit(Commit { wal, fsync })));
     }
 
-    /// Commits without the write-ahead log, which is full: directly to segment files if possible, or later.
+    /// Commits without the write-ahead log, which is full or cannot be overwritten: directly to segment files if possible, or later.
     fn commit_without_wal(
         &mut self,
         now: Nanos,
@@ -342,9 +346,11 @@ impl Shard {
     ) {
         let Some(logged) = self.commits.running.logged.take() else { return };
         if let Err(failure) = result {
-            // The file was written in full when it was created, so this cannot be a full disk. The entry may be
-            // torn, and recovery would not reach later entries.
-            self.on_failure(&StorageError { is_full: false, ..failure }, effects);
+            self.on_failure(&failure, effects);
+            if failure.is_full {
+                self.end_commit_if_finished(now.monotonic);
+                self.bypass_wal(now.monotonic, logged.into_iter().map(|(id, _)| id), effects);
+            }
             return;
         }
         self.end_commit_if_finished(now.monotonic);

@@ -1,9 +1,9 @@
 //! The files of the write-ahead log: creates new ones as the disk allows, and frees old ones for reuse.
 
-use crate::limits::WAL_GROWTH_HOLD_MS;
+use crate::limits::{FULL_DISK_RETRY_MS, WAL_GROWTH_HOLD_MS};
 use crate::shard::Shard;
 use crate::shard::event::{Effect, Job, StorageError};
-use crate::types::Nanos;
+use crate::types::{Nanos, TopicPartition};
 use crate::wal::allocator::WalFileId;
 
 /// Whether the write-ahead log may take more disk space.
@@ -33,6 +33,24 @@ impl Shard {
     pub(in crate::shard) fn hold_wal_growth(&mut self, now: Nanos) {
         self.commits.wal_growth.held_until = now.plus_ms(WAL_GROWTH_HOLD_MS);
         self.commits.wal.block_growth();
+    }
+
+    /// An entry with records of these partitions found the disk full, which happens if the file system copies on write. They are
+    /// written to their segments instead, as all records are for a while.
+    pub(super) fn bypass_wal(
+        &mut self,
+        now: Nanos,
+        partitions: impl Iterator<Item = TopicPartition>,
+        effects: &mut Vec<Effect>,
+    ) {
+        // The entry may be torn, and recovery would not reach later ones in this file.
+        self.commits.wal.end_file();
+        self.commits.wal_retry_at = now.plus_ms(FULL_DISK_RETRY_MS);
+        for id in partitions {
+            let Some(partition) = self.partition_mut(id) else { continue };
+            partition.wal_write_failed();
+            self.flush_to_reclaim(id, effects);
+        }
     }
 
     /// Creates another file if the log needs one.

@@ -379,6 +379,13 @@ impl<E: Env> Storage<E> {
             segment.file =
                 Some(self.0.open_files.segment_or_create(dir, segment.base_offset).await?);
         }
+        let is_changed = !segment.patches.is_empty()
+            || segment.file_bytes != segment.valid_end
+                && !segment.keeps_tail
+                && !segment.keeps_reserved_space;
+        if let Some(file) = segment.file.take_if(|_| is_changed) {
+            segment.file = Some(self.writable_segment(dir, segment.base_offset, file).await?);
+        }
         let (bytes_before, bytes, patches) =
             (segment.file_bytes, segment.valid_end, segment.patches.len());
         if segment.repair(self.env()).await? {

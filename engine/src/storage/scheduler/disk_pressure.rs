@@ -1,14 +1,18 @@
 //! Deletes files early while the disk is full. Usually, deleted files are kept for `file.delete.delay.ms`,
-//! because reads may still need them.
+//! because reads may still need them. Repeats operations that cannot be given up.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::io;
+use std::path::Path;
 use std::task::{Poll, Waker};
 
 use futures_lite::future;
 
 use crate::io::Env;
-use crate::limits::IMMEDIATE_DELETION_MS;
+use crate::limits::{FULL_DISK_RETRY_MS, IMMEDIATE_DELETION_MS};
+use crate::shard::event::StorageError;
+use crate::storage::{Storage, is_full, storage_error};
 use crate::types::Nanos;
 
 #[derive(Debug, Default)]
@@ -43,5 +47,36 @@ impl DiskPressure {
             Poll::Pending
         });
         future::or(disk_full, env.sleep_until(at)).await;
+    }
+}
+
+impl<E: Env> Storage<E> {
+    /// Repeats an operation until the disk has space for it or the broker stops. On a copy-on-write file system, even removing a file
+    /// or flushing a directory needs space.
+    pub(crate) async fn retry_while_full<T>(
+        &self,
+        operation: impl AsyncFn() -> io::Result<T>,
+    ) -> io::Result<T> {
+        loop {
+            match operation().await {
+                Err(error) if is_full(&error) && !self.is_stopping() => self.wait_for_space().await,
+                result => return result,
+            }
+        }
+    }
+
+    /// Starts the delayed deletions, and waits before another attempt.
+    pub(crate) async fn wait_for_space(&self) {
+        self.note_disk_full();
+        self.env().sleep_until(self.env().now().plus_ms(FULL_DISK_RETRY_MS)).await;
+    }
+
+    /// Flushes a directory after a change that cannot be undone or repeated, so a failure is never one that more space would cure.
+    pub(crate) async fn sync_dir_when_possible(&self, dir: &Path) -> Result<(), StorageError> {
+        let synced = self.retry_while_full(async || self.env().sync_dir(dir).await).await;
+        synced.map_err(|error| StorageError {
+            is_full: false,
+            ..storage_error("flush directory", dir, error)
+        })
     }
 }

@@ -14,7 +14,7 @@ pub(crate) async fn commit<E: Env>(
 ) -> Result<(), StorageError> {
     let Commit { wal: WalWrite { position, slices }, fsync } = commit;
     let path = || wal_file_path(storage.settings(), position.file);
-    let file = storage.0.open_files.wal_file(position.file, path).await?;
+    let file = storage.writable_wal_file(position.file).await?;
     let bytes = AlignedSlice::total_len(&slices);
     storage.0.wal_bytes.update(|written| written + bytes);
     storage.0.wal_position.set(position.position + bytes);

@@ -7,11 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::io::{Env, File, OpenMode};
-use crate::limits::{BATCH_BYTES_MAX, SEGMENT_WRITE_BYTES};
+use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, SEGMENT_WRITE_BYTES};
 use crate::log::file_names::{DirectoryKind, FileKind, LogFileName, renamed_directory_name};
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::log::scan::{ScanRules, SegmentScanner};
-use crate::memory::align_up;
 use crate::partition::epochs;
 use crate::shard::event::StorageError;
 use crate::shard::log_dir_moves::ClosedLog;
@@ -171,12 +170,7 @@ impl<E: Env> LogCopy<E> {
             // A flush waits for earlier writes, so small writes that are flushed at once keep commits in that log directory fast.
             let end = bytes.min(position + SEGMENT_WRITE_BYTES as u64);
             let chunk = read_chunk(source, &from, position, end).await?;
-            let len = usize::try_from(align_up(chunk.len() as u64)).unwrap_or(SEGMENT_WRITE_BYTES);
-            let mut buffer = env.pool().buffer(len);
-            let (content, rest) = buffer.as_mut_slice().split_at_mut(chunk.len());
-            content.copy_from_slice(&chunk);
-            rest.fill(0);
-            let written = target.write_durably(position, vec![buffer.into_aligned_slice()]).await;
+            let written = write_chunk(env, &target, position, &chunk).await;
             written.map_err(failed("write or flush"))?;
             position += chunk.len() as u64;
             if !continues(chunk.len() as u64).await {
@@ -228,6 +222,20 @@ impl<E: Env> Storage<E> {
             tracing::warn!(path = %path.display(), %error, "cannot remove an incomplete copy of a partition");
         }
     }
+}
+
+/// Writes bytes durably at a block boundary, and zeros up to the next one.
+pub(super) async fn write_chunk<E: Env>(
+    env: &E,
+    file: &E::File,
+    position: u64,
+    chunk: &[u8],
+) -> std::io::Result<()> {
+    let mut buffer = env.pool().buffer(chunk.len().next_multiple_of(BLOCK_BYTES));
+    let (content, rest) = buffer.as_mut_slice().split_at_mut(chunk.len());
+    content.copy_from_slice(chunk);
+    rest.fill(0);
+    file.write_durably(position, vec![buffer.into_aligned_slice()]).await
 }
 
 /// Turns a complete copy into the directory of its partition.

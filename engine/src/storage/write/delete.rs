@@ -89,8 +89,8 @@ async fn rename_segment<E: Env>(
             Ok(None) => {}
             // The longer name may need another block for the directory.
             Err(error) if is_full(&error) => {
-                let removed = none_if_missing(env.remove_file(&from).await);
-                removed.map_err(|error| storage_error("remove", &from, error))?;
+                let removed = storage.retry_while_full(async || env.remove_file(&from).await).await;
+                none_if_missing(removed).map_err(|error| storage_error("remove", &from, error))?;
             }
             Err(error) => return Err(storage_error("rename", &from, error)),
         }
@@ -98,7 +98,15 @@ async fn rename_segment<E: Env>(
     storage.0.index_cache.evict_segment(dir, segment.base_offset);
     storage.0.corrupt_ranges.clear_segment(dir, segment.base_offset);
     dir.sealed_files.deleted(segment.base_offset);
-    let synced = env.sync_dir(&dir.path).await;
+    let mut synced = env.sync_dir(&dir.path).await;
+    if synced.as_ref().is_err_and(is_full) {
+        // These files may be all that can be freed.
+        for path in renamed.drain(..) {
+            drop(env.remove_file(&path).await);
+        }
+        storage.0.open_files.evict_segment(dir, segment.base_offset);
+        synced = storage.retry_while_full(async || env.sync_dir(&dir.path).await).await;
+    }
     synced.map_err(|error| storage_error("flush directory", &dir.path, error))?;
     Ok(renamed)
 }
@@ -140,19 +148,24 @@ async fn rename_dir<E: Env>(
     let path = &removal.dir().path;
     let target = deleted_path(storage, path);
     let mut renamed = none_if_missing(storage.env().rename(path, &target).await);
-    let is_full = renamed.as_ref().is_err_and(is_full);
-    if is_full {
+    let was_full = renamed.as_ref().is_err_and(is_full);
+    if was_full {
         // The new name may need another block. Removing files does not.
-        renamed = none_if_missing(storage.env().remove_dir(path).await).map(|_| None);
+        let removed = storage.retry_while_full(async || storage.env().remove_dir(path).await);
+        renamed = none_if_missing(removed.await).map(|_| None);
     }
     // Also after a failure: a new partition of this name will find out itself.
     removal.release_name();
     let renamed = renamed.map_err(|error| storage_error("rename", path, error))?;
-    if renamed.is_none() && !is_full {
+    if renamed.is_none() && !was_full {
         return Ok(None);
     }
     let parent = target.parent().unwrap_or(&target);
-    let synced = storage.env().sync_dir(parent).await;
+    let mut synced = storage.env().sync_dir(parent).await;
+    if synced.as_ref().is_err_and(is_full) {
+        drop(storage.env().remove_dir(&target).await);
+        synced = storage.retry_while_full(async || storage.env().sync_dir(parent).await).await;
+    }
     synced.map_err(|error| storage_error("flush directory", parent, error))?;
     Ok(renamed.map(|()| target))
 }

@@ -19,17 +19,24 @@ impl<E: Env> Storage<E> {
         path: &Path,
         is_urgent: impl Fn() -> bool,
     ) -> io::Result<()> {
-        if let Err(error) = self.shrink(path, is_urgent).await
+        let env = self.env();
+        // The content stays allocated while the file is open.
+        let file = env.open(path, OpenMode::ReadWrite).await;
+        none_if_missing(self.retry_while_full(async || env.remove_file(path).await).await)?;
+        if let Err(error) = async { self.shrink(&file?, is_urgent).await }.await
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::debug!(path = %path.display(), %error, "cannot truncate a deleted file");
         }
-        none_if_missing(self.env().remove_file(path).await).map(drop)
+        Ok(())
     }
 
-    async fn shrink(&self, path: &Path, is_urgent: impl Fn() -> bool) -> io::Result<()> {
+    async fn shrink(&self, file: &E::File, is_urgent: impl Fn() -> bool) -> io::Result<()> {
+        // It was a hard link or a symbolic link. A file without any name cannot get one again.
+        if file.link_count()? > 0 {
+            return Ok(());
+        }
         let env = self.env();
-        let file = env.open(path, OpenMode::ReadWrite).await?;
         let mut bytes = file.size().await?;
         while bytes > REMOVAL_STEP_BYTES {
             let start = env.now();

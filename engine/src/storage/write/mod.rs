@@ -12,4 +12,5 @@ pub(crate) mod metadata_snapshot;
 pub(crate) mod replace_segments;
 pub(crate) mod seal;
 pub(crate) mod segment_write;
+mod unshare;
 pub mod wal_file;

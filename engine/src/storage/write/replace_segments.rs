@@ -32,7 +32,14 @@ pub(super) async fn replace_segments<E: Env>(
     commit(storage, dir, &metadata, first_offset).await?;
     let lock = dir.sealed_files.lock().await;
     // The replacement is committed, so a failure is not one that the caller may ignore.
-    let swapped = swap_segment_files(storage, dir, first_offset, end_offset).await;
+    let swapped = loop {
+        match swap_segment_files(storage, dir, first_offset, end_offset).await {
+            Err(failure) if failure.is_full && !storage.is_stopping() => {
+                storage.wait_for_space().await;
+            }
+            swapped => break swapped,
+        }
+    };
     swapped.map_err(|failure| StorageError { is_full: false, ..failure })?;
     for old in old {
         storage.0.open_files.evict_segment(dir, old.base_offset);
@@ -82,11 +89,7 @@ async fn commit<E: Env>(
                 remove_cleaned_files(storage, dir, first_offset).await;
                 return Err(failure);
             }
-            let synced = storage.env().sync_dir(&dir.path).await;
-            synced.map_err(|error| StorageError {
-                is_full: false,
-                ..storage_error("flush directory", &dir.path, error)
-            })
+            storage.sync_dir_when_possible(&dir.path).await
         }
         written => written,
     }

@@ -28,7 +28,9 @@ pub(crate) async fn seal<E: Env>(
     };
     let path = log_path(dir, seal.segment);
     let size = file.size().await;
-    if size.map_err(|error| storage_error("get the size of", &path, error))? != seal.bytes {
+    if size.map_err(|error| storage_error("get the size of", &path, error))? != seal.bytes
+        && let Some(file) = storage.unshared_segment(dir, seal.segment, file).await?
+    {
         let truncated = file.truncate(seal.bytes).await;
         truncated.map_err(|error| storage_error("truncate", &path, error))?;
         file.sync_data().await.map_err(|error| storage_error("flush", &path, error))?;

@@ -3,7 +3,7 @@
 use std::io;
 
 use crate::io::{Env, File};
-use crate::limits::{BACKGROUND_WRITE_BYTES, BULK_WRITE_BYTES, CHUNK_BYTES, SEGMENT_WRITE_BYTES};
+use crate::limits::{BACKGROUND_WRITE_BYTES, BULK_WRITE_BYTES, SEGMENT_WRITE_BYTES};
 use crate::memory::AlignedSlice;
 use crate::partition::commit::SegmentWrite;
 use crate::shard::event::{StorageError, WritePriority};
@@ -56,7 +56,12 @@ impl<E: Env> Storage<E> {
         let failed = |action| move |error| storage_error(action, &log_path(dir, segment), error);
         let (is_empty, bytes) = (slices.is_empty(), AlignedSlice::total_len(&slices));
         // Also for an empty segment: its name preserves the end of a log whose other segments are deleted.
-        let file = self.0.open_files.segment_or_create(dir, segment).await?;
+        let mut file = self.0.open_files.segment_or_create(dir, segment).await?;
+        let truncates = options.truncate_to_content
+            && (!is_empty || file.size().await.map_err(failed("get the size of"))? != end);
+        if truncates || !is_empty {
+            file = self.writable_segment(dir, segment, file).await?;
+        }
         if let Some(len) = allocate {
             let needed = position + bytes;
             // On a full disk, space is not reserved ahead: other partitions wait for it.
@@ -70,9 +75,7 @@ impl<E: Env> Storage<E> {
         let flushes_parts = options.fsync && self.settings().fsync;
         let written = self.write_in_parts(&file, position, slices, flushes_parts, options).await;
         written.map_err(failed(if flushes_parts { "write or flush" } else { "write" }))?;
-        if options.truncate_to_content
-            && (!is_empty || file.size().await.map_err(failed("get the size of"))? != end)
-        {
+        if truncates {
             file.truncate(end).await.map_err(failed("truncate"))?;
         }
         if options.fsync && (!flushes_parts || options.truncate_to_content || is_empty) {
@@ -99,7 +102,12 @@ impl<E: Env> Storage<E> {
         };
         let mut slices = slices.into_iter().peekable();
         while slices.peek().is_some() {
-            let part: Vec<_> = slices.by_ref().take(part_bytes / CHUNK_BYTES).collect();
+            let mut room = part_bytes;
+            let mut fits = |slice: &AlignedSlice| {
+                room.checked_sub(slice.len()).map(|left| room = left).is_some()
+            };
+            // No slice is longer than a chunk, so the first one fits.
+            let part: Vec<_> = std::iter::from_fn(|| slices.next_if(&mut fits)).collect();
             let bytes = AlignedSlice::total_len(&part);
             let is_flushed_later = options.truncate_to_content && slices.peek().is_none();
             if flushes_parts && !is_flushed_later && !inject_fault!(AckBeforeSegmentFlush) {
@@ -122,13 +130,9 @@ async fn reserve_space<F: File>(file: &F, wanted: u64, needed: u64) -> io::Resul
     match file.allocate(wanted).await {
         // Some file systems cannot reserve space. Then writes allocate it.
         Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
-        Err(error) if is_full(&error) && needed < wanted => {
-            if file.size().await? >= needed {
-                Ok(())
-            } else {
-                file.allocate(needed).await
-            }
-        }
+        // A full btrfs can refuse to reserve even the space that the file has already.
+        Err(error) if is_full(&error) && file.size().await? >= needed => Ok(()),
+        Err(error) if is_full(&error) && needed < wanted => file.allocate(needed).await,
         allocated => allocated,
     }
 }

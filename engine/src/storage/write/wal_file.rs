@@ -52,6 +52,12 @@ pub fn is_old_wal_file_name(name: &str) -> bool {
     name.starts_with(OLD_WAL_FILE_PREFIX)
 }
 
+/// Whether this is a WAL file that was being created or copied.
+#[must_use]
+pub fn is_temporary_wal_file_name(name: &str) -> bool {
+    name.starts_with(WAL_FILE_PREFIX) && name.ends_with(".tmp")
+}
+
 /// Path of one of the shard's WAL files.
 pub(crate) fn wal_file_path(settings: &StorageSettings, file: WalFileId) -> PathBuf {
     settings.log_dir.join(wal_file_name(settings.shard, file))
@@ -124,7 +130,18 @@ pub async fn reserve_recovery_space<E: Env>(
 ) -> Result<u64, StorageError> {
     let path = log_dir.join(reserve_file_name(shard));
     let failed = |error| storage_error("reserve space in", &path, error);
-    let file = match none_if_missing(env.open(&path, OpenMode::ReadWrite).await).map_err(failed)? {
+    let mut existing =
+        none_if_missing(env.open(&path, OpenMode::ReadWrite).await).map_err(failed)?;
+    let mut before = 0;
+    if let Some(file) = &existing {
+        before = file.size().await.map_err(failed)?;
+        if file.link_count().map_err(failed)? > 1 {
+            // It must not be changed, and removing it at the next start would free nothing.
+            env.remove_file(&path).await.map_err(failed)?;
+            existing = None;
+        }
+    }
+    let file = match existing {
         Some(file) => file,
         None => {
             let file = env.open(&path, OpenMode::CreateNew).await.map_err(failed)?;
@@ -132,7 +149,6 @@ pub async fn reserve_recovery_space<E: Env>(
             file
         }
     };
-    let before = file.size().await.map_err(failed)?;
     match file.allocate(before + more).await {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(before),
         Err(error) => {
@@ -156,7 +172,9 @@ pub(crate) async fn create<E: Env>(
     let created = create_file(storage, file).await;
     if created.is_err() {
         let path = log_dir.join(reserve_file_name(shard));
-        if let Ok(reserve) = storage.env().open(&path, OpenMode::ReadWrite).await {
+        if let Ok(reserve) = storage.env().open(&path, OpenMode::ReadWrite).await
+            && reserve.link_count().is_ok_and(|names| names == 1)
+        {
             let truncated = reserve.truncate(before).await;
             truncated.map_err(|error| storage_error("truncate", &path, error))?;
         }
@@ -175,13 +193,20 @@ async fn create_file<E: Env>(storage: &Storage<E>, file: WalFileId) -> Result<()
         Err(error) => return Err(storage_error("create", &path, error)),
     }
     let temporary = settings.log_dir.join(format!("{}.tmp", wal_file_name(settings.shard, file)));
-    if let Err(error) = write_zeros(storage, &temporary).await {
+    let create = async {
+        write_zeros(storage, &temporary).await?;
+        env.rename(&temporary, &path).await
+    };
+    if let Err(error) = create.await {
         drop(env.remove_file(&temporary).await);
         return Err(storage_error("create", &temporary, error));
     }
-    env.rename(&temporary, &path).await.map_err(|error| storage_error("create", &path, error))?;
-    let synced = env.sync_dir(&settings.log_dir).await;
-    synced.map_err(|error| storage_error("flush directory", &settings.log_dir, error))
+    if let Err(error) = env.sync_dir(&settings.log_dir).await {
+        // The next attempt uses another name.
+        drop(env.remove_file(&path).await);
+        return Err(storage_error("flush directory", &settings.log_dir, error));
+    }
+    Ok(())
 }
 
 /// Fills a file with zeros. Flushing blocks that were written before takes less than half the time of a flush that also has
@@ -190,8 +215,7 @@ async fn create_file<E: Env>(storage: &Storage<E>, file: WalFileId) -> Result<()
 /// Commits wait for the same disk, so this pauses after each part, unless the file in use could be full before the new one is ready.
 async fn write_zeros<E: Env>(storage: &Storage<E>, path: &Path) -> io::Result<()> {
     let env = storage.env();
-    none_if_missing(env.remove_file(path).await)?;
-    let file = env.open(path, OpenMode::CreateNew).await?;
+    let file = storage.create_anew(path).await?;
     match file.allocate(WAL_FILE_BYTES).await {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
         allocated => allocated?,

@@ -142,6 +142,8 @@ impl<E: Env> Driver<E> {
         let end = if taken > 0 { Clock { monotonic: self.env.now(), ..now } } else { now };
         self.shard.end_iteration(end, &mut self.effects);
         self.shard.schedule(now);
+        let readiness = &self.client.signals().readiness;
+        readiness.set(self.client.shard(), self.shard.unserved_partitions());
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full

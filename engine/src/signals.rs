@@ -2,7 +2,7 @@
 //! shards of a broker share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use crate::disk_health::DiskHealth;
 use crate::io::Wake;
@@ -19,6 +19,8 @@ pub struct BrokerSignals {
     pub disks: DiskHealth,
     /// Wakes shards, and detects those that no longer respond.
     pub watchdog: Watchdog,
+    /// What keeps shards from serving their partitions.
+    pub readiness: Readiness,
     /// The epoch of the broker's registration in a cluster.
     pub broker_epoch: BrokerEpoch,
     /// What throttled replicas have copied.
@@ -39,9 +41,36 @@ impl BrokerSignals {
                 pending: (0..shards).map(|_| AtomicBool::new(false)).collect(),
                 wakers,
             },
+            readiness: Readiness((0..shards).map(|_| ShardReadiness::default()).collect()),
             broker_epoch: BrokerEpoch::default(),
             throttled: ThrottledTransfers::default(),
         }
+    }
+}
+
+/// What keeps shards from serving their partitions. Probes read it without waiting for a shard.
+#[derive(Debug, Clone)]
+pub struct Readiness(Arc<[ShardReadiness]>);
+
+#[derive(Debug, Default)]
+struct ShardReadiness {
+    unserved_partitions: AtomicUsize,
+}
+
+impl Readiness {
+    /// Publishes the state of a shard.
+    pub fn set(&self, shard: ShardId, unserved_partitions: usize) {
+        let Some(own) = self.0.get(usize::from(shard)) else { return };
+        // The load keeps the cache line shared in the usual case.
+        if own.unserved_partitions.load(Ordering::Relaxed) != unserved_partitions {
+            own.unserved_partitions.store(unserved_partitions, Ordering::Relaxed);
+        }
+    }
+
+    /// The number of partitions that are missing, could not be opened, or have lost the end of their log.
+    #[must_use]
+    pub fn unserved_partitions(&self) -> usize {
+        self.0.iter().map(|shard| shard.unserved_partitions.load(Ordering::Relaxed)).sum()
     }
 }
 

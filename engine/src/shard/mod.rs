@@ -30,7 +30,7 @@ pub use maintenance::{checkpoint, cleaner, housekeeping, log_dir_moves, scrub};
 pub use partitions::{memory_budget, opening, reconcile, recovery, truncation};
 pub use replication::{in_sync, leadership, record_deletions, replica_changes};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -49,6 +49,7 @@ use metadata_follower::MetadataFollower;
 use opening::QueuedItem;
 use partitions::full_disk::FullDisk;
 use partitions::log_starts::LogStarts;
+use partitions::unserved::UnservedPartitions;
 use pending::{CallItem, PendingQueries, PendingReads};
 use purgatory::FetchPurgatory;
 use query::{DELETE_RECORDS, EPOCH_ENDS, OFFSETS, PRODUCERS, SIZES};
@@ -141,7 +142,7 @@ pub enum PartitionState {
     Opening(Vec<QueuedItem>),
     /// It accepts appends and reads.
     Open(Box<Partition<PendingAppend>>),
-    /// It could not be opened.
+    /// It could not be opened, or its records are missing.
     Failed,
     /// Its log directory has failed or is missing.
     Offline,
@@ -163,6 +164,7 @@ pub struct Shard {
     image: Arc<MetadataImage>,
     log_dirs: LogDirs,
     recovery: Recovery,
+    unserved: UnservedPartitions,
     truncations: Truncations,
     moves: LogDirMoves,
     log_starts: LogStarts,
@@ -216,6 +218,8 @@ pub struct RecoveredState {
     pub old_registration: Option<i64>,
     /// High watermarks of partitions with several replicas.
     pub high_watermarks: Arc<LogOffsets>,
+    /// Partitions that had a log, which is gone.
+    pub missing_logs: BTreeSet<TopicPartition>,
     /// All log directories of the broker.
     pub log_dirs: LogDirs,
 }
@@ -237,6 +241,7 @@ impl Shard {
             recovery_points,
             old_registration,
             high_watermarks,
+            missing_logs,
             log_dirs,
         } = recovered;
         let files_max = settings.wal_files_max;
@@ -259,6 +264,7 @@ impl Shard {
             image: Arc::default(),
             log_dirs,
             recovery: Recovery::new(redo, segment_checkpoints, old_registration),
+            unserved: UnservedPartitions::new(missing_logs),
             truncations: Truncations::default(),
             moves: LogDirMoves::default(),
             log_starts: LogStarts::new(log_starts),

@@ -26,6 +26,8 @@ pub struct ShardStats {
     pub partitions_opening: usize,
     /// Partitions that could not be opened, or whose log directory has failed or is missing.
     pub partitions_failed: usize,
+    /// Partitions that are missing, could not be opened, or have lost the end of their log.
+    pub partitions_unserved: usize,
     /// Memory used by recent records. Bytes.
     pub tail_bytes: usize,
     /// Batches that wait for memory.
@@ -58,6 +60,7 @@ pub struct ShardStats {
 impl Shard {
     pub(super) fn stats(&self) -> ShardStats {
         let mut stats = ShardStats {
+            partitions_unserved: self.unserved_partitions(),
             tail_bytes: self.memory.bytes(),
             appends_deferred: self.commits.deferred_count(),
             commits: self.stages.commits_started(),

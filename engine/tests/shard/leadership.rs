@@ -74,7 +74,9 @@ fn a_failed_disk_is_noticed_without_records_and_its_replicas_follow_no_leader() 
     for at in 1..4 {
         shard.shard.schedule(TestShard::clock(at * CHECKPOINT_INTERVAL));
         shard.event((at + 1) * CHECKPOINT_INTERVAL, Event::Tick);
-        let expected = vec![CheckpointFile::HighWatermarks; at as usize];
+        // The new log gets a recovery point, once.
+        let mut expected = vec![CheckpointFile::RecoveryPoints];
+        expected.extend(vec![CheckpointFile::HighWatermarks; at as usize]);
         assert_eq!(shard.checkpoints, expected, "the disk is in use although nothing has changed");
     }
     assert_eq!(followed(&mut shard, 11), None);

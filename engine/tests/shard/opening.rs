@@ -1,6 +1,7 @@
 //! Calls on partitions that are still opening.
 
 use millrace_engine::partition::AppendError;
+use millrace_engine::shard::RecoveredState;
 use millrace_engine::shard::call::{GetPartitionSizes, Reply};
 
 use crate::shard::harness::{TestShard, partition};
@@ -66,4 +67,20 @@ fn a_query_is_answered_when_its_last_partition_has_opened() {
         }
         other => panic!("{other:?}"),
     }
+}
+
+#[test]
+fn missing_and_failed_partitions_are_unserved_until_they_are_deleted() {
+    let missing_logs = [partition(2)].into();
+    let mut shard =
+        TestShard::after_restart(3, RecoveredState { missing_logs, ..RecoveredState::default() });
+    assert_eq!(shard.shard.unserved_partitions(), 1);
+    shard.open(1, 0);
+    shard.fail_to_open(1, 1);
+    assert_eq!(shard.shard.unserved_partitions(), 2);
+    shard.append(2, 1, &[(0, 10), (2, 10)]);
+    shard.commit_all(3);
+    assert_eq!(shard.base_offsets(1), Some(vec![Ok(0), Err(AppendError::Storage)]));
+    shard.apply_partitions(0);
+    assert_eq!(shard.shard.unserved_partitions(), 0);
 }

@@ -11,6 +11,8 @@ pub(super) enum Health {
     Starting,
     /// It accepts connections. This many of its log directories are offline.
     Running { offline_log_dirs: usize },
+    /// It accepts connections, but cannot serve this many of the partitions that clients and controllers expect it to.
+    Incomplete { unserved_partitions: usize },
     /// It writes its state to disk.
     Stopping,
     /// A shard does not respond.
@@ -32,13 +34,17 @@ impl Health {
         if running.signals.shutdown.has_started() {
             return Self::Stopping;
         }
+        let unserved_partitions = running.signals.readiness.unserved_partitions();
+        if unserved_partitions > 0 {
+            return Self::Incomplete { unserved_partitions };
+        }
         let offline = broker.log_dirs().filter(|log_dir| !log_dir.is_online);
         Self::Running { offline_log_dirs: offline.count() }
     }
 
     /// Whether a restart would not help. Starting and stopping may take long, but must not be interrupted.
     pub(super) const fn is_live(&self) -> bool {
-        matches!(self, Self::Starting | Self::Running { .. } | Self::Stopping)
+        !matches!(self, Self::Stuck(_) | Self::Offline)
     }
 
     /// Whether the broker accepts connections and serves them.
@@ -53,6 +59,10 @@ impl Health {
             Self::Running { offline_log_dirs: 0 } => "ok".to_owned(),
             Self::Running { offline_log_dirs } => format!(
                 "ok, except for the partitions in offline log directories ({offline_log_dirs}): see the log"
+            ),
+            Self::Incomplete { unserved_partitions } => format!(
+                "partitions are missing, could not be opened or have lost records ({unserved_partitions}), all others are \
+                 served: see the log"
             ),
             Self::Stopping => "the broker is shutting down".to_owned(),
             Self::Stuck(shard) => {
@@ -72,6 +82,8 @@ mod tests {
     use std::sync::Arc;
 
     use millrace_engine::boot::BrokerSignals;
+    use millrace_engine::io::Env;
+    use millrace_engine::io::sim::Sim;
 
     use super::super::RunningBroker;
     use super::*;
@@ -91,9 +103,12 @@ mod tests {
             assert!(current.message().contains(word), "{}", current.message());
         };
         expect(Health::Starting, true, false, "starting");
-        let signals = BrokerSignals::new(Vec::new());
+        let signals = BrokerSignals::new(vec![Sim::new(1).env(0).waker()]);
         broker.set_running(RunningBroker { cluster_id: "c".to_owned(), signals: signals.clone() });
         expect(Health::Running { offline_log_dirs: 0 }, true, true, "ok");
+        signals.readiness.set(0, 2);
+        expect(Health::Incomplete { unserved_partitions: 2 }, true, false, "(2)");
+        signals.readiness.set(0, 0);
         signals.disks.mark_failed(1);
         expect(Health::Running { offline_log_dirs: 1 }, true, true, "offline log directories (1)");
         broker.set_stuck_shard(Some(3));

@@ -178,6 +178,12 @@ const STATS: &[(MetricType, &str, &str, ReadStats)] = &[
         "Partitions that reject appends because the end of their log is lost.",
         |r| r.stats.unrecoverable_tails as f64,
     ),
+    (
+        MetricType::Gauge,
+        "millrace_unserved_partitions",
+        "Partitions that are missing, could not be opened or have lost their end; the broker is not ready while there are any.",
+        |r| r.stats.partitions_unserved as f64,
+    ),
     (MetricType::Counter, "millrace_scrubbed_bytes_total", "Bytes read by scrubs.", |r| {
         r.stats.scrubbed_bytes as f64
     }),

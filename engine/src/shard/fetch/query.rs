@@ -178,7 +178,12 @@ impl Shard {
         let partition =
             self.partition(query.partition).ok_or(self.unavailable_reason(query.partition))?;
         partition.check_leader(query.current_epoch)?;
-        Ok(partition.epoch_end(query.epoch))
+        let end = partition.epoch_end(query.epoch);
+        // The epoch may have ended in the lost records.
+        if partition.unrecoverable_tail.is_some() && end.end_offset >= partition.offsets.log_end() {
+            return Err(ReadError::Storage);
+        }
+        Ok(end)
     }
 
     fn size(&self, id: TopicPartition) -> Option<PartitionSize> {

@@ -106,6 +106,10 @@ impl Shard {
         let partition =
             self.partition(item.partition).ok_or(self.unavailable_reason(item.partition))?;
         partition.check_reader(item.leader_epoch, isolation)?;
+        // Any other answer would make consumers reset their position, and followers remove the records that are lost here.
+        if partition.unrecoverable_tail.is_some() && item.offset >= partition.offsets.log_end() {
+            return Err(ReadError::Corrupt);
+        }
         let mut part = ReadPart {
             diverging: partition.diverging(item.last_fetched_epoch, item.offset),
             is_in_older_segment: item.offset < partition.active().base_offset,

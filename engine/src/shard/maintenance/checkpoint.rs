@@ -5,6 +5,8 @@
 //! They are written periodically, and soon after a WAL file was recycled. After a crash they are written before the WAL files of
 //! the previous run are removed, because only those may show how much had been acknowledged.
 //!
+//! A recovery point also proves that its partition had a directory, so a new log gets one at once, even if appends are not flushed.
+//!
 //! Segment checkpoints ([`crate::partition::segment_checkpoint`]) are written together with them, but less often.
 
 use std::sync::Arc;
@@ -19,6 +21,9 @@ use crate::shard::event::{CheckpointFile, Effect, Job, StorageError};
 use crate::shard::{PartitionState, Shard};
 use crate::types::{LogId, Nanos};
 
+/// The file has a line for each partition. With many of them, new logs are collected for a while, at this number per millisecond.
+const PARTITIONS_PER_MS: u64 = 10;
+
 /// When the checkpoint files are written next, and why.
 #[derive(Debug, Default)]
 pub struct Checkpointing {
@@ -26,6 +31,8 @@ pub struct Checkpointing {
     is_stale: bool,
     /// A WAL file was started since the last write.
     is_urgent: bool,
+    /// A log without a recovery point was opened since the last write.
+    has_new_log: bool,
     at: Option<Nanos>,
     /// Time of the last write.
     last: Option<Nanos>,
@@ -72,6 +79,11 @@ impl Checkpointing {
         self.old_wal = OldWal::Superseded;
     }
 
+    /// A log was created or recovered.
+    pub fn opened(&mut self, log: LogId) {
+        self.has_new_log |= !self.recovered.contains_key(&log);
+    }
+
     /// Records became durable, so the recovery points on disk are outdated.
     pub fn advanced(&mut self) {
         self.is_stale = true;
@@ -111,6 +123,13 @@ impl Shard {
     pub(in crate::shard) fn schedule_checkpoint(&mut self, now: Clock) {
         let interval_ms = self.settings.checkpoint_interval_ms;
         let checkpointing = &mut self.checkpointing;
+        if checkpointing.has_new_log && !self.recovery.is_opening_any() {
+            checkpointing.has_new_log = false;
+            let pause_ms = self.partitions.len() as u64 / PARTITIONS_PER_MS;
+            let pause_ms = pause_ms.min(CHECKPOINT_INTERVAL_MS_MIN);
+            let at = checkpointing.last.map_or(now.monotonic, |last| last.plus_ms(pause_ms));
+            checkpointing.at = Some(checkpointing.next().min(at.max(now.monotonic)));
+        }
         if !checkpointing.is_stale || (checkpointing.at.is_some() && !checkpointing.is_urgent) {
             return;
         }
@@ -130,16 +149,23 @@ impl Shard {
         let checkpointing = &mut self.checkpointing;
         (checkpointing.is_stale, checkpointing.is_urgent) = (false, false);
         (checkpointing.at, checkpointing.last) = (None, Some(now.monotonic));
+        checkpointing.has_new_log = false;
         let is_awaited = checkpointing.old_wal == OldWal::CheckpointRequested;
         if self.is_offline {
             return;
         }
-        self.write_segment_checkpoints_if_due(now, effects);
+        if self.settings.fsync {
+            self.write_segment_checkpoints_if_due(now, effects);
+        }
         let mut entries = LogOffsets::new();
         for (id, slot) in &self.partitions {
             if let PartitionState::Open(partition) = slot {
-                let end = partition.unrecoverable_tail.unwrap_or(partition.offsets.durable());
-                entries.insert(partition.log_id(), end);
+                let log = partition.log_id();
+                let flushed = match self.settings.fsync {
+                    true => partition.offsets.durable(),
+                    false => self.checkpointing.recovered.get(&log).copied().unwrap_or(0),
+                };
+                entries.insert(log, partition.unrecoverable_tail.unwrap_or(flushed));
             } else {
                 let recovered = self.checkpointing.recovered.range(LogId::generations_of(*id));
                 entries.extend(recovered.map(|(log, point)| (*log, *point)));

@@ -8,3 +8,4 @@ pub mod opening;
 pub mod reconcile;
 pub mod recovery;
 pub mod truncation;
+pub(super) mod unserved;

@@ -82,6 +82,7 @@ impl Shard {
             if old.is_some_and(|old| !has_dir(old)) && has_dir(changed.partition) {
                 // Its disk was lost, and it begins again in another directory.
                 self.partitions.remove(&changed.id());
+                self.unserved.forget(changed.id());
                 self.open_partition(changed, effects);
             } else {
                 self.apply_log_dir(now, changed, effects);
@@ -115,6 +116,11 @@ impl Shard {
     fn open_partition(&mut self, added: PartitionOfTopic<'_>, effects: &mut Vec<Effect>) -> bool {
         let id = added.id();
         if !self.is_local(added) || self.partitions.contains_key(&id) {
+            return true;
+        }
+        if self.unserved.is_missing(id) {
+            self.partitions.insert(id, PartitionState::Failed);
+            self.unserved.set_served(id, false);
             return true;
         }
         if self.log_dirs.index_for_partition(added.partition).is_none() {
@@ -283,6 +289,9 @@ impl Shard {
                 self.memory.add(&opened);
                 self.commits.release_wal(id);
                 self.finish_move(id);
+                if self.pending_truncation(id).is_none() {
+                    self.checkpointing.opened(opened.log_id());
+                }
                 PartitionState::Open(Box::new(opened))
             }
             (Err(failure), Some(topic), _) if failure.is_full => {
@@ -305,6 +314,8 @@ impl Shard {
             _ => return self.resume_queued(now, waiting, effects),
         };
         self.partitions.insert(id, state);
+        let is_served = self.partition(id).is_some_and(|open| open.unrecoverable_tail.is_none());
+        self.unserved.set_served(id, is_served);
         self.replication.leader_changed(id);
         self.finish_truncation(now, id, effects);
         self.load_coordinator(now, id, effects);
@@ -320,6 +331,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let id = deleted.id();
+        self.unserved.forget(id);
         let Some(state) = self.partitions.remove(&id) else { return };
         self.moves.forget(id);
         self.replica_changes.remove(id);

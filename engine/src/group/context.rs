@@ -4,13 +4,8 @@ use super::in_flight::{InFlightAppends, OnCommit};
 use super::timers::Timers;
 use super::{GroupConfig, GroupReply};
 use crate::coordinator::{Action, CoordinatorRecord, Token};
+use crate::record::builder::{BatchBuilder, BatchOptions};
 use crate::types::Clock;
-
-/// Size of a record batch without records. Bytes.
-const BATCH_HEADER_BYTES: usize = 61;
-/// Most bytes that a record takes in addition to its key and value: length, attributes, timestamp and offset
-/// deltas, key and value lengths, header count.
-const RECORD_OVERHEAD_BYTES: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct Context<'a> {
@@ -59,10 +54,10 @@ impl<'a> Context<'a> {
     /// Whether one batch can hold all of `records`.
     pub(super) fn fits_in_batch<'r>(
         &self,
-        records: impl Iterator<Item = &'r CoordinatorRecord>,
+        mut records: impl Iterator<Item = &'r CoordinatorRecord>,
     ) -> bool {
-        let bytes = records.map(record_bytes).fold(BATCH_HEADER_BYTES, usize::saturating_add);
-        bytes <= self.config.batch_bytes_max
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        records.all(|record| self.fits_after(&mut batch, record))
     }
 
     /// How many of the first `records` one batch can hold; at least one.
@@ -70,18 +65,14 @@ impl<'a> Context<'a> {
         &self,
         records: impl Iterator<Item = &'r CoordinatorRecord>,
     ) -> usize {
-        let mut bytes = BATCH_HEADER_BYTES;
-        let fitting = records.take_while(|record| {
-            bytes = bytes.saturating_add(record_bytes(record));
-            bytes <= self.config.batch_bytes_max
-        });
-        fitting.count().max(1)
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        records.take_while(|record| self.fits_after(&mut batch, record)).count().max(1)
     }
-}
 
-/// An upper bound of the size of a record in a batch.
-fn record_bytes(record: &CoordinatorRecord) -> usize {
-    let key = record.key.as_ref().map_or(0, |key| key.len());
-    let value = record.value.as_ref().map_or(0, |value| value.len());
-    key.saturating_add(value).saturating_add(RECORD_OVERHEAD_BYTES)
+    /// Adds a record to a batch, and returns whether that is still within the limit. An estimate would refuse what Kafka accepts.
+    fn fits_after(&self, batch: &mut BatchBuilder, record: &CoordinatorRecord) -> bool {
+        let CoordinatorRecord { timestamp_ms, key, value } = record;
+        batch.push(*timestamp_ms, key.as_deref(), value.as_deref(), &[]).is_ok()
+            && batch.size_bytes() <= self.config.batch_bytes_max
+    }
 }

@@ -158,7 +158,7 @@ impl Coordinator for GroupCoordinator {
         if let Some(stored) = append.on_commit.assignment
             && let Some(group) = groups.get_mut(&stored.group_id)
         {
-            group.on_assignment_committed(stored.generation, &mut ctx);
+            group.on_assignment_committed(append.number, &mut ctx);
         }
         for (token, reply) in append.deferred_reads {
             ctx.reply(token, reply);

@@ -20,8 +20,6 @@ pub(super) struct OnCommit {
 #[derive(Debug)]
 pub(super) struct StoredAssignment {
     pub(super) group_id: GroupId,
-    /// The assignment is obsolete if the group has another generation by the time of the commit.
-    pub(super) generation: i32,
 }
 
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 /// Returns the partition of `__consumer_offsets` that stores a group, as Kafka does: the absolute value of Java's
 /// `String.hashCode` (0 for `i32::MIN`) modulo the number of partitions.
 ///
-/// The number of partitions must never change once groups exist. A number below one yields partition 0.
+/// `partitions` are those in use, which stay the same when the topic grows. A number below one yields partition 0.
 #[must_use]
 pub fn partition_for(group_id: &str, partitions: i32) -> i32 {
     let hash = java_hash(group_id);

@@ -27,6 +27,9 @@ pub(super) struct FetchedPartitions {
     pub(super) forgotten: BTreeSet<TopicPartition>,
     /// When to fetch paused partitions again.
     pub(super) retries: BTreeSet<(Nanos, TopicPartition)>,
+    /// The lookup at the leader that each partition is paused for. Anything else that happens to the partition cancels it.
+    lookups: BTreeMap<TopicPartition, u64>,
+    last_lookup: u64,
 }
 
 impl FetchedPartitions {
@@ -36,6 +39,7 @@ impl FetchedPartitions {
         if position.leader_epoch < fetch.position.leader_epoch {
             return;
         }
+        self.lookups.remove(&id);
         if let Some(at) = fetch.paused_until.take() {
             self.retries.remove(&(at, id));
         } else if fetch.position == position && fetch.is_in_session {
@@ -49,6 +53,7 @@ impl FetchedPartitions {
     /// Stops fetching a partition until a time, or until it is resumed.
     pub(super) fn pause(&mut self, id: TopicPartition, until: Nanos) {
         let Some(fetch) = self.by_id.get_mut(&id) else { return };
+        self.lookups.remove(&id);
         if let Some(at) = fetch.paused_until.replace(until) {
             self.retries.remove(&(at, id));
         }
@@ -59,6 +64,19 @@ impl FetchedPartitions {
         if std::mem::take(&mut fetch.is_in_session) {
             self.forgotten.insert(id);
         }
+    }
+
+    /// Stops fetching a partition while its leader is asked for offsets. Returns the number of this lookup.
+    pub(super) fn begin_lookup(&mut self, id: TopicPartition) -> u64 {
+        self.pause(id, Nanos::NEVER);
+        self.last_lookup += 1;
+        self.lookups.insert(id, self.last_lookup);
+        self.last_lookup
+    }
+
+    /// Whether the partition still waits for the result of this lookup.
+    pub(super) fn awaits_lookup(&self, id: TopicPartition, lookup: u64) -> bool {
+        self.lookups.get(&id) == Some(&lookup)
     }
 
     /// Stops fetching a partition in leader epoch `epoch`, because the shard has a newer one. It may have reported that already.
@@ -159,6 +177,19 @@ mod tests {
         assert_eq!(partitions.forgotten, BTreeSet::from([id(1)]));
         partitions.remove(id(0));
         assert!(partitions.changed.is_empty() && partitions.retries.is_empty());
+    }
+
+    #[test]
+    fn a_lookup_is_cancelled_when_its_partition_is_fetched_again_or_removed() {
+        let mut partitions = partitions();
+        let [first, other] = [0, 1].map(|index| partitions.begin_lookup(id(index)));
+        assert!(partitions.is_idle() && partitions.awaits_lookup(id(0), first));
+        partitions.resume(id(0), ReplicaPosition { leader_epoch: 2, ..position(5) });
+        assert!(!partitions.awaits_lookup(id(0), first));
+        let second = partitions.begin_lookup(id(0));
+        assert!(!partitions.awaits_lookup(id(0), first) && partitions.awaits_lookup(id(0), second));
+        partitions.remove(id(1));
+        assert!(!partitions.awaits_lookup(id(1), other));
     }
 
     #[test]

@@ -500,10 +500,11 @@ impl<E: Env> Fetcher<E> {
                 items.push(ReplicateItem { partition: id, leader_epoch, fetched });
             }
             Some(ErrorCode::OffsetOutOfRange) => {
-                self.partitions.borrow_mut().pause(id, Nanos::NEVER);
+                let lookup = self.partitions.borrow_mut().begin_lookup(id);
                 let fetcher = Rc::clone(self);
                 self.client.env().spawn(async move {
                     match fetcher.find_log_range(id, leader_epoch).await {
+                        _ if !fetcher.partitions.borrow().awaits_lookup(id, lookup) => {}
                         Ok((log_start_offset, log_end_offset)) => {
                             let range = Fetched::OutOfRange { log_start_offset, log_end_offset };
                             fetcher.change_log(id, leader_epoch, range);

@@ -11,6 +11,7 @@ use crate::coordinator::{CoordinatorRecord, Token};
 use crate::group::call::{DescribedGroup, GroupError, GroupState, JoinedMember, ListedGroup};
 use crate::group::call::{GroupType, JoinReply, SyncReply};
 use crate::group::context::Context;
+use crate::group::in_flight::AppendNumber;
 use crate::group::record::{GroupMetadataMember, GroupMetadataValue, group_record};
 use crate::group::subscription::{CONSUMER_PROTOCOL, subscribed_topics};
 use crate::group::timers::TimerKey;
@@ -51,8 +52,9 @@ pub(in crate::group) struct ClassicGroup {
     pub(super) pending_joins: BTreeSet<MemberId>,
     /// Members of this generation that have not sent `SyncGroup` yet.
     pub(super) pending_syncs: BTreeSet<MemberId>,
-    /// Whether the assignment of this generation has been appended, but not committed.
-    pub(super) storing_assignment: bool,
+    /// The append with the assignment of this generation, until it is committed. A generation would not identify it: a group that is
+    /// deleted and created again counts from the start.
+    pub(super) storing_assignment: Option<AppendNumber>,
     /// The number of members that support each protocol.
     supported_protocols: BTreeMap<String, usize>,
     /// The number of members with a pending join.
@@ -77,7 +79,7 @@ impl ClassicGroup {
             static_members: BTreeMap::new(),
             pending_joins: BTreeSet::new(),
             pending_syncs: BTreeSet::new(),
-            storing_assignment: false,
+            storing_assignment: None,
             supported_protocols: BTreeMap::new(),
             awaiting_join_count: 0,
             subscribed_topics: None,
@@ -334,7 +336,7 @@ impl ClassicGroup {
     pub(super) fn init_next_generation(&mut self, now_ms: TimestampMs) {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.initial_delay = None;
-        self.storing_assignment = false;
+        self.storing_assignment = None;
         self.pending_syncs.clear();
         self.protocol = self.select_protocol();
         self.subscribed_topics = self.compute_subscribed_topics();
@@ -468,7 +470,7 @@ impl ClassicGroup {
         assert!(self.initial_delay.is_none() || is_preparing);
         let must_sync = !self.pending_syncs.is_empty();
         assert_eq!(is_set(TimerKey::Sync(self.id.clone())), must_sync);
-        assert!(!self.storing_assignment || self.state == GroupState::CompletingRebalance);
+        assert!(self.storing_assignment.is_none() || self.state == GroupState::CompletingRebalance);
         match self.state {
             GroupState::Empty => assert!(self.members.is_empty() && !must_sync),
             GroupState::PreparingRebalance => assert!(!must_sync),

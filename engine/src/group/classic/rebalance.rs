@@ -142,7 +142,7 @@ impl ClassicGroup {
 
     /// Discards the assignment and fails the calls that wait for it with `error`.
     pub(super) fn reset_assignment(&mut self, error: &GroupError, ctx: &mut Context<'_>) {
-        self.storing_assignment = false;
+        self.storing_assignment = None;
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
         }

@@ -9,7 +9,7 @@ use crate::coordinator::Token;
 use crate::group::GroupReply;
 use crate::group::call::{GroupError, GroupState, SyncCall};
 use crate::group::context::Context;
-use crate::group::in_flight::{OnCommit, StoredAssignment};
+use crate::group::in_flight::{AppendNumber, OnCommit, StoredAssignment};
 use crate::group::timers::TimerKey;
 
 impl ClassicGroup {
@@ -30,7 +30,7 @@ impl ClassicGroup {
             // The client has sent the call again, so it has given up on the first one.
             ctx.reply(old, GroupReply::Sync(Err(GroupError::RebalanceInProgress)));
         }
-        if self.is_leader(&call.member_id) && !self.storing_assignment {
+        if self.is_leader(&call.member_id) && self.storing_assignment.is_none() {
             self.store_assignment(&call.assignments, ctx);
         }
     }
@@ -70,9 +70,8 @@ impl ClassicGroup {
         }
         match self.to_record(ctx.clock.wall_ms) {
             Ok(record) if ctx.fits_in_batch([&record].into_iter()) => {
-                self.storing_assignment = true;
-                let assignment =
-                    StoredAssignment { group_id: self.id.clone(), generation: self.generation };
+                self.storing_assignment = Some(ctx.appends.next_number());
+                let assignment = StoredAssignment { group_id: self.id.clone() };
                 let on_commit = OnCommit { assignment: Some(assignment), ..OnCommit::default() };
                 ctx.append(vec![record], on_commit);
             }
@@ -83,18 +82,16 @@ impl ClassicGroup {
         }
     }
 
-    /// Distributes the assignment of `generation`, which has been committed, unless another rebalance has started.
+    /// Distributes the assignment that append `number` has committed, unless another rebalance has started.
     pub(in crate::group) fn on_assignment_committed(
         &mut self,
-        generation: i32,
+        number: AppendNumber,
         ctx: &mut Context<'_>,
     ) {
-        let is_waiting = self.state == GroupState::CompletingRebalance && self.storing_assignment;
-        if is_waiting && self.generation == generation {
-            self.storing_assignment = false;
+        if self.storing_assignment.take_if(|storing| *storing == number).is_some() {
             self.reply_to_syncs(None, ctx);
             self.transition_to(GroupState::Stable, ctx.clock.wall_ms);
-            let members = self.size();
+            let (generation, members) = (self.generation, self.size());
             tracing::info!(group = &*self.id, generation, members, "group rebalance completed");
         }
     }

@@ -225,3 +225,22 @@ fn negative_timeout_counts_as_zero() {
     host.advance(100_000);
     assert!(joined(host.take(other).unwrap()).is_ok());
 }
+
+#[test]
+fn the_assignment_of_a_deleted_group_does_not_release_that_of_its_successor() {
+    let mut host = Harness::new();
+    let first = host.join(dynamic_member("a")).unwrap();
+    host.auto_commit = false;
+    host.send(GroupCall::Sync(sync(&first, &[(&first.member_id, "A")])));
+    let members = vec![MemberIdentity { member_id: first.member_id, instance_id: None }];
+    host.send(GroupCall::Leave(LeaveCall { group_id: "g".into(), members, ..Default::default() }));
+    host.send(GroupCall::Delete(DeleteCall { group_ids: vec!["g".into()] }));
+    let second = host.join(dynamic_member("b")).unwrap();
+    assert_eq!(second.generation, first.generation);
+    let waiting = host.send(GroupCall::Sync(sync(&second, &[(&second.member_id, "B")])));
+    while !host.in_flight.is_empty() {
+        assert_eq!(host.take(waiting), None);
+        host.commit_one();
+    }
+    assert!(matches!(host.take(waiting), Some(GroupReply::Sync(Ok(_)))));
+}

@@ -3,7 +3,7 @@
 use millrace_engine::group::call::GroupError;
 use millrace_engine::group::{GroupCall, partition_for};
 use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
 use millrace_engine::rpc::{PendingReply, ShardClient};
 use millrace_engine::shard::call::{Call, CoordinatorError};
 use millrace_engine::typed_call::TypedCall;
@@ -146,7 +146,5 @@ pub fn coordinator_partition<E: Env>(client: &ShardClient<E>, group_id: &str) ->
 }
 
 fn offsets_topic<E: Env>(client: &ShardClient<E>) -> Option<(TopicId, i32)> {
-    let image = client.image();
-    let topic = image.topics.by_name(CONSUMER_OFFSETS)?;
-    Some((topic.id, i32::try_from(topic.partitions.len()).ok()?))
+    OffsetsTopic::of(&client.image()).map(|topic| (topic.id, topic.partitions_in_use()))
 }

@@ -137,11 +137,12 @@ pub const NODE_RESPONSE_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Memory for a response from another node is allocated in steps of at least this size, as the response arrives. Bytes.
 pub const NODE_RESPONSE_STEP_BYTES: usize = 512 * 1024;
 
-/// How long to wait for a connection to a controller before trying another one. Milliseconds.
+/// How long to wait for a connection to a controller before trying another one, unless `socket.connection.setup.timeout.ms` is set.
+/// Milliseconds.
 pub const CONTROLLER_CONNECT_TIMEOUT_MS: u64 = 2_000;
 
-/// How long to wait for a response of a controller before looking for a new active controller and sending the request again.
-/// Milliseconds.
+/// How long to wait for a response of a controller before looking for a new active controller and sending the request again, unless
+/// `controller.socket.timeout.ms` is set. Milliseconds.
 pub const CONTROLLER_RESPONSE_TIMEOUT_MS: u64 = 5_000;
 
 /// Delay before a request to the active controller is sent again. Milliseconds.
@@ -170,6 +171,9 @@ pub const METADATA_WAIT_MS: u64 = 2_000;
 
 /// How often to check that. Milliseconds.
 pub const METADATA_CHECK_INTERVAL_MS: u64 = 5;
+
+/// How often a broker of a cluster looks for changes of `__consumer_offsets`. Milliseconds.
+pub const OFFSETS_TOPIC_CHECK_INTERVAL_MS: u64 = 100;
 
 /// Maximum number of replicas in a request that reports their log directories, as in Kafka.
 pub const ASSIGNED_REPLICAS_MAX: usize = 2_250;

@@ -9,13 +9,13 @@
 use std::collections::BTreeSet;
 
 use millrace_engine::codec::Str;
-use millrace_engine::group::partition_for;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, auto_create};
+use crate::fanout::coordinator_partition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::find_coordinator::{
     FindCoordinatorRequest, FindCoordinatorResponse, FindCoordinatorResponseCoordinator,
@@ -86,8 +86,7 @@ async fn find_group_coordinator<E: Env>(
     }
     let image = broker.image();
     let coordinator = image.topics.by_name(CONSUMER_OFFSETS).and_then(|topic| {
-        let count = i32::try_from(topic.partitions.len()).ok()?;
-        let partition = topic.partition(partition_for(group_id, count))?;
+        let partition = topic.partition(coordinator_partition(&broker.client, group_id)?)?;
         let leader = image.cluster.broker(partition.leader).filter(|node| !node.fenced)?;
         let endpoint = broker.endpoint(leader, &context.peer)?;
         Some(FindCoordinatorResponseCoordinator {

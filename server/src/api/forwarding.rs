@@ -14,6 +14,7 @@ use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::call::{
     AlterConfigResult, AlterConfigs, IncrementalAlterConfigs,
 };
+use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::metadata::controller::{
     Controller, ControllerCall, ControllerReply, ControllerSettings,
 };
@@ -249,6 +250,21 @@ impl Forwarded for CreatePartitionsRequest {
         };
         let mut extended = response.results.iter().filter(|topic| topic.error_code == 0);
         self.validate_only || extended.all(|topic| is_complete(&topic.name))
+    }
+
+    fn take_rejected<E: Env>(&mut self, _broker: &Broker<E>) -> Option<Rejected<Self>> {
+        self.topics.extract_if(.., |topic| topic.name == CONSUMER_OFFSETS).last()?;
+        let error = ApiError::with_message(
+            ErrorCode::InvalidPartitions,
+            "Partitions cannot be added to __consumer_offsets in a cluster: groups would lose their \
+            offsets when a Kafka broker restarts. Reassign its partitions to spread the load.",
+        );
+        let results = vec![create_partitions::response(CONSUMER_OFFSETS, error)];
+        Some(Rejected {
+            response: CreatePartitionsResponse { results, ..Default::default() },
+            is_all: self.topics.is_empty(),
+            merge: |others, mut rejected| others.results.append(&mut rejected.results),
+        })
     }
 }
 

@@ -9,9 +9,8 @@ use millrace_engine::io::Env;
 use millrace_engine::types::{Nanos, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
-use crate::limits::{
-    CONTROLLER_CONNECT_TIMEOUT_MS, CONTROLLER_RESPONSE_TIMEOUT_MS, CONTROLLER_RETRY_MS,
-};
+use crate::config::cluster::ControllerTimeouts;
+use crate::limits::CONTROLLER_RETRY_MS;
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use crate::protocol::messages::{FetchRequest, Request};
 use crate::protocol::{ApiKey, ErrorCode};
@@ -21,6 +20,7 @@ pub struct ControllerChannel<E: Env> {
     env: E,
     client_id: String,
     timeout_ms: u64,
+    attempt: ControllerTimeouts,
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     /// Index of the next one to ask for the leader of the quorum.
@@ -42,6 +42,7 @@ impl<E: Env> ControllerChannel<E> {
             env: env.clone(),
             client_id,
             timeout_ms,
+            attempt: ControllerTimeouts::default(),
             controllers,
             next: Cell::new(0),
             connection: RefCell::default(),
@@ -49,6 +50,12 @@ impl<E: Env> ControllerChannel<E> {
             versions: RefCell::default(),
             features: RefCell::default(),
         }
+    }
+
+    /// Sets how long each attempt waits for its controller.
+    #[must_use]
+    pub fn with_timeouts(self, attempt: ControllerTimeouts) -> Self {
+        Self { attempt, ..self }
     }
 
     /// Sends a request to the active controller and waits for its response. Sends it again if the controller changes or does not respond,
@@ -105,7 +112,7 @@ impl<E: Env> ControllerChannel<E> {
     ) -> Result<R::Response, NodeError> {
         let connection = self.connection(deadline).await?;
         let left_ms = deadline.ms_since(self.env.now()).max(1);
-        let response = connection.call(request, left_ms.min(CONTROLLER_RESPONSE_TIMEOUT_MS)).await;
+        let response = connection.call(request, left_ms.min(self.attempt.response_ms)).await;
         let error = match response {
             Ok(response) if !is_not_controller(&response) => return Ok(response),
             Ok(_) => {
@@ -148,7 +155,7 @@ impl<E: Env> ControllerChannel<E> {
         self.next.set((index + 1) % self.controllers.len().max(1));
         let address = self.controllers.get(index).expect("at least one controller is configured");
         let asked = self.connect(address).await?;
-        match find_leader(&asked).await? {
+        match find_leader(&asked, self.attempt.connect_ms).await? {
             Some(leader) if leader != *address => self.connect(&leader).await,
             _ => {
                 // The next search starts with the same controller.
@@ -159,7 +166,7 @@ impl<E: Env> ControllerChannel<E> {
     }
 
     async fn connect(&self, address: &HostPort) -> Result<NodeConnection<E>, NodeError> {
-        let timeout_ms = CONTROLLER_CONNECT_TIMEOUT_MS;
+        let timeout_ms = self.attempt.connect_ms;
         NodeConnection::connect(&self.env, address, &self.client_id, timeout_ms).await
     }
 }
@@ -201,7 +208,10 @@ fn is_not_controller(response: &impl Wire) -> bool {
 ///
 /// Followers of the metadata log find the leader in the same way: every response to a Fetch request names it. Other requests that do so need
 /// more permissions than those of a broker.
-async fn find_leader(controller: &NodeConnection<impl Env>) -> Result<Option<HostPort>, NodeError> {
+async fn find_leader(
+    controller: &NodeConnection<impl Env>,
+    timeout_ms: u64,
+) -> Result<Option<HostPort>, NodeError> {
     // Epoch 0 is always outdated, so the response contains no records.
     let partition = FetchRequestPartition {
         current_leader_epoch: 0,
@@ -218,7 +228,7 @@ async fn find_leader(controller: &NodeConnection<impl Env>) -> Result<Option<Hos
     if controller.version_of(ApiKey::Fetch).is_none_or(|version| version < 13) {
         return Ok(None);
     }
-    let response = controller.call(&request, CONTROLLER_CONNECT_TIMEOUT_MS).await?;
+    let response = controller.call(&request, timeout_ms).await?;
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let leader_id = partitions.next().map_or(-1, |partition| partition.current_leader.leader_id);
     if leader_id < 0 {

@@ -5,6 +5,7 @@
 //! `replica_fetcher` copies the partitions that other brokers lead.
 //! `full_disk` hands partitions over while the disk is full. `in_sync_replicas` proposes changes of in-sync replicas.
 //! `metadata_fetcher` reads the metadata log.
+//! `offsets_topic` records how many partitions store groups.
 //! `throttle` limits the rate of replication.
 
 pub mod connection;
@@ -17,6 +18,7 @@ pub mod in_sync_replicas;
 pub mod lifecycle;
 mod log_dir_assignments;
 pub mod metadata_fetcher;
+pub mod offsets_topic;
 pub mod replica_fetcher;
 #[cfg(test)]
 pub mod test_node;

@@ -3,6 +3,7 @@
 use super::listeners::{self, Endpoint, Listener};
 use super::settings::Settings;
 use super::{Notice, Problem};
+use crate::limits::{CONTROLLER_CONNECT_TIMEOUT_MS, CONTROLLER_RESPONSE_TIMEOUT_MS};
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
@@ -31,10 +32,41 @@ pub struct ClusterConfig {
     pub session_timeout_ms: u64,
     /// `controlled.shutdown.enable`.
     pub controlled_shutdown: bool,
+    /// When another controller is tried.
+    pub controller_timeouts: ControllerTimeouts,
     /// Requests for the metadata log.
     pub quorum: QuorumConfig,
     /// Replication between brokers.
     pub replication: ReplicationConfig,
+}
+
+/// How long a broker waits for one controller. The defaults are shorter than Kafka's, so that it finds a new active controller sooner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ControllerTimeouts {
+    /// `socket.connection.setup.timeout.ms`, if it is set.
+    pub connect_ms: u64,
+    /// `controller.socket.timeout.ms`, if it is set.
+    pub response_ms: u64,
+}
+
+impl Default for ControllerTimeouts {
+    fn default() -> Self {
+        Self {
+            connect_ms: CONTROLLER_CONNECT_TIMEOUT_MS,
+            response_ms: CONTROLLER_RESPONSE_TIMEOUT_MS,
+        }
+    }
+}
+
+impl ControllerTimeouts {
+    fn read(s: &Settings) -> Self {
+        let default = Self::default();
+        let value = |name, default| if s.is_explicit(name) { s.count(name) } else { default };
+        Self {
+            connect_ms: value("socket.connection.setup.timeout.ms", default.connect_ms),
+            response_ms: value("controller.socket.timeout.ms", default.response_ms),
+        }
+    }
 }
 
 /// How the metadata log is read from the controllers.
@@ -113,6 +145,7 @@ pub(super) fn read(
         heartbeat_interval_ms: s.count("broker.heartbeat.interval.ms"),
         session_timeout_ms: s.count("broker.session.timeout.ms"),
         controlled_shutdown: s.boolean("controlled.shutdown.enable"),
+        controller_timeouts: ControllerTimeouts::read(s),
         quorum: QuorumConfig {
             fetch_timeout_ms: s.count("controller.quorum.fetch.timeout.ms"),
             request_timeout_ms: s.count("controller.quorum.request.timeout.ms"),

@@ -2,6 +2,7 @@
 
 mod log_cleaner;
 mod metadata_snapshots;
+mod offsets_topic;
 
 use std::future::Future;
 use std::path::Path;

@@ -22,6 +22,7 @@ use crate::cluster::forwarding::Controllers;
 use crate::cluster::in_sync_replicas;
 use crate::cluster::lifecycle::join_hook;
 use crate::cluster::metadata_fetcher::MetadataFetcher;
+use crate::cluster::offsets_topic;
 use crate::cluster::replica_fetcher;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
@@ -142,11 +143,17 @@ fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
     // Forwarded requests may take long, so they have a connection of their own.
     let controller = controller_channel(broker, cluster);
     client.env().spawn(in_sync_replicas::run(client.clone(), controller, node_id));
+    if client.shard() == 0 {
+        let (env, reader) = (client.env(), client.clone());
+        let controller = controller_channel(broker, cluster);
+        env.spawn(offsets_topic::keep_recorded(env.clone(), move || reader.image(), controller));
+    }
 }
 
 fn controller_channel<E: Env>(broker: &Broker<E>, cluster: &ClusterConfig) -> ControllerChannel<E> {
     let (controllers, client_id) = (cluster.controllers.clone(), broker.node_id().to_string());
     ControllerChannel::new(broker.client.env(), controllers, client_id, cluster.request_timeout_ms)
+        .with_timeouts(cluster.controller_timeouts)
 }
 
 /// Logs the counters periodically while there is traffic. An idle broker sets no timer.

@@ -86,6 +86,15 @@ fn a_cluster_is_configured_with_kafkas_settings() {
     assert_eq!(cluster.replication.checkpoint_interval_ms, 6_000);
     assert!(cluster.replication.rack_aware_reads && !cluster.controlled_shutdown);
 
+    let timeouts = |text| {
+        let found =
+            start(&format!("{BROKER}{text}")).cluster.expect("a cluster").controller_timeouts;
+        (found.connect_ms, found.response_ms)
+    };
+    assert_eq!(timeouts(""), (2_000, 5_000));
+    let explicit = "socket.connection.setup.timeout.ms=10000\ncontroller.socket.timeout.ms=30000";
+    assert_eq!(timeouts(explicit), (10_000, 30_000));
+
     let other_class = format!("{BROKER}replica.selector.class=a.B");
     let warnings = notices(&other_class, Level::Warning);
     assert!(

@@ -241,6 +241,7 @@ const CLUSTER: &[(&[&str], &[Test])] = &[
             "controller.quorum.fetch.timeout.ms",
             "controller.quorum.request.timeout.ms",
             "controller.quorum.retry.backoff.ms",
+            "controller.socket.timeout.ms",
             "default.replication.factor",
             "initial.broker.registration.timeout.ms",
             "inter.broker.listener.name",

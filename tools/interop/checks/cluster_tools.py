@@ -27,7 +27,7 @@ def placed(context, topic):
 def configured(context, *entity):
     """Returns the dynamic configuration of a broker or topic from kafka-configs."""
     [out] = run(context, (CONFIGS, "--describe", *entity))
-    return dict(re.findall(r"^ +([\w.]+)=(\S*) sensitive", out, re.M))
+    return dict(re.findall(r"^ +(?!millrace\.offsets\.topic\.)([\w.]+)=(\S*) sensitive", out, re.M))
 
 
 def move_throttled(context):

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::Controller;
 use super::call::{AlterConfigResult, ConfigChange, ConfigOp, ResourceChanges, ResourceValues};
 use super::error::ControllerError;
+use super::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use super::topic_name;
 use super::write_batch::WriteBatch;
 use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates};
@@ -59,8 +60,9 @@ impl Controller {
                 check_keys(values.iter().map(|(name, _)| name.as_str()))?;
                 let nulls = values.iter().filter(|(_, value)| value.is_none());
                 check_nulls(nulls.map(|(name, _)| name.as_str()))?;
-                let mut changes: ConfigUpdates =
-                    current.keys().map(|name| (name.clone(), None)).collect();
+                // Groups would lose their offsets without this record.
+                let removed = current.keys().filter(|it| !it.starts_with(PARTITIONS_IN_USE_PREFIX));
+                let mut changes: ConfigUpdates = removed.map(|name| (name.clone(), None)).collect();
                 changes.extend(values.iter().cloned());
                 Ok(changes)
             });

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::call::NewPartitions;
 use super::create_topics::{check_partition_limit, no_leader_error};
 use super::error::ControllerError;
+use super::offsets_topic::OffsetsTopic;
 use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, assignment};
 use crate::metadata::placement::LogDirLoads;
@@ -70,6 +71,8 @@ fn add_partitions(
         let manual = requested.assignments.is_some();
         records.push(partition.ok_or_else(|| no_leader_error(manual, index, len))?.into());
     }
+    let offsets = OffsetsTopic::of(batch.image()).filter(|offsets| offsets.id == topic.id);
+    records.extend(offsets.map(OffsetsTopic::to_record));
     batch.push(records)
 }
 

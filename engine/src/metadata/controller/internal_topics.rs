@@ -6,8 +6,7 @@ use super::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 /// The configuration of an internal topic, from settings such as `offsets.topic.num.partitions`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InternalTopicConfig {
-    /// The number of partitions. It must never change, because the partition of a group depends on
-    /// it.
+    /// The number of partitions, on which the partition of a group depends.
     pub partitions: i32,
     /// The replication factor.
     pub replication_factor: i16,

@@ -19,6 +19,7 @@ mod delete_topics;
 mod elect_leaders;
 pub mod error;
 pub mod internal_topics;
+pub mod offsets_topic;
 mod producer_ids;
 mod reassign_partitions;
 mod register_broker;

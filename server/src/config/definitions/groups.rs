@@ -24,7 +24,7 @@ definitions! {
     "offsets.topic.compression.codec" Int "0" [Any] High unsupported OFFSETS_CODEC
         "Compression codec of the offsets topic, as Kafka's number.";
     "offsets.topic.num.partitions" Int "50" [AtLeast(1)] High supported
-        "Number of partitions of `__consumer_offsets`. It must not change after the topic has been created.";
+        "Number of partitions of `__consumer_offsets`. It applies when the topic is created. Partitions that are added later stay unused.";
     "offsets.topic.replication.factor" Short "3" [AtLeast(1)] High cluster SINGLE_BROKER
         "Replication factor of `__consumer_offsets`. If there are fewer brokers, the topic is created with as many replicas as there are brokers.";
     "offsets.topic.segment.bytes" Int "104857600" [AtLeast(1)] High supported

@@ -55,7 +55,7 @@ definitions! {
         "How often recovery points are written. After a crash, recovery treats an invalid batch below the recovery point as corruption, and above it as an incomplete write. The broker also writes them shortly after it starts a new write-ahead log file.";
     "log.flush.start.offset.checkpoint.interval.ms" Int "60000" [AtLeast(0)] High ignored WAL
         "How often Kafka writes log start offsets.";
-    "log.dir.failure.timeout.ms" Long "30000" [AtLeast(1)] Low ignored LOCAL_CONTROLLER
+    "log.dir.failure.timeout.ms" Long "30000" [AtLeast(1)] Low ignored FENCED
         "How long a broker tries to report a failed log directory to the controller before it shuts down.";
     "log.initial.task.delay.ms" Long "30000" [AtLeast(0)] Low ignored TESTS internal
         "Delay before Kafka starts background work on logs after start-up.";

@@ -22,7 +22,7 @@ definitions! {
     "socket.listen.backlog.size" Int "50" [AtLeast(1)] Medium supported
         "Maximum number of connections that wait to be accepted.";
     "socket.connection.setup.timeout.ms" Long "10000" [Any] Medium cluster SINGLE_BROKER
-        "Initial timeout for connecting to another broker.";
+        "Timeout for connecting to another broker or a controller. Unless this is set, a broker tries the next controller after 2 seconds.";
     "socket.connection.setup.timeout.max.ms" Long "30000" [Any] Medium ignored SETUP
         "Maximum timeout for connecting to another broker.";
     "connections.max.idle.ms" Long "600000" [Any] Medium supported

@@ -7,8 +7,8 @@ definitions! {
         "Whether the controller moves leadership back to the preferred replicas periodically.";
     "leader.imbalance.check.interval.seconds" Long "300" [AtLeast(1)] High ignored CONTROLLERS
         "How often the controller checks the balance of leaders.";
-    "controller.socket.timeout.ms" Int "30000" [Any] Medium ignored CONTROLLERS
-        "Socket timeout for connections from the controller to brokers.";
+    "controller.socket.timeout.ms" Int "30000" [Any] Medium cluster QUORUM
+        "How long a broker waits for a response of a controller before it sends the request again. Unless this is set, it waits 5 seconds.";
     "num.replica.fetchers" Int "1" [AtLeast(1)] High ignored FETCHERS
         "Number of threads that replicate from each other broker.";
     "replica.fetch.backoff.ms" Int "1000" [AtLeast(0)] Medium cluster SINGLE_BROKER

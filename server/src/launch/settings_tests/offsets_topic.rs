@@ -1,0 +1,47 @@
+//! Groups while the partitions and the settings of `__consumer_offsets` change.
+
+use millrace_engine::io::sim::Sim;
+use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
+
+use super::{Client, run};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages as m;
+
+impl Client {
+    async fn grow_offsets_topic(&self, count: i32) {
+        let topic = m::create_partitions::CreatePartitionsRequestTopic {
+            name: "__consumer_offsets".into(),
+            count,
+            assignments: None,
+        };
+        let request = m::CreatePartitionsRequest { topics: vec![topic], ..Default::default() };
+        assert_eq!(self.send(&request).await.results[0].error_code, 0);
+    }
+}
+
+#[test]
+fn groups_keep_their_offsets_when_the_topic_grows() {
+    // With 7 or 11 partitions in use, the group would not be in partition 0.
+    assert!([7, 11].iter().all(|n| millrace_engine::group::partition_for("simple", *n) != 0));
+    let (sim, properties) = (Sim::new(1), "offsets.topic.num.partitions=1");
+    run(&sim, properties, |client| async move {
+        client.topic().await;
+        client.find_coordinator().await;
+        assert_eq!(client.commit("").await, ErrorCode::None);
+        // As in a directory in which the topic has grown without a record.
+        assert_eq!(OffsetsTopic::of(&client.broker.image()).unwrap().recorded, None);
+        client.grow_offsets_topic(7).await;
+        assert_eq!(client.committed().await, 5);
+        let defaults = m::alter_configs::AlterConfigsRequestResource {
+            resource_type: 4,
+            ..Default::default()
+        };
+        let replace = m::AlterConfigsRequest { resources: vec![defaults], validate_only: false };
+        assert_eq!(client.send(&replace).await.responses[0].error_code, 0);
+    });
+    run(&sim, properties, |client| async move {
+        assert_eq!(client.committed().await, 5);
+        client.grow_offsets_topic(11).await;
+        assert_eq!(client.committed().await, 5);
+    });
+}

@@ -12,7 +12,8 @@ from check import Failed
 
 # _IOR('X', 125, __u32), and its argument for a shutdown without flushing the journal of the file system.
 FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
-MAKE = {"ext4": ["mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=0"], "xfs": ["mkfs.xfs", "-q", "-f"]}
+MAKE = {"ext4": ["mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=0"], "xfs": ["mkfs.xfs", "-q", "-f"],
+        "btrfs": ["mkfs.btrfs", "-q", "-f"]}
 
 
 def run(*command, may_fail=False):
@@ -31,6 +32,7 @@ class LoopDisk:
     def __init__(self, work, kind, mib):
         self.kind, self.path, self.device = kind, Path(work) / f"disk-{kind}", None
         self.image = Path(work) / f"disk-{kind}.img"
+        self.at_power_failure = self.image.with_suffix(".copy")
         self.mib = mib
 
     def __enter__(self):
@@ -39,15 +41,22 @@ class LoopDisk:
             os.posix_fallocate(file.fileno(), 0, self.mib << 20)
         run(*MAKE[self.kind], self.image)
         try:
-            found = run("losetup", "--find", "--show", "--direct-io=on", self.image)
-            self.device = found.stdout.strip()
+            self.attach()
             self.mount()
         except Failed:
             self.__exit__()
             raise
         return self
 
+    def attach(self) -> None:
+        self.device = run("losetup", "--find", "--show", "--direct-io=on", self.image).stdout.strip()
+
     def mount(self):
+        if self.at_power_failure.exists():
+            run("losetup", "--detach", self.device)
+            self.device = None
+            self.at_power_failure.replace(self.image)
+            self.attach()
         run("mount", "-t", self.kind, self.device, self.path)
 
     def unmount(self):
@@ -64,12 +73,28 @@ class LoopDisk:
         run("fsfreeze", "--unfreeze", self.path, may_fail=True)
 
     def shut_down(self):
-        """Loses unflushed data, as in a power failure. All further writes fail."""
+        """Loses unflushed data, as in a power failure. Nothing that is written afterwards is there after the next mount."""
+        if self.kind == "btrfs":
+            # It cannot be shut down before Linux 6.19.
+            self.copy_device()
+            return
         directory = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.ioctl(directory, FS_IOC_SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
         finally:
             os.close(directory)
+
+    def copy_device(self) -> None:
+        """Copies what the device has at one moment, without the page cache of its file system."""
+        device = Path("/sys/block") / Path(self.device).name
+        for _ in range(100):
+            counters = (device / "stat").read_text().split()
+            run("cp", "--sparse=always", self.image, self.at_power_failure)
+            # Completed writes, discards, and operations in flight.
+            after = (device / "stat").read_text().split()
+            if (after[4], after[11], after[8]) == (counters[4], counters[11], "0"):
+                return
+        raise Failed(f"{self.device} is written without a pause")
 
     def free_mib(self):
         found = os.statvfs(self.path)
@@ -98,3 +123,4 @@ class LoopDisk:
         if self.device:
             run("losetup", "--detach", self.device, may_fail=True)
         self.image.unlink(missing_ok=True)
+        self.at_power_failure.unlink(missing_ok=True)

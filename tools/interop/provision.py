@@ -232,6 +232,7 @@ def loop():
     """File systems on loop devices."""
     package("mkfs.ext4", "e2fsprogs")
     package("mkfs.xfs", "xfsprogs")
+    package("mkfs.btrfs", "btrfs-progs")
     package("losetup", "mount")
     if os.geteuid() != 0:
         raise Unsupported("mounting requires root")

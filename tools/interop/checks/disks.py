@@ -1,11 +1,11 @@
-"""Full disks, stalled disks and power failures, on ext4 and xfs file systems on loop devices."""
+"""Full disks, stalled disks and power failures, on ext4, xfs and btrfs file systems on loop devices."""
 
 import os
 import random
 import time
 
 from check import FRESH, check, expect
-from loop_disk import LoopDisk
+from loop_disk import LoopDisk, run
 from target import TEST_SETTINGS
 from . import confluent, sigkill
 from .expected_state import ExpectedState, parse, value
@@ -192,6 +192,46 @@ def full_xfs(context):
     fill_and_free(context, "xfs", 320, 3)
 
 
+@check("full disk, btrfs: appends fail, reads and deletions work, appends resume, 3 times",
+       needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False, long=True)
+def full_btrfs(context):
+    fill_and_free(context, "btrfs", 400, 3)
+
+
+def overwrite_on_full_disk(context, kind: str) -> None:
+    """Other files take all space, so that the broker cannot even overwrite its write-ahead log."""
+    with LoopDisk(context.work, kind, 400) as disk:
+        broker = context.broker = context.fresh(SMALL)
+        broker.data = disk.path / "data"
+        with broker:
+            confluent.create(context, "small", 1)
+            filler = Filler(context, "small")
+            expect(filler.probe()[0] is None, "an append fails before the disk is full")
+            # On xfs, only blocks that are shared with a copy need new space.
+            confluent.until(lambda: list(broker.data.glob("millrace-wal-*[0-9]")), "there is no WAL file")
+            for file in broker.data.glob("millrace-wal-*[0-9]"):
+                run("cp", "--reflink=always", file, disk.path)
+            with disk.filled():
+                confluent.until(lambda: filler.probe()[0], "appends do not fail on a full disk", seconds=60)
+            confluent.until(lambda: filler.probe()[0] is None, "appends do not resume", seconds=30)
+            broker.kill()
+            broker.start()
+            expect_acknowledged(context, "small", filler.acked)
+        disk.unmount()
+
+
+@check("full disk, btrfs: appends resume after the write-ahead log could not be overwritten",
+       needs=("venv", "loop"), stage=FRESH, seconds=120, targets=("millrace",), quick=False)
+def overwrite_btrfs(context):
+    overwrite_on_full_disk(context, "btrfs")
+
+
+@check("full disk, xfs: appends resume after a write-ahead log with reflinks could not be overwritten",
+       needs=("venv", "loop"), stage=FRESH, seconds=120, targets=("millrace",), quick=False, long=True)
+def overwrite_xfs(context):
+    overwrite_on_full_disk(context, "xfs")
+
+
 @check("full disk, 1,000 partitions: all accept appends again after space is freed",
        needs=("venv", "loop"), stage=FRESH, seconds=300, targets=("millrace",), quick=False)
 def full_many(context):
@@ -279,7 +319,7 @@ def stalled(context):
     expect(code == 0, f"SIGTERM: exit code {code}\n{broker.log_tail()}")
 
 
-def power_failures(context, kind):
+def power_failures(context, kind, count=POWER_FAILURES):
     seed = int(os.environ.get("MILLRACE_SEED", time.time_ns() % 1_000_000))
     context.note(f"MILLRACE_SEED={seed}")
     rng, expected, acked = random.Random(seed), ExpectedState(sigkill.PARTITIONS), []
@@ -290,7 +330,7 @@ def power_failures(context, kind):
             confluent.create(context, sigkill.TOPIC, sigkill.PARTITIONS)
             producer = sigkill.Producer(broker.bootstrap, expected, seed)
             producer.start()
-            for cycle in range(POWER_FAILURES):
+            for cycle in range(count):
                 before = expected.count()
                 confluent.until(lambda: expected.count() > before or expected.problems,
                                 f"cycle {cycle}: no acknowledgement", seconds=30)
@@ -326,3 +366,9 @@ def power_ext4(context):
        stage=FRESH, seconds=120, targets=("millrace",), quick=False)
 def power_xfs(context):
     power_failures(context, "xfs")
+
+
+@check("power failure, btrfs: every acknowledged record is recovered, 3 times", needs=("venv", "loop"),
+       stage=FRESH, seconds=120, targets=("millrace",), quick=False)
+def power_btrfs(context):
+    power_failures(context, "btrfs", 3)

@@ -142,6 +142,7 @@ struct Handle {
     incarnation: u64,
     inode: Inode,
     path: PathBuf,
+    pool: Arc<Pool>,
 }
 
 impl Drop for Handle {
@@ -232,7 +233,12 @@ fn assert_aligned(position: u64, len: usize) {
 impl File for SimFile {
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         assert_aligned(position, len);
-        self.read_range(position, len).await.map(Bytes::from)
+        // In memory of a pool, as with io_uring, so that tests can measure it.
+        let mut buffer = self.handle.pool.buffer(len);
+        let bytes = self.read_range(position, len).await?;
+        buffer.truncate(bytes.len());
+        buffer.as_mut_slice().copy_from_slice(&bytes);
+        Ok(buffer.freeze())
     }
 
     async fn write_at(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
@@ -298,7 +304,7 @@ impl File for SimFile {
 
 impl SimEnv {
     async fn open_file(&self, path: &Path, create: bool, writable: bool) -> io::Result<SimFile> {
-        let shared_world = Rc::clone(&self.world);
+        let (shared_world, pool) = (Rc::clone(&self.world), Arc::clone(self.pool()));
         let incarnation = self.world.incarnation.get();
         // The handle is created with the file, which is thus closed if the future has been dropped.
         let work = move |world: &World, path: &Path| {
@@ -308,6 +314,7 @@ impl SimEnv {
                 incarnation,
                 inode,
                 path: path.to_path_buf(),
+                pool,
             }))
         };
         let handle = run_simple_op(&self.world, OpKind::Open, path, work).await?;

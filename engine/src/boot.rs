@@ -9,8 +9,10 @@ mod error;
 mod identity;
 mod load_metadata;
 pub mod lock;
+mod lost_replicas;
 mod partition_dirs;
 mod recovery;
+mod refusals;
 mod reserved_space;
 mod shutdown;
 mod start;
@@ -42,7 +44,7 @@ use crate::topic_config::TopicConfig;
 use crate::types::{NodeId, ShardId};
 
 /// Directory of the metadata log, in the first log directory.
-const METADATA_DIR: &str = "__cluster_metadata-0";
+pub const METADATA_DIR: &str = "__cluster_metadata-0";
 
 /// Settings of the engine.
 #[derive(Clone)]

@@ -55,6 +55,17 @@ pub enum LaunchError {
         /// The operating system's error.
         source: io::Error,
     },
+    /// A single node would begin a new metadata log, and quarantine the partitions that the existing one describes.
+    #[error(
+        "the metadata log is in {}, but millrace does not support metadata.log.dir: move that directory to {}",
+        found.display(), expected.display()
+    )]
+    MetadataLogDir {
+        /// The log in `metadata.log.dir`.
+        found: PathBuf,
+        /// Its place in the first of `log.dirs`.
+        expected: PathBuf,
+    },
     /// The configured admin port cannot be opened.
     #[error(transparent)]
     Admin(#[from] AdminError),
@@ -162,6 +173,7 @@ struct Resources {
 impl Resources {
     fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
         check_io_uring_support().map_err(engine_error)?;
+        log_dir_location::check_metadata_log(config)?;
         let locks = ManuallyDrop::new(DirLocks::acquire(&config.log_dirs).map_err(engine_error)?);
         let (addresses, port_reservations) = reserve_addresses(config)?;
         Ok(Self {

@@ -6,18 +6,25 @@ use millrace::api::SERVED;
 use millrace::document::compatibility::{self, KAFKA};
 use millrace::protocol::ApiKey;
 
-#[test]
-fn documentation_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/COMPATIBILITY.md");
-    let written = compatibility::markdown();
+#[path = "compatibility/kafka_data.rs"]
+mod kafka_data;
+
+/// Compares a page in `docs/` with its generated content.
+fn check_page(name: &str, written: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(name);
     if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(&path, &written).expect("the document can be written");
+        std::fs::write(&path, written).expect("the document can be written");
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == written,
-        "docs/COMPATIBILITY.md is out of date: run `UPDATE_DOCS=1 cargo test -p millrace --test compatibility`"
+        "docs/{name} is out of date: run `UPDATE_DOCS=1 cargo test -p millrace --test compatibility`"
     );
+}
+
+#[test]
+fn documentation_is_up_to_date() {
+    check_page("COMPATIBILITY.md", &compatibility::markdown());
 }
 
 #[test]

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use futures_lite::future::BoxedLocal;
 
 use super::load_metadata::load_snapshot;
+use super::lost_replicas::{mark_lost_replicas, record_unplaced_replicas};
+use super::recovery::LogDirContents;
+use super::refusals::{check_first_metadata, check_update};
 use super::{BootError, EngineSettings};
 use crate::io::Env;
 use crate::metadata::broker_config::BrokerOverrides;
@@ -151,18 +154,19 @@ async fn fetch_cluster_id<E: Env>(
 
 impl ClusterMetadata {
     /// Reads the newest snapshot and everything that the quorum has committed since. `cluster_id` is that of the log directories, if they
-    /// have one, and `directory_id` that of the first one. Returns the id of the cluster too.
+    /// have one, and `seen` is what they contain. Returns the id of the cluster too.
     pub(super) async fn load<E: Env>(
         env: &E,
         settings: &EngineSettings,
         signals: &BrokerSignals,
         quorum: &dyn Quorum,
-        (cluster_id, directory_id): (Option<String>, Uuid),
+        (cluster_id, seen): (Option<String>, &[LogDirContents]),
     ) -> Result<(String, Self), BootError> {
         let cluster_id = match cluster_id {
             Some(id) => id,
             None => fetch_cluster_id(env, signals, quorum).await?,
         };
+        let directory_id = seen.first().map(|directory| directory.id).unwrap_or_default();
         let identity = ObserverIdentity { cluster_id: cluster_id.clone(), directory_id };
         signals.disks.join_cluster();
         let dir = settings.metadata_dir();
@@ -195,6 +199,8 @@ impl ClusterMetadata {
                     let features = unsupported.join(", ");
                     return Err(BootError::UnsupportedClusterFeatures { features });
                 }
+                check_first_metadata(env, settings, &first.update.image).await?;
+                record_unplaced_replicas(env, settings, seen, &first.update.image).await?;
                 return Ok((
                     cluster_id,
                     Self { identity, observer, first, saved, assignments: None },
@@ -209,18 +215,21 @@ impl ClusterMetadata {
         Arc::clone(assigned.unwrap_or(&self.first.update.image))
     }
 
-    /// Assigns the replicas to log directories. `moved` are those that are in another directory than recorded.
-    pub(super) fn assign_log_dirs(
+    /// Assigns the replicas to log directories. `moved` are those that are in another directory than recorded. Adds the lost ones.
+    pub(super) async fn assign_log_dirs<E: Env>(
         &mut self,
+        env: &E,
         settings: &EngineSettings,
         log_dirs: &LogDirs,
-        moved: &BTreeMap<TopicPartition, Uuid>,
-    ) {
+        moved: &mut BTreeMap<TopicPartition, Uuid>,
+    ) -> Result<(), BootError> {
         let (image, node_id) = (&self.first.update.image, settings.node_id);
+        mark_lost_replicas(env, settings, log_dirs, image, moved).await?;
         let dynamic =
             settings.broker_config.settings(&BrokerOverrides::of(&image.configs, node_id));
         let (log_dirs, cordoned) = (log_dirs.clone(), &dynamic.cordoned_log_dirs);
         self.assignments = Some(DirAssignments::new(node_id, log_dirs, image, moved, cordoned));
+        Ok(())
     }
 
     /// The part of shard 0 that publishes the metadata.
@@ -234,25 +243,30 @@ impl ClusterMetadata {
     /// Gives all shards the metadata, keeps them up to date, and joins the cluster.
     pub(super) async fn publish_and_join<E: Env>(
         self,
+        settings: Arc<EngineSettings>,
         member: ClusterMember<E>,
         client: ShardClient<E>,
         context: JoinContext,
     ) -> Result<(), BootError> {
         let ClusterMember { quorum, join } = member;
-        let online_log_dirs = client.online_log_dirs();
-        let first = CommitMetadata { committed: self.first, online_log_dirs };
-        client.call(CONTROLLER_SHARD, first).await;
+        client.call(CONTROLLER_SHARD, commit_call(&client, self.first)).await;
         let follower = client.clone();
         client.env().spawn(async move {
-            follow(&follower, &*quorum, &self.identity, self.observer).await;
+            follow(&follower, &settings, &*quorum, &self.identity, self.observer).await;
         });
         join(client, context).await.map_err(|error| BootError::Quorum(error.to_string()))
     }
 }
 
+fn commit_call<E: Env>(client: &ShardClient<E>, committed: CommittedMetadata) -> CommitMetadata {
+    let (online_log_dirs, broker_epoch) = (client.online_log_dirs(), client.broker_epoch());
+    CommitMetadata { committed, online_log_dirs, broker_epoch }
+}
+
 /// Hands new metadata to shard 0 until the broker stops.
 async fn follow<E: Env>(
     client: &ShardClient<E>,
+    settings: &EngineSettings,
     quorum: &dyn Quorum,
     identity: &ObserverIdentity,
     mut observer: Observer,
@@ -279,7 +293,8 @@ async fn follow<E: Env>(
         if client.is_stopping() {
             return;
         }
-        if let Some(reason) = failure {
+        let published = failure.map_or_else(|| publish(client, settings, &mut observer), Err);
+        if let Err(reason) = published {
             tracing::error!(
                 reason,
                 "THE BROKER STOPS, because it cannot follow the metadata of the cluster"
@@ -287,10 +302,19 @@ async fn follow<E: Env>(
             client.signals().shutdown.start();
             return;
         }
-        if let Some(committed) = observer.take_update() {
-            // The shards apply it while the next records are fetched.
-            let online_log_dirs = client.online_log_dirs();
-            drop(client.call(CONTROLLER_SHARD, CommitMetadata { committed, online_log_dirs }));
-        }
     }
+}
+
+/// Hands the metadata that were committed since the last call to shard 0. The error is the reason why they are refused.
+fn publish<E: Env>(
+    client: &ShardClient<E>,
+    settings: &EngineSettings,
+    observer: &mut Observer,
+) -> Result<(), String> {
+    let Some(committed) = observer.take_update() else { return Ok(()) };
+    let checked = check_update(settings, &committed.update);
+    checked.map_err(|refusal| refusal.to_string())?;
+    // The shards apply it while the next records are fetched.
+    drop(client.call(CONTROLLER_SHARD, commit_call(client, committed)));
+    Ok(())
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::metadata::support::Refusal;
 use crate::shard::event::StorageError;
 use crate::types::NodeId;
 use crate::wal::format::FormatError;
@@ -153,6 +154,9 @@ pub enum BootError {
         /// Names and levels.
         features: String,
     },
+    /// The metadata have something else that this version cannot honour.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
     /// The quorum of the controllers refuses this broker, or has unusable metadata.
     #[error("{0}")]
     Quorum(String),

@@ -104,13 +104,13 @@ impl LogDirContents {
 
 /// Reads the log directories. An I/O error takes a directory offline, except for the first. Any other error prevents the start.
 ///
-/// `identify` gets the cluster id of the directories, if they are not new, and the id of the first one. It returns the cluster id to use.
+/// `identify` gets the cluster id of the directories, if they are not new, and what they contain. It returns the cluster id to use.
 /// If it fails, the directories are still as the last run has left them.
 pub(super) async fn recover_state<E: Env>(
     env: &E,
     settings: &EngineSettings,
     in_cluster: bool,
-    identify: impl AsyncFnOnce(Option<String>, Uuid) -> Result<String, BootError>,
+    identify: impl AsyncFnOnce(Option<String>, &[LogDirContents]) -> Result<String, BootError>,
 ) -> Result<RecoveredBrokerState, BootError> {
     let mut seen = Vec::new();
     let mut failed = settings.failed_log_dirs.clone();
@@ -124,8 +124,7 @@ pub(super) async fn recover_state<E: Env>(
         }
     }
     let known = super::identity::find_cluster_id(settings, &seen, in_cluster)?;
-    let first_id = seen.first().map(|directory| directory.id).unwrap_or_default();
-    let cluster_id = identify(known, first_id).await?;
+    let cluster_id = identify(known, &seen).await?;
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),

@@ -16,7 +16,10 @@ use super::cluster::{ClusterMember, ClusterMetadata, JoinContext};
 use super::identity::new_id;
 use super::load_metadata::load_metadata_log;
 use super::partition_dirs::locate_partitions;
-use super::recovery::{RecoveredBrokerState, convert_kafka_checkpoints, recover_state};
+use super::recovery::{
+    LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
+};
+use super::refusals::check_first_metadata;
 use super::unfinished_moves::{complete_moves, restart_moves};
 use super::{BootError, EngineSettings};
 use crate::driver::{Driver, ShardShutdown};
@@ -236,12 +239,12 @@ pub async fn run_shard<E: Env>(
         return Ok(driver.run(Some(Box::new(move |client| serve(client, identity)))).await);
     }
     let mut metadata_of_cluster = None;
-    let identify = async |known: Option<String>, directory_id: Uuid| {
+    let identify = async |known: Option<String>, seen: &[LogDirContents]| {
         let Some(member) = &cluster else {
             return Ok(known.unwrap_or_else(|| new_id(&env).to_string()));
         };
         let (signals, quorum) = (client.signals(), &*member.quorum);
-        let known = (known, directory_id);
+        let known = (known, seen);
         let (id, loaded) = ClusterMetadata::load(&env, &settings, signals, quorum, known).await?;
         metadata_of_cluster = Some(loaded);
         Ok(id)
@@ -282,7 +285,12 @@ pub async fn run_shard<E: Env>(
                 identity: identity.clone(),
                 previous_broker_epoch: broker.previous_broker_epoch(),
             };
-            Box::pin(metadata.publish_and_join(member, client.clone(), context))
+            Box::pin(metadata.publish_and_join(
+                Arc::clone(&settings),
+                member,
+                client.clone(),
+                context,
+            ))
         }
         None => Box::pin(register_broker(&env, &settings, &client, moved)),
     };
@@ -327,9 +335,9 @@ impl Metadata {
     ) -> Result<(Vec<MovePartition>, BTreeMap<TopicPartition, Uuid>), BootError> {
         let image = &self.image();
         let unfinished = complete_moves(env, settings, log_dirs, image).await?;
-        let moved = locate_partitions(env, settings, log_dirs, image).await?;
+        let mut moved = locate_partitions(env, settings, log_dirs, image).await?;
         if let Self::Cluster(metadata) = self {
-            metadata.assign_log_dirs(settings, log_dirs, &moved);
+            metadata.assign_log_dirs(env, settings, log_dirs, &mut moved).await?;
         }
         Ok((unfinished, moved))
     }
@@ -424,6 +432,7 @@ async fn open_metadata_log<E: Env>(
     if !unsupported.is_empty() {
         return Err(BootError::UnsupportedFeatures { features: unsupported.join(", ") });
     }
+    check_first_metadata(env, settings, &loaded.image).await?;
     let now_ms = env.wall_ms();
     let state = read_quorum_state(env, &dir).await?;
     let is_new = state.is_none() && !loaded.has_records;

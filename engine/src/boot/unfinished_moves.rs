@@ -87,7 +87,7 @@ async fn is_complete<E: Env>(env: &E, copy: &Path) -> Result<bool, BootError> {
 }
 
 /// The directories of a partition, with the indexes of their log directories.
-async fn find_directories<E: Env>(
+pub(super) async fn find_directories<E: Env>(
     env: &E,
     settings: &EngineSettings,
     log_dirs: &LogDirs,

@@ -66,6 +66,11 @@ pub trait DynamicBrokerConfig: fmt::Debug + Send + Sync {
 
     /// The engine's settings with these overrides. Invalid ones have no effect.
     fn settings(&self, overrides: &BrokerOverrides) -> DynamicSettings;
+
+    /// Why the broker must not run with these overrides, and the remedy; `None` if it may.
+    fn refusal(&self, _overrides: &BrokerOverrides) -> Option<String> {
+        None
+    }
 }
 
 /// Accepts every dynamic configuration without effect, for simulations and tests.

@@ -31,6 +31,7 @@ pub mod quorum_state;
 pub mod record;
 pub mod snapshot;
 pub mod snapshot_schedule;
+pub mod support;
 pub mod topics;
 
 #[cfg(test)]

@@ -75,6 +75,15 @@ impl PartitionImage {
         self.isr.iter().any(|replica| *replica != node_id)
     }
 
+    /// Whether the replica on this broker can begin again without records: another broker leads, and this one cannot be elected
+    /// before it has caught up. That is certain only in metadata that contain the registration of the running process. Until then, the
+    /// controllers may still count its predecessor as in sync.
+    #[must_use]
+    pub fn can_be_copied_to(&self, node_id: NodeId) -> bool {
+        let is_electable = self.isr.contains(&node_id) || self.elr.contains(&node_id);
+        self.leader != NO_LEADER && self.leader != node_id && !is_electable
+    }
+
     /// Returns the record that creates this partition as it is now, for a snapshot.
     #[must_use]
     pub fn to_record(&self, topic_id: TopicId) -> record::Partition {

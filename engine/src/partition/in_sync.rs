@@ -37,6 +37,8 @@ pub struct Follower {
     pub id: NodeId,
     /// The epoch of the broker when it last fetched. None if it has not fetched in this leader epoch.
     pub broker_epoch: Option<i64>,
+    /// `broker_epoch` when the last proposal was made.
+    proposed_epoch: Option<i64>,
     /// The end of its log, which is on its disk; -1 if unknown.
     pub log_end: Offset,
     /// The start of its log, or -1 if unknown.
@@ -77,6 +79,7 @@ impl Follower {
         Self {
             id,
             broker_epoch: None,
+            proposed_epoch: None,
             log_end: -1,
             log_start: -1,
             is_eligible: false,
@@ -162,6 +165,24 @@ impl Followers {
     #[must_use]
     pub fn proposed(&self) -> Option<&[NodeId]> {
         self.proposed.as_deref()
+    }
+
+    /// The broker epoch with which the open proposal names a follower, if it is known. A proposal that is sent again has to name the
+    /// same one: a follower that has restarted since may have lost the records for which it was proposed (KIP-903).
+    #[must_use]
+    pub fn proposed_epoch(&self, id: NodeId) -> Option<i64> {
+        let follower = self.get(id)?;
+        if inject_fault!(RetryWithNewBrokerEpoch) {
+            return follower.broker_epoch;
+        }
+        follower.proposed_epoch
+    }
+
+    fn propose(&mut self, in_sync: Vec<NodeId>) {
+        self.proposed = Some(in_sync);
+        for follower in &mut self.followers {
+            follower.proposed_epoch = follower.broker_epoch;
+        }
     }
 
     /// All followers.
@@ -252,7 +273,7 @@ impl Followers {
         {
             return false;
         }
-        self.proposed = Some(self.in_sync.iter().copied().chain([id]).collect());
+        self.propose(self.in_sync.iter().copied().chain([id]).collect());
         true
     }
 
@@ -272,7 +293,7 @@ impl Followers {
             return false;
         }
         let is_kept = |id: &NodeId| !lagging.contains(id);
-        self.proposed = Some(self.in_sync.iter().copied().filter(is_kept).collect());
+        self.propose(self.in_sync.iter().copied().filter(is_kept).collect());
         true
     }
 

@@ -253,6 +253,8 @@ pub struct CommitMetadata {
     pub committed: CommittedMetadata,
     /// The log directories that new replicas can be assigned to.
     pub online_log_dirs: Vec<Uuid>,
+    /// The epoch with which this process is registered, or -1 if it is not yet.
+    pub broker_epoch: i64,
 }
 
 /// Hands a shard new metadata.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use bytes::Bytes;
+use millrace_engine::boot::cluster::ClusterMember;
 use millrace_engine::boot::{
     BrokerSignals, EngineSettings, ShardServer, connect_shards, run_shard,
 };
@@ -69,6 +70,19 @@ pub fn start_with_settings<T: 'static, F>(
 where
     F: Future<Output = T> + 'static,
 {
+    start_member(sim, settings, None, work)
+}
+
+/// The same for a broker that may belong to a cluster.
+pub fn start_member<T: 'static, F>(
+    sim: &Sim,
+    settings: EngineSettings,
+    mut member: Option<ClusterMember<SimEnv>>,
+    work: impl FnOnce(SimClient) -> F + 'static,
+) -> Result<(T, BrokerSignals, Rc<Cell<u16>>), String>
+where
+    F: Future<Output = T> + 'static,
+{
     let shards = settings.shards;
     let settings = Arc::new(settings);
     let envs: Vec<SimEnv> = (0..shards).map(|shard| sim.env(shard)).collect();
@@ -91,8 +105,10 @@ where
         });
         let (settings, stop, report) = (Arc::clone(&settings), stop.clone(), report.clone());
         let (failed, ended) = (Rc::clone(&failed), Rc::clone(&ended));
+        let member = member.take();
         env.clone().spawn(async move {
-            if let Err(error) = run_shard(env, wiring, settings, stop, None, serve, &report).await {
+            if let Err(error) = run_shard(env, wiring, settings, stop, member, serve, &report).await
+            {
                 *failed.borrow_mut() = Some(error.to_string());
             }
             ended.set(ended.get() + 1);

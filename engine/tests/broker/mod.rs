@@ -3,6 +3,7 @@
 #![expect(clippy::cast_possible_truncation, clippy::unwrap_used, reason = "tests")]
 
 mod checkpoints;
+mod cluster_member;
 mod full_disk;
 mod hard_links;
 mod harness;

@@ -28,6 +28,8 @@ struct Metadata {
     fenced: &'static [i32],
     /// Brokers whose log directory with the partition has failed.
     failed: &'static [i32],
+    /// Brokers that have registered again.
+    restarted: &'static [i32],
 }
 
 const ALL_IN_SYNC: Metadata = Metadata {
@@ -37,13 +39,15 @@ const ALL_IN_SYNC: Metadata = Metadata {
     in_sync: &[1, 2, 3],
     fenced: &[],
     failed: &[],
+    restarted: &[],
 };
 const ALONE: Metadata = Metadata { in_sync: &[1], ..ALL_IN_SYNC };
 
 fn apply(shard: &mut TestShard, metadata: &Metadata) {
     let brokers = (1..=3).map(|broker_id| {
         let fenced = metadata.fenced.contains(&broker_id);
-        let broker_epoch = epoch_of(broker_id);
+        let restarts = i64::from(metadata.restarted.contains(&broker_id));
+        let broker_epoch = epoch_of(broker_id) + 100 * restarts;
         let log_dirs = if metadata.failed.contains(&broker_id) { vec![] } else { vec![Uuid(9)] };
         let log_dirs = log_dirs.into_iter().chain([Uuid(10)]).collect();
         record::RegisterBroker { broker_id, broker_epoch, fenced, log_dirs, ..Default::default() }
@@ -298,6 +302,39 @@ fn a_follower_that_has_caught_up_joins() {
     assert_eq!(shard.base_offsets(2), Some(vec![Ok(1)]));
     fetch(&mut shard, S + 10, 3, 2);
     assert_eq!(proposals(&mut shard, S + 11), change(1, &[(1, 101), (2, 102), (3, 103)]));
+}
+
+#[test]
+fn a_retried_proposal_does_not_name_the_next_process_of_the_follower() {
+    let mut shard = leader(&ALONE, 1);
+    shard.append(S, 1, &[(0, 10)]);
+    shard.commit_all(S);
+    fetch(&mut shard, S + 1, 2, 1);
+    let added = change(0, &[(1, 101), (2, 102)]);
+    assert_eq!(proposals(&mut shard, S + 2), added);
+    // It restarts without the record.
+    apply(&mut shard, &Metadata { restarted: &[2], ..ALONE });
+    let restarted = FollowerId { broker: 2, broker_epoch: 202 };
+    read(&mut shard, S + 3, item(0, 0), restarted).unwrap();
+    decide(&mut shard, S + 4, 0, InSyncOutcome::Retry);
+    assert_eq!(proposals(&mut shard, S + 5), added);
+    decide(&mut shard, S + 6, 0, InSyncOutcome::Refused);
+    assert_eq!(proposals(&mut shard, S + 7), None);
+    read(&mut shard, S + 8, item(1, 0), restarted).unwrap();
+    assert_eq!(taken_proposals(&mut shard), change(0, &[(1, 101), (2, 202)]));
+}
+
+#[test]
+fn a_fetch_without_a_broker_epoch_does_not_count_for_the_next_process_of_the_follower() {
+    let mut shard = leader(&Metadata { fenced: &[2], ..ALONE }, 1);
+    let follower = FollowerId { broker: 2, broker_epoch: -1 };
+    read(&mut shard, S, item(0, 0), follower).unwrap();
+    let (_, seen) = changes(&mut shard, S, 2, u64::MAX, 0).unwrap();
+    apply(&mut shard, &Metadata { restarted: &[2], ..ALONE });
+    assert_eq!(proposals(&mut shard, S), None);
+    assert_eq!(changes(&mut shard, S, 2, seen, 0).unwrap().0, [partition(0)], "it is read again");
+    read(&mut shard, S + 1, item(0, 0), follower).unwrap();
+    assert_eq!(taken_proposals(&mut shard), change(0, &[(1, 101), (2, 202)]));
 }
 
 #[test]

@@ -265,6 +265,35 @@ impl DynamicBrokerConfig for ServerProperties {
             cordoned_log_dirs: config.cordoned_log_dirs.clone(),
         }
     }
+
+    fn refusal(&self, overrides: &BrokerOverrides) -> Option<String> {
+        let other_listeners = LISTENERS.iter().find_map(|name| {
+            let text = overrides.broker.get(*name)?;
+            let value = definitions::find(name)?.parse(text).ok()?;
+            (value != *self.0.settings.value(name)).then(|| {
+                format!(
+                    "the dynamic configuration has {name}={text}, but millrace takes its listeners from server.properties: set the \
+                     same value there, or delete the dynamic one with `kafka-configs --alter --delete-config {name}`"
+                )
+            })
+        });
+        let values = || overrides.broker.iter().chain(overrides.default.iter());
+        let has_providers =
+            values().any(|(name, text)| name == "config.providers" && !text.is_empty());
+        let has_effect = |name: &str| {
+            update_mode(name) == UpdateMode::ClusterWide
+                && find(name)
+                    .is_some_and(|it| matches!(it.status, Status::Supported | Status::Cluster(_)))
+        };
+        let reference =
+            values().find(|(name, text)| has_providers && text.contains("${") && has_effect(name));
+        other_listeners.or(reference.map(|(name, _)| {
+            format!(
+                "the dynamic value of {name} refers to a configuration provider, which millrace cannot load: replace the reference \
+                 with its value (`kafka-configs --alter`)"
+            )
+        }))
+    }
 }
 
 /// The value of a throttle, which exists only at runtime. `None` without a limit.

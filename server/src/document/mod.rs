@@ -1,3 +1,4 @@
 //! Documentation that is generated from the code.
 
 pub mod compatibility;
+pub mod kafka_data;

@@ -1,14 +1,31 @@
-//! Warns about log directories that do not survive a restart of the machine.
+//! Checks where the data are: log directories that do not survive a restart of the machine, and a metadata log outside of them.
 
 use std::path::{Path, PathBuf};
 
+use millrace_engine::boot::METADATA_DIR;
 use rustix::fs::{FsWord, statfs};
+
+use super::LaunchError;
+use crate::config::BrokerConfig;
 
 /// File systems in memory (`linux/magic.h`).
 const TMPFS_MAGIC: FsWord = 0x0102_1994;
 const RAMFS_MAGIC: FsWord = 0x8584_58f6;
 /// Directories that the operating system empties (`tmpfiles.d`).
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
+
+/// Refuses to start a single node whose metadata log is only in `metadata.log.dir`.
+pub(super) fn check_metadata_log(config: &BrokerConfig) -> Result<(), LaunchError> {
+    let configured =
+        config.settings.explicit("metadata.log.dir").filter(|_| config.cluster.is_none());
+    let Some((configured, first)) = configured.zip(config.log_dirs.first()) else { return Ok(()) };
+    let (found, expected) =
+        (Path::new(configured.trim()).join(METADATA_DIR), first.join(METADATA_DIR));
+    if found.exists() && !expected.exists() {
+        return Err(LaunchError::MetadataLogDir { found, expected });
+    }
+    Ok(())
+}
 
 /// Logs a warning for each directory whose data can be lost. The directories must exist.
 pub(super) fn warn_if_temporary(log_dirs: &[PathBuf]) {
@@ -35,6 +52,24 @@ fn loss_reason(path: &Path, file_system: FsWord) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{HostEnvironment, load};
+
+    #[test]
+    fn metadata_log_in_a_directory_of_its_own_is_refused_until_it_is_moved() {
+        let root =
+            std::env::temp_dir().join(format!("millrace-metadata-log-dir-{}", std::process::id()));
+        let (data, metadata) = (root.join("data"), root.join("metadata"));
+        let text = format!("log.dirs={}\nmetadata.log.dir={}", data.display(), metadata.display());
+        let host = HostEnvironment { cores: 1, host_name: None };
+        let config = load(text.as_bytes(), &[], &host).unwrap().config;
+        check_metadata_log(&config).expect("there is no log yet");
+        std::fs::create_dir_all(metadata.join(METADATA_DIR)).unwrap();
+        let error = check_metadata_log(&config).unwrap_err().to_string();
+        assert!(error.contains("metadata.log.dir: move"), "{error}");
+        std::fs::rename(&metadata, &data).unwrap();
+        check_metadata_log(&config).unwrap();
+        std::fs::remove_dir_all(root).unwrap();
+    }
 
     #[test]
     fn temporary_directories_are_recognized() {

@@ -63,6 +63,8 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::AssumeInSyncChange
         | InjectedFault::KeepLaggingInSync
         | InjectedFault::JoinInSyncEarly
+        | InjectedFault::RetryWithNewBrokerEpoch
+        | InjectedFault::ReplaceBeforeRegistration
         | InjectedFault::AppendAsFollower => &[Detector::Clusters],
     }
 }

@@ -74,6 +74,9 @@ macro_rules! records {
             /// The ids of all record types in ascending order.
             pub const IDS: &'static [u16] = &[$($id),+];
 
+            /// The names of all record types, in the same order.
+            pub const NAMES: &'static [&'static str] = &[$(stringify!($name)),+];
+
             /// The id of the record type.
             #[must_use]
             pub const fn id(&self) -> u16 {

@@ -125,7 +125,7 @@ impl Shard {
         call: CommitMetadata,
         effects: &mut Vec<Effect>,
     ) {
-        let CommitMetadata { committed, online_log_dirs } = call;
+        let CommitMetadata { committed, online_log_dirs, broker_epoch } = call;
         let follower = self.metadata_follower.as_mut().expect("only brokers of a cluster do this");
         follower.image = Arc::clone(&committed.update.image);
         follower.quorum = committed.quorum;
@@ -136,6 +136,7 @@ impl Shard {
         }
         let cordoned = &self.dynamic_settings.cordoned_log_dirs;
         let log_dirs = self.log_dirs.uncordoned(online_log_dirs, cordoned);
+        follower.assignments.set_broker_epoch(broker_epoch);
         let update = follower.assignments.apply(committed.update, &log_dirs);
         self.commit_metadata(update, effects);
     }
@@ -149,6 +150,7 @@ impl Shard {
     ) -> Option<(ReplyTo<ControllerCall>, ControllerCall)> {
         match (&mut self.metadata_follower, call) {
             (Some(follower), ControllerCall::AssignLogDir(moved)) => {
+                follower.assignments.expect_move(moved.partition, moved.log_dir);
                 follower.moved.push((moved, reply_to));
                 None
             }

@@ -130,12 +130,14 @@ impl Shard {
         let absence = self.unavailable_reason(id);
         let lag_ms_max = self.settings.replica_lag_ms_max;
         let registered = self.image.cluster.broker(broker).map_or(-1, |broker| broker.epoch);
+        // Old versions of Fetch have no broker epoch. What they show must not count for the next process of the follower either.
+        let broker_epoch = if broker_epoch == -1 { registered } else { broker_epoch };
         let is_eligible = is_eligible(&self.image, id, broker, broker_epoch);
         let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
             return Err(absence);
         };
         partition.check_leader(item.leader_epoch)?;
-        if broker_epoch != -1 && broker_epoch < registered {
+        if broker_epoch < registered {
             // The request was sent before the broker restarted.
             return Err(ReadError::NotLeader);
         }
@@ -259,7 +261,7 @@ impl Shard {
         let own_id = self.settings.node_id;
         let epoch_of = |replica: &NodeId| {
             let own_epoch = || self.image.cluster.broker(own_id).map(|broker| broker.epoch);
-            let known = followers.get(*replica).and_then(|follower| follower.broker_epoch);
+            let known = followers.proposed_epoch(*replica);
             (*replica, known.or_else(|| own_epoch().filter(|_| *replica == own_id)).unwrap_or(-1))
         };
         Some(InSyncChange {
@@ -426,6 +428,14 @@ impl Shard {
         for id in self.partitions_with_followers() {
             let Some(partition) = self.partition(id) else { continue };
             let earlier = partition.offsets.high_watermark();
+            let has_restarted = |follower: &Follower| {
+                let registered = self.image.cluster.broker(follower.id).map(|broker| broker.epoch);
+                follower.broker_epoch.is_some() && follower.broker_epoch < registered
+            };
+            if partition.followers().is_some_and(|followers| followers.iter().any(has_restarted)) {
+                // The new process may have fetched already, without its epoch. It would not name an idle partition again.
+                self.replica_changes.add(id);
+            }
             self.propose_to_add_idle(id);
             self.apply_in_sync_replicas(now, id, earlier, effects);
         }

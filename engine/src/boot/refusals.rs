@@ -1,0 +1,72 @@
+//! Refuses to start, or to continue, with metadata that the broker cannot honour. [`crate::metadata::support`] has the rules.
+
+use super::partition_dirs::read_topic_id;
+use super::{BootError, EngineSettings};
+use crate::io::Env;
+use crate::log::file_names::directory_name;
+use crate::metadata::MetadataImage;
+use crate::metadata::delta::MetadataUpdate;
+use crate::metadata::support::{self, Refusal};
+use crate::metadata::topics::DIRECTORY_LOST;
+
+/// Checks the metadata that the broker starts with, before any partition is opened or moved.
+pub(super) async fn check_first_metadata<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+    image: &MetadataImage,
+) -> Result<(), BootError> {
+    let refusal = support::broker_refusal(image, settings.node_id, &*settings.broker_config);
+    if let Some(refusal) = refusal.or_else(|| support::access_refusal(image)) {
+        return Err(refusal.into());
+    }
+    check_tiered_replicas(env, settings, image).await?;
+    support::log_unenforced(image);
+    Ok(())
+}
+
+/// Refuses a replica whose first records may be in the remote tier only. Opening it would advance its log start offset, and Kafka
+/// deletes the remote segments before that offset.
+///
+/// A replica that is recorded as lost was refused while millrace ran, and has all of its records. Kafka would have reported its directory.
+async fn check_tiered_replicas<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+    image: &MetadataImage,
+) -> Result<(), BootError> {
+    for topic in image.topics.iter() {
+        let Some(refusal) = support::tiering_refusal(&image.configs, &topic.name) else { continue };
+        let replicas = topic.partitions.iter().filter(|partition| {
+            partition.directory_on(settings.node_id).is_some_and(|dir| dir != DIRECTORY_LOST)
+        });
+        for name in replicas.map(|partition| directory_name(&topic.name, partition.index)) {
+            for log_dir in (0..settings.log_dirs.len()).map(|index| settings.log_dir(index)) {
+                // A log directory that cannot be read is taken offline, with its partitions.
+                if read_topic_id(env, &log_dir.join(&name))
+                    .await
+                    .is_ok_and(|id| id == Some(topic.id))
+                {
+                    return Err(refusal.into());
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks new metadata of a cluster before the shards get them, and suspends or resumes the service.
+///
+/// # Errors
+/// If the broker has to stop.
+pub(super) fn check_update(
+    settings: &EngineSettings,
+    MetadataUpdate { image, delta }: &MetadataUpdate,
+) -> Result<(), Refusal> {
+    if delta.features.is_some() || delta.has_broker_configs() {
+        support::broker_refusal(image, settings.node_id, &*settings.broker_config)
+            .map_or(Ok(()), Err)?;
+    }
+    if delta.quotas.is_some() {
+        support::log_unenforced(image);
+    }
+    support::access_refusal(image).map_or(Ok(()), Err)
+}

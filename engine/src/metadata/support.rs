@@ -1,0 +1,124 @@
+//! What this broker does with each thing that Apache Kafka wrote or configured: it honours it or refuses it.
+//!
+//! [`table`] lists everything. This module finds what has to be refused in an image. The smallest safe reaction depends on the cause:
+//!
+//! | cause | at the start | while the broker runs |
+//! |---|---|---|
+//! | [`broker_refusal`] | it does not start | it stops |
+//! | [`access_refusal`] | it does not start | it serves nobody and is fenced, until the cause is gone |
+//! | [`topic_refusal`] | it does not start on a replica that Kafka may have tiered | the replicas neither lead nor follow, until the cause is gone |
+
+pub mod table;
+
+use super::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+use super::configs::Configs;
+use super::{MetadataImage, bootstrap};
+use crate::topic_config::value::{ConfigValue, ConfigValueError};
+use crate::topic_config::{self, TopicConfigDef};
+use crate::types::NodeId;
+use table::{Handling, Kind};
+
+const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+
+/// Something that this broker cannot honour. The message names the cause and the remedy.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The metadata have access control entries.
+    #[error(
+        "the cluster has ACLs (entries: {count}), which millrace cannot enforce: keep using Apache Kafka, or remove all of them with \
+         `kafka-acls --remove`, which a running Kafka broker or controller has to process"
+    )]
+    AccessControl {
+        /// The number of entries.
+        count: usize,
+    },
+    /// A topic has `remote.storage.enable=true`.
+    #[error(
+        "topic {topic} uses tiered storage, which millrace does not support: keep its replicas on brokers of Apache Kafka \
+         (kafka-reassign-partitions), or have Kafka set remote.storage.enable=false, which deletes the remote records"
+    )]
+    TieredStorage {
+        /// The topic.
+        topic: String,
+    },
+    /// A topic has a value that this release cannot interpret, and its default could lose records.
+    #[error(
+        "topic {topic} has a setting that decides which records are kept, and millrace cannot apply it ({error}): correct or \
+         delete it with `kafka-configs --alter`"
+    )]
+    TopicSetting {
+        /// The topic.
+        topic: String,
+        /// What is wrong with the value.
+        error: ConfigValueError,
+    },
+    /// A feature is finalized at a level that this release does not implement.
+    #[error(
+        "the cluster has finalized {features}, which this version does not support: set each feature to a supported level with \
+         `kafka-features downgrade`"
+    )]
+    Features {
+        /// Names and levels.
+        features: String,
+    },
+    /// The dynamic configuration of the broker cannot be applied.
+    #[error("{0}")]
+    BrokerSetting(String),
+}
+
+/// Why the broker `node_id` must not run with these metadata.
+#[must_use]
+pub fn broker_refusal(
+    image: &MetadataImage,
+    node_id: NodeId,
+    config: &dyn DynamicBrokerConfig,
+) -> Option<Refusal> {
+    let features = bootstrap::unsupported_features(image);
+    if !features.is_empty() {
+        return Some(Refusal::Features { features: features.join(", ") });
+    }
+    config.refusal(&BrokerOverrides::of(&image.configs, node_id)).map(Refusal::BrokerSetting)
+}
+
+/// Why no client must be served with these metadata.
+#[must_use]
+pub fn access_refusal(image: &MetadataImage) -> Option<Refusal> {
+    let count = image.access.acls.len();
+    (count > 0).then_some(Refusal::AccessControl { count })
+}
+
+/// Why the replicas of a topic must neither lead nor follow, nor delete records.
+#[must_use]
+pub fn topic_refusal(configs: &Configs, topic: &str) -> Option<Refusal> {
+    let invalid = |(name, text): (&String, &String)| {
+        let definition = topic_config::definition(name)?;
+        let error = definition.parse(text).err().filter(|_| needs_valid_value(definition))?;
+        Some(Refusal::TopicSetting { topic: topic.to_owned(), error })
+    };
+    tiering_refusal(configs, topic).or_else(|| configs.get_topic(topic)?.iter().find_map(invalid))
+}
+
+/// The refusal of a topic if it uses tiered storage.
+#[must_use]
+pub fn tiering_refusal(configs: &Configs, topic: &str) -> Option<Refusal> {
+    let text = configs.get_topic(topic)?.get(REMOTE_STORAGE_ENABLE)?;
+    let value = topic_config::definition(REMOTE_STORAGE_ENABLE)?.parse(text);
+    (value == Ok(ConfigValue::Boolean(true)))
+        .then(|| Refusal::TieredStorage { topic: topic.to_owned() })
+}
+
+fn needs_valid_value(setting: &TopicConfigDef) -> bool {
+    let handling = table::handling(Kind::TopicSetting, setting.name);
+    matches!(handling, Some(Handling::HonouredOrRefused(_) | Handling::Refused(_)))
+}
+
+/// Logs what these metadata ask for without effect, although nothing has to be refused.
+pub fn log_unenforced(image: &MetadataImage) {
+    let entities = image.quotas.entities.len();
+    if entities > 0 {
+        tracing::warn!(
+            entities,
+            "client quotas are not enforced on this broker: keep using Apache Kafka if clients have to be throttled"
+        );
+    }
+}

@@ -1,0 +1,167 @@
+//! The table of everything that Apache Kafka writes or lets operators configure, and what this broker does with it.
+//!
+//! `docs/KAFKA_DATA.md` is generated from it. `server/tests/compatibility/kafka_data.rs` checks that it is complete.
+
+use Handling::{Honoured, HonouredOrRefused, NoEffect, Refused, Reported};
+
+/// What a row of the table describes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A type of record in the metadata log.
+    Record,
+    /// A type of resource that has a dynamic configuration.
+    ConfigResource,
+    /// A feature.
+    Feature,
+    /// A file or directory in a log directory.
+    File,
+    /// A setting of a topic.
+    TopicSetting,
+    /// A setting of a broker.
+    BrokerSetting,
+}
+
+/// What this broker does with something. Each text is a sentence for the manual.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Handling {
+    /// It has the same effect as on Kafka.
+    Honoured(&'static str),
+    /// It has the same effect as on Kafka, except in the cases that are refused.
+    HonouredOrRefused(&'static str),
+    /// It is refused.
+    Refused(&'static str),
+    /// It could not change anything that this broker does.
+    NoEffect(&'static str),
+    /// The broker warns that it has no effect. Neither records, access to them nor their retention may depend on it.
+    Reported(&'static str),
+}
+
+/// Names with the same handling. A `*` stands for any text.
+pub type Row = (&'static [&'static str], Handling);
+
+/// The name of the row for whatever no other row of its kind names.
+pub const ANY_OTHER: &str = "any other";
+
+/// All rows by kind. The first row that matches a name applies.
+pub const TABLE: &[(Kind, &[Row])] = &[
+    (Kind::Record, RECORDS),
+    (Kind::ConfigResource, CONFIG_RESOURCES),
+    (Kind::Feature, FEATURES),
+    (Kind::File, FILES),
+    (Kind::TopicSetting, TOPIC_SETTINGS),
+    (Kind::BrokerSetting, BROKER_SETTINGS),
+];
+
+#[rustfmt::skip]
+const RECORDS: &[Row] = &[
+    (&["RegisterBroker", "UnregisterBroker", "FenceBroker", "UnfenceBroker", "BrokerRegistrationChange",
+       "RegisterController", "UnregisterController", "Topic", "RemoveTopic", "Partition", "PartitionChange", "ClearElr",
+       "ProducerIds", "BeginTransaction", "EndTransaction", "AbortTransaction"],
+        Honoured("")),
+    (&["Config", "FeatureLevel"], HonouredOrRefused("See the settings and features below.")),
+    (&["AccessControlEntry", "RemoveAccessControlEntry"],
+        Refused("While any ACL exists, the broker does not start. A running one closes the connections of all clients and followers \
+                 and has itself fenced. It returns when the last ACL is removed.")),
+    (&["UserScramCredential", "RemoveUserScramCredential", "DelegationToken", "RemoveDelegationToken"],
+        NoEffect("Only SASL listeners use them, and those are refused. Snapshots keep them.")),
+    (&["ClientQuota"], Reported("Clients are not throttled. Snapshots keep the quotas.")),
+    (&["NoOp", "ZkMigrationState"], NoEffect("Kafka's brokers ignore them too.")),
+    (&[ANY_OTHER], Refused("The broker stops at a record of an unknown type or version, and does not start.")),
+];
+
+#[rustfmt::skip]
+const CONFIG_RESOURCES: &[Row] = &[
+    (&["topic", "broker"], HonouredOrRefused("See the settings below.")),
+    (&["group"], NoEffect("Its settings apply only to the kinds of groups whose features are refused.")),
+    (&["client-metrics"], NoEffect("Clients send metrics only to brokers that offer the APIs of KIP-714.")),
+];
+
+#[rustfmt::skip]
+const FEATURES: &[Row] = &[
+    (&["metadata.version"],
+        HonouredOrRefused("At a level that is too old or too new, the broker stops, and does not start.")),
+    (&["kraft.version"], Honoured("")),
+    (&["transaction.version", "group.version", "share.version", "streams.version", "eligible.leader.replicas.version", ANY_OTHER],
+        Refused("Above level 0, the broker stops, and does not start. Controllers do not raise a level that a registered broker lacks.")),
+];
+
+#[rustfmt::skip]
+const FILES: &[Row] = &[
+    (&["meta.properties"], HonouredOrRefused("The broker does not start with the directory of another node or cluster.")),
+    (&["__cluster_metadata-0"],
+        HonouredOrRefused("A single node continues the log, and does not start if it names other voters. A broker of a cluster reads \
+                           its snapshots. Neither starts if it is not in the first of `log.dirs`.")),
+    (&[".lock", ".kafka_cleanshutdown", "recovery-point-offset-checkpoint", "log-start-offset-checkpoint",
+       "replication-offset-checkpoint", "cleaner-offset-checkpoint"],
+        Honoured("")),
+    (&["*.log", "*.index", "*.timeindex", "*.txnindex", "*.snapshot", "leader-epoch-checkpoint", "partition.metadata"],
+        Honoured("These are the files of a partition.")),
+    (&["*.deleted", "*.cleaned", "*.swap", "*-delete", "*-future"],
+        Honoured("The interrupted deletion, compaction or move is completed or begins again.")),
+    (&["*-stray"], Honoured("The directory is kept, and not served.")),
+    (&["bootstrap.checkpoint"],
+        NoEffect("It only seeds an empty metadata log. A single node begins one with the features that it supports.")),
+    (&["remote-log-index-cache"], NoEffect("It caches indexes of tiered topics, which are refused.")),
+    (&[ANY_OTHER], NoEffect("It is left as it is.")),
+];
+
+#[rustfmt::skip]
+const TOPIC_SETTINGS: &[Row] = &[
+    (&["cleanup.policy", "retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms", "max.compaction.lag.ms",
+       "message.timestamp.type", "min.insync.replicas"],
+        HonouredOrRefused("With a value that is invalid in Kafka 4.3, the topic is refused.")),
+    (&["remote.storage.enable"],
+        Refused("With `true`, the topic is refused. The broker does not start on a replica that Kafka may have tiered.")),
+    (&["compression.type", "compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "file.delete.delay.ms",
+       "index.interval.bytes", "max.message.bytes", "message.timestamp.after.max.ms", "message.timestamp.before.max.ms",
+       "min.cleanable.dirty.ratio", "segment.bytes", "internal.segment.bytes", "segment.index.bytes", "segment.jitter.ms", "segment.ms",
+       "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"],
+        Honoured("A value that is invalid in Kafka 4.3 is logged, and the default of the broker applies.")),
+    (&["flush.messages", "flush.ms"],
+        NoEffect("Records are flushed before they are acknowledged, unless the operator chooses `millrace.durability=written`.")),
+    (&["preallocate"], NoEffect("Segment files are always allocated in large steps.")),
+    (&["unclean.leader.election.enable"], NoEffect("Only controllers use it.")),
+    (&["local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable"],
+        NoEffect("They apply only to tiered topics, which are refused.")),
+    (&[ANY_OTHER], NoEffect("It is logged. Kafka 4.3 ignores it too.")),
+];
+
+/// The definitions of the server list the settings that are honoured or have no effect. These rows are the rest.
+#[rustfmt::skip]
+const BROKER_SETTINGS: &[Row] = &[
+    (&["listeners", "listener.security.protocol.map"],
+        HonouredOrRefused("The broker does not start with a listener that uses TLS or SASL. If a dynamic value differs from \
+                           `server.properties`, the broker stops, and does not start.")),
+    (&["authorizer.class.name"], Refused("The broker does not start.")),
+    (&["config.providers"],
+        Refused("The broker does not start. If a dynamic value of a supported setting refers to a provider, it stops, and does not start.")),
+    (&["metadata.log.dir"],
+        Refused("A single node does not start if only this directory has a metadata log. A broker of a cluster needs none.")),
+    (&["ssl.*", "sasl.*", "delegation.token.*", "security.providers", "principal.builder.class"],
+        NoEffect("They apply only to listeners and authorizers that are refused.")),
+    (&["remote.*", "log.local.retention.*", "follower.fetch.last.tiered.offset.enable"],
+        NoEffect("They apply only to tiered topics, which are refused.")),
+    (&["group.consumer.*", "group.share.*", "group.streams.*", "share.coordinator.*"],
+        NoEffect("They apply only to the kinds of groups whose features are refused.")),
+    (&["transaction.*", "transactional.id.*", "add.partitions.to.txn.*"],
+        NoEffect("The broker rejects the requests of transactional producers.")),
+    (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
+        Reported("In a cluster, the controllers apply the policies. A single node has none.")),
+    (&["client.quota.callback.class"], Reported("Clients are not throttled.")),
+    (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
+    (&["offsets.topic.compression.codec"], Reported("The broker reads compressed offsets, and writes them uncompressed.")),
+    (&["listener.name.*"], Reported("Limits of a single listener are not applied.")),
+    (&[ANY_OTHER], NoEffect("An unknown setting, and a dynamic value that is invalid or read-only, are logged. Kafka 4.3 ignores them too. \
+                             The same holds for a dynamic value that contradicts another setting.")),
+];
+
+/// The handling of the row that names something; `None` if only [`ANY_OTHER`] covers it.
+#[must_use]
+pub fn handling(kind: Kind, name: &str) -> Option<Handling> {
+    let matches = |pattern: &&str| match pattern.split_once('*') {
+        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+        None => *pattern == name,
+    };
+    let (_, rows) = TABLE.iter().find(|(of, _)| *of == kind)?;
+    rows.iter().find(|(names, _)| names.iter().any(matches)).map(|(_, handling)| *handling)
+}

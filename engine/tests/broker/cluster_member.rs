@@ -1,0 +1,295 @@
+//! A broker that starts in a cluster, against a scripted quorum: with lost disks, and with metadata that it has to refuse.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_lite::future::BoxedLocal;
+use millrace_engine::boot::cluster::{
+    ClusterMember, JoinContext, ObserverIdentity, Quorum, QuorumError,
+};
+use millrace_engine::boot::{BrokerSignals, EngineSettings};
+use millrace_engine::io::Env;
+use millrace_engine::io::sim::{Sim, SimEnv};
+use millrace_engine::metadata::features::METADATA_VERSION;
+use millrace_engine::metadata::observer::{
+    FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
+};
+use millrace_engine::metadata::record::{self, MetadataRecord};
+use millrace_engine::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, NO_LEADER};
+use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+use millrace_engine::shard::call::AwaitRecovery;
+use millrace_engine::types::{NodeId, Offset, Uuid};
+
+use crate::broker::harness::{LOG_DIR, SimClient, settings, start_member, start_with_settings};
+
+const TOPIC: Uuid = Uuid(700);
+const SECOND_LOG_DIR: &str = "/second/millrace";
+/// Levels of `metadata.version` without and with the log directories of replicas.
+const WITHOUT_DIRECTORIES: i16 = 14;
+const WITH_DIRECTORIES: i16 = 25;
+
+/// The committed metadata log, with one record in each batch.
+#[derive(Clone)]
+struct Controllers {
+    level: i16,
+    log: Rc<RefCell<Vec<Bytes>>>,
+}
+
+impl Controllers {
+    /// A cluster with the topic `t`, whose partition broker 1 leads in the directory `log_dir` and broker 2 follows.
+    fn new(level: i16, log_dir: Uuid) -> Self {
+        let controllers = Self { level, log: Rc::default() };
+        controllers.append(feature(METADATA_VERSION, level));
+        controllers.append(record::Topic { name: "t".into(), topic_id: TOPIC });
+        let directories = vec![log_dir, Uuid(900)];
+        controllers.append(record::Partition {
+            partition_id: 0,
+            topic_id: TOPIC,
+            replicas: vec![1, 2],
+            isr: vec![1, 2],
+            leader: 1,
+            leader_epoch: 0,
+            partition_epoch: 0,
+            directories: if level == WITH_DIRECTORIES { directories } else { Vec::new() },
+            ..Default::default()
+        });
+        controllers
+    }
+
+    fn end(&self) -> Offset {
+        self.log.borrow().len().try_into().unwrap()
+    }
+
+    fn append(&self, record: impl Into<MetadataRecord>) {
+        let record = record.into();
+        let options = BatchOptions {
+            base_offset: self.end(),
+            partition_leader_epoch: 1,
+            ..Default::default()
+        };
+        let mut batch = BatchBuilder::new(options);
+        let value = record.encode(record.version_at(self.level)).unwrap();
+        batch.push(1_000, None, Some(&value), &[]).unwrap();
+        self.log.borrow_mut().push(batch.finish());
+    }
+
+    fn elect(&self, leader: NodeId, isr: &[NodeId]) {
+        let isr = Some(isr.to_vec());
+        self.append(record::PartitionChange {
+            partition_id: 0,
+            topic_id: TOPIC,
+            isr,
+            leader,
+            ..Default::default()
+        });
+    }
+
+    /// Starts broker 1. `before_registration` runs when it has read the metadata, and says whether it gets to register.
+    fn start(
+        &self,
+        sim: &Sim,
+        settings: EngineSettings,
+        before_registration: fn(&Self) -> bool,
+    ) -> Result<BrokerSignals, String> {
+        let controllers = self.clone();
+        let join = move |client: SimClient, _: JoinContext| -> BoxedLocal<_> {
+            Box::pin(async move {
+                if before_registration(&controllers) {
+                    let (broker_epoch, log_dirs) = (controllers.end(), client.online_log_dirs());
+                    let log_dirs =
+                        if controllers.level == WITH_DIRECTORIES { log_dirs } else { Vec::new() };
+                    controllers.append(record::RegisterBroker {
+                        broker_id: 1,
+                        broker_epoch,
+                        log_dirs,
+                        ..Default::default()
+                    });
+                    client.signals().broker_epoch.set(broker_epoch);
+                }
+                while client.image().provenance.offset + 1 < controllers.end() {
+                    client.env().sleep_until(client.env().now().plus_ms(10)).await;
+                }
+                for shard in 0..client.shards() {
+                    client.call(shard, AwaitRecovery).await;
+                }
+                Ok(())
+            })
+        };
+        let quorum = Rc::new(Connection { env: sim.env(0), controllers: self.clone() });
+        let member = ClusterMember { quorum, join: Box::new(join) };
+        let started = start_member(sim, settings, Some(member), |_| async {});
+        started.map(|(_, signals, _)| signals)
+    }
+}
+
+struct Connection {
+    env: SimEnv,
+    controllers: Controllers,
+}
+
+impl Quorum for Connection {
+    fn cluster_id(&self) -> BoxedLocal<Result<String, QuorumError>> {
+        Box::pin(async { Ok(Uuid(12_345).to_string()) })
+    }
+
+    fn fetch(
+        &self,
+        _: &ObserverIdentity,
+        request: ObserverFetch,
+    ) -> BoxedLocal<Result<ObserverReply, QuorumError>> {
+        let (env, controllers) = (self.env.clone(), self.controllers.clone());
+        Box::pin(async move {
+            env.sleep_until(env.now().plus_ms(50)).await;
+            let FetchTarget::Log { offset, .. } = request.target else { panic!("{request:?}") };
+            let records = controllers.log.borrow()[usize::try_from(offset).unwrap()..].concat();
+            let fetched = FetchedMetadata::Records {
+                records: records.into(),
+                high_watermark: controllers.end(),
+            };
+            Ok(ObserverReply { leader: QuorumLeader { id: Some(9), epoch: 1 }, fetched })
+        })
+    }
+}
+
+fn feature(name: &'static str, feature_level: i16) -> record::FeatureLevel {
+    record::FeatureLevel { name: name.into(), feature_level }
+}
+
+fn acl() -> record::AccessControlEntry {
+    record::AccessControlEntry { id: Uuid(5), ..Default::default() }
+}
+
+fn tiering() -> record::Config {
+    let (name, value) = ("remote.storage.enable".into(), Some("true".into()));
+    record::Config { resource_type: 2, resource_name: "t".into(), name, value }
+}
+
+fn run_for_a_second(sim: &Sim) {
+    sim.run_until(sim.now().plus_ms(1_000));
+}
+
+/// The names in a directory.
+fn list(sim: &Sim, dir: &'static str) -> Vec<String> {
+    let env = sim.env(0);
+    let entries = sim.run(async move { env.list_dir(Path::new(dir)).await }).unwrap();
+    entries.unwrap_or_default().into_iter().map(|entry| entry.name).collect()
+}
+
+fn has_replica(sim: &Sim) -> bool {
+    [LOG_DIR, SECOND_LOG_DIR].iter().any(|dir| list(sim, dir).iter().any(|name| name == "t-0"))
+}
+
+#[test]
+fn last_in_sync_replica_is_not_created_again_on_an_empty_disk() {
+    for (level, recorded) in [
+        (WITH_DIRECTORIES, Uuid(400)),
+        (WITH_DIRECTORIES, DIRECTORY_UNASSIGNED),
+        (WITHOUT_DIRECTORIES, DIRECTORY_UNASSIGNED),
+    ] {
+        let (sim, controllers) = (Sim::new(1), Controllers::new(level, recorded));
+        // The first metadata have both replicas in sync. The broker crashes before it can register.
+        let both_are_fenced = |controllers: &Controllers| {
+            controllers.elect(NO_LEADER, &[1]);
+            false
+        };
+        for before_registration in [both_are_fenced, |_: &Controllers| true, |_: &Controllers| true]
+        {
+            sim.power_cut();
+            controllers.start(&sim, settings(2), before_registration).unwrap();
+            run_for_a_second(&sim);
+            assert!(!has_replica(&sim), "level {level}, directory {recorded}");
+        }
+        controllers.elect(2, &[2]);
+        run_for_a_second(&sim);
+        assert!(has_replica(&sim), "it copies the partition after an unclean election");
+        sim.power_cut();
+        controllers.start(&sim, settings(2), |_| true).unwrap();
+        assert!(!list(&sim, LOG_DIR).iter().any(|name| name.contains("lost")));
+    }
+}
+
+#[test]
+fn replica_that_was_never_created_is_lost_only_if_a_log_directory_is() {
+    let log_dirs = vec![PathBuf::from(LOG_DIR), PathBuf::from(SECOND_LOG_DIR)];
+    for (kept, is_replaced) in [(2, false), (2, true), (1, false)] {
+        let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+        controllers.append(record::RemoveTopic { topic_id: TOPIC });
+        let both = EngineSettings { log_dirs: log_dirs.clone(), ..settings(2) };
+        controllers.start(&sim, both, |_| true).unwrap();
+        sim.kill();
+        if is_replaced {
+            let env = sim.env(0);
+            sim.run(async move { env.remove_dir(Path::new(SECOND_LOG_DIR)).await })
+                .unwrap()
+                .unwrap();
+        }
+        let topic_id = Uuid(701);
+        controllers.append(record::Topic { name: "t".into(), topic_id });
+        let (replicas, isr, directories) = (vec![1], vec![1], vec![DIRECTORY_UNASSIGNED]);
+        controllers.append(record::Partition {
+            partition_id: 0,
+            topic_id,
+            replicas,
+            isr,
+            directories,
+            ..Default::default()
+        });
+        for _ in 0..2 {
+            let settings = EngineSettings { log_dirs: log_dirs[..kept].to_vec(), ..settings(2) };
+            controllers.start(&sim, settings, |_| true).unwrap();
+            assert_eq!(has_replica(&sim), kept == 2 && !is_replaced, "{kept} {is_replaced}");
+            sim.kill();
+        }
+    }
+}
+
+#[test]
+fn broker_stops_when_an_unsupported_feature_is_raised() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    let signals = controllers.start(&sim, settings(2), |_| true).unwrap();
+    controllers.append(feature("share.version", 1));
+    run_for_a_second(&sim);
+    assert!(signals.shutdown.has_started());
+}
+
+#[test]
+fn broker_does_not_start_on_a_replica_that_kafka_may_have_tiered() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.elect(2, &[2]);
+    controllers.append(tiering());
+    controllers.start(&sim, settings(2), |_| true).expect("it has no records of the topic");
+    run_for_a_second(&sim);
+    sim.kill();
+    let error = controllers.start(&sim, settings(2), |_| true).err().unwrap();
+    assert!(error.contains("topic t uses tiered storage"), "{error}");
+    sim.kill();
+    let directories = Some(vec![DIRECTORY_LOST, Uuid(900)]);
+    controllers.append(record::PartitionChange {
+        partition_id: 0,
+        topic_id: TOPIC,
+        directories,
+        ..Default::default()
+    });
+    controllers
+        .start(&sim, settings(2), |_| true)
+        .expect("millrace has refused the replica before");
+}
+
+#[test]
+fn single_node_does_not_start_on_a_metadata_log_with_acls() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.append(acl());
+    let (env, log) = (sim.env(0), Bytes::from(controllers.log.borrow().concat()));
+    let write = async move {
+        let dir = Path::new(LOG_DIR).join("__cluster_metadata-0");
+        env.create_dir(Path::new(LOG_DIR)).await?;
+        env.create_dir(&dir).await?;
+        env.write_file_atomically(&dir.join("00000000000000000000.log"), log).await
+    };
+    sim.run(write).unwrap().unwrap();
+    let error = start_with_settings(&sim, settings(2), |_| async {}).err().unwrap();
+    assert!(error.contains("ACLs"), "{error}");
+    assert!(!has_replica(&sim));
+}

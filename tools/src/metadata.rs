@@ -4,11 +4,14 @@ use std::fs;
 use std::io;
 use std::sync::Arc;
 
-use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
+use millrace_engine::log::file_names::{FileKind, FileState, LogFileName, METADATA_TOPIC};
+use millrace_engine::log::offset_checkpoint::CLEANER_OFFSETS;
+use millrace_engine::log::offset_gaps;
+use millrace_engine::log::partition_metadata::PartitionMetadata;
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::metadata::loader::{LoadedMetadata, MetadataLoader};
 use millrace_engine::metadata::snapshot::{self, SnapshotId};
-use millrace_engine::types::{TopicId, TopicPartition};
+use millrace_engine::types::{Offset, TopicId, TopicPartition};
 use millrace_engine::wal::replay::RedoByPartition;
 
 use crate::directory::{LogDirectory, PartitionFiles};
@@ -54,7 +57,29 @@ fn newest_snapshot(files: &PartitionFiles) -> io::Result<Option<MetadataLoader>>
     Ok(Some(MetadataLoader::from_snapshot(id, snapshot)))
 }
 
-/// Returns whether offsets may be missing in a log because it is or was compacted.
+/// Returns the offset before which a log may have been compacted, by the same rules as the broker.
+#[must_use]
+pub fn gaps_end(image: Option<&MetadataImage>, files: &PartitionFiles) -> Offset {
+    if may_have_gaps(image, files) {
+        return Offset::MAX;
+    }
+    if files.topic == METADATA_TOPIC {
+        return 0;
+    }
+    let names = fs::read_dir(&files.path).into_iter().flatten().flatten();
+    let indexes = names
+        .filter_map(|entry| LogFileName::parse(&entry.file_name().to_string_lossy()))
+        .filter(|file| file.state == FileState::Live && file.kind != FileKind::ProducerSnapshot)
+        .map(|file| file.offset);
+    let metadata = files.metadata().unwrap_or(PartitionMetadata::new(TopicId::ZERO, 0));
+    let recorded =
+        offset_gaps::gaps_end(&metadata, &files.segments.keys().copied().collect(), indexes);
+    let checkpoint =
+        fs::read_to_string(files.path.with_file_name(CLEANER_OFFSETS)).unwrap_or_default();
+    recorded.max(offset_gaps::cleaned_end(&checkpoint, &files.topic, files.partition))
+}
+
+/// Returns whether offsets may be missing anywhere in a log, because it is compacted or this broker has compacted it.
 #[must_use]
 pub fn may_have_gaps(image: Option<&MetadataImage>, files: &PartitionFiles) -> bool {
     if files.metadata().is_ok_and(|metadata| metadata.is_compacted) {

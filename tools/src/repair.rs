@@ -15,7 +15,7 @@ use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::partition::epochs::{self, LeaderEpochs};
 use millrace_engine::record::batch::{BatchHeader, checksum};
-use millrace_engine::record::layout::{HEADER_BYTES, PREFIX_BYTES};
+use millrace_engine::record::layout::{HEADER_BYTES, MAGIC, PREFIX_BYTES};
 use millrace_engine::storage::integrity::offline_check::SegmentFile;
 use millrace_engine::storage::integrity::offline_check::SegmentReport;
 use millrace_engine::storage::integrity::offline_check::check_segments;
@@ -23,7 +23,7 @@ use millrace_engine::storage::recovery::segment_checkpoints::is_segment_checkpoi
 use millrace_engine::types::{LeaderEpoch, Offset};
 
 use crate::directory::{LogDirectory, PartitionFiles, lock_error};
-use crate::metadata::{self, may_have_gaps};
+use crate::metadata::{self, gaps_end};
 use crate::quantity::quantity;
 use crate::wal;
 
@@ -131,8 +131,7 @@ fn find_corruption(
         let file = BlockingFile::open(&path)?;
         segments.push(SegmentFile { base_offset, path, file });
     }
-    let gaps = may_have_gaps(image, files);
-    let surveyed = block_on(check_segments(segments, gaps, point));
+    let surveyed = block_on(check_segments(segments, gaps_end(image, files), point));
     surveyed.map_err(|failure| io::Error::other(failure.to_string()))
 }
 
@@ -197,6 +196,7 @@ fn empty_batches(range: &CorruptRange, epoch: LeaderEpoch) -> Vec<u8> {
             base_offset: first,
             batch_length: (HEADER_BYTES - PREFIX_BYTES) as i32,
             partition_leader_epoch: epoch,
+            magic: MAGIC,
             crc: 0,
             attributes: 0,
             last_offset_delta: delta,

@@ -7,10 +7,12 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use millrace_engine::limits::BATCH_BYTES_MAX;
+use millrace_engine::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 use millrace_engine::log::scan::{
     CorruptionKind, CorruptionProbe, ScanRules, ScannedBatch, SegmentScanner, StopReason,
 };
+use millrace_engine::record::batch::BatchHeader;
+use millrace_engine::record::batches::RecordBatch;
 use millrace_engine::storage::limits::UNFLUSHED_BYTES_MAX;
 use millrace_engine::types::Offset;
 use millrace_engine::wal::replay::RedoRecord;
@@ -54,6 +56,15 @@ pub fn segment_base_offsets(files: &PartitionFiles, redo: &[RedoRecord]) -> BTre
     bases
 }
 
+/// Returns the header of a batch with its first offset and its number of records, for which a wrapper of an older format is
+/// decompressed.
+#[must_use]
+pub fn full_header(batch: &ScannedBatch<'_>) -> BatchHeader {
+    let decode = || RecordBatch::decode(batch.header, batch.bytes, DECOMPRESSED_BYTES_MAX).ok();
+    let decoded = batch.header.is_wrapper().then(decode).flatten();
+    decoded.map_or(*batch.header, |decoded| decoded.header)
+}
+
 /// Reads a segment.
 #[derive(Debug)]
 pub struct SegmentReader {
@@ -91,16 +102,16 @@ impl SegmentReader {
         redo: &[&RedoRecord],
         mut each: impl FnMut(ScannedBatch<'_>),
     ) -> io::Result<SegmentEnd> {
-        let rules = |first_offset, position, has_offset_gaps| ScanRules {
+        let rules = |first_offset, position| ScanRules {
             first_offset,
             position,
             batch_bytes_max: BATCH_BYTES_MAX,
-            has_offset_gaps,
+            has_offset_gaps: true,
         };
         let (mut position, mut next_offset) = (0, base_offset);
         let mut wal_bytes = 0;
         loop {
-            let mut scanner = SegmentScanner::new(rules(next_offset, position, true));
+            let mut scanner = SegmentScanner::new(rules(next_offset, position));
             self.read_chunks(position, |chunk| scanner.feed(chunk, &mut each))?;
             let end = scanner.finish();
             (position, next_offset) = (end.position, end.next_offset);
@@ -122,7 +133,7 @@ impl SegmentReader {
             };
             let skip = usize::try_from(position - item.position).unwrap_or(usize::MAX);
             let rest = item.bytes.get(skip..).unwrap_or_default();
-            let mut scanner = SegmentScanner::new(rules(next_offset, position, false));
+            let mut scanner = SegmentScanner::new(rules(next_offset, position));
             scanner.feed(rest, &mut each);
             let patched = scanner.finish();
             wal_bytes += patched.position - position;

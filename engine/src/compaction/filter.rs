@@ -7,12 +7,18 @@ use super::offset_map::OffsetMap;
 use super::transactions::Transactions;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::record::batch::BatchHeader;
+use crate::record::batches::RecordBatch;
 use crate::record::compression::DecompressError;
 use crate::record::control::EndTransactionMarker;
 use crate::record::recompress::RecompressError;
-use crate::record::records::{Record, RecordError, Records, decompress_records};
-use crate::record::retain::{write_empty, write_retained};
+use crate::record::records::{Record, RecordError};
+use crate::record::retain::{narrow_to_records, write_empty, write_retained};
 use crate::types::{Offset, ProducerId, TimestampMs};
+
+/// The size of the largest segment that Kafka can open.
+const SEGMENT_BYTES_MAX: i64 = i32::MAX as i64;
+/// Room for batches that grow for other reasons, such as a delete horizon. Bytes.
+const RESERVE_BYTES: i64 = 128 * 1024 * 1024;
 
 /// A batch whose records cannot be read, although its checksum is valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -68,10 +74,10 @@ impl KeyCollector {
         } else if !self.transactions.is_aborted(header)
             && header.next_offset() > self.first_dirty_offset
         {
-            let records = decompress_records(header, batch, DECOMPRESSED_BYTES_MAX)?;
-            for record in Records::new(&records, header.record_count) {
+            let decoded = RecordBatch::decode(header, batch, DECOMPRESSED_BYTES_MAX)?;
+            for record in decoded.records() {
                 let record = record?;
-                let offset = record_offset(header, &record);
+                let offset = record_offset(&decoded.header, &record);
                 if let Some(key) = record.key
                     && offset >= self.first_dirty_offset
                     && !self.map.insert(key, offset)
@@ -128,13 +134,28 @@ pub struct RecordFilter {
     transactions: Transactions,
     rules: RetentionRules,
     stats: FilterStats,
+    /// By how many bytes the new segment may still grow, because messages of older formats become batches.
+    growth_bytes_left: i64,
 }
 
 impl RecordFilter {
     /// Starts a pass.
     #[must_use]
     pub fn new(map: OffsetMap, transactions: Transactions, rules: RetentionRules) -> Self {
-        Self { map, transactions, rules, stats: FilterStats::default() }
+        Self {
+            map,
+            transactions,
+            rules,
+            stats: FilterStats::default(),
+            growth_bytes_left: i64::MAX,
+        }
+    }
+
+    /// Starts a new segment, which replaces segments of so many bytes. If converting messages of older formats would make it larger than
+    /// Kafka can open, the rest of them keeps its format.
+    pub fn begin_segment(&mut self, replaced_bytes: u64) {
+        self.growth_bytes_left =
+            (SEGMENT_BYTES_MAX - RESERVE_BYTES).saturating_sub_unsigned(replaced_bytes);
     }
 
     /// What the pass has done so far.
@@ -174,9 +195,14 @@ impl RecordFilter {
         if is_removed {
             return Ok(is_kept_empty.then(|| write_empty(header, out)));
         }
-        let plain = decompress_records(header, batch, DECOMPRESSED_BYTES_MAX)?;
+        let stored = header;
+        let decoded = RecordBatch::decode(stored, batch, DECOMPRESSED_BYTES_MAX)?;
+        let header = &decoded.header;
+        // A wrapper was counted as one record.
+        self.stats.records_read +=
+            u64::try_from(header.record_count - stored.record_count).unwrap_or_default();
         let mut kept = Vec::new();
-        for record in Records::new(&plain, header.record_count) {
+        for record in decoded.records() {
             let record = record?;
             if header.is_control() || self.is_kept(header, &record, is_horizon_over) {
                 kept.push(record);
@@ -193,11 +219,22 @@ impl RecordFilter {
         if can_expire {
             self.stats.last_delete_horizon_ms = self.stats.last_delete_horizon_ms.max(horizon);
         }
-        if !needs_horizon && i32::try_from(kept.len()) == Ok(header.record_count) {
+        // As in Kafka, messages of older formats become batches of v2.
+        let is_converted = header.is_legacy() && self.growth_bytes_left > 0;
+        if !needs_horizon && !is_converted && i32::try_from(kept.len()) == Ok(header.record_count) {
             out.extend_from_slice(batch);
-            return Ok(Some(*header));
+            return Ok(Some(*stored));
         }
-        Ok(Some(write_retained(header, &kept, horizon, out)?))
+        let header = if header.is_legacy() && !is_last {
+            narrow_to_records(header, &mut kept)
+        } else {
+            *header
+        };
+        let written = write_retained(&header, &kept, horizon, out)?;
+        self.growth_bytes_left = self
+            .growth_bytes_left
+            .saturating_sub(i64::from(written.batch_length - stored.batch_length));
+        Ok(Some(written))
     }
 
     fn is_kept(&self, header: &BatchHeader, record: &Record<'_>, is_horizon_over: bool) -> bool {

@@ -2,7 +2,17 @@
 
 use super::index::{OffsetIndex, TimeIndex};
 use super::scan::ScannedBatch;
+use crate::record::batch::BatchHeader;
 use crate::types::{Offset, TimestampMs};
+
+/// Whether an entry of the offset index with this offset names the batch. Kafka before 2.0 wrote its first offset instead of
+/// its last one.
+#[must_use]
+pub const fn names_batch(offset: Offset, header: &BatchHeader) -> bool {
+    offset == header.last_offset()
+        || offset == header.base_offset
+        || (header.is_wrapper() && offset < header.last_offset())
+}
 
 /// A comparison under way; both files are at hand, or missing.
 pub struct IndexCheck<'a> {
@@ -10,6 +20,8 @@ pub struct IndexCheck<'a> {
     offsets: Option<&'a [u8]>,
     times: Option<&'a [u8]>,
     next_offset_entry: usize,
+    /// Whether that entry points at an earlier batch, and has the offset of a later one.
+    is_entry_pending: bool,
     next_time_entry: usize,
     /// Largest timestamp so far.
     largest_timestamp: TimestampMs,
@@ -26,6 +38,7 @@ impl<'a> IndexCheck<'a> {
             offsets,
             times,
             next_offset_entry: 0,
+            is_entry_pending: false,
             next_time_entry: 0,
             largest_timestamp: -1,
             is_strict: false,
@@ -42,7 +55,8 @@ impl<'a> IndexCheck<'a> {
         }
     }
 
-    /// An entry points at the begin of a batch and says its last offset.
+    /// An entry points at the start of a batch and has its last offset. If older versions of Kafka appended several batches at
+    /// once, the entry for the first one has the offset of the last one.
     fn check_offset_entries(&mut self, batch: &ScannedBatch<'_>) {
         let Some(bytes) = self.offsets else { return };
         let index = OffsetIndex::new(self.base_offset, bytes);
@@ -52,7 +66,16 @@ impl<'a> IndexCheck<'a> {
                 return;
             }
             let last_offset = batch.header.last_offset();
-            if position < batch.position || entry.offset != last_offset {
+            let is_at_batch = position == batch.position || self.is_entry_pending;
+            self.is_entry_pending = !self.is_strict && is_at_batch && entry.offset > last_offset;
+            if self.is_entry_pending {
+                return;
+            }
+            let is_named = entry.offset == last_offset
+                || (!self.is_strict
+                    && position == batch.position
+                    && names_batch(entry.offset, batch.header));
+            if !is_at_batch || !is_named {
                 self.problem = Some(format!(
                     ".index entry {} says offset {} at position {position}; the batch at {} ends with \
                      offset {last_offset}",
@@ -98,7 +121,7 @@ impl<'a> IndexCheck<'a> {
         let index = OffsetIndex::new(self.base_offset, self.offsets?);
         let entry = index.entry(self.next_offset_entry)?;
         Some(format!(
-            ".index entry {} says offset {} at position {}, where no batch begins",
+            ".index entry {} says offset {} at position {}, but no batch matches that",
             self.next_offset_entry, entry.offset, entry.position
         ))
     }

@@ -8,6 +8,7 @@ pub mod index;
 pub mod index_check;
 pub mod meta_properties;
 pub mod offset_checkpoint;
+pub mod offset_gaps;
 pub mod partition_metadata;
 pub mod scan;
 pub mod segment;

@@ -20,6 +20,7 @@ const TRUNCATE: &str = "millrace.truncate";
 const RESTART: &str = "millrace.restart";
 const REPLACE: &str = "millrace.replace";
 const COMPACTED: &str = "millrace.compacted";
+const GAPS_END: &str = "millrace.gaps.end";
 
 /// Contents of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct PartitionMetadata {
     pub redo_start: Offset,
     /// Whether the log was ever compacted, so that offsets may be missing.
     pub is_compacted: bool,
+    /// Offsets may be missing before this one, because Kafka wrote that part of the log and may have compacted it.
+    pub gaps_end: Option<Offset>,
     /// A change of the segment files that was started and may be incomplete.
     pub pending_change: Option<LogChange>,
 }
@@ -62,7 +65,20 @@ impl PartitionMetadata {
     /// A log of which nothing was ever truncated or rewritten.
     #[must_use]
     pub const fn new(topic_id: Uuid, generation: Generation) -> Self {
-        Self { topic_id, generation, redo_start: 0, is_compacted: false, pending_change: None }
+        Self {
+            topic_id,
+            generation,
+            redo_start: 0,
+            is_compacted: false,
+            gaps_end: None,
+            pending_change: None,
+        }
+    }
+
+    /// Whether Kafka made the log, and this broker has not yet recorded where Kafka's part of it ends.
+    #[must_use]
+    pub const fn is_new_from_kafka(&self) -> bool {
+        self.recorded_generation() == 0 && self.gaps_end.is_none()
     }
 
     /// The same log while it is truncated to `end_offset`. Its first segment begins at `first_segment`.
@@ -164,6 +180,9 @@ impl PartitionMetadata {
         if self.is_compacted {
             line(COMPACTED, &true);
         }
+        if let Some(gaps_end) = self.gaps_end {
+            line(GAPS_END, &gaps_end);
+        }
         match self.pending_change {
             Some(LogChange::Truncate { end_offset }) => line(TRUNCATE, &end_offset),
             Some(LogChange::Restart { start_offset }) => line(RESTART, &start_offset),
@@ -192,6 +211,7 @@ impl PartitionMetadata {
                 GENERATION => metadata.generation = parse(GENERATION, value)?,
                 REDO_START => metadata.redo_start = parse(REDO_START, value)?,
                 COMPACTED => metadata.is_compacted = parse(COMPACTED, value)?,
+                GAPS_END => metadata.gaps_end = Some(parse(GAPS_END, value)?),
                 TRUNCATE => {
                     let end_offset = parse(TRUNCATE, value)?;
                     metadata.pending_change = Some(LogChange::Truncate { end_offset });

@@ -5,11 +5,12 @@
 
 use std::fmt;
 
-use crate::record::batch::{self, BatchHeader};
+use crate::record::batch::{BatchHeader, HeaderError};
 use crate::record::compression::CompressionType;
 use crate::record::layout::{
     BATCH_LENGTH, HEADER_BYTES, MAGIC, MAGIC_AT, PREFIX_BYTES, UP_TO_MAGIC_BYTES,
 };
+use crate::record::legacy::{self, MESSAGE_BYTES_MIN};
 use crate::types::Offset;
 
 /// What a scan expects.
@@ -23,7 +24,8 @@ pub struct ScanRules {
     /// No batch is larger, whatever `max.message.bytes` was in the past. It also bounds what the
     /// scanner keeps.
     pub batch_bytes_max: usize,
-    /// Offsets may be missing between batches, as after compaction.
+    /// Offsets may be missing between batches, as after compaction. A wrapper of an older format may follow a gap in any
+    /// case, because its header has only its last offset.
     pub has_offset_gaps: bool,
 }
 
@@ -49,7 +51,7 @@ pub enum StopReason {
     TornBatch,
     /// The length field cannot be true.
     BadLength(i32),
-    /// Not magic 2.
+    /// The magic is that of no known format.
     BadMagic(i8),
     /// The checksum differs.
     BadCrc,
@@ -71,7 +73,7 @@ impl fmt::Display for StopReason {
             Self::ZeroTail => f.write_str("zeros"),
             Self::TornBatch => f.write_str("the file ends within a batch"),
             Self::BadLength(length) => write!(f, "a batch length of {length}"),
-            Self::BadMagic(magic) => write!(f, "magic {magic}, only 2 is supported"),
+            Self::BadMagic(magic) => write!(f, "unknown magic {magic}"),
             Self::BadCrc => f.write_str("the checksum differs"),
             Self::BadHeader => f.write_str("the batch header contradicts itself"),
             Self::BadOffset { expected, found } => {
@@ -193,7 +195,8 @@ impl SegmentScanner {
         each: &mut impl FnMut(ScannedBatch<'_>),
     ) -> ScanStep {
         let (expected, found) = (self.next_offset, header.base_offset);
-        if found < expected || (found > expected && !self.rules.has_offset_gaps) {
+        if found < expected || (header.first_offset_min() > expected && !self.rules.has_offset_gaps)
+        {
             self.stop = Some(StopReason::BadOffset { expected, found });
             return ScanStep::Stopped;
         }
@@ -232,22 +235,17 @@ fn check_batch(bytes: &[u8], batch_bytes_max: usize) -> Result<BatchHeader, Batc
     }
     let magic = i8::from_be_bytes([front[MAGIC_AT]]);
     let size = usize::try_from(length).unwrap_or_default().saturating_add(PREFIX_BYTES);
-    if size < HEADER_BYTES || size > batch_bytes_max {
-        // Old formats have shorter headers; their magic says more than their length.
-        let old = (0..MAGIC).contains(&magic) && length > 0;
-        let stop = if old { StopReason::BadMagic(magic) } else { StopReason::BadLength(length) };
-        return Err(BatchError::Invalid(stop));
+    let size_min = if magic == MAGIC { HEADER_BYTES } else { MESSAGE_BYTES_MIN };
+    if size < size_min || size > batch_bytes_max {
+        return Err(BatchError::Invalid(StopReason::BadLength(length)));
     }
-    if magic != MAGIC {
+    if !(0..=MAGIC).contains(&magic) {
         return Err(BatchError::Invalid(StopReason::BadMagic(magic)));
     }
     let Some(whole) = bytes.get(..size) else { return Err(BatchError::NeedsBytes(size)) };
-    let Some((head, records)) = whole.split_first_chunk::<HEADER_BYTES>() else {
-        return Err(BatchError::Invalid(StopReason::BadHeader));
-    };
     let header =
-        BatchHeader::parse(head).map_err(|_| BatchError::Invalid(StopReason::BadHeader))?;
-    if batch::checksum(head, records) != header.crc && !inject_fault!(SkipCrc) {
+        BatchHeader::parse_stored(whole).map_err(|_| BatchError::Invalid(StopReason::BadHeader))?;
+    if !header.is_intact(whole) && !inject_fault!(SkipCrc) {
         return Err(BatchError::Invalid(StopReason::BadCrc));
     }
     if !is_header_consistent(&header) {
@@ -348,7 +346,7 @@ impl CorruptionProbe {
     fn search_window(&mut self, last: bool) -> usize {
         let mut at = 0;
         while let Some(front) = self.window.get(at..at + UP_TO_MAGIC_BYTES) {
-            if front.get(MAGIC_AT) != Some(&(MAGIC as u8)) {
+            if front.get(MAGIC_AT).is_none_or(|magic| *magic > MAGIC as u8) {
                 at += 1;
                 continue;
             }
@@ -386,13 +384,17 @@ impl CorruptionProbe {
     /// Cheap looks at what is there of a header, so that few places need a checksum.
     fn is_candidate(&self, bytes: &[u8]) -> bool {
         let size = candidate_size(bytes);
-        if !(HEADER_BYTES..=self.batch_bytes_max).contains(&size) {
+        if !(MESSAGE_BYTES_MIN..=self.batch_bytes_max).contains(&size) {
             return false;
         }
-        match BatchHeader::parse(bytes) {
-            Ok(header) => is_header_consistent(&header) && header.base_offset >= self.offset_min,
+        match BatchHeader::parse_stored(bytes) {
+            Ok(header) => {
+                is_header_consistent(&header)
+                    && header.base_offset >= self.offset_min
+                    && (!header.is_legacy() || legacy::are_lengths_consistent(&header, bytes))
+            }
             // Not all of the header is there yet.
-            Err(_) => bytes.len() < HEADER_BYTES,
+            Err(error) => matches!(error, HeaderError::Truncated(_)),
         }
     }
 }

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::record::batch;
 use crate::record::builder::{BatchBuilder, BatchOptions};
 
 const MAX: usize = 64 * 1024;
@@ -67,6 +68,8 @@ fn ends_of_every_kind() {
     bad_crc[65] ^= 1;
     let mut old = other.clone();
     old[16] = 1;
+    let mut unknown = other.clone();
+    unknown[16] = 3;
     let mut long = other.clone();
     long[8..12].copy_from_slice(&i32::MAX.to_be_bytes());
     let mut negative = other.clone();
@@ -80,7 +83,8 @@ fn ends_of_every_kind() {
         ("torn prefix", with(&other[..9]), StopReason::TornBatch),
         ("torn records", with(&other[..other.len() - 1]), StopReason::TornBatch),
         ("checksum", with(&bad_crc), StopReason::BadCrc),
-        ("magic", with(&old), StopReason::BadMagic(1)),
+        ("old magic", with(&old), StopReason::BadCrc),
+        ("unknown magic", with(&unknown), StopReason::BadMagic(3)),
         ("too long", with(&long), StopReason::BadLength(i32::MAX)),
         ("negative", with(&negative), StopReason::BadLength(length)),
         ("garbage", with(&[0xaa; 100]), StopReason::BadLength(0xaaaa_aaaa_u32 as i32)),

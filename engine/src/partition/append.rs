@@ -197,10 +197,10 @@ impl<W> Partition<W> {
         pool: &Arc<Pool>,
         now: Clock,
         header: &BatchHeader,
-        head: &[u8; HEADER_BYTES],
+        head: &[u8],
         body: &[u8],
     ) {
-        let bytes = (HEADER_BYTES + body.len()) as u64;
+        let bytes = (head.len() + body.len()) as u64;
         self.roll_if_needed(now, header, bytes);
         self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         // Offsets that compaction has removed before the batch are found in it.
@@ -224,7 +224,7 @@ impl<W> Partition<W> {
     fn roll_if_needed(&mut self, now: Clock, header: &BatchHeader, bytes: u64) {
         if header.last_offset() - self.offsets.log_end() > i64::from(i32::MAX) {
             // Compaction has removed so many records that a segment cannot contain the offsets before and after them.
-            return self.roll_to(header.base_offset);
+            return self.roll_to(header.first_offset_min());
         }
         let active = self.active();
         if active.bytes() == 0 {

@@ -74,7 +74,6 @@ impl<W> Partition<W> {
             |segment: &&SealedSegment| segment.next_offset <= dirty.first_uncleanable_offset;
         let segments: Vec<_> = self.sealed.iter().take_while(is_cleanable).copied().collect();
         self.replacing_from = segments.first().map(|first| first.base_offset);
-        self.is_compacted = true;
         segments
     }
 

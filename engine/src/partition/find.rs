@@ -28,8 +28,8 @@ pub enum Found {
 /// What the batches of a read must match. Their checksums cover neither the offset nor the leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ExpectedBatches {
-    /// Whether offsets may be missing between batches, as after compaction.
-    pub has_offset_gaps: bool,
+    /// No batch that may be read ends after this offset.
+    pub end_offset: Option<Offset>,
     /// The leader epoch, if known.
     pub epoch: Option<LeaderEpoch>,
 }
@@ -205,7 +205,7 @@ impl<W> Partition<W> {
                     offset,
                     bytes_max,
                     needs_one,
-                    ..self.in_epoch(offset, limit.min(end))
+                    ..self.in_epoch(offset, limit, end)
                 })
             }
         })
@@ -227,13 +227,14 @@ impl<W> Partition<W> {
             offset,
             bytes_max,
             needs_one,
-            ..self.in_epoch(offset, limit.min(sealed.next_offset))
+            ..self.in_epoch(offset, limit, sealed.next_offset)
         })
     }
 
     /// The limits of a disk read, without its segment. It ends with the leader epoch of `offset`, which is compared
-    /// with the batches.
-    fn in_epoch(&self, offset: Offset, limit: Offset) -> DiskRead {
+    /// with the batches. The batches in the file end at or before `end_offset`.
+    fn in_epoch(&self, offset: Offset, limit: Offset, end_offset: Offset) -> DiskRead {
+        let limit = limit.min(end_offset);
         let epoch = self.epochs.epoch_of(offset);
         let end = epoch.map_or(limit, |epoch| self.epochs.end_offset(epoch, limit).end_offset);
         DiskRead {
@@ -244,7 +245,7 @@ impl<W> Partition<W> {
             limit: limit.min(end),
             bytes_max: 0,
             needs_one: true,
-            expected: ExpectedBatches { has_offset_gaps: self.has_offset_gaps(), epoch },
+            expected: ExpectedBatches { end_offset: Some(end_offset), epoch },
         }
     }
 

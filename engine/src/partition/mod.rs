@@ -211,10 +211,10 @@ impl<W> Partition<W> {
         LogId { partition: self.id, generation: self.generation }
     }
 
-    /// Whether offsets may be missing between batches, because the log is or was compacted.
+    /// Whether the log is prepared for gaps in its offsets, because `partition.metadata` says that it is or was compacted.
     #[must_use]
     pub fn has_offset_gaps(&self) -> bool {
-        self.is_compacted || self.config.cleanup_policy.compact
+        self.is_compacted
     }
 
     /// Keeps space reserved after the end of the log, so that it accepts appends even if the disk is full.

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use super::Partition;
 use super::epochs::EpochEnd;
 use super::role::Role;
+use crate::limits::BATCH_BYTES_MAX;
 use crate::memory::Pool;
-use crate::record::batch::{BatchHeader, HeaderError, checksum};
+use crate::record::batch::{BatchHeader, HeaderError};
 use crate::record::control::EndTransactionMarker;
-use crate::record::layout::HEADER_BYTES;
 use crate::types::{Clock, LeaderEpoch, Offset};
 
 /// What was fetched from a leader cannot be applied.
@@ -125,19 +125,23 @@ impl<W> Partition<W> {
         while !rest.is_empty() {
             let offset = self.offsets.log_end();
             let corrupt = |reason| ReplicationError::Corrupt { offset, reason };
-            let header = match BatchHeader::parse(rest) {
+            let header = match BatchHeader::parse_stored(rest) {
                 Ok(header) => header,
                 Err(HeaderError::Truncated(_)) => break,
                 Err(HeaderError::Magic(_)) => return Err(corrupt("its format is not supported")),
                 Err(HeaderError::Length(_)) => return Err(corrupt("its length is invalid")),
             };
             let Some((batch, next)) = rest.split_at_checked(header.size_bytes()) else { break };
-            let Some((head, body)) = batch.split_first_chunk::<HEADER_BYTES>() else { break };
             if header.partition_leader_epoch > self.leader_epoch {
                 break;
             }
-            if header.crc != checksum(head, body) {
+            if !header.is_intact(batch) {
                 return Err(corrupt("its checksum is wrong"));
+            }
+            if batch.len() > BATCH_BYTES_MAX {
+                return Err(corrupt(
+                    "it exceeds the limit of 100 MiB, so the replica has to stay on Apache Kafka",
+                ));
             }
             if header.last_offset_delta < 0 {
                 return Err(corrupt("its last offset is before its first one"));
@@ -152,7 +156,7 @@ impl<W> Partition<W> {
             if header.base_offset < offset {
                 return Err(corrupt("it overlaps with the log"));
             }
-            self.store_batch(pool, now, &header, head, body);
+            self.store_batch(pool, now, &header, batch, &[]);
             self.producers.replay(&header, EndTransactionMarker::from_batch(&header, batch));
         }
         Ok(Appended::All)
@@ -165,9 +169,10 @@ impl<W> Partition<W> {
         // Positions in a segment are relative to its base offset.
         let is_far = header.last_offset() - self.active().base_offset > i64::from(i32::MAX);
         if is_empty && (header.base_offset < end || is_far) {
-            return Some(LogObstacle::Start(header.base_offset));
+            return Some(LogObstacle::Start(header.first_offset_min()));
         }
-        (header.base_offset > end && !self.has_offset_gaps()).then_some(LogObstacle::OffsetGap)
+        (header.first_offset_min() > end && !self.has_offset_gaps())
+            .then_some(LogObstacle::OffsetGap)
     }
 
     /// Notes the high watermark that the leader has reported.

@@ -1,13 +1,13 @@
 //! The header of a record batch, and the fields that the broker assigns.
 
 use super::compression::CompressionType;
-use super::crc;
 use super::layout::{
     ATTRIBUTES, BASE_OFFSET, BASE_SEQUENCE, BASE_TIMESTAMP, BATCH_LENGTH, COMPRESSION_CODEC_MASK,
     CONTROL_BIT, CRC, DELETE_HORIZON_BIT, HEADER_BYTES, LAST_OFFSET_DELTA, LOG_APPEND_TIME_BIT,
     MAGIC, MAGIC_AT, MAX_TIMESTAMP, PARTITION_LEADER_EPOCH, PREFIX_BYTES, PRODUCER_EPOCH,
     PRODUCER_ID, RECORD_COUNT, TRANSACTIONAL_BIT,
 };
+use super::{crc, legacy};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
 /// The source of the timestamps of records (KIP-32, `message.timestamp.type`).
@@ -26,11 +26,13 @@ pub enum TimestampType {
 pub struct BatchHeader {
     /// The offset of the first record. Producers send 0.
     pub base_offset: Offset,
-    /// The number of bytes after the length field, at least 49.
+    /// The number of bytes after the length field, at least 49 in v2.
     pub batch_length: i32,
     /// The epoch of the leader that appended the batch. Producers send -1.
     pub partition_leader_epoch: LeaderEpoch,
-    /// The CRC-32C of the batch, starting with the attributes.
+    /// The version of the format: 2, or less if the header describes a [message of an older one](legacy).
+    pub magic: i8,
+    /// The CRC-32C of the batch, starting with the attributes. Older formats have another checksum.
     pub crc: u32,
     /// The compression codec and flags, see [`layout`](super::layout).
     pub attributes: i16,
@@ -89,6 +91,7 @@ impl BatchHeader {
             base_offset: i64::from_be_bytes(field(head, BASE_OFFSET)),
             batch_length,
             partition_leader_epoch: i32::from_be_bytes(field(head, PARTITION_LEADER_EPOCH)),
+            magic,
             crc: u32::from_be_bytes(field(head, CRC)),
             attributes: i16::from_be_bytes(field(head, ATTRIBUTES)),
             last_offset_delta: i32::from_be_bytes(field(head, LAST_OFFSET_DELTA)),
@@ -101,7 +104,60 @@ impl BatchHeader {
         })
     }
 
-    /// Encodes the header.
+    /// Like [`BatchHeader::parse`], for a batch in a log, which may also be a [message of an older format](legacy).
+    ///
+    /// # Errors
+    /// [`HeaderError`]
+    pub fn parse_stored(bytes: &[u8]) -> Result<Self, HeaderError> {
+        if legacy::has_legacy_magic(bytes) {
+            legacy::parse_header(bytes)
+        } else {
+            Self::parse(bytes)
+        }
+    }
+
+    /// Whether this is a message of the format v0 or v1.
+    #[must_use]
+    pub const fn is_legacy(&self) -> bool {
+        self.magic < MAGIC
+    }
+
+    /// Whether this is a compressed message of an older format. Its records may begin before its base offset.
+    #[must_use]
+    pub const fn is_wrapper(&self) -> bool {
+        self.is_legacy() && self.attributes & COMPRESSION_CODEC_MASK != 0
+    }
+
+    /// No record of the batch has a smaller offset.
+    #[must_use]
+    pub fn first_offset_min(&self) -> Offset {
+        if self.is_wrapper() {
+            self.base_offset.saturating_sub(i64::from(i32::MAX)).max(0)
+        } else {
+            self.base_offset
+        }
+    }
+
+    /// Starts to verify the checksum of the batch.
+    #[must_use]
+    pub fn verifier(&self) -> ChecksumVerifier {
+        let (skipped_bytes, state) = match self.is_legacy() {
+            true => (MAGIC_AT, Checksum::Crc32(flate2::Crc::new())),
+            false => (ATTRIBUTES, Checksum::Crc32c(0)),
+        };
+        ChecksumVerifier { expected: self.crc, skipped_bytes, state }
+    }
+
+    /// Whether `batch` begins with the whole batch, and its checksum is valid.
+    #[must_use]
+    pub fn is_intact(&self, batch: &[u8]) -> bool {
+        let Some(batch) = batch.get(..self.size_bytes()) else { return false };
+        let mut verifier = self.verifier();
+        verifier.update(batch);
+        verifier.is_intact()
+    }
+
+    /// Encodes the header in the format v2.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; HEADER_BYTES] {
         let mut head = [0; HEADER_BYTES];
@@ -187,6 +243,42 @@ impl BatchHeader {
     #[must_use]
     pub const fn has_producer_id(&self) -> bool {
         self.producer_id > -1
+    }
+}
+
+/// Verifies the checksum of a batch of any format, whose bytes arrive in parts.
+#[derive(Debug)]
+pub struct ChecksumVerifier {
+    expected: u32,
+    /// The number of bytes that still precede those that the checksum covers.
+    skipped_bytes: usize,
+    state: Checksum,
+}
+
+#[derive(Debug)]
+enum Checksum {
+    Crc32c(u32),
+    Crc32(flate2::Crc),
+}
+
+impl ChecksumVerifier {
+    /// Takes the next bytes of the batch, starting with its first one.
+    pub fn update(&mut self, part: &[u8]) {
+        let (skipped, covered) = part.split_at(self.skipped_bytes.min(part.len()));
+        self.skipped_bytes -= skipped.len();
+        match &mut self.state {
+            Checksum::Crc32c(state) => *state = crc::append(*state, covered),
+            Checksum::Crc32(state) => state.update(covered),
+        }
+    }
+
+    /// Whether the bytes so far have the checksum of the batch.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        match &self.state {
+            Checksum::Crc32c(state) => *state == self.expected,
+            Checksum::Crc32(state) => state.sum() == self.expected,
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::batch::{BatchHeader, HeaderError};
 use super::compression::DecompressError;
 use super::layout::HEADER_BYTES;
+use super::legacy;
 use super::records::{Records, decompress_records};
 use crate::types::Offset;
 
@@ -30,7 +31,7 @@ pub fn whole_batches(slices: &[Bytes], bytes_max: usize) -> (usize, Option<Offse
         let rest = slices.get(index..).unwrap_or_default().iter().flatten().skip(end - start);
         let mut head = [0; HEADER_BYTES];
         head.iter_mut().zip(rest).for_each(|(to, byte)| *to = *byte);
-        match BatchHeader::parse(&head) {
+        match BatchHeader::parse_stored(&head) {
             Ok(header) if header.size_bytes() <= bytes_max - end => {
                 end += header.size_bytes();
                 next_offset = Some(header.next_offset());
@@ -38,6 +39,14 @@ pub fn whole_batches(slices: &[Bytes], bytes_max: usize) -> (usize, Option<Offse
             _ => return (end, next_offset),
         }
     }
+}
+
+/// Returns the offset at which a batch begins. A wrapper has to be decompressed for that.
+#[must_use]
+pub fn first_offset(header: &BatchHeader, batch: &[u8]) -> Offset {
+    let decoded =
+        header.is_wrapper().then(|| RecordBatch::decode(header, batch, DECOMPRESSED_BYTES_MAX));
+    decoded.and_then(Result::ok).map_or(header.base_offset, |decoded| decoded.header.base_offset)
 }
 
 /// A batch whose records are decompressed.
@@ -48,7 +57,30 @@ pub struct RecordBatch<'a> {
     records: Cow<'a, [u8]>,
 }
 
-impl RecordBatch<'_> {
+impl<'a> RecordBatch<'a> {
+    /// Decompresses at most `limit` bytes of `batch`, whose header is `header`. Messages of older formats become records, and
+    /// the header of the result has their first offset and their number.
+    ///
+    /// # Errors
+    /// [`DecompressError`]
+    pub fn decode(
+        header: &BatchHeader,
+        batch: &'a [u8],
+        limit: u64,
+    ) -> Result<Self, DecompressError> {
+        if header.is_legacy() {
+            let (header, records) = legacy::convert(header, batch, limit)?;
+            return Ok(Self { header, records: Cow::Owned(records) });
+        }
+        Ok(Self { header: *header, records: decompress_records(header, batch, limit)? })
+    }
+
+    /// The uncompressed bytes of the records.
+    #[must_use]
+    pub fn record_bytes(&self) -> &[u8] {
+        &self.records
+    }
+
     /// The records, in log order.
     #[must_use]
     pub fn records(&self) -> Records<'_> {
@@ -95,14 +127,14 @@ impl<'a> RecordBatches<'a> {
     }
 
     fn take_batch(&mut self, bytes: &'a [u8]) -> Result<RecordBatch<'a>, BatchErrorKind> {
-        let header = BatchHeader::parse(bytes)?;
+        let header = BatchHeader::parse_stored(bytes)?;
         self.next_offset = header.base_offset;
         let (batch, rest) =
             bytes.split_at_checked(header.size_bytes()).ok_or(BatchErrorKind::Truncated)?;
-        let records = decompress_records(&header, batch, DECOMPRESSED_BYTES_MAX)?;
+        let batch = RecordBatch::decode(&header, batch, DECOMPRESSED_BYTES_MAX)?;
         self.next_offset = header.next_offset();
         self.rest = rest;
-        Ok(RecordBatch { header, records })
+        Ok(batch)
     }
 }
 

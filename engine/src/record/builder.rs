@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::batch::{self, BatchHeader, TimestampType};
 use super::layout::{
-    CONTROL_BIT, CRC, HEADER_BYTES, LOG_APPEND_TIME_BIT, PREFIX_BYTES, TRANSACTIONAL_BIT,
+    CONTROL_BIT, CRC, HEADER_BYTES, LOG_APPEND_TIME_BIT, MAGIC, PREFIX_BYTES, TRANSACTIONAL_BIT,
 };
 use super::varint::{put_varint, put_varlong, varlong_bytes};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -135,6 +135,7 @@ impl BatchBuilder {
             // This fits, because `push` limits the size.
             batch_length: (self.bytes.len() - PREFIX_BYTES) as i32,
             partition_leader_epoch: options.partition_leader_epoch,
+            magic: MAGIC,
             crc: 0,
             attributes,
             last_offset_delta: (self.count - 1).max(0),

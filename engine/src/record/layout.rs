@@ -28,7 +28,7 @@ pub const HEADER_BYTES: usize = 61;
 pub const PREFIX_BYTES: usize = 12;
 /// The size of the header up to and including the magic, in bytes.
 pub const UP_TO_MAGIC_BYTES: usize = 17;
-/// The only supported magic.
+/// The magic of a batch. Smaller ones are those of [older formats](super::legacy).
 pub const MAGIC: i8 = 2;
 
 /// Position of the base offset.

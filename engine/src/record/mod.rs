@@ -1,5 +1,5 @@
-//! Kafka's record batches, version 2. This is the only part of Kafka's protocol that the engine
-//! depends on.
+//! Kafka's record batches, version 2, and the older message formats that a log may contain. This is
+//! the only part of Kafka's protocol that the engine depends on.
 
 pub mod batch;
 pub mod batches;
@@ -9,6 +9,7 @@ pub mod control;
 pub mod convert;
 pub mod crc;
 pub mod layout;
+pub mod legacy;
 pub mod recompress;
 mod record_validator;
 pub mod records;

@@ -4,7 +4,9 @@
 use super::batch::{BatchHeader, TimestampType};
 use super::builder::{BatchTooLarge, put_record, write_header};
 use super::compression::{self, CompressionType, DecompressError};
-use super::layout::{COMPRESSION_CODEC_MASK, DELETE_HORIZON_BIT, HEADER_BYTES, PREFIX_BYTES};
+use super::layout::{
+    COMPRESSION_CODEC_MASK, DELETE_HORIZON_BIT, HEADER_BYTES, MAGIC, PREFIX_BYTES,
+};
 use super::recompress::RecompressError;
 use super::records::Record;
 use crate::types::TimestampMs;
@@ -47,6 +49,7 @@ pub fn write_retained(
     let retained = BatchHeader {
         batch_length: i32::try_from(batch.len() - PREFIX_BYTES)
             .map_err(|_| RecompressError::TooLarge)?,
+        magic: MAGIC,
         attributes: (header.attributes & !DELETE_HORIZON_BIT) | horizon_bit,
         base_timestamp,
         max_timestamp: records.iter().map(time).fold(NO_TIMESTAMP, TimestampMs::max),
@@ -57,10 +60,23 @@ pub fn write_retained(
     Ok(retained)
 }
 
+/// Returns the header under which these records of a message of an older format are written: it spans only their offsets. The records
+/// get their offsets relative to it.
+pub fn narrow_to_records(header: &BatchHeader, records: &mut [Record<'_>]) -> BatchHeader {
+    let first = records.first().map_or(0, |first| first.offset_delta);
+    records.iter_mut().for_each(|record| record.offset_delta -= first);
+    BatchHeader {
+        base_offset: header.base_offset + i64::from(first),
+        last_offset_delta: records.last().map_or(0, |last| last.offset_delta),
+        ..*header
+    }
+}
+
 /// Appends a batch without records to `out`. It has the offsets and the producer of the batch with this header, which it returns.
 pub fn write_empty(header: &BatchHeader, out: &mut Vec<u8>) -> BatchHeader {
     let empty = BatchHeader {
         batch_length: (HEADER_BYTES - PREFIX_BYTES) as i32,
+        magic: MAGIC,
         attributes: header.attributes & !(COMPRESSION_CODEC_MASK | DELETE_HORIZON_BIT),
         base_timestamp: NO_TIMESTAMP,
         record_count: 0,

@@ -350,8 +350,6 @@ pub struct ScrubLog {
     pub segments: Vec<SealedSegment>,
     /// Its leader epochs.
     pub epochs: LeaderEpochs,
-    /// Whether offsets may be missing between batches, as after compaction.
-    pub has_offset_gaps: bool,
 }
 
 /// The result of verifying all sealed segments, apart from corrupt ranges.

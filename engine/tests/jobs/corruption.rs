@@ -468,7 +468,6 @@ impl WrittenLog {
             dir: partition_dir(),
             segments: self.sealed.clone(),
             epochs: self.epochs.clone(),
-            has_offset_gaps: false,
         };
         let job = Job::Scrub { logs: vec![log], bytes_per_second: 1 << 20 };
         let Some(Event::Scrubbed(done)) = run_job(&storage, job).await.pop() else { panic!() };

@@ -19,7 +19,7 @@ use millrace_engine::types::Offset;
 use millrace_engine::wal::replay::RedoByPartition;
 
 use crate::directory::{LogDirectory, PartitionFiles};
-use crate::metadata::{self, may_have_gaps};
+use crate::metadata::{self, gaps_end, may_have_gaps};
 use crate::quantity::quantity;
 use crate::verify::lock;
 use crate::wal;
@@ -161,17 +161,9 @@ fn compare_partition(
     is_complete: bool,
 ) -> io::Result<Result<String, String>> {
     let is_compacted = found.iter().any(|(source, files)| source.compacted.contains(&files.topic));
-    let mut replicas = Vec::new();
-    for (source, files) in found {
-        let redo = files.id().and_then(|id| source.redo.get(&id));
-        let redo = redo.map(Vec::as_slice).unwrap_or_default();
-        let known = source.high_watermarks.as_ref();
-        replicas.push(Replica {
-            path: &source.dir.path,
-            high_watermark: known
-                .and_then(|known| known.get(&(files.topic.clone(), files.partition)).copied()),
-            content: replica::read(files, redo, is_compacted)?,
-        });
+    let mut replicas = read_replicas(found, is_compacted)?;
+    if !is_compacted && replicas.iter().any(|replica| replica.content.cleaned_end > 0) {
+        replicas = read_replicas(found, true)?;
     }
     // Without any checkpoint, all records count as committed.
     let committed = replicas.iter().filter_map(|replica| replica.high_watermark).max();
@@ -181,7 +173,9 @@ fn compare_partition(
         let difference = if is_compacted {
             find_different_key(&longest.content, &other.content)
         } else {
-            find_different_batch(&longest.content, &other.content)
+            // Each replica of a formerly compacted topic was compacted on its own.
+            find_different_key(&longest.content, &other.content)
+                .or_else(|| find_different_batch(&longest.content, &other.content))
         };
         if let Some((offset, in_longest, in_other)) = difference.filter(|each| each.0 < checked_to)
         {
@@ -208,6 +202,25 @@ fn compare_partition(
     Ok(Ok(format!("{count} identical replicas, offsets {start}..{end}, {batches}{behind}")))
 }
 
+fn read_replicas<'a>(
+    found: &[(&'a Source, &PartitionFiles)],
+    needs_keys: bool,
+) -> io::Result<Vec<Replica<'a>>> {
+    let mut replicas = Vec::new();
+    for (source, files) in found {
+        let redo = files.id().and_then(|id| source.redo.get(&id));
+        let redo = redo.map(Vec::as_slice).unwrap_or_default();
+        let known = source.high_watermarks.as_ref();
+        replicas.push(Replica {
+            path: &source.dir.path,
+            high_watermark: known
+                .and_then(|known| known.get(&(files.topic.clone(), files.partition)).copied()),
+            content: replica::read(files, redo, gaps_end(None, files), needs_keys)?,
+        });
+    }
+    Ok(replicas)
+}
+
 /// Returns the replica that has the most records, and the others.
 fn split_longest<'a, 'b>(
     replicas: &'b [Replica<'a>],
@@ -230,7 +243,7 @@ fn others_behind(replicas: &[Replica<'_>], end: Offset) -> String {
 /// Returns the offset of the first different batch, and both batches.
 fn find_different_batch(a: &Content, b: &Content) -> Option<(Offset, String, String)> {
     // Retention may have deleted more of one replica.
-    let start = a.start.max(b.start);
+    let start = a.start.max(b.start).max(a.cleaned_end).max(b.cleaned_end);
     let from =
         |content: &Content| content.batches.partition_point(|batch| batch.base_offset < start);
     let rest =

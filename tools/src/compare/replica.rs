@@ -7,12 +7,12 @@ use std::io;
 use crc32c::crc32c;
 use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::scan::ScannedBatch;
-use millrace_engine::record::records::{Records, decompress_records};
+use millrace_engine::record::batches::RecordBatch;
 use millrace_engine::types::{LeaderEpoch, Offset};
 use millrace_engine::wal::replay::RedoRecord;
 
 use crate::directory::PartitionFiles;
-use crate::segment::{SegmentReader, segment_base_offsets};
+use crate::segment::{SegmentReader, full_header, segment_base_offsets};
 
 /// Maximum size of a decompressed batch in bytes.
 const DECOMPRESSED_BYTES_MAX: u64 = 1024 * 1024 * 1024;
@@ -55,15 +55,19 @@ pub(super) struct Content {
     pub(super) end: Offset,
     /// All batches in order.
     pub(super) batches: Vec<Batch>,
-    /// The newest record of each key. Only filled for compacted partitions.
+    /// Offset after the last batch that shows that Kafka compacted the log while the topic had another `cleanup.policy`.
+    pub(super) cleaned_end: Offset,
+    /// The newest record of each key. Only filled on request.
     pub(super) keys: BTreeMap<Vec<u8>, NewestRecord>,
 }
 
-/// Reads a replica. `redo` has the records that only the write-ahead log has.
+/// Reads a replica. `redo` has the records that only the write-ahead log has. The log may have been compacted
+/// before `gaps_end`.
 pub(super) fn read(
     files: &PartitionFiles,
     redo: &[RedoRecord],
-    is_compacted: bool,
+    gaps_end: Offset,
+    needs_keys: bool,
 ) -> io::Result<Content> {
     let mut content = Content::default();
     let mut failure = None;
@@ -75,7 +79,17 @@ pub(super) fn read(
             base,
             &redo,
             |batch| {
-                let header = batch.header;
+                let header = full_header(&batch);
+                let expected =
+                    content.batches.last().map_or(content.start, |last| last.next_offset);
+                let is_cleaned = header.base_offset > expected
+                    || header.record_count <= header.last_offset_delta
+                    || header.has_delete_horizon()
+                    // Compaction converts messages of older formats, which have no leader epoch.
+                    || (!header.is_legacy() && header.partition_leader_epoch == -1);
+                if is_cleaned && expected < gaps_end {
+                    content.cleaned_end = header.next_offset();
+                }
                 content.batches.push(Batch {
                     base_offset: header.base_offset,
                     next_offset: header.next_offset(),
@@ -83,7 +97,7 @@ pub(super) fn read(
                     size_bytes: header.size_bytes(),
                     crc: header.crc,
                 });
-                if is_compacted && !header.is_control() && failure.is_none() {
+                if needs_keys && !header.is_control() && failure.is_none() {
                     failure = read_keys(&batch, &mut content.keys).err();
                 }
             },
@@ -103,14 +117,13 @@ fn read_keys(
     batch: &ScannedBatch<'_>,
     keys: &mut BTreeMap<Vec<u8>, NewestRecord>,
 ) -> Result<(), String> {
-    let header = batch.header;
-    let at = |error: &dyn fmt::Display| format!("offset {}: {error}", header.base_offset);
-    let plain = decompress_records(header, batch.bytes, DECOMPRESSED_BYTES_MAX)
+    let at = |error: &dyn fmt::Display| format!("offset {}: {error}", batch.header.base_offset);
+    let decoded = RecordBatch::decode(batch.header, batch.bytes, DECOMPRESSED_BYTES_MAX)
         .map_err(|error| at(&error))?;
-    for record in Records::new(&plain, header.record_count) {
+    for record in decoded.records() {
         let record = record.map_err(|error| at(&error))?;
         if let Some(key) = record.key {
-            let offset = header.base_offset + i64::from(record.offset_delta);
+            let offset = decoded.header.base_offset + i64::from(record.offset_delta);
             keys.insert(key.to_vec(), NewestRecord { offset, value: record.value.map(crc32c) });
         }
     }

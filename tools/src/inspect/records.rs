@@ -7,8 +7,9 @@ use millrace_engine::group::record::{GroupRecord, decode};
 use millrace_engine::log::file_names::METADATA_TOPIC;
 use millrace_engine::log::scan::ScannedBatch;
 use millrace_engine::metadata::record::MetadataRecord;
+use millrace_engine::record::batches::RecordBatch;
 use millrace_engine::record::control::ControlRecord;
-use millrace_engine::record::records::{Record, Records, decompress_records};
+use millrace_engine::record::records::Record;
 
 use crate::quantity::quantity;
 
@@ -18,12 +19,12 @@ const DECOMPRESSED_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const PRINTED_BYTES_MAX: usize = 120;
 
 pub(super) fn print(batch: &ScannedBatch<'_>, topic: &str, out: &mut dyn Write) -> io::Result<()> {
-    let header = batch.header;
-    let plain = match decompress_records(header, batch.bytes, DECOMPRESSED_BYTES_MAX) {
-        Ok(plain) => plain,
+    let decoded = match RecordBatch::decode(batch.header, batch.bytes, DECOMPRESSED_BYTES_MAX) {
+        Ok(decoded) => decoded,
         Err(error) => return writeln!(out, "    {error}"),
     };
-    for record in Records::new(&plain, header.record_count) {
+    let header = decoded.header;
+    for record in decoded.records() {
         let record = match record {
             Ok(record) => record,
             Err(error) => return writeln!(out, "    {error}"),

@@ -10,7 +10,7 @@ use millrace_engine::types::Offset;
 use super::Detail;
 use super::records;
 use crate::quantity::quantity;
-use crate::segment::{SegmentReader, TailContent};
+use crate::segment::{SegmentReader, TailContent, full_header};
 
 /// Prints a `.log` file.
 pub(super) fn print(
@@ -63,7 +63,7 @@ fn print_batch(
     detail: Detail,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let header = batch.header;
+    let header = full_header(batch);
     write!(
         out,
         "  {}..{} at position {}: {}, {}, epoch {}, timestamps up to {}",
@@ -79,6 +79,9 @@ fn print_batch(
         Some(CompressionType::None) => {}
         Some(compression) => write!(out, ", compressed with {compression:?}")?,
         None => write!(out, ", with unknown compression")?,
+    }
+    if header.is_legacy() {
+        write!(out, ", message format v{}", header.magic)?;
     }
     if header.has_producer_id() {
         let (id, epoch, sequence) =

@@ -4,18 +4,19 @@ use std::fs;
 use std::io;
 
 use millrace_engine::log::file_names::{FileKind, LogFileName, METADATA_TOPIC};
+use millrace_engine::log::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use millrace_engine::log::index_check::IndexCheck;
 use millrace_engine::log::scan::{ScannedBatch, StopReason};
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::partition::epochs::{self, EpochStart, LeaderEpochs};
 use millrace_engine::partition::producer_snapshot;
-use millrace_engine::record::records::{Records, decompress_records};
+use millrace_engine::record::batches::RecordBatch;
 use millrace_engine::types::Offset;
 use millrace_engine::wal::replay::RedoRecord;
 
 use super::report::Report;
 use crate::directory::PartitionFiles;
-use crate::metadata::may_have_gaps;
+use crate::metadata::gaps_end;
 use crate::quantity::quantity;
 use crate::segment::{SegmentEnd, SegmentReader, TailContent, segment_base_offsets};
 
@@ -31,13 +32,20 @@ pub(super) struct Context<'a> {
     pub(super) image: Option<&'a MetadataImage>,
 }
 
+/// Consecutive batches with the same leader epoch.
+struct EpochRun {
+    start: EpochStart,
+    last_base_offset: Offset,
+}
+
 /// A segment that is being checked.
 struct Segment {
     base: Offset,
     is_last: bool,
     batches: u64,
-    /// Leader epochs of the batches with their first offsets.
-    epochs: Vec<EpochStart>,
+    epochs: Vec<EpochRun>,
+    /// Whether offsets are missing between batches, which proves that the log was compacted.
+    has_offset_gaps: bool,
     end: SegmentEnd,
     /// The problem at the end of the segment's content. Consequences of it are reported along with
     /// it.
@@ -58,12 +66,15 @@ pub(super) fn check(
     let mut corruption: Option<String> = None;
     let mut is_whole = true;
     let bases: Vec<_> = segment_base_offsets(files, context.redo).into_iter().collect();
+    let gaps_end = gaps_end(context.image, files);
+    let mut follows_gaps = false;
     for (i, &base) in bases.iter().enumerate() {
         let is_last = i + 1 == bases.len();
-        let segment = check_segment(files, base, is_last, context, report)?;
+        let segment = check_segment(files, (base, is_last), gaps_end, context, report)?;
         let gap = expected.filter(|expected| {
-            base < *expected || base > *expected && !may_have_gaps(context.image, files)
+            base < *expected || base > *expected && base > gaps_end && !follows_gaps
         });
+        follows_gaps = segment.has_offset_gaps;
         match (corruption.take(), gap) {
             (Some(text), Some(expected)) => report.problem(
                 &name,
@@ -89,7 +100,7 @@ pub(super) fn check(
     check_auxiliary_files(files, context, report)?;
     // The epochs of unreadable batches are unknown, so the file cannot be compared.
     if is_whole {
-        check_epochs(files, context, &epochs, expected, report)?;
+        check_epochs(files, context, &epochs, report)?;
     }
     report.summary.segments += bases.len();
     report.summary.bytes += total.0;
@@ -114,8 +125,8 @@ pub(super) fn check(
 
 fn check_segment(
     files: &PartitionFiles,
-    base: Offset,
-    is_last: bool,
+    (base, is_last): (Offset, bool),
+    gaps_end: Offset,
     context: &Context<'_>,
     report: &mut Report<'_>,
 ) -> io::Result<Segment> {
@@ -124,40 +135,57 @@ fn check_segment(
     let times = fs::read(files.file_path(base, FileKind::TimeIndex)).ok();
     // After a crash, the broker rebuilds the indexes of the active segment.
     let is_indexed = context.is_clean || !is_last;
-    let file = |bytes: &Option<Vec<u8>>| bytes.clone().filter(|_| is_indexed);
-    let (offsets, times) = (file(&offsets), file(&times));
+    let file = |bytes: Option<Vec<u8>>, entry_bytes| {
+        bytes.filter(|_| is_indexed).map(|bytes| without_reserved_entries(bytes, entry_bytes))
+    };
+    let (offsets, times) = (file(offsets, OFFSET_ENTRY_BYTES), file(times, TIME_ENTRY_BYTES));
     let mut indexes = IndexCheck::new(base, offsets.as_deref(), times.as_deref());
     let reader = SegmentReader::open(&path)?;
     let redo: Vec<_> = context.redo.iter().filter(|item| item.segment == base).collect();
     let mut batches = 0;
-    let mut epochs: Vec<EpochStart> = Vec::new();
+    let mut epochs: Vec<EpochRun> = Vec::new();
+    // The gap before the latest batch. The next batch confirms it.
     let mut gap: Option<(Offset, Offset)> = None;
+    let mut has_offset_gaps = false;
     let mut next: Option<Offset> = None;
     let mut unreadable: Option<String> = None;
     let end = reader.scan(base, &redo, |batch| {
         batches += 1;
         let header = batch.header;
         let expected = next.unwrap_or(base);
-        if header.base_offset > expected {
-            gap.get_or_insert((expected, header.base_offset));
-        }
+        has_offset_gaps |= gap.is_some();
+        gap = (header.first_offset_min() > expected).then_some((expected, header.base_offset));
         next = Some(header.next_offset());
         let epoch = header.partition_leader_epoch;
-        if epochs.last().is_none_or(|last| last.epoch != epoch) {
-            epochs.push(EpochStart { epoch, start_offset: header.base_offset });
+        let offset = header.base_offset;
+        match epochs.last_mut().filter(|run| run.start.epoch == epoch) {
+            Some(run) => run.last_base_offset = offset,
+            None => epochs.push(EpochRun {
+                start: EpochStart { epoch, start_offset: offset },
+                last_base_offset: offset,
+            }),
         }
         indexes.check_batch(&batch);
         if context.deep && unreadable.is_none() {
             unreadable = find_unreadable_record(&batch);
         }
     })?;
-    let mut segment = Segment { base, is_last, batches, epochs, end, corruption: None };
+    // The next segment confirms the last batch of the others.
+    let is_gap_valid = match end.stop_reason {
+        StopReason::BadOffset { .. } => false,
+        _ => {
+            !is_last || end.next_offset <= gaps_end.max(context.recovery_point.unwrap_or_default())
+        }
+    };
+    has_offset_gaps |= gap.is_some() && is_gap_valid;
+    let mut segment =
+        Segment { base, is_last, batches, epochs, has_offset_gaps, end, corruption: None };
     let name = files.name();
     let log = LogFileName::live(base, FileKind::Log);
     if let Some(text) = unreadable {
         report.problem(&name, &format!("{log}: {text}"))?;
     }
-    let gap = gap.filter(|_| !may_have_gaps(context.image, files));
+    let gap = gap.filter(|_| !is_gap_valid);
     let gap = gap.map(|(from, to)| format!("offsets {from}..{to}: missing in {log}"));
     let tail = check_tail(files, &reader, &segment, context, report)?;
     let found: Vec<_> = gap.into_iter().chain(tail).collect();
@@ -175,19 +203,24 @@ fn check_segment(
     Ok(segment)
 }
 
+/// Removes the zeros at the end of an index. Kafka reserves them, and they stay if it is killed before it trims the file.
+fn without_reserved_entries(mut index: Vec<u8>, entry_bytes: usize) -> Vec<u8> {
+    if index.len().is_multiple_of(entry_bytes) {
+        let used = index.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        index.truncate(used.next_multiple_of(entry_bytes));
+    }
+    index
+}
+
 /// Returns why the records of a batch cannot be parsed, if so.
 fn find_unreadable_record(batch: &ScannedBatch<'_>) -> Option<String> {
     let header = batch.header;
     let at = |text: String| {
         Some(format!("offset {} at position {}: {text}", header.base_offset, batch.position))
     };
-    let plain = match decompress_records(header, batch.bytes, DECOMPRESSED_BYTES_MAX) {
-        Ok(plain) => plain,
-        Err(error) => return at(error.to_string()),
-    };
-    match Records::new(&plain, header.record_count).find_map(Result::err) {
-        Some(error) => at(error.to_string()),
-        None => None,
+    match RecordBatch::decode(header, batch.bytes, DECOMPRESSED_BYTES_MAX) {
+        Ok(decoded) => at(decoded.records().find_map(Result::err)?.to_string()),
+        Err(error) => at(error.to_string()),
     }
 }
 
@@ -286,8 +319,7 @@ fn check_auxiliary_files(
 fn check_epochs(
     files: &PartitionFiles,
     context: &Context<'_>,
-    found: &[EpochStart],
-    end: Option<Offset>,
+    found: &[EpochRun],
     report: &mut Report<'_>,
 ) -> io::Result<()> {
     let Ok(text) = fs::read_to_string(files.path.join(epochs::FILE_NAME)) else { return Ok(()) };
@@ -296,20 +328,19 @@ fn check_epochs(
         Ok(known) => known,
         Err(error) => return report.problem(&name, &format!("{}: {error}", epochs::FILE_NAME)),
     };
-    let Some(first) = found.first().map(|start| start.start_offset) else { return Ok(()) };
+    // Kafka empties the file when it copies a message of an older format.
+    if known.starts().is_empty() {
+        return Ok(());
+    }
     let is_unknown = |start: &&EpochStart| {
         start.epoch >= 0 && !known.is_consistent(start.epoch, start.start_offset)
     };
+    // Compaction may have removed the first batches of an epoch, or all of them.
     let is_made_up = |start: &&EpochStart| {
-        let has_batches = start.start_offset > first && Some(start.start_offset) < end;
-        // Deleting records moves the start of the first epoch to the log start.
-        let is_moved = known.starts().first() == Some(*start);
-        let is_its_batch = |batch: &EpochStart| {
-            batch.epoch == start.epoch
-                && (batch.start_offset == start.start_offset
-                    || is_moved && batch.start_offset < start.start_offset)
-        };
-        has_batches && !found.iter().any(is_its_batch)
+        let is_before = |run: &&EpochRun| run.start.start_offset < start.start_offset;
+        let run = found.iter().find(|run| run.last_base_offset >= start.start_offset);
+        run.filter(is_before)
+            .is_some_and(|run| run.start.epoch >= 0 && run.start.epoch != start.epoch)
     };
     if let Some(start) = known.starts().iter().find(is_made_up).filter(|_| context.is_clean) {
         let EpochStart { epoch, start_offset } = start;
@@ -319,7 +350,7 @@ fn check_epochs(
         return report.problem(&name, &text);
     }
     // After a crash, the file may lack the newest epoch.
-    match found.iter().find(is_unknown).filter(|_| context.is_clean) {
+    match found.iter().map(|run| &run.start).find(is_unknown).filter(|_| context.is_clean) {
         Some(EpochStart { epoch, start_offset }) => {
             let says = known.epoch_of(*start_offset);
             let says = says.map_or("none".to_owned(), |epoch| epoch.to_string());

@@ -59,7 +59,6 @@ impl Shard {
                 dir: Arc::clone(&partition.dir),
                 segments: partition.sealed().to_vec(),
                 epochs: partition.epochs.clone(),
-                has_offset_gaps: partition.has_offset_gaps(),
             }),
             _ => None,
         });

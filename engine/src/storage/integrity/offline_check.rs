@@ -36,14 +36,14 @@ pub struct SegmentReport {
     pub corrupt_ranges: Vec<CorruptRange>,
 }
 
-/// Checks all segments of a partition, which must be sorted by base offset. `has_offset_gaps` says whether
-/// offsets may be missing between batches. Everything before `recovery_point` is known to have been flushed.
+/// Checks all segments of a partition, which must be sorted by base offset. Before `gaps_end`, offsets
+/// may be missing between segments. Everything before `recovery_point` is known to have been flushed.
 ///
 /// # Errors
 /// A file cannot be read, or segments overlap.
 pub async fn check_segments<F: File>(
     segments: Vec<SegmentFile<F>>,
-    has_offset_gaps: bool,
+    gaps_end: Offset,
     recovery_point: Option<Offset>,
 ) -> Result<Vec<SegmentReport>, StorageError> {
     let rules = IndexRules {
@@ -60,14 +60,16 @@ pub async fn check_segments<F: File>(
                 let reason = format!("the segment before it ends at {}", previous.next_offset);
                 return Err(corruption_error("check", &path, reason));
             }
-            if !has_offset_gaps || previous.valid_end < previous.file_bytes {
+            if !previous.ends_cleanly() || (base_offset > gaps_end && !previous.has_offset_gaps) {
                 previous.mark_tail_corrupt(base_offset);
             }
         }
-        let mut segment =
-            ScannedSegment::new(base_offset, rules, has_offset_gaps, path, Some(file)).await?;
-        let mut state = LogState::offsets_only(base_offset);
         let next = bases.get(i + 1).copied();
+        let gaps_end = next.unwrap_or(gaps_end.max(recovery_point.unwrap_or_default()));
+        let mut segment =
+            ScannedSegment::new(base_offset, rules, gaps_end, path, Some(file)).await?;
+        segment.is_last = next.is_none();
+        let mut state = LogState::offsets_only(base_offset);
         segment.apply_redo_past_corruption(&[], next, &mut state).await?;
         if next.is_none() {
             segment.recover_tail(&[], recovery_point, &mut state).await?;

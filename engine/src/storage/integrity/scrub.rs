@@ -94,7 +94,7 @@ impl<'a, E: Env> Scrub<'a, E> {
             first_offset: base,
             position: 0,
             batch_bytes_max: BATCH_BYTES_MAX,
-            has_offset_gaps: log.has_offset_gaps,
+            has_offset_gaps: true,
         });
         let path = log_path(dir, base);
         let size =
@@ -124,7 +124,7 @@ impl<'a, E: Env> Scrub<'a, E> {
         let end = scanner.finish();
         let is_whole = end.stop == StopReason::CleanEnd
             && end.position == segment.bytes
-            && (end.next_offset == segment.next_offset || log.has_offset_gaps);
+            && end.next_offset <= segment.next_offset;
         let has_index = stored.is_some();
         let index_problem = indexes.finish(end.position, end.next_offset);
         if !is_whole || !has_index || index_problem.is_some() {
@@ -132,7 +132,7 @@ impl<'a, E: Env> Scrub<'a, E> {
             let suspect = SuspectSegment {
                 base_offset: base,
                 content_end,
-                has_offset_gaps: log.has_offset_gaps,
+                end_offset: Some(segment.next_offset),
                 is_sealed: true,
             };
             self.storage.verify_segment(dir, suspect).await?;
@@ -174,8 +174,11 @@ impl EpochCheck<'_> {
         {
             self.corrupt_ranges.push(range);
         }
-        let Some(known) =
-            self.known_epochs.epoch_of(header.base_offset).filter(|epoch| *epoch != found)
+        // Messages of older formats have no epoch.
+        let Some(known) = self
+            .known_epochs
+            .epoch_of(header.base_offset)
+            .filter(|epoch| *epoch != found && found != -1)
         else {
             return;
         };

@@ -26,8 +26,8 @@ pub struct SuspectSegment {
     pub base_offset: Offset,
     /// The position at which its content ends.
     pub content_end: u64,
-    /// Whether offsets may be missing between batches.
-    pub has_offset_gaps: bool,
+    /// The offset at which the log continues after that content, if it is known.
+    pub end_offset: Option<Offset>,
     /// Whether the segment has index files.
     pub is_sealed: bool,
 }
@@ -65,19 +65,19 @@ impl<E: Env> Storage<E> {
     ) -> Result<Option<ScannedSegment<E::File>>, StorageError> {
         let base = suspect.base_offset;
         let Some(file) = self.0.open_files.segment(dir, base).await? else { return Ok(None) };
-        let offset_end = self.next_base_offset(dir, base).await?.unwrap_or(Offset::MAX);
+        let offset_end = match suspect.end_offset {
+            Some(offset) => offset,
+            None => self.next_base_offset(dir, base).await?.unwrap_or(Offset::MAX),
+        };
         let rules = IndexRules {
             interval_bytes: INDEX_INTERVAL_BYTES_MIN,
             file_bytes_max: REBUILT_INDEX_BYTES_MAX,
         };
         let path = log_path(dir, base);
-        let mut found =
-            ScannedSegment::new(base, rules, suspect.has_offset_gaps, path, Some(file)).await?;
+        let mut found = ScannedSegment::new(base, rules, offset_end, path, Some(file)).await?;
         found.file_bytes = found.file_bytes.min(suspect.content_end);
         found.scan_past_corruption(offset_end, &mut LogState::offsets_only(base)).await?;
-        let is_contiguous =
-            found.next_offset == offset_end || suspect.has_offset_gaps || !suspect.is_sealed;
-        if found.valid_end < suspect.content_end || (!is_contiguous && offset_end != Offset::MAX) {
+        if found.valid_end < suspect.content_end {
             let stop = found.stop;
             found.corrupt_ranges.push(CorruptRange {
                 position: found.valid_end,

@@ -6,6 +6,8 @@ use crate::limits::{INDEX_INTERVAL_BYTES_MIN, READ_BYTES_MAX};
 use crate::log::corruption::CorruptRange;
 use crate::log::file_names::FileKind;
 use crate::log::index::OffsetPosition;
+use crate::log::index_check::names_batch;
+use crate::log::offset_gaps::is_contradicted;
 use crate::partition::find::DiskRead;
 use crate::record::batch::BatchHeader;
 use crate::record::layout::HEADER_BYTES;
@@ -35,15 +37,15 @@ struct BatchRange {
 #[derive(Debug, Clone, Copy)]
 struct ReadStart {
     position: u64,
-    /// The last offset of the batch at this position according to the index.
-    indexed_last_offset: Option<Offset>,
+    /// The offset of the index entry for this position.
+    indexed_offset: Option<Offset>,
     /// The first offset of the batch at this position, if it is known; later if offsets may be missing.
     expected_offset: Option<Offset>,
 }
 
 impl ReadStart {
     fn at_batch(position: u64, offset: Offset) -> Self {
-        Self { position, indexed_last_offset: None, expected_offset: Some(offset) }
+        Self { position, indexed_offset: None, expected_offset: Some(offset) }
     }
 
     fn from_index(OffsetPosition { offset, position }: OffsetPosition, segment: Offset) -> Self {
@@ -51,7 +53,7 @@ impl ReadStart {
             0 => Self::at_batch(0, segment),
             _ => Self {
                 position: u64::from(position),
-                indexed_last_offset: Some(offset),
+                indexed_offset: Some(offset),
                 expected_offset: None,
             },
         }
@@ -85,7 +87,7 @@ async fn read_around_corruption<E: Env>(
             let suspect = SuspectSegment {
                 base_offset: plan.segment,
                 content_end: plan.to,
-                has_offset_gaps: plan.expected.has_offset_gaps,
+                end_offset: plan.expected.end_offset,
                 is_sealed: plan.from.is_none(),
             };
             storage.verify_segment(dir, suspect).await?;
@@ -175,7 +177,8 @@ async fn find_batches<F: File>(
     let mut found: Option<BatchRange> = None;
     let mut at = start.position;
     let mut expected = start.expected_offset;
-    let mut indexed = start.indexed_last_offset;
+    let mut indexed = start.indexed_offset;
+    let mut skipped: Option<(u64, BatchHeader)> = None;
     loop {
         if let Some(found) = &found
             && !is_worth_reading(reader, at + HEADER_BYTES as u64, found, budget)
@@ -190,31 +193,35 @@ async fn find_batches<F: File>(
             Err(error) => return Err(error),
         };
         let offset_min = expected.unwrap_or(plan.segment);
-        let is_out_of_order = header.base_offset < offset_min
-            || (header.base_offset > offset_min
-                && expected.is_some()
-                && !plan.expected.has_offset_gaps);
-        if is_out_of_order {
+        if header.base_offset < offset_min {
             if found.is_some() {
                 break;
             }
             return Err(reader.offset_order_error(at, offset_min, header.base_offset));
         }
-        if let Some(last) = indexed.take()
-            && last != header.last_offset()
-        {
-            return Err(reader.offset_order_error(at, last, header.last_offset()));
+        // An entry of an older version of Kafka may have the offset of a later batch.
+        let entry = indexed.take_if(|entry| *entry <= header.last_offset());
+        if let Some(entry) = entry.filter(|entry| !names_batch(*entry, &header)) {
+            return Err(reader.offset_order_error(at, entry, header.last_offset()));
         }
         expected = Some(header.next_offset());
         let end = at + header.size_bytes() as u64;
         if header.last_offset() < plan.offset {
-            at = end;
+            skipped = Some((at, header));
             reader.release_before(at);
+            at = end;
             continue;
         }
         // Checked before the limit, because a corrupt offset may be above it.
-        if found.is_none() && header.base_offset > plan.offset && !plan.expected.has_offset_gaps {
-            return Err(reader.offset_order_error(at, plan.offset, header.base_offset));
+        let follows_gap = header.base_offset > offset_min && entry != Some(header.last_offset());
+        if follows_gap && !is_gap_confirmed(reader, (at, &header), offset_min, plan).await? {
+            if found.is_some() {
+                break;
+            }
+            return Err(reader.offset_order_error(at, offset_min, header.base_offset));
+        }
+        if header.base_offset <= plan.offset {
+            skipped = None;
         }
         if header.base_offset >= plan.limit {
             break;
@@ -231,10 +238,35 @@ async fn find_batches<F: File>(
         found = Some(BatchRange { begin, end, next_offset: header.next_offset() });
         at = end;
     }
-    if found.is_none() && !plan.expected.has_offset_gaps && at >= plan.to {
-        return Err(reader.missing_offset_error(plan.to, plan.offset));
+    if let Some(entry) = indexed {
+        return Err(reader.offset_order_error(start.position, entry, expected.unwrap_or_default()));
+    }
+    // The requested offset is in a gap, unless corruption has shortened the range of offsets in the batch before it.
+    if let Some((position, header)) = skipped {
+        reader.fill(position, position + header.size_bytes() as u64).await?;
+        if !reader.is_intact(position, &header) {
+            return Err(reader.checksum_error(position));
+        }
     }
     Ok(found)
+}
+
+/// Whether what follows the batch at `position` confirms that it begins after the `expected` offset.
+async fn is_gap_confirmed<F: File>(
+    reader: &mut SegmentReader<F>,
+    (position, header): (u64, &BatchHeader),
+    expected: Offset,
+    plan: &DiskRead,
+) -> Result<bool, StorageError> {
+    let end = position + header.size_bytes() as u64;
+    reader.fill(position, end).await?;
+    match reader.header(end).await {
+        Ok(Some(next)) => Ok(!is_contradicted(expected, header, next.base_offset)),
+        Err(error) if !error.is_corruption => Err(error),
+        Ok(None) | Err(_) => {
+            Ok(plan.expected.end_offset.is_none_or(|end| header.next_offset() <= end))
+        }
+    }
 }
 
 /// Whether to include one more batch, which extends to `end`. Batches that need another read operation are
@@ -294,8 +326,9 @@ async fn mismatched_epoch<F: File>(
     end: u64,
     plan: &DiskRead,
 ) -> Option<LeaderEpoch> {
-    let expected = plan.expected.epoch.filter(|epoch| *epoch != header.partition_leader_epoch)?;
     let found = header.partition_leader_epoch;
+    // Messages of older formats have no epoch, not even after compaction has converted them.
+    let expected = plan.expected.epoch.filter(|epoch| *epoch != found && found != -1)?;
     if let Ok(Some(next)) = reader.header(end).await
         && next.partition_leader_epoch == found
     {

@@ -9,8 +9,7 @@ use crate::io::File;
 use crate::limits::{BATCH_BYTES_MAX, READ_BYTES_MAX};
 use crate::memory::{align_down, align_up};
 use crate::record::batch::BatchHeader;
-use crate::record::crc;
-use crate::record::layout::{ATTRIBUTES, HEADER_BYTES};
+use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
 use crate::storage::read_error;
@@ -111,17 +110,12 @@ impl<F: File> SegmentReader<F> {
         }
         let at = format!("at position {position}");
         let remaining = self.content_end - position;
-        if remaining < HEADER_BYTES as u64 {
-            return Err(corruption_error(
-                "read",
-                &self.path,
-                format!("the batch {at} is incomplete"),
-            ));
-        }
-        self.fill(position, position + HEADER_BYTES as u64).await?;
+        // A message of an older format can be shorter than a batch header.
         let mut bytes = [0; HEADER_BYTES];
-        self.copy(position, &mut bytes);
-        let header = BatchHeader::parse(&bytes)
+        let bytes = &mut bytes[..remaining.min(HEADER_BYTES as u64) as usize];
+        self.fill(position, position + bytes.len() as u64).await?;
+        self.copy(position, bytes);
+        let header = BatchHeader::parse_stored(bytes)
             .map_err(|error| corruption_error("read", &self.path, format!("{error} {at}")))?;
         let size = header.size_bytes();
         let is_plausible = size <= BATCH_BYTES_MAX
@@ -174,17 +168,13 @@ impl<F: File> SegmentReader<F> {
     /// Whether the checksum of a buffered batch matches its header.
     pub fn is_intact(&self, position: u64, header: &BatchHeader) -> bool {
         let end = position + header.size_bytes() as u64;
-        let parts = self.slices(position + ATTRIBUTES as u64, end);
-        parts.iter().fold(0, |crc, part| crc::append(crc, part)) == header.crc
+        let mut verifier = header.verifier();
+        self.slices(position, end).iter().for_each(|part| verifier.update(part));
+        verifier.is_intact()
     }
 
     pub fn checksum_error(&self, position: u64) -> StorageError {
         let reason = format!("the batch at position {position} has a wrong checksum");
-        corruption_error("read", &self.path, reason)
-    }
-
-    pub fn missing_offset_error(&self, end: u64, offset: i64) -> StorageError {
-        let reason = format!("offset {offset} is missing: the content ends at position {end}");
         corruption_error("read", &self.path, reason)
     }
 

@@ -1,5 +1,5 @@
 //! Finds the first record with at least a given timestamp, among those that are not deleted. Compressed batches are
-//! decompressed as a stream, and never held in memory as a whole.
+//! decompressed as a stream, and never held in memory as a whole. Only those of older formats are, which clients cannot produce.
 
 use bytes::Bytes;
 use futures_lite::future::yield_now;
@@ -7,7 +7,8 @@ use futures_lite::future::yield_now;
 use crate::io::Env;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::partition::find::{DiskSearch, TimeTarget};
-use crate::record::batch::{self, BatchHeader, TimestampType};
+use crate::record::batch::{BatchHeader, TimestampType};
+use crate::record::batches::RecordBatch;
 use crate::record::compression::{CompressionType, DecompressError, Decompressor};
 use crate::record::layout::HEADER_BYTES;
 use crate::record::stream::{RecordStream, StreamError};
@@ -43,7 +44,7 @@ pub(crate) async fn search<E: Env>(
     }
     drop(permit);
     for batch in in_memory {
-        let header = BatchHeader::parse(batch)
+        let header = BatchHeader::parse_stored(batch)
             .map_err(|error| corruption_error("search", &dir.path, error.to_string()))?;
         let found = search_batch(&header, batch, target)
             .await
@@ -126,8 +127,9 @@ async fn search_batch(
         // The broker may have accepted a compressed batch without decompressing it. If the batch is stored as
         // the client sent it, its first offset in the log is the best result: reading from there misses no record.
         Err(_)
-            if header.compression_type() != Some(CompressionType::None)
-                && has_valid_checksum(header, batch) =>
+            if !header.is_legacy()
+                && header.compression_type() != Some(CompressionType::None)
+                && header.is_intact(batch) =>
         {
             Ok(Some(found(header.base_offset.max(target.log_start), header.max_timestamp)))
         }
@@ -141,10 +143,15 @@ async fn first_record(
     batch: &[u8],
     target: TimeTarget,
 ) -> Result<Option<(Offset, TimestampMs)>, StreamError> {
-    let codec = header.compression_type().ok_or(DecompressError::Malformed)?;
-    let compressed =
-        batch.get(HEADER_BYTES..header.size_bytes()).ok_or(DecompressError::Malformed)?;
-    let records = Decompressor::new(codec, compressed, DECOMPRESSED_BYTES_MAX)?;
+    let converted;
+    let (header, codec, bytes) = if header.is_legacy() {
+        converted = RecordBatch::decode(header, batch, DECOMPRESSED_BYTES_MAX)?;
+        (&converted.header, Some(CompressionType::None), Some(converted.record_bytes()))
+    } else {
+        (header, header.compression_type(), batch.get(HEADER_BYTES..header.size_bytes()))
+    };
+    let (codec, bytes) = codec.zip(bytes).ok_or(DecompressError::Malformed)?;
+    let records = Decompressor::new(codec, bytes, DECOMPRESSED_BYTES_MAX)?;
     let mut records = RecordStream::new(records, header.record_count);
     let mut searched = 0;
     while let Some(record) = records.next_record()? {
@@ -165,11 +172,4 @@ async fn first_record(
         }
     }
     Ok(None)
-}
-
-fn has_valid_checksum(header: &BatchHeader, batch: &[u8]) -> bool {
-    batch
-        .get(..header.size_bytes())
-        .and_then(|batch| batch.split_first_chunk())
-        .is_some_and(|(head, records)| batch::checksum(head, records) == header.crc)
 }

@@ -24,7 +24,7 @@ impl<F: File> ScannedSegment<F> {
         state: &mut LogState,
     ) -> Result<Option<&'r RedoRecord>, StorageError> {
         loop {
-            self.scan(state).await?;
+            self.scan_with_redo(redo, state).await?;
             if self.is_truncated {
                 return Ok(None);
             }
@@ -49,7 +49,7 @@ impl<F: File> ScannedSegment<F> {
         let position = self.valid_end;
         let index = |at: u64| usize::try_from(at - record.position).unwrap_or(usize::MAX);
         let rest = record.bytes.slice(index(position).min(record.bytes.len())..);
-        let mut scanner = self.scanner(self.has_offset_gaps);
+        let mut scanner = self.scanner();
         scanner.feed(&rest, |batch| self.apply_batch(&batch, state));
         let end = scanner.finish();
         if end.stop != StopReason::CleanEnd {

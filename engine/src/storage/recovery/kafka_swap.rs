@@ -78,7 +78,8 @@ async fn next_offset<E: Env>(
         interval_bytes: INDEX_INTERVAL_BYTES_MIN,
         file_bytes_max: REBUILT_INDEX_BYTES_MAX,
     };
-    let mut segment = ScannedSegment::new(name.offset, rules, true, path, Some(file)).await?;
+    let mut segment =
+        ScannedSegment::new(name.offset, rules, Offset::MAX, path, Some(file)).await?;
     segment.scan(&mut LogState::offsets_only(name.offset)).await?;
     Ok(segment.next_offset)
 }

@@ -46,7 +46,7 @@ async fn read_first_timestamp<F: File>(
         return Ok(None);
     }
     let head = read_chunk(file, path, 0, bytes.min(HEADER_BYTES as u64)).await?;
-    Ok(BatchHeader::parse(&head).ok().map(|header| header.max_timestamp))
+    Ok(BatchHeader::parse_stored(&head).ok().map(|header| header.max_timestamp))
 }
 
 impl<E: Env> Storage<E> {
@@ -71,7 +71,7 @@ impl<E: Env> Storage<E> {
             return Ok(None);
         };
         let is_contiguous = rest.next_offset == next_base
-            || (input.has_offset_gaps && rest.next_offset < next_base);
+            || (next_base <= input.gaps_end && rest.next_offset < next_base);
         let max_timestamp = index.largest_timestamp().timestamp;
         let is_consistent =
             is_contiguous && rest.max_timestamp <= max_timestamp && rest.matches_epochs(epochs);
@@ -118,7 +118,7 @@ impl<E: Env> Storage<E> {
         }
         let path = log_path(dir, base);
         let first_timestamp = read_first_timestamp(&file, &path, bytes).await?;
-        let mut segment = ScannedSegment::new(base, rules, false, path, Some(file)).await?;
+        let mut segment = ScannedSegment::new(base, rules, base, path, Some(file)).await?;
         segment.next_offset = rest.next_offset;
         segment.valid_end = bytes;
         segment.index =

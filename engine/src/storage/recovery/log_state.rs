@@ -10,6 +10,8 @@ use crate::types::{LeaderEpoch, Offset};
 #[derive(Debug)]
 pub struct LogState {
     pub next_offset: Offset,
+    /// The offset after the last gap that was accepted without being known from `partition.metadata`, or 0.
+    pub gaps_end: Offset,
     pub producers: ProducerStates,
     /// `producers` already reflect the batches before this offset, because they were loaded from a snapshot.
     pub producer_snapshot_offset: Offset,
@@ -31,6 +33,7 @@ impl LogState {
     pub fn offsets_only(next_offset: Offset) -> Self {
         Self {
             next_offset,
+            gaps_end: 0,
             producers: ProducerStates::default(),
             producer_snapshot_offset: Offset::MAX,
             epochs: LeaderEpochs::default(),
@@ -78,8 +81,10 @@ impl LogState {
     /// Adds the epoch if it is new. It is dropped again if the next batch has an older one.
     fn update_epochs(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         let latest = self.epochs.latest().map_or(-1, |latest| latest.epoch);
+        // Messages of older formats have no epoch, and contradict none.
         if let Some(began) = self.last_epoch_start.take()
             && epoch < latest
+            && epoch != -1
         {
             self.epochs.truncate_end(began);
         }

@@ -8,6 +8,7 @@ use crate::io::Env;
 use crate::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, renamed_directory_name,
 };
+use crate::log::offset_gaps;
 use crate::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
 use crate::partition::RecoveredLog;
 use crate::partition::append::index_rules;
@@ -114,7 +115,7 @@ async fn open_dir<E: Env>(
         }
         _ => listing,
     };
-    let recovered = recover(storage, dir, &metadata, &listing, open).await?;
+    let recovered = recover(storage, dir, &mut metadata, &listing, open).await?;
     // If the end of the log is corrupt, nothing was cut yet. The next start tries again.
     if metadata.pending_change.is_some() && recovered.unrecoverable_tail.is_none() {
         // Otherwise removed files could come back after the truncation is complete.
@@ -128,7 +129,7 @@ async fn open_dir<E: Env>(
 async fn recover<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
-    metadata: &PartitionMetadata,
+    metadata: &mut PartitionMetadata,
     listing: &DirListing,
     open: Open,
 ) -> Result<RecoveredLog, StorageError> {
@@ -140,7 +141,8 @@ async fn recover<E: Env>(
     let recorded = LogId { partition: open.partition, generation: metadata.recorded_generation() };
     // If a truncation is repeated, the file may already lack what is between the cut and a later redo record.
     let is_removed = |redo: &RedoRecord| {
-        BatchHeader::parse(&redo.bytes).is_ok_and(|first| first.base_offset >= end_offset_max)
+        BatchHeader::parse_stored(&redo.bytes)
+            .is_ok_and(|first| first.base_offset >= end_offset_max)
     };
     let is_valid = |redo: &RedoRecord| {
         metadata.is_redo_valid(redo.generation, redo.segment) && !is_removed(redo)
@@ -159,6 +161,10 @@ async fn recover<E: Env>(
         Offset::MAX => log_start_offset.unwrap_or(0).max(0),
         end_offset => end_offset,
     };
+    let is_strict = open.partition.topic_id == TopicId::METADATA_TOPIC;
+    let indexes = listing.index_files.iter().map(|file| file.offset);
+    let gaps_end =
+        if is_strict { 0 } else { offset_gaps::gaps_end(metadata, &listing.segments, indexes) };
     let log = storage
         .recover(
             dir,
@@ -175,20 +181,23 @@ async fn recover<E: Env>(
                 }),
                 recovery_point: recovery_point.map(|point| point.min(end_offset_max)),
                 index_rules: index_rules(&open.config),
-                has_offset_gaps: metadata.is_compacted,
+                gaps_end,
                 needs_first_timestamps: open.config.cleanup_policy.compact,
                 epoch_max: match open.leader_epoch {
                     // The metadata log is opened before its leader epoch is known.
                     -1 => LeaderEpoch::MAX,
                     epoch => epoch,
                 },
-                is_strict: open.partition.topic_id == TopicId::METADATA_TOPIC,
+                is_strict,
             },
         )
         .await?;
     let (sealed, active, mut state, unrecoverable_tail) =
         (log.sealed, log.active, log.state, log.unrecoverable_tail);
     let end = state.next_offset;
+    if !is_strict {
+        record_gaps_end(storage, dir, metadata, gaps_end.min(end).max(state.gaps_end)).await?;
+    }
     let first = sealed.first().map_or(active.base_offset, |segment| segment.base_offset);
     let log_start_offset = log_start_offset.unwrap_or(first).max(first).min(end);
     state.epochs.truncate_end(end);
@@ -212,6 +221,21 @@ async fn recover<E: Env>(
         epochs: state.epochs,
         unrecoverable_tail,
     })
+}
+
+/// Records up to which offset Kafka may have left gaps in the log. A segment that is missing after it is lost.
+async fn record_gaps_end<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    metadata: &mut PartitionMetadata,
+    gaps_end: Offset,
+) -> Result<(), StorageError> {
+    let is_new = metadata.is_new_from_kafka() || gaps_end > metadata.gaps_end.unwrap_or_default();
+    if metadata.is_compacted || !is_new {
+        return Ok(());
+    }
+    metadata.gaps_end = Some(gaps_end);
+    write_metadata(storage, dir, metadata).await
 }
 
 /// Makes sure that the partition has a directory of its own. Returns its metadata, if it has any yet.

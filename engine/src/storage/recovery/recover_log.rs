@@ -8,9 +8,10 @@ use bytes::Bytes;
 
 use crate::io::{Env, File};
 use crate::limits::BLOCK_BYTES;
-use crate::log::file_names::FileKind;
+use crate::log::file_names::{FileKind, PartitionDirectoryName};
 use crate::log::index::IndexRules;
-use crate::log::scan::StopReason;
+use crate::log::offset_checkpoint::CLEANER_OFFSETS;
+use crate::log::offset_gaps;
 use crate::log::segment::{OpenSegment, SealedSegment};
 use crate::memory::align_down;
 use crate::partition::commit::Seal;
@@ -21,6 +22,8 @@ use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
 use crate::storage::corruption_error;
+use crate::storage::limits::SMALL_FILE_BYTES_MAX;
+use crate::storage::none_if_missing;
 use crate::storage::open_files::log_path;
 use crate::storage::read_error;
 use crate::storage::recovery::log_state::LogState;
@@ -53,14 +56,23 @@ pub struct RecoveryInput {
     pub recovery_point: Option<Offset>,
     pub segment_checkpoint: Option<Arc<SegmentCheckpoint>>,
     pub index_rules: IndexRules,
-    /// Whether offsets may be missing, as after compaction.
-    pub has_offset_gaps: bool,
+    /// Before this offset, the log may have been compacted (see [`offset_gaps`]).
+    pub gaps_end: Offset,
     /// Whether the first timestamps of sealed segments are needed. Only the log cleaner uses them.
     pub needs_first_timestamps: bool,
     /// No batch can have a higher leader epoch.
     pub epoch_max: LeaderEpoch,
     /// Whether corruption is an error. The metadata log is of no use if a part of it is missing.
     pub is_strict: bool,
+}
+
+impl RecoveryInput {
+    /// The last batch of the log may follow a gap if it ends at or before this offset. A corrupt offset would lead beyond the
+    /// recovery point.
+    pub(super) fn last_gaps_end(&self) -> Offset {
+        let truncated = Some(self.end_offset_max).filter(|end| *end != Offset::MAX);
+        self.gaps_end.max(self.recovery_point.max(truncated).unwrap_or_default())
+    }
 }
 
 /// A log after recovery.
@@ -324,16 +336,19 @@ impl<E: Env> Storage<E> {
         let path = log_path(dir, base);
         if base != state.next_offset {
             // Compaction may have removed the last batches of the previous segment, but leaves no torn batch.
-            let stop = previous.as_ref().map(|previous| previous.stop);
-            let is_whole = matches!(stop, None | Some(StopReason::CleanEnd | StopReason::ZeroTail));
+            let is_whole = previous.as_deref().is_none_or(ScannedSegment::ends_cleanly);
             let is_file = input.segments.contains(&base);
             // No segment can contain offsets that are further apart, so a new one began behind the gap.
             let is_far = base.saturating_sub(state.next_offset) > i64::from(i32::MAX);
-            let is_gap = input.has_offset_gaps
-                && is_whole
+            let is_gap = is_whole
                 && (is_file || is_far)
-                && base > state.next_offset;
-            if !is_gap {
+                && base > state.next_offset
+                && (base <= input.gaps_end
+                    || previous.as_ref().is_some_and(|previous| previous.has_offset_gaps)
+                    || base <= self.read_cleaned_end(dir).await?);
+            if is_gap {
+                state.gaps_end = base;
+            } else {
                 if !self.settings().fsync && !is_file {
                     self.report_unflushed_loss(dir, base, state.next_offset);
                     return Ok(None);
@@ -350,8 +365,10 @@ impl<E: Env> Storage<E> {
             true => self.0.open_files.segment(dir, base).await?,
             false => None,
         };
+        let gaps_end = next.unwrap_or(input.last_gaps_end());
         let mut segment =
-            ScannedSegment::new(base, input.index_rules, input.has_offset_gaps, path, file).await?;
+            ScannedSegment::new(base, input.index_rules, gaps_end, path, file).await?;
+        segment.is_last = next.is_none();
         segment.end_offset_max = input.end_offset_max;
         let redo = input.redo.get(&base).map(Vec::as_slice).unwrap_or_default();
         if self.settings().fsync {
@@ -360,6 +377,20 @@ impl<E: Env> Storage<E> {
             self.report_unflushed_loss(dir, base, segment.next_offset);
         }
         Ok(Some(segment))
+    }
+
+    /// The offset up to which the partition was compacted according to Kafka's checkpoint file.
+    async fn read_cleaned_end(&self, dir: &PartitionDir) -> Result<Offset, StorageError> {
+        let name = dir.path.file_name().unwrap_or_default().to_string_lossy();
+        let Some(name) = PartitionDirectoryName::parse(&name) else { return Ok(0) };
+        let path = self.log_dir().join(CLEANER_OFFSETS);
+        let read = none_if_missing(self.env().read_file(&path, SMALL_FILE_BYTES_MAX).await);
+        let content = read.map_err(|error| read_error("read", &path, error))?.unwrap_or_default();
+        Ok(offset_gaps::cleaned_end(
+            &String::from_utf8_lossy(&content),
+            &name.topic,
+            name.partition,
+        ))
     }
 
     fn report_unflushed_loss(&self, dir: &PartitionDir, segment: Offset, offset: Offset) {

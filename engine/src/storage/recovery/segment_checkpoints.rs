@@ -11,7 +11,6 @@ use crate::memory::align_down;
 use crate::partition::epochs::{EpochStart, LeaderEpochs};
 use crate::partition::segment_checkpoint::{self, SegmentCheckpoint};
 use crate::record::batch::BatchHeader;
-use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
 use crate::storage::limits::SMALL_FILE_BYTES_MAX;
@@ -176,16 +175,19 @@ impl<E: Env> Storage<E> {
         let path = log_path(dir, base);
         let Some(file) = self.0.open_files.segment(dir, base).await? else { return Ok(None) };
         let from = u64::from(checkpoint.replay_from);
-        let (rules, has_offset_gaps) = (input.index_rules, input.has_offset_gaps);
+        let (rules, gaps_end) = (input.index_rules, input.last_gaps_end());
         let mut segment =
-            ScannedSegment::new(base, rules, has_offset_gaps, path, Some(file.clone())).await?;
-        if segment.file_bytes < from + HEADER_BYTES as u64 {
+            ScannedSegment::new(base, rules, gaps_end, path, Some(file.clone())).await?;
+        segment.is_last = true;
+        if segment.file_bytes <= from {
             return Ok(None);
         }
         let blocks = file.read_at(align_down(from), 2 * BLOCK_BYTES).await;
         let blocks = blocks.map_err(|error| read_error("read", &segment.path, error))?;
         let at = usize::try_from(from - align_down(from)).unwrap_or_default();
-        let Some(Ok(header)) = blocks.get(at..).map(BatchHeader::parse) else { return Ok(None) };
+        let Some(Ok(header)) = blocks.get(at..).map(BatchHeader::parse_stored) else {
+            return Ok(None);
+        };
         if header.last_offset() != checkpoint.replay_from_last_offset {
             return Ok(None);
         }

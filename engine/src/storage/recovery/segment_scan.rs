@@ -5,19 +5,22 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::io::File;
-use crate::limits::{BATCH_BYTES_MAX, READ_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, READ_BYTES_MAX};
 use crate::log::corruption::CorruptRange;
 use crate::log::index::{IndexRules, SegmentIndex};
 use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
 use crate::memory::{align_down, align_up};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
+use crate::record::batch::BatchHeader;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
 use crate::storage::limits::SEGMENT_FILE_BYTES_MAX;
 use crate::storage::read_error;
+use crate::storage::recovery::confirm_gap::HeldBatch;
 use crate::storage::recovery::log_state::LogState;
 use crate::storage::storage_error;
 use crate::types::{Offset, TimestampMs};
+use crate::wal::replay::RedoRecord;
 
 /// Bytes that the segment must contain and the file lacks.
 #[derive(Debug)]
@@ -57,7 +60,11 @@ pub struct ScannedSegment<F> {
     pub keeps_tail: bool,
     /// Whether the file keeps the space that is reserved after its content.
     pub keeps_reserved_space: bool,
-    /// Whether offsets may be missing, as after compaction.
+    /// A batch that follows a gap in the offsets, and that no other batch follows, is valid if it ends at or before this offset.
+    pub gaps_end: Offset,
+    /// Whether no segment follows this one.
+    pub is_last: bool,
+    /// Whether offsets are missing between valid batches, which proves that the log was compacted.
     pub has_offset_gaps: bool,
     /// The log ends at or before this offset: it is being truncated.
     pub end_offset_max: Offset,
@@ -81,7 +88,7 @@ impl<F: File> ScannedSegment<F> {
     pub async fn new(
         base_offset: Offset,
         rules: IndexRules,
-        has_offset_gaps: bool,
+        gaps_end: Offset,
         path: PathBuf,
         file: Option<F>,
     ) -> Result<Self, StorageError> {
@@ -110,7 +117,9 @@ impl<F: File> ScannedSegment<F> {
             corrupt_ranges: Vec::new(),
             keeps_tail: false,
             keeps_reserved_space: false,
-            has_offset_gaps,
+            gaps_end,
+            is_last: false,
+            has_offset_gaps: false,
             end_offset_max: Offset::MAX,
             is_truncated: false,
             checkpoint_progress: None,
@@ -128,32 +137,78 @@ impl<F: File> ScannedSegment<F> {
 
     /// Scans the file from the end of the valid content.
     pub async fn scan(&mut self, state: &mut LogState) -> Result<(), StorageError> {
+        self.scan_with_redo(&[], state).await
+    }
+
+    /// Like [`ScannedSegment::scan`], if `redo` has further batches of the segment. They are not applied.
+    pub async fn scan_with_redo(
+        &mut self,
+        redo: &[RedoRecord],
+        state: &mut LogState,
+    ) -> Result<(), StorageError> {
         let Some(file) = self.file.clone() else { return Ok(()) };
         if self.valid_end >= self.file_bytes {
             self.stop = StopReason::CleanEnd;
             return Ok(());
         }
         let to = self.find_written_end(&file).await?;
-        let mut scanner = self.scanner(self.has_offset_gaps);
+        let mut scanner = self.scanner();
+        let mut held: Option<HeldBatch> = None;
         let mut at = self.valid_end;
         while at < to {
             let chunk = read_chunk(&file, &self.path, at, to).await?;
             at += chunk.len() as u64;
-            if !scanner.feed(&chunk, |batch| self.apply_batch(&batch, state)) || self.is_truncated {
+            let wants_more =
+                scanner.feed(&chunk, |batch| self.apply_or_hold(&batch, &mut held, state));
+            if !wants_more || self.is_truncated {
                 break;
             }
         }
-        self.stop = match scanner.finish().stop {
+        let stop = scanner.finish().stop;
+        // The last batch may end in zeros that were never written as data. Only the file size can tell.
+        if stop == StopReason::TornBatch && to < self.file_bytes && !self.is_truncated {
+            self.written_end = Some(self.file_bytes);
+            return Box::pin(self.scan_with_redo(redo, state)).await;
+        }
+        self.stop = match self.settle_held(held, stop, redo, state) {
             _ if self.is_truncated => StopReason::CleanEnd,
-            // The last batch may end in zeros that were never written as data. Only the file size can tell.
-            StopReason::TornBatch if to < self.file_bytes => {
-                self.written_end = Some(self.file_bytes);
-                return Box::pin(self.scan(state)).await;
+            stop @ StopReason::BadLength(_) => {
+                self.refuse_oversized_batch(&file).await?;
+                stop
             }
             StopReason::CleanEnd if self.valid_end < self.file_bytes => StopReason::ZeroTail,
             stop => stop,
         };
         Ok(())
+    }
+
+    /// Fails if the valid content is followed by an intact batch that is larger than this broker can handle. Kafka can be configured
+    /// to accept those, and they must not be taken for corruption.
+    async fn refuse_oversized_batch(&self, file: &F) -> Result<(), StorageError> {
+        let mut at = self.valid_end;
+        let head = file.read_at(align_down(at), 2 * BLOCK_BYTES).await;
+        let head = head.map_err(|error| read_error("read", &self.path, error))?;
+        let head = head.get((at - align_down(at)) as usize..).unwrap_or_default();
+        let Ok(header) = BatchHeader::parse_stored(head) else { return Ok(()) };
+        let (size, mut verifier) = (header.size_bytes(), header.verifier());
+        let end = at + size as u64;
+        if end > self.file_bytes {
+            return Ok(());
+        }
+        while at < end {
+            let chunk = read_chunk(file, &self.path, at, end).await?;
+            at += chunk.len() as u64;
+            verifier.update(&chunk);
+        }
+        if !verifier.is_intact() {
+            return Ok(());
+        }
+        let reason = format!(
+            "the batch at offset {} is valid, but its {size} bytes exceed the limit of {BATCH_BYTES_MAX}. Nothing was changed: \
+             leave the partition on Apache Kafka until the batch is deleted",
+            header.base_offset
+        );
+        Err(corruption_error("open", &self.path, reason))
     }
 
     /// Finds out where the data in the file ends. Reserved space can be as large as the content and need not be read.
@@ -172,12 +227,12 @@ impl<F: File> ScannedSegment<F> {
     }
 
     /// A scanner that continues at the end of the valid content.
-    pub fn scanner(&self, has_offset_gaps: bool) -> SegmentScanner {
+    pub fn scanner(&self) -> SegmentScanner {
         SegmentScanner::new(ScanRules {
             first_offset: self.next_offset,
             position: self.valid_end,
             batch_bytes_max: BATCH_BYTES_MAX,
-            has_offset_gaps,
+            has_offset_gaps: true,
         })
     }
 
@@ -212,6 +267,10 @@ impl<F: File> ScannedSegment<F> {
         self.is_truncated |= header.next_offset() > self.end_offset_max;
         if self.is_truncated {
             return;
+        }
+        if header.first_offset_min() > self.next_offset {
+            self.has_offset_gaps = true;
+            state.gaps_end = header.next_offset();
         }
         // `new` has checked that positions fit.
         let position = u32::try_from(batch.position).unwrap_or(u32::MAX);

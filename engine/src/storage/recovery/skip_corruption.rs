@@ -5,6 +5,7 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::log::corruption::CorruptRange;
 use crate::log::scan::{CorruptionKind, CorruptionProbe, ScanRules, SegmentScanner, StopReason};
 use crate::record::batch::BatchHeader;
+use crate::record::batches::first_offset;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
 use crate::storage::recovery::log_state::LogState;
@@ -54,14 +55,15 @@ impl<F: File> ScannedSegment<F> {
             match (next, missing) {
                 (Some((position, offset)), _) => self.skip_corrupt_range(position, offset),
                 (None, Some(record)) => {
-                    let header = BatchHeader::parse(&record.bytes).map_err(|error| {
+                    let header = BatchHeader::parse_stored(&record.bytes).map_err(|error| {
                         let reason = format!(
                             "the write-ahead log's bytes for position {}: {error}",
                             record.position
                         );
                         corruption_error("recover", &self.path, reason)
                     })?;
-                    self.skip_corrupt_range(record.position, header.base_offset);
+                    let offset = first_offset(&header, &record.bytes);
+                    self.skip_corrupt_range(record.position, offset);
                 }
                 (None, None) => return Ok(()),
             }
@@ -121,37 +123,39 @@ impl<F: File> ScannedSegment<F> {
             if position >= to {
                 return Ok(None);
             }
-            if self.is_in_sequence(file, position, base_offset, offset_end).await? {
-                return Ok(Some((position, base_offset)));
+            if let Some(offset) =
+                self.confirmed_offset(file, position, base_offset, offset_end).await?
+            {
+                return Ok(Some((position, offset.max(self.next_offset))));
             }
             from = position + 1;
         }
         Ok(None)
     }
 
-    /// Whether the batch at `position` has the right offset. The checksum does not cover the offset, so the batch after
-    /// it decides.
-    async fn is_in_sequence(
+    /// The first offset of the batch at `position`, if it is right. The checksum does not cover the offset, so the batch
+    /// after it decides.
+    async fn confirmed_offset(
         &self,
         file: &F,
         position: u64,
         base_offset: Offset,
         offset_end: Offset,
-    ) -> Result<bool, StorageError> {
+    ) -> Result<Option<Offset>, StorageError> {
         let mut scanner = SegmentScanner::new(ScanRules {
             first_offset: base_offset,
             position,
             batch_bytes_max: BATCH_BYTES_MAX,
-            has_offset_gaps: self.has_offset_gaps,
+            has_offset_gaps: true,
         });
-        let (mut count, mut first_end) = (0, base_offset);
+        let (mut count, mut first) = (0, base_offset..base_offset);
         let mut at = position;
         while at < self.file_bytes && count < 2 {
             let chunk = read_chunk(file, &self.path, at, self.file_bytes).await?;
             at += chunk.len() as u64;
             let wants_more = scanner.feed(&chunk, |batch| {
                 if count == 0 {
-                    first_end = batch.header.next_offset();
+                    first = first_offset(batch.header, batch.bytes)..batch.header.next_offset();
                 }
                 count += 1;
             });
@@ -161,6 +165,6 @@ impl<F: File> ScannedSegment<F> {
         }
         let is_contradicted =
             count < 2 && matches!(scanner.finish().stop, StopReason::BadOffset { .. });
-        Ok(!is_contradicted && first_end <= offset_end)
+        Ok((!is_contradicted && first.end <= offset_end).then_some(first.start))
     }
 }

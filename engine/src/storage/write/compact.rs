@@ -215,6 +215,7 @@ impl<E: Env> LogCleaner<'_, E> {
         let (storage, dir) = (self.storage, self.dir);
         let mut writer =
             CleanedSegmentWriter::create(storage, dir, base_offset, self.index_rules).await?;
+        rewrite.filter.begin_segment(group.iter().map(|segment| segment.bytes).sum());
         let last_with_content = group.iter().rposition(|segment| segment.bytes > 0);
         for (index, segment) in group.iter().enumerate() {
             let is_last = last_with_content == Some(index);

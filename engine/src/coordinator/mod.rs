@@ -11,7 +11,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
-pub use runtime::{CoordinatorRuntime, Operation, SendId};
+pub use runtime::{CoordinatorRuntime, LoadId, Operation, SendId};
 
 use crate::record::batches::RecordBatch;
 use crate::record::builder::{BatchBuilder, BatchOptions};

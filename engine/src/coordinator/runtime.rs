@@ -16,6 +16,12 @@ use crate::types::{Clock, Nanos, TopicPartition};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SendId(u64);
 
+/// Identifies one load of a coordinator, from the read of its log until it is unloaded. The default identifies none.
+///
+/// Reads and appends continue after an unload. Their results must not reach the next coordinator of the same partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LoadId(u64);
+
 /// What the shard has to do for a runtime. `R` is the reply type of its coordinators.
 #[derive(Debug, PartialEq)]
 pub enum Operation<R> {
@@ -47,6 +53,7 @@ pub struct CoordinatorRuntime<C: Coordinator> {
     /// Batches sent to other partitions that have no result yet: the sender's partition, and its token.
     sends: BTreeMap<SendId, (TopicPartition, Token)>,
     next_send: u64,
+    last_load: LoadId,
     status: Status,
 }
 
@@ -62,6 +69,7 @@ enum Status {
 #[derive(Debug)]
 struct Hosted<C: Coordinator> {
     coordinator: C,
+    load: LoadId,
     /// Set until the whole log has been replayed.
     loading: Option<Loading<C::Call>>,
     /// Appends that are not committed yet, oldest first.
@@ -123,6 +131,7 @@ impl<C: Coordinator> Default for CoordinatorRuntime<C> {
             hosted: BTreeMap::new(),
             sends: BTreeMap::new(),
             next_send: 0,
+            last_load: LoadId::default(),
             status: Status::Running,
         }
     }
@@ -131,16 +140,38 @@ impl<C: Coordinator> Default for CoordinatorRuntime<C> {
 impl<C: Coordinator> CoordinatorRuntime<C> {
     /// Hosts a new coordinator. The shard must read the log of `partition` and pass it to
     /// [`CoordinatorRuntime::replay`]; calls wait until [`CoordinatorRuntime::on_loaded`].
-    pub fn load(&mut self, partition: TopicPartition, coordinator: C) {
+    ///
+    /// # Panics
+    /// If the partition has a coordinator, whose calls would never be answered.
+    pub fn load(&mut self, partition: TopicPartition, coordinator: C) -> LoadId {
+        self.last_load.0 += 1;
         let loading = Some(Loading { records: 0, calls: Vec::new() });
         let hosted = Hosted {
             coordinator,
+            load: self.last_load,
             loading,
             appends: VecDeque::new(),
             is_disk_full: false,
             lacks_replicas: false,
         };
-        self.hosted.insert(partition, hosted);
+        assert!(self.hosted.insert(partition, hosted).is_none(), "{partition:?} is loaded twice");
+        self.last_load
+    }
+
+    /// The load of the coordinator that a partition has now, if it has one.
+    #[must_use]
+    pub fn current_load(&self, partition: TopicPartition) -> Option<LoadId> {
+        self.hosted.get(&partition).map(|hosted| hosted.load)
+    }
+
+    /// The partitions that have a coordinator, loaded or not.
+    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.hosted.keys().copied()
+    }
+
+    /// The coordinator of a partition, loaded or not, to change its settings.
+    pub fn coordinator_mut(&mut self, partition: TopicPartition) -> Option<&mut C> {
+        self.hosted.get_mut(&partition).map(|hosted| &mut hosted.coordinator)
     }
 
     /// Replays the next batches of a coordinator's log.

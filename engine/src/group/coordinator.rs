@@ -231,6 +231,11 @@ impl GroupCoordinator {
         }
     }
 
+    /// Sets `max.message.bytes` of `__consumer_offsets`, which can change at any time.
+    pub const fn set_batch_bytes_max(&mut self, bytes: usize) {
+        self.config.batch_bytes_max = bytes;
+    }
+
     /// Applies one record of the log that is not part of a transaction.
     ///
     /// # Errors

@@ -23,6 +23,10 @@ impl Shard {
         for id in self.commits.pinning_wal().chain(self.full_disk.blocked()) {
             assert!(self.partitions.contains_key(&id), "{id:?} is gone, but not forgotten");
         }
+        for id in self.coordinators.partitions() {
+            let is_led = self.partition(id).is_some_and(Partition::is_leader);
+            assert!(is_led, "{id:?} has a coordinator, but is not led here");
+        }
         for id in self.truncations.partitions() {
             assert!(self.is_opening(id), "{id:?} is being truncated, but not closed");
         }

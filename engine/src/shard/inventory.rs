@@ -104,7 +104,7 @@ impl Shard {
         let first = call.after.as_ref().map(|(partition, _)| *partition);
         let mut items = Vec::new();
         let mut size = 0;
-        for (partition, coordinator) in self.groups.loaded_from(first) {
+        for (partition, coordinator) in self.coordinators.groups_from(first) {
             let after = call.after.as_ref().filter(|(of, _)| *of == partition);
             for group in coordinator.stats_after(after.map(|(_, group_id)| &**group_id)) {
                 size += 1 + group.offset_count();

@@ -39,7 +39,7 @@ use checkpoint::Checkpointing;
 use cleaner::LogCleaner;
 use commit::CommitPipeline;
 use controller_host::ControllerHost;
-use coordinators::GroupCoordinators;
+use coordinators::Coordinators;
 use event::{Effect, Event, StorageError};
 use housekeeping::Housekeeping;
 use in_sync::InSyncChanges;
@@ -62,6 +62,7 @@ use scrub::{ScrubSettings, Scrubbing};
 use stages::Stages;
 use truncation::Truncations;
 
+use crate::coordinator::LoadId;
 use crate::group::GroupConfig;
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::memory::Pool;
@@ -127,8 +128,8 @@ pub enum PendingAppend {
         /// The result if it is acknowledged.
         appended: call::Appended,
     },
-    /// The oldest pending append of the partition's coordinator.
-    Coordinator,
+    /// The oldest pending append of the coordinator of this load.
+    Coordinator(LoadId),
     /// The oldest pending append of the controller.
     Controller,
     /// Batches from a leader. The place of their result.
@@ -168,7 +169,7 @@ pub struct Shard {
     truncations: Truncations,
     moves: LogDirMoves,
     log_starts: LogStarts,
-    groups: GroupCoordinators,
+    coordinators: Coordinators,
     /// Only on shard 0 of a single node.
     controller: Option<ControllerHost>,
     /// Only on shard 0 of a broker in a cluster.
@@ -268,7 +269,7 @@ impl Shard {
             truncations: Truncations::default(),
             moves: LogDirMoves::default(),
             log_starts: LogStarts::new(log_starts),
-            groups: GroupCoordinators::default(),
+            coordinators: Coordinators::default(),
             controller: None,
             metadata_follower: None,
             metadata_publisher: MetadataPublisher::default(),
@@ -297,7 +298,7 @@ impl Shard {
     /// Stops accepting appends and coordinator calls, because the broker is shutting down.
     pub fn close(&mut self) {
         self.is_closing = true;
-        self.groups.close();
+        self.coordinators.close();
     }
 
     /// Processes one event.
@@ -321,11 +322,7 @@ impl Shard {
             Event::CoordinatorLogRead { partition, result } => {
                 self.on_coordinator_log_read(now, partition, result, effects);
             }
-            Event::Sent { id, result } => {
-                self.update_groups(now, effects, |groups, operations| {
-                    groups.on_sent(now, id, result, operations);
-                });
-            }
+            Event::Sent { id, result } => self.on_coordinator_sent(now, id, result, effects),
             Event::CheckpointWritten => {
                 self.checkpointing.old_wal_superseded();
                 self.reply_if_recovered(effects);
@@ -474,7 +471,7 @@ impl Shard {
         self.is_offline = true;
         // Leaders would take a replica that continues to fetch for one that is in sync.
         self.replication.all_changed(self.partitions.keys().copied());
-        self.groups.go_offline();
+        self.coordinators.go_offline();
         effects.push(Effect::LogDirOffline(failure.clone()));
         self.fail_all_appends(effects);
         self.reply_if_recovered(effects);

@@ -30,10 +30,8 @@ impl Timer {
 const TIMERS: &[Timer] = &[
     Timer::on_demand(|shard| shard.fetch_purgatory.next_deadline(), Shard::expire_delayed_fetches),
     Timer::on_demand(
-        |shard| shard.groups.next_deadline(shard.last_iteration),
-        |shard, now, effects| {
-            shard.update_groups(now, effects, |groups, operations| groups.tick(now, operations));
-        },
+        |shard| shard.coordinators.next_deadline(shard.last_iteration),
+        Shard::tick_coordinators,
     ),
     // Retention comes before idle partitions are flushed, because it only rolls segments without a running write.
     RETENTION,

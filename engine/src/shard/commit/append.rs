@@ -178,8 +178,8 @@ impl Shard {
                 let flushed = result.is_ok().then_some(now.monotonic);
                 self.complete_append_item(place, result.map(|()| appended), flushed, effects);
             }
-            PendingAppend::Coordinator => {
-                self.on_coordinator_append(now, id, result.is_ok(), effects);
+            PendingAppend::Coordinator(load) => {
+                self.on_coordinator_append(now, (id, load), result.is_ok(), effects);
             }
             PendingAppend::Replication(place) => {
                 self.complete_replication(id, place, result, effects)

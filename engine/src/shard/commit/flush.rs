@@ -75,7 +75,7 @@ impl Shard {
         }
         let had_no_room = self.full_disk.unblock(id);
         if had_no_room {
-            self.groups.on_disk_available(id);
+            self.coordinators.on_disk_available(id);
         }
         let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else { return };
         if had_no_room {
@@ -134,7 +134,7 @@ impl Shard {
             tracing::warn!(%failure, topic = %partition.topic, partition = id.partition, durable,
                 "disk full: appends to this partition are rejected until there is free space");
         }
-        self.update_groups(now, effects, |groups, operations| groups.on_disk_full(id, operations));
+        self.block_coordinator(now, id, effects);
         self.fail_uncommitted_calls(id, effects);
         for waiter in waiters {
             self.complete_append(now, id, waiter, Err(AppendError::Storage), effects);

@@ -7,17 +7,63 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::coordinator::{CoordinatorRuntime, Operation, Token};
+use crate::coordinator::{CoordinatorRuntime, LoadId, Operation, SendError, SendId, Token};
 use crate::group::{GroupCoordinator, GroupReply};
 use crate::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use crate::partition::append::produce_rules;
 use crate::shard::call::{CallGroup, Caller, CoordinatorError, ReplyTo};
 use crate::shard::event::{Effect, Job, StorageError};
 use crate::shard::opening::QueuedItem;
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{Clock, ShardId, TopicId, TopicPartition};
+use crate::types::{Clock, Nanos, ShardId, TopicId, TopicPartition};
 
 /// The group coordinators of a shard.
 pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinator>;
+
+/// The coordinators of a shard. Other parts of the shard tell them about partitions, and do not know their kinds.
+#[derive(Debug, Default)]
+pub(super) struct Coordinators {
+    groups: GroupCoordinators,
+}
+
+impl Coordinators {
+    /// The partitions that have a coordinator.
+    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.groups.partitions()
+    }
+
+    /// The group coordinators that are loaded, from that of partition `first` on.
+    pub fn groups_from(
+        &self,
+        first: Option<TopicPartition>,
+    ) -> impl Iterator<Item = (TopicPartition, &GroupCoordinator)> {
+        self.groups.loaded_from(first)
+    }
+
+    pub fn next_deadline(&self, now: Nanos) -> Nanos {
+        self.groups.next_deadline(now)
+    }
+
+    /// A partition that a full disk blocked has been written.
+    pub fn on_disk_available(&mut self, id: TopicPartition) {
+        self.groups.on_disk_available(id);
+    }
+
+    /// Refuses calls from now on, because the log directory has failed.
+    pub fn go_offline(&mut self) {
+        self.groups.go_offline();
+    }
+
+    /// Refuses calls from now on, because the broker is shutting down.
+    pub fn close(&mut self) {
+        self.groups.close();
+    }
+
+    /// Whether the coordinator that started a read or an append is still there to get its result.
+    fn is_current(&self, id: TopicPartition, load: LoadId) -> bool {
+        self.groups.current_load(id) == Some(load)
+    }
+}
 
 /// A coordinator's token is the shard of the caller and, in the lower bits, the token of that shard.
 const TOKEN_BITS: u32 = 48;
@@ -66,6 +112,7 @@ impl Shard {
         if &*partition.topic != CONSUMER_OFFSETS
             || !partition.is_leader()
             || self.recovery.has_old_registration()
+            || self.moves.is_closed(id)
         {
             return;
         }
@@ -76,14 +123,40 @@ impl Shard {
             let slices = open.tail.slices(open.tail.start(), open.tail.end());
             (!slices.is_empty()).then(|| (open.base_offset, slices.concat().into()))
         });
+        let coordinator = GroupCoordinator::new(self.settings.group.clone());
         effects.push(Effect::Run(Job::ReadCoordinatorLog {
             partition: id,
             dir: partition.dir.clone(),
             segments: sealed.filter(|(_, bytes)| *bytes > 0).chain(open).collect(),
             recent: recent.collect(),
         }));
-        self.groups.load(id, GroupCoordinator::new(self.settings.group.clone()));
+        self.coordinators.groups.load(id, coordinator);
+        self.configure_coordinator(id);
         self.update_coordinator_replicas(now, id, effects);
+    }
+
+    /// Passes the settings of its topic on to the coordinator of a partition, if it has one.
+    pub(super) fn configure_coordinator(&mut self, id: TopicPartition) {
+        if let Some(PartitionState::Open(partition)) = self.partitions.get(&id)
+            && let Some(coordinator) = self.coordinators.groups.coordinator_mut(id)
+        {
+            coordinator
+                .set_batch_bytes_max(produce_rules(&partition.config, false, true).batch_bytes_max);
+        }
+    }
+
+    /// Tells the coordinator of a partition, if it has one, whether enough replicas of its log are in sync.
+    pub(super) fn update_coordinator_replicas(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(partition) = self.partition(id) else { return };
+        let has_enough = partition.has_enough_in_sync();
+        self.update_groups(now, effects, |groups, operations| {
+            groups.on_replicas_changed(id, has_enough, operations);
+        });
     }
 
     /// Handles the next part of a coordinator's log, its end, or a failure to read it.
@@ -95,7 +168,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         match result {
-            Ok(Some(batches)) => self.groups.replay(id, &batches),
+            Ok(Some(batches)) => self.coordinators.groups.replay(id, &batches),
             Ok(None) => {
                 let image = Arc::clone(&self.image);
                 self.update_groups(now, effects, |groups, operations| {
@@ -136,10 +209,13 @@ impl Shard {
     pub(super) fn on_coordinator_append(
         &mut self,
         now: Clock,
-        id: TopicPartition,
+        (id, load): (TopicPartition, LoadId),
         is_committed: bool,
         effects: &mut Vec<Effect>,
     ) {
+        if !self.coordinators.is_current(id, load) {
+            return;
+        }
         self.update_groups(now, effects, |groups, operations| {
             if is_committed {
                 groups.on_committed(now, id, operations);
@@ -147,6 +223,47 @@ impl Shard {
                 groups.on_append_failed(id, operations);
             }
         });
+    }
+
+    /// Another partition has committed a batch of a coordinator, or could not.
+    pub(super) fn on_coordinator_sent(
+        &mut self,
+        now: Clock,
+        id: SendId,
+        result: Result<(), SendError>,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.update_groups(now, effects, |groups, operations| {
+            groups.on_sent(now, id, result, operations);
+        });
+    }
+
+    /// A write of a partition found the disk full.
+    pub(super) fn block_coordinator(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.update_groups(now, effects, |groups, operations| groups.on_disk_full(id, operations));
+    }
+
+    /// Fails the calls to the coordinator of a partition that have waited too long for followers.
+    pub(super) fn time_out_coordinator_calls(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        effects: &mut Vec<Effect>,
+    ) {
+        let timeout_ms = self.settings.group.commit_timeout_ms;
+        self.update_groups(now, effects, |groups, operations| {
+            groups.time_out(now, id, timeout_ms, operations);
+        });
+    }
+
+    /// Handles the deadlines of coordinators that have passed.
+    pub(super) fn tick_coordinators(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+        self.update_groups(now, effects, |groups, operations| groups.tick(now, operations));
     }
 
     /// Deletes the offsets that groups have committed for deleted topics.
@@ -174,21 +291,23 @@ impl Shard {
     }
 
     /// Calls the runtime and does what it returns.
-    pub(super) fn update_groups(
+    fn update_groups(
         &mut self,
         now: Clock,
         effects: &mut Vec<Effect>,
         update: impl FnOnce(&mut GroupCoordinators, &mut Vec<Operation<GroupReply>>),
     ) {
         let mut operations = Vec::new();
-        update(&mut self.groups, &mut operations);
+        update(&mut self.coordinators.groups, &mut operations);
         for operation in operations {
             match operation {
                 Operation::Reply(token, result) => {
                     effects.push(ReplyTo::<CallGroup>::new(caller_of(token)).with(result));
                 }
                 Operation::Append { partition, batch } => {
-                    self.append_internal(now, partition, &batch, PendingAppend::Coordinator);
+                    let load = self.coordinators.groups.current_load(partition);
+                    let pending = PendingAppend::Coordinator(load.unwrap_or_default());
+                    self.append_internal(now, partition, &batch, pending);
                 }
                 Operation::Send { id, partition, batch } => {
                     effects.push(Effect::Send { id, partition, batch });

@@ -7,5 +7,6 @@ pub mod memory_budget;
 pub mod opening;
 pub mod reconcile;
 pub mod recovery;
+mod running_opens;
 pub mod truncation;
 pub(super) mod unserved;

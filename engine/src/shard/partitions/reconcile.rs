@@ -92,6 +92,7 @@ impl Shard {
         self.apply_configs(&delta, &mut reconfigured);
         // After the changes of leaders: with a lower `min.insync.replicas`, appends that wait may be complete.
         for id in reconfigured {
+            self.configure_coordinator(id);
             let replicated = self.partition(id).filter(|partition| partition.followers().is_some());
             if let Some(earlier) = replicated.map(|partition| partition.offsets.high_watermark()) {
                 self.apply_in_sync_replicas(now, id, earlier, effects);
@@ -145,7 +146,7 @@ impl Shard {
         partition: &PartitionImage,
         effects: &mut Vec<Effect>,
     ) {
-        self.recovery.opens_running += 1;
+        self.recovery.opens.begin(id);
         self.partitions.insert(id, PartitionState::Opening(Vec::new()));
         let open = Open {
             partition: id,
@@ -235,8 +236,9 @@ impl Shard {
         result: Result<Box<RecoveredLog>, StorageError>,
         effects: &mut Vec<Effect>,
     ) {
-        self.recovery.opens_running -= 1;
-        self.finish_opening(now, id, result, effects);
+        if self.recovery.opens.end(id) {
+            self.finish_opening(now, id, result, effects);
+        }
         self.reply_if_recovered(effects);
     }
 
@@ -247,10 +249,8 @@ impl Shard {
         result: Result<Box<RecoveredLog>, StorageError>,
         effects: &mut Vec<Effect>,
     ) {
-        let waiting = match self.partitions.remove(&id) {
-            Some(PartitionState::Opening(waiting)) => waiting,
-            // The partition was deleted in the meantime.
-            _ => return,
+        let Some(PartitionState::Opening(waiting)) = self.partitions.remove(&id) else {
+            unreachable!("{id:?} has stopped opening, but its job was not cancelled");
         };
         let topic = self.image.topics.by_id(id.topic_id).cloned();
         let partition = topic.as_ref().and_then(|topic| topic.partition(id.partition));
@@ -333,6 +333,7 @@ impl Shard {
         let id = deleted.id();
         self.unserved.forget(id);
         let Some(state) = self.partitions.remove(&id) else { return };
+        self.recovery.opens.cancel(id);
         self.moves.forget(id);
         self.replica_changes.remove(id);
         self.replication.leader_changed(id);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::running_opens::RunningOpens;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::shard::call::{AwaitRecovery, RecoveryResult, ReplyTo};
 use crate::shard::event::Effect;
@@ -19,8 +20,7 @@ pub struct Recovery {
     pub(super) segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
     /// The broker epoch of the previous run, until the metadata of the cluster have another one.
     old_registration: Option<i64>,
-    /// Number of partitions that are being opened.
-    pub(super) opens_running: usize,
+    pub(super) opens: RunningOpens,
     /// Callers that wait until all partitions are open.
     waiters: Vec<ReplyTo<AwaitRecovery>>,
 }
@@ -31,12 +31,18 @@ impl Recovery {
         segment_checkpoints: BTreeMap<TopicPartition, Arc<SegmentCheckpoint>>,
         old_registration: Option<i64>,
     ) -> Self {
-        Self { redo, segment_checkpoints, old_registration, opens_running: 0, waiters: Vec::new() }
+        Self {
+            redo,
+            segment_checkpoints,
+            old_registration,
+            opens: RunningOpens::default(),
+            waiters: Vec::new(),
+        }
     }
 
     /// Whether any partition is being opened.
     pub(in crate::shard) fn is_opening_any(&self) -> bool {
-        self.opens_running > 0
+        !self.opens.is_empty()
     }
 
     /// Whether the metadata still have the registration of the previous run.
@@ -72,7 +78,7 @@ impl Shard {
     /// Replies to callers that wait for recovery, once all partitions are open and recovery points have replaced the WAL files of
     /// the previous run.
     pub(in crate::shard) fn reply_if_recovered(&mut self, effects: &mut Vec<Effect>) {
-        if self.recovery.opens_running > 0 || self.recovery.waiters.is_empty() {
+        if self.recovery.is_opening_any() || self.recovery.waiters.is_empty() {
             return;
         }
         let is_handed_over = !self.settings.fsync || self.checkpointing.supersede_old_wal();

@@ -324,20 +324,6 @@ impl Shard {
         self.update_coordinator_replicas(now, id, effects);
     }
 
-    /// Tells the coordinator of a partition, if it has one, whether enough replicas of its log are in sync.
-    pub(in crate::shard) fn update_coordinator_replicas(
-        &mut self,
-        now: Clock,
-        id: TopicPartition,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(partition) = self.partition(id) else { return };
-        let has_enough = partition.has_enough_in_sync();
-        self.update_groups(now, effects, |groups, operations| {
-            groups.on_replicas_changed(id, has_enough, operations);
-        });
-    }
-
     /// Fails the appends of clients to a partition that have waited too long for followers.
     fn fail_expired_appends(&mut self, now: Clock, id: TopicPartition, effects: &mut Vec<Effect>) {
         let Some(partition) = self.partition_mut(id) else { return };
@@ -402,14 +388,12 @@ impl Shard {
         let commit_timeout_ms = self.settings.group.commit_timeout_ms;
         for id in self.partitions_with_followers() {
             self.fail_expired_appends(now, id, effects);
-            self.update_groups(now, effects, |groups, operations| {
-                groups.time_out(now, id, commit_timeout_ms, operations);
-            });
+            self.time_out_coordinator_calls(now, id, effects);
             let Some(partition) = self.partition(id) else { continue };
             let deadline = |waiter: &PendingAppend| match waiter {
                 PendingAppend::Produce { deadline, .. } => *deadline,
                 // The next calls of a coordinator may have been made since the last check.
-                PendingAppend::Coordinator => now.monotonic.plus_ms(commit_timeout_ms / 2),
+                PendingAppend::Coordinator(_) => now.monotonic.plus_ms(commit_timeout_ms / 2),
                 PendingAppend::Controller | PendingAppend::Replication(_) => Nanos::NEVER,
             };
             // Many appends may expire shortly after each other. They are checked together.

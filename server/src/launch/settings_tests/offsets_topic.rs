@@ -45,3 +45,38 @@ fn groups_keep_their_offsets_when_the_topic_grows() {
         assert_eq!(client.committed().await, 5);
     });
 }
+
+#[test]
+fn the_size_of_an_assignment_is_limited_by_max_message_bytes() {
+    /// Forms a new generation of the group with one member, which gets 2 MB.
+    async fn sync(client: &Client) -> ErrorCode {
+        let joined = client.join(6_000).await;
+        let (member_id, assignment) = (joined.member_id.clone(), vec![0; 2_000_000].into());
+        let request = m::SyncGroupRequest {
+            group_id: super::GROUP.into(),
+            generation_id: joined.generation_id,
+            member_id: joined.member_id,
+            assignments: vec![m::sync_group::SyncGroupRequestAssignment { member_id, assignment }],
+            ..Default::default()
+        };
+        super::code(client.send_version(&request, 3).await.error_code)
+    }
+    let properties = "offsets.topic.num.partitions=1\nmessage.max.bytes=8000000";
+    super::with_broker(properties, |client| async move {
+        client.find_coordinator().await;
+        assert_eq!(sync(&client).await, ErrorCode::None);
+        client.alter("", "message.max.bytes", Some("1000000")).await;
+        assert_eq!(sync(&client).await, ErrorCode::UnknownServerError);
+        let config = m::alter_configs::AlterConfigsRequestConfig {
+            name: "max.message.bytes".into(),
+            value: Some("8000000".into()),
+        };
+        let topic = m::alter_configs::AlterConfigsRequestResource {
+            resource_type: 2,
+            resource_name: "__consumer_offsets".into(),
+            configs: vec![config],
+        };
+        client.send(&m::AlterConfigsRequest { resources: vec![topic], validate_only: false }).await;
+        assert_eq!(sync(&client).await, ErrorCode::None);
+    });
+}

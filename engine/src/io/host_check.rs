@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::ring::{Ring, RingOptions, RingWaker, sys};
+use super::shortage::Shortage;
 use crate::types::ShardId;
 
 /// The first kernel whose io_uring has `IORING_SETUP_DEFER_TASKRUN`.
@@ -58,6 +59,16 @@ pub enum StartError {
         /// The executor's error.
         reason: String,
     },
+    /// The operating system has refused descriptors, memory or threads.
+    #[error(
+        "shard {shard} could not start, because {shortage}; fewer shards (millrace.shards) need less"
+    )]
+    Shortage {
+        /// The shard.
+        shard: ShardId,
+        /// What it lacks.
+        shortage: Shortage,
+    },
     /// Another error of the operating system.
     #[error("shard {shard} could not start: {source}")]
     System {
@@ -71,6 +82,9 @@ pub enum StartError {
 impl StartError {
     /// Finds the reason why creating an io_uring for `shard` failed with `source`.
     pub(super) fn from_ring_setup(shard: ShardId, source: io::Error) -> Self {
+        if let Some(shortage) = Shortage::of(&source) {
+            return Self::Shortage { shard, shortage };
+        }
         if source.kind() != io::ErrorKind::PermissionDenied
             && source.raw_os_error() != Some(libc::ENOSYS)
         {
@@ -125,6 +139,14 @@ mod tests {
         }
         assert!((5, 19) < KERNEL_MIN);
         assert!((6, 1) >= KERNEL_MIN);
+    }
+
+    #[test]
+    fn a_ring_that_cannot_be_created_names_the_limit() {
+        for (code, limit) in [(libc::ENOMEM, "RLIMIT_MEMLOCK"), (libc::EMFILE, "RLIMIT_NOFILE")] {
+            let error = StartError::from_ring_setup(3, io::Error::from_raw_os_error(code));
+            assert!(error.to_string().contains(limit), "{error}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod notify;
 pub mod ring;
 pub mod runtime;
 pub mod shard_queue;
+pub mod shortage;
 pub mod sim;
 mod task_panic;
 pub mod timers;
@@ -26,15 +27,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::network::Network;
+use self::shortage::{Shortage, Shortages};
 use crate::memory::{AlignedSlice, Pool};
 use crate::types::{Nanos, TimestampMs};
 
 /// Whether an operation failed because the system lacked memory or file descriptors, which says nothing about the disk.
 pub(crate) fn lacks_resources(error: &io::Error) -> bool {
-    matches!(
-        error.raw_os_error(),
-        Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM | libc::EAGAIN | libc::EINTR)
-    )
+    Shortage::of(error).is_some() || error.kind() == io::ErrorKind::Interrupted
 }
 
 /// How to open a file. All modes use direct I/O.
@@ -80,6 +79,8 @@ pub trait Env: Network + Clone + 'static {
     ) -> impl Future<Output = io::Result<T>>;
     /// Returns the shard's memory pool.
     fn pool(&self) -> &Arc<Pool>;
+    /// Returns the state of the shard's file operations that wait for descriptors or memory.
+    fn shortages(&self) -> &Shortages;
     /// Returns a handle that wakes this shard from any thread, which completes [`Env::notified`].
     fn waker(&self) -> Arc<dyn Wake>;
     /// Completes [`Env::notified`] from the shard's own thread, without a system call.

@@ -69,11 +69,6 @@ impl<K: Ord + Clone, V: Clone> LruCache<K, V> {
         }
     }
 
-    /// Returns clones of the entries in a range of keys, without marking them as used.
-    pub fn range(&self, range: impl RangeBounds<K>) -> Vec<V> {
-        self.entries.range(range).map(|(_, entry)| entry.value.clone()).collect()
-    }
-
     pub fn len(&self) -> usize {
         self.entries.len()
     }

@@ -1,6 +1,7 @@
 //! Open segment and WAL files, shared by the storage jobs of a shard.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -25,20 +26,47 @@ enum FileKey {
 }
 
 /// A cache of open files. Jobs may continue to use a file that has been evicted.
+///
+/// Closing a file loses no error: a direct write reports its own, and a flush through another descriptor covers the same file.
 pub struct OpenFiles<E: Env> {
     env: E,
     cache: Rc<RefCell<LruCache<FileKey, E::File>>>,
     /// Counts evictions of segments. A file that was being opened during one may have been replaced, and must not be cached.
     evictions: Cell<u64>,
+    /// Segments with writes that were not flushed, whether or not they are still open.
+    unflushed: RefCell<BTreeSet<(u64, Offset)>>,
 }
 
 impl<E: Env> OpenFiles<E> {
     pub fn new(env: E) -> Self {
-        Self {
-            env,
-            cache: Rc::new(RefCell::new(LruCache::new(OPEN_FILES_MAX))),
-            evictions: Cell::new(0),
+        let cache = Rc::new(RefCell::new(LruCache::new(OPEN_FILES_MAX)));
+        let shared = Rc::downgrade(&cache);
+        // WAL files stay open, so that commits continue.
+        env.shortages().on_lack_of_descriptors(move || {
+            if let Some(cache) = shared.upgrade() {
+                cache.borrow_mut().remove_range(..=FileKey::Segment(u64::MAX, Offset::MAX));
+            }
+        });
+        Self { env, cache, evictions: Cell::new(0), unflushed: RefCell::default() }
+    }
+
+    /// Notes that a segment is written without a flush.
+    pub fn note_unflushed(&self, dir: &PartitionDir, base: Offset) {
+        self.unflushed.borrow_mut().insert((dir.incarnation, base));
+    }
+
+    /// Flushes the segments before `base` that were written without a flush.
+    async fn flush_before(&self, dir: &PartitionDir, base: Offset) -> Result<(), StorageError> {
+        let range = (dir.incarnation, Offset::MIN)..(dir.incarnation, base);
+        let earlier: Vec<_> = self.unflushed.borrow().range(range).copied().collect();
+        for key in earlier {
+            if let Some(file) = self.segment(dir, key.1).await? {
+                let flushed = file.sync_data().await;
+                flushed.map_err(|error| storage_error("flush segments of", &dir.path, error))?;
+            }
+            self.unflushed.borrow_mut().remove(&key);
         }
+        Ok(())
     }
 
     fn cached(&self, key: FileKey) -> Option<E::File> {
@@ -99,15 +127,7 @@ impl<E: Env> OpenFiles<E> {
         }
         // All earlier segments are flushed before their successor exists, even if appends are not flushed:
         // recovery could not tell a gap before valid records from corruption.
-        let earlier = self
-            .cache
-            .borrow()
-            .range(FileKey::Segment(dir.incarnation, 0)..=FileKey::Segment(dir.incarnation, base));
-        for file in earlier {
-            file.sync_data()
-                .await
-                .map_err(|error| storage_error("flush segments of", &dir.path, error))?;
-        }
+        self.flush_before(dir, base).await?;
         let created = self.env.open(&path, OpenMode::CreateNew).await;
         let file = created.map_err(|error| storage_error("create", &path, error))?;
         let synced = match inject_fault!(NoDirectoryFlush) {
@@ -153,6 +173,8 @@ impl<E: Env> OpenFiles<E> {
         let all = FileKey::Segment(dir.incarnation, Offset::MIN)
             ..=FileKey::Segment(dir.incarnation, Offset::MAX);
         self.cache.borrow_mut().remove_range(all);
+        let all = (dir.incarnation, Offset::MIN)..=(dir.incarnation, Offset::MAX);
+        self.unflushed.borrow_mut().extract_if(all, |_| true).for_each(drop);
     }
 
     pub fn len(&self) -> usize {

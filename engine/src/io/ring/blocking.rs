@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsRawFd;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 
@@ -63,25 +64,29 @@ impl BlockingThread {
     /// Runs `job` on the helper thread and returns its result. Dropping the future does not stop the job.
     ///
     /// # Errors
-    /// The process has no file descriptor or thread left, or an earlier job panicked.
+    /// An earlier job panicked. If the process has no file descriptor or thread left, this waits.
     pub async fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         let (result_sender, result) = mpsc::channel();
         // The thread signals the end of the job through an eventfd, which the shard reads by io_uring.
-        let done = sys::eventfd()?;
-        let mut signal = done.try_clone()?;
+        let done = Arc::new(self.ring.retry(async || sys::eventfd()).await?);
+        let signal = Arc::clone(&done);
         let task = move || {
             let value = job();
             // Fails if the future has been dropped.
             drop(result_sender.send(value));
-            if let Err(error) = signal.write_all(&1_u64.to_ne_bytes()) {
+            if let Err(error) = (&*signal).write_all(&1_u64.to_ne_bytes()) {
                 tracing::error!(%error, "cannot report the end of a blocking call to its shard");
             }
         };
         let thread_gone = || io::Error::other("the thread for blocking calls has panicked");
-        self.jobs()?.send(Box::new(task)).map_err(|_| thread_gone())?;
+        self.ring
+            .retry(async || self.jobs())
+            .await?
+            .send(Box::new(task))
+            .map_err(|_| thread_gone())?;
         loop {
             let (completion, _) = self.ring.read(done.as_raw_fd(), vec![0; 8], 0).await;
             if !completion.is_retry() {

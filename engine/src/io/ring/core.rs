@@ -24,6 +24,7 @@ use super::queues::{Completion, Queues, WaitMode};
 use super::wake::RingWaker;
 use crate::io::clock::monotonic;
 use crate::io::notify::Notify;
+use crate::io::shortage::Shortages;
 use crate::io::timers::{TimerDriver, Timers};
 use crate::types::Nanos;
 
@@ -107,6 +108,7 @@ struct Inner {
     timers: Timers,
     waker: Arc<RingWaker>,
     notify: Notify,
+    shortages: Shortages,
     /// Polls of all tasks except the reactor, which sleeps when this stops changing.
     polls: Cell<u64>,
     stopping: Cell<bool>,
@@ -144,6 +146,7 @@ impl Ring {
             timers: Timers::new(),
             waker,
             notify: Notify::new(),
+            shortages: Shortages::default(),
             polls: Cell::new(0),
             stopping: Cell::new(false),
             can_truncate,
@@ -177,6 +180,18 @@ impl Ring {
     #[must_use]
     pub fn notify(&self) -> &Notify {
         &self.0.notify
+    }
+
+    pub(super) fn shortages(&self) -> &Shortages {
+        &self.0.shortages
+    }
+
+    /// Repeats an operation while it fails for lack of descriptors, memory or threads.
+    pub(super) async fn retry<T>(
+        &self,
+        operation: impl AsyncFnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.0.shortages.retry(self, operation).await
     }
 
     /// Counters since the start.

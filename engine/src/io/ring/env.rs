@@ -16,6 +16,7 @@ use super::file_system::FileSystem;
 use super::reactor::{spawn, submit_early};
 use super::sys;
 use crate::io::clock::monotonic;
+use crate::io::shortage::Shortages;
 use crate::io::timers::Sleep;
 use crate::io::{DirEntry, Env, OpenMode, Wake};
 use crate::memory::Pool;
@@ -121,6 +122,10 @@ impl Env for RingEnv {
 
     fn pool(&self) -> &Arc<Pool> {
         &self.0.pool
+    }
+
+    fn shortages(&self) -> &Shortages {
+        self.0.ring.shortages()
     }
 
     fn waker(&self) -> Arc<dyn Wake> {

@@ -142,11 +142,16 @@ impl RingFile {
     ) -> io::Result<()> {
         let len = slices.iter().map(AlignedSlice::len).sum();
         assert_aligned(position, len);
-        let mut total = 0;
+        let (mut total, mut backoff) = (0, self.0.ring.shortages().backoff());
         while total < len {
             let (completion, returned) = self.write_some(position, slices, total, flags).await;
             slices = returned;
             if completion.is_retry() {
+                continue;
+            }
+            // With RWF_DSYNC it may be the flush that has failed.
+            if let Some(shortage) = completion.shortage().filter(|_| flags & libc::RWF_DSYNC == 0) {
+                Box::pin(backoff.wait(&self.0.ring, shortage)).await;
                 continue;
             }
             // Direct I/O can only continue at a block boundary, and a short write may end elsewhere.
@@ -170,11 +175,15 @@ impl File for RingFile {
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
         assert_aligned(position, len);
         let mut buffer = self.0.pool.buffer(len);
-        let mut total = 0;
+        let (mut total, mut backoff) = (0, self.0.ring.shortages().backoff());
         while total < len {
             let (completion, returned) = self.start_read(buffer, total, position).await;
             buffer = returned;
             if completion.is_retry() {
+                continue;
+            }
+            if let Some(shortage) = completion.shortage() {
+                Box::pin(backoff.wait(&self.0.ring, shortage)).await;
                 continue;
             }
             let count = completion.count()?;
@@ -211,25 +220,17 @@ impl File for RingFile {
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
-        loop {
-            let (completion, ()) = self.0.ring.fallocate(self.fd(), len).await;
-            if !completion.is_retry() {
-                return completion.unit();
-            }
-        }
+        let ring = &self.0.ring;
+        ring.retry(async || ring.fallocate(self.fd(), len).await.0.unit()).await
     }
 
     async fn truncate(&self, len: u64) -> io::Result<()> {
         if !self.0.ring.can_truncate() {
-            let file = self.file().try_clone()?;
+            let file = self.0.ring.retry(async || self.file().try_clone()).await?;
             return self.0.blocking.run(move || file.set_len(len)).await?;
         }
-        loop {
-            let (completion, ()) = self.0.ring.ftruncate(self.fd(), len).await;
-            if !completion.is_retry() {
-                return completion.unit();
-            }
-        }
+        let ring = &self.0.ring;
+        ring.retry(async || ring.ftruncate(self.fd(), len).await.0.unit()).await
     }
 
     async fn size(&self) -> io::Result<u64> {
@@ -248,7 +249,7 @@ impl File for RingFile {
     }
 
     async fn written_end(&self) -> io::Result<u64> {
-        let file = self.file().try_clone()?;
+        let file = self.0.ring.retry(async || self.file().try_clone()).await?;
         self.0.blocking.run(move || written_end(&file)).await?
     }
 }

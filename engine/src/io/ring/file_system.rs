@@ -96,7 +96,7 @@ impl FileSystem {
     }
 
     async fn open_raw(&self, path: &Path, flags: i32) -> io::Result<File> {
-        loop {
+        let open = async || {
             let path = c_path(path)?;
             let entry = opcode::OpenAt::new(CWD, path.as_ptr())
                 .flags(flags | libc::O_CLOEXEC)
@@ -105,12 +105,10 @@ impl FileSystem {
             // SAFETY: the path is on the heap, and the operation owns it.
             let op = unsafe { self.ring.start(entry, OpenPayload { _path: path }) };
             let (completion, _) = op.await;
-            if completion.is_retry() {
-                continue;
-            }
             completion.count()?;
-            return Ok(File::from(sys::owned_fd(completion.result)));
-        }
+            Ok(File::from(sys::owned_fd(completion.result)))
+        };
+        self.ring.retry(open).await
     }
 
     /// Opens a file for direct I/O.
@@ -156,13 +154,12 @@ impl FileSystem {
         }
         let mut content = Vec::with_capacity(size);
         while content.len() < size {
-            let rest = vec![0; (size - content.len()).min(1 << 20)];
-            let at = content.len() as u64;
-            let (completion, part) = self.ring.read(file.as_raw_fd(), rest, at).await;
-            if completion.is_retry() {
-                continue;
-            }
-            let count = completion.count()?;
+            let (at, len) = (content.len() as u64, (size - content.len()).min(1 << 20));
+            let read = async || {
+                let (completion, part) = self.ring.read(file.as_raw_fd(), vec![0; len], at).await;
+                Ok((completion.count()?, part))
+            };
+            let (count, part) = self.ring.retry(read).await?;
             if count == 0 {
                 break;
             }
@@ -195,13 +192,12 @@ impl FileSystem {
             let len = u32::try_from(rest.len().min(1 << 20)).expect("below 2^20");
             let entry = opcode::Write::new(Fd(file.as_raw_fd()), rest.as_ptr(), len);
             let entry = entry.offset(total as u64).build();
-            // SAFETY: moving a `Bytes` does not move its data, and the operation holds a reference to it.
-            let op = unsafe { self.ring.start(entry, (content.clone(), total)) };
-            let (completion, _) = op.await;
-            if completion.is_retry() {
-                continue;
-            }
-            match completion.count()? {
+            let write = async || {
+                // SAFETY: moving a `Bytes` does not move its data, and the operation holds a reference to it.
+                let op = unsafe { self.ring.start(entry.clone(), (content.clone(), total)) };
+                op.await.0.count()
+            };
+            match self.ring.retry(write).await? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
                 count => total += count,
             }
@@ -246,12 +242,14 @@ impl FileSystem {
 
     /// Returns false if the directory exists already.
     async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
-        let name = c_path(path)?;
-        let entry = opcode::MkDirAt::new(CWD, name.as_ptr()).mode(DIR_MODE).build();
-        // SAFETY: the path is on the heap, and the operation owns it.
-        let op = unsafe { self.ring.start(entry, name) };
-        let (completion, _) = op.await;
-        match completion.unit() {
+        let create = async || {
+            let name = c_path(path)?;
+            let entry = opcode::MkDirAt::new(CWD, name.as_ptr()).mode(DIR_MODE).build();
+            // SAFETY: the path is on the heap, and the operation owns it.
+            let op = unsafe { self.ring.start(entry, name) };
+            op.await.0.unit()
+        };
+        match self.ring.retry(create).await {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 let owned = path.to_path_buf();
@@ -282,16 +280,31 @@ impl FileSystem {
     /// # Errors
     /// The system's error, or `InvalidData` if a name is not valid UTF-8.
     pub async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
-        let path = path.to_path_buf();
-        self.blocking.run(move || list(&path)).await?
+        self.run_blocking(path, list).await
+    }
+
+    /// Runs a job that opens files or directories on the helper thread.
+    async fn run_blocking<T: Send + 'static>(
+        &self,
+        path: &Path,
+        job: fn(&Path) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let run = async || {
+            let path = path.to_path_buf();
+            self.blocking.run(move || job(&path)).await?
+        };
+        self.ring.retry(run).await
     }
 
     async fn unlink(&self, path: &Path, flags: i32) -> io::Result<()> {
-        let path = c_path(path)?;
-        let entry = opcode::UnlinkAt::new(CWD, path.as_ptr()).flags(flags).build();
-        // SAFETY: the path is on the heap, and the operation owns it.
-        let op = unsafe { self.ring.start(entry, path) };
-        op.await.0.unit()
+        let unlink = async || {
+            let path = c_path(path)?;
+            let entry = opcode::UnlinkAt::new(CWD, path.as_ptr()).flags(flags).build();
+            // SAFETY: the path is on the heap, and the operation owns it.
+            let op = unsafe { self.ring.start(entry, path) };
+            op.await.0.unit()
+        };
+        self.ring.retry(unlink).await
     }
 
     /// Removes a file.
@@ -307,8 +320,7 @@ impl FileSystem {
     /// # Errors
     /// The system's error.
     pub async fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        let path = path.to_path_buf();
-        self.blocking.run(move || std::fs::remove_dir_all(path)).await?
+        self.run_blocking(path, |path| std::fs::remove_dir_all(path)).await
     }
 
     /// Renames a file or directory.
@@ -316,11 +328,14 @@ impl FileSystem {
     /// # Errors
     /// The system's error.
     pub async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (c_path(from)?, c_path(to)?);
-        let entry = opcode::RenameAt::new(CWD, from.as_ptr(), CWD, to.as_ptr()).build();
-        // SAFETY: both paths are on the heap, and the operation owns them.
-        let op = unsafe { self.ring.start(entry, (from, to)) };
-        op.await.0.unit()
+        let rename = async || {
+            let (from, to) = (c_path(from)?, c_path(to)?);
+            let entry = opcode::RenameAt::new(CWD, from.as_ptr(), CWD, to.as_ptr()).build();
+            // SAFETY: both paths are on the heap, and the operation owns them.
+            let op = unsafe { self.ring.start(entry, (from, to)) };
+            op.await.0.unit()
+        };
+        self.ring.retry(rename).await
     }
 
     /// Makes changes of a directory's entries durable.

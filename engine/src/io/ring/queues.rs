@@ -9,6 +9,8 @@ use std::time::Duration;
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{IoUring, Probe, Submitter, squeue};
 
+use crate::io::shortage::Shortage;
+
 /// The result of an operation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Completion {
@@ -27,6 +29,11 @@ impl Completion {
     /// The result of an operation that returns nothing but an error.
     pub(super) fn unit(self) -> io::Result<()> {
         self.count().map(drop)
+    }
+
+    /// The resource for lack of which the operation has failed.
+    pub(super) fn shortage(self) -> Option<Shortage> {
+        Shortage::of(&self.count().err()?)
     }
 
     /// Whether the operation was interrupted and has to be submitted again.
@@ -142,7 +149,9 @@ impl Queues {
             Err(error) => match error.raw_os_error() {
                 // Interrupted by a signal; timed out; the completion queue has overflowed and has to be
                 // emptied first; out of kernel memory for now.
-                Some(libc::EINTR | libc::ETIME | libc::EBUSY | libc::EAGAIN) => Ok(()),
+                Some(libc::EINTR | libc::ETIME | libc::EBUSY | libc::EAGAIN | libc::ENOMEM) => {
+                    Ok(())
+                }
                 _ => Err(error),
             },
         }

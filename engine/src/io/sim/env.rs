@@ -9,12 +9,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::descriptors::Descriptor;
 use super::disk::{Edit, os_error};
 use super::fault::{Fault, FaultRule, OpKind};
 use super::namespace::{Inode, Node};
 use super::socket::{SimListener, SimStream};
 use super::world::{Oneshot, SimShard, World};
 use crate::io::network::Network;
+use crate::io::shortage::Shortages;
 use crate::io::timers::Sleep;
 use crate::io::{DirEntry, Env, File, OpenMode, Wake};
 use crate::limits::BLOCK_BYTES;
@@ -142,6 +144,7 @@ struct Handle {
     incarnation: u64,
     inode: Inode,
     path: PathBuf,
+    _descriptor: Descriptor,
     pool: Arc<Pool>,
 }
 
@@ -303,7 +306,12 @@ impl File for SimFile {
 }
 
 impl SimEnv {
+    async fn descriptor(&self) -> io::Result<Descriptor> {
+        self.shard.shortages.retry(&self.world, async || self.world.descriptors.allocate()).await
+    }
+
     async fn open_file(&self, path: &Path, create: bool, writable: bool) -> io::Result<SimFile> {
+        let descriptor = self.descriptor().await?;
         let (shared_world, pool) = (Rc::clone(&self.world), Arc::clone(self.pool()));
         let incarnation = self.world.incarnation.get();
         // The handle is created with the file, which is thus closed if the future has been dropped.
@@ -314,6 +322,7 @@ impl SimEnv {
                 incarnation,
                 inode,
                 path: path.to_path_buf(),
+                _descriptor: descriptor,
                 pool,
             }))
         };
@@ -398,6 +407,10 @@ impl Env for SimEnv {
         &self.shard.pool
     }
 
+    fn shortages(&self) -> &Shortages {
+        &self.shard.shortages
+    }
+
     fn waker(&self) -> Arc<dyn Wake> {
         Arc::clone(&self.shard.waker) as Arc<dyn Wake>
     }
@@ -442,6 +455,7 @@ impl Env for SimEnv {
         };
         file.submit_edit(OpKind::Write, Edit::Write(0, bytes)).await?;
         file.sync_data().await?;
+        drop(file);
         self.rename(&temporary, path).await?;
         self.sync_dir(path.parent().unwrap_or(path)).await
     }
@@ -456,6 +470,7 @@ impl Env for SimEnv {
     }
 
     async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        let _descriptor = self.descriptor().await?;
         let work = |world: &World, path: &Path| world.disk.borrow().list(path);
         let entries = run_simple_op(&self.world, OpKind::ListDir, path, work).await?;
         let entry = |(path, node): (PathBuf, Node)| {
@@ -471,6 +486,7 @@ impl Env for SimEnv {
     }
 
     async fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        let _descriptor = self.descriptor().await?;
         let work = |world: &World, path: &Path| world.disk.borrow_mut().remove_tree(path);
         run_simple_op(&self.world, OpKind::Remove, path, work).await
     }
@@ -482,6 +498,7 @@ impl Env for SimEnv {
     }
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        let _descriptor = self.descriptor().await?;
         let mark = self.world.disk.borrow().last_change_id();
         let work = move |world: &World, path: &Path| world.disk.borrow_mut().sync_dir(path, mark);
         run_simple_op(&self.world, OpKind::SyncDir, path, work).await

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::rc::Rc;
 
+use super::descriptors::Descriptors;
 use super::disk::Disk;
 use super::env::SimEnv;
 use super::fault::{FaultRule, OpKind};
@@ -125,6 +126,12 @@ impl Sim {
     /// Removes all fault rules.
     pub fn clear_faults(&self) {
         self.world.faults.borrow_mut().clear();
+    }
+
+    /// Returns the file descriptors of the process.
+    #[must_use]
+    pub fn descriptors(&self) -> &Descriptors {
+        &self.world.descriptors
     }
 
     /// Limits the total size of all files in bytes.

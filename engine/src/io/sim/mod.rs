@@ -4,7 +4,7 @@
 //!   run; and disk operations in flight.
 //! * `disk`: files and directories, and what a power failure would leave of them. `sparse_file` holds the
 //!   content of a file, `namespace` the directory tree.
-//! * `fault`: operations that fail, stall, or return wrong data.
+//! * `fault`: operations that fail, stall, or return wrong data. `descriptors`: the limit of open files.
 //! * `socket`: TCP connections; `wire`: the network between machines.
 //! * `machine`: the [`Sim`] that tests control. `env`: the [`Env`](crate::io::Env) that shards use.
 //!
@@ -30,6 +30,7 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
+mod descriptors;
 mod disk;
 mod env;
 mod fault;
@@ -42,6 +43,7 @@ mod sparse_file;
 mod wire;
 mod world;
 
+pub use self::descriptors::Descriptors;
 pub use self::env::{SimEnv, SimFile};
 pub use self::fault::{Fault, FaultRule, OpKind};
 pub use self::machine::{Sim, Stalled};

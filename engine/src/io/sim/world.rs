@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Wake as TaskWake, Waker};
 
 use crossbeam_queue::SegQueue;
 
+use super::descriptors::Descriptors;
 use super::disk::Disk;
 use super::fault::{Faults, OpKind};
 use super::hash::hash_combine;
@@ -21,6 +22,7 @@ use super::socket::Interface;
 use super::wire::Wire;
 use crate::io::Wake;
 use crate::io::notify::Notify;
+use crate::io::shortage::Shortages;
 use crate::io::timers::{TimerDriver, Timers};
 use crate::memory::Pool;
 use crate::types::{Nanos, ShardId};
@@ -64,6 +66,7 @@ pub(super) struct SimShard {
     pub(super) pool: Arc<Pool>,
     pub(super) waker: Arc<SimWaker>,
     pub(super) notify: Notify,
+    pub(super) shortages: Shortages,
 }
 
 impl SimShard {
@@ -73,6 +76,7 @@ impl SimShard {
             pool: Pool::new(POOL_BYTES_MAX),
             waker: Arc::new(SimWaker::default()),
             notify: Notify::new(),
+            shortages: Shortages::default(),
         }
     }
 }
@@ -87,6 +91,7 @@ pub(super) struct World {
     pub(super) incarnation: Cell<u64>,
     pub(super) disk: RefCell<Disk>,
     pub(super) interface: RefCell<Rc<Interface>>,
+    pub(super) descriptors: Rc<Descriptors>,
     pub(super) faults: RefCell<Faults>,
     /// The kind of every disk operation so far, by operation number.
     pub(super) op_kinds: RefCell<Vec<OpKind>>,
@@ -123,6 +128,7 @@ impl World {
             incarnation: Cell::new(0),
             disk: RefCell::new(disk),
             interface: RefCell::new(Interface::new(Wire::new(seed), Ipv4Addr::LOCALHOST.into())),
+            descriptors: Rc::default(),
             faults: RefCell::new(Faults::default()),
             op_kinds: RefCell::default(),
             failed_files: RefCell::default(),

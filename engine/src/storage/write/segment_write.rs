@@ -70,6 +70,9 @@ impl<E: Env> Storage<E> {
             let reserved = reserve_space(&file, wanted, needed).await;
             reserved.map_err(failed("reserve space in"))?;
         }
+        if !options.fsync {
+            self.0.open_files.note_unflushed(dir, segment);
+        }
         self.0.segment_bytes.update(|written| written + bytes);
         // Otherwise earlier writes may not have been flushed either.
         let flushes_parts = options.fsync && self.settings().fsync;

@@ -20,6 +20,8 @@ mod files;
 #[cfg(test)]
 mod gradual_removal;
 #[cfg(test)]
+mod kafka_logs;
+#[cfg(test)]
 mod log_changes;
 #[cfg(test)]
 mod reads;

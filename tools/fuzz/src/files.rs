@@ -171,8 +171,15 @@ fn fuzz_segment(input: &[u8]) {
 fn segment_seeds() -> Vec<Vec<u8>> {
     let log = sample_log();
     let with = |first: u8, bytes: &[u8]| [&[first][..], bytes].concat();
+    let old = include_bytes!("../../../engine/tests/fixtures/old-formats/written.segment");
     let torn = [&log[..log.len() - 9], &[0; 600]].concat();
-    vec![with(0, &log), with(3, &log), with(40, &torn), with(255, &[0; 300])]
+    vec![
+        with(0, &log),
+        with(3, &log),
+        with(40, &torn),
+        with(255, &[0; 300]),
+        with(3, &old[..3_000]),
+    ]
 }
 
 fn fuzz_index(input: &[u8]) {

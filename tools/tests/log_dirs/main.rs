@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod compare;
+mod kafka_logs;
 mod repair;
 mod test_log_dir;
 mod verify_and_inspect;

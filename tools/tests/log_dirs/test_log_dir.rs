@@ -87,7 +87,9 @@ impl TestLogDir {
         log_dir.write_file(CLEAN_SHUTDOWN, format_clean_shutdown(-1).as_bytes());
         log_dir.write_partition_file(
             PARTITION_METADATA,
-            PartitionMetadata::new(TOPIC_ID, 0).to_text().as_bytes(),
+            PartitionMetadata { gaps_end: Some(0), ..PartitionMetadata::new(TOPIC_ID, 0) }
+                .to_text()
+                .as_bytes(),
         );
         for base in [0, SEGMENT_RECORDS] {
             let (batches, index) = segment(base);

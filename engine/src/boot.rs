@@ -10,6 +10,7 @@ mod identity;
 mod load_metadata;
 pub mod lock;
 mod lost_replicas;
+mod old_wal;
 mod partition_dirs;
 mod recovery;
 mod refusals;

@@ -44,6 +44,11 @@ pub const WAL_CREATION_PAUSE_MS: u64 = 10;
 /// Largest WAL entry in bytes. What does not fit is left for the next commit.
 pub const WAL_ENTRY_BYTES_MAX: u64 = bound(4 * 1024 * 1024, 128 * 1024);
 
+/// Recovery merges consecutive redo records of a partition up to this number and this many bytes, and reads them together.
+pub const REDO_EXTENTS_MAX: usize = bound(128, 4);
+/// See [`REDO_EXTENTS_MAX`].
+pub const REDO_MERGED_BYTES_MAX: usize = READ_BYTES_MAX / 4;
+
 /// If a commit has at least this many bytes of a partition, they are written out-of-line: they get blocks of
 /// their own in the WAL entry, instead of being copied into it.
 pub const OUT_OF_LINE_BYTES_MIN: u64 = bound(32 * 1024, 2 * 1024);

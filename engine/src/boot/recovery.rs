@@ -8,9 +8,8 @@ use bytes::Bytes;
 
 use super::EngineSettings;
 use super::error::BootError;
-use crate::io::join_all::join_all;
+use super::old_wal::{WalFileFound, find_wal_files, index_wal_files};
 use crate::io::{DirEntry, Env};
-use crate::limits::WAL_FILE_BYTES;
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
 use crate::log::meta_properties::MetaProperties;
 use crate::log::offset_checkpoint::{
@@ -23,7 +22,6 @@ use crate::rpc::BrokerIdentity;
 use crate::shard::RecoveredState;
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::CheckpointFile;
-use crate::storage::DirectIo;
 use crate::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
 use crate::storage::recovery::segment_checkpoints::read_segment_checkpoints;
 use crate::storage::recovery::segment_checkpoints::remove_segment_checkpoints;
@@ -35,12 +33,8 @@ use crate::storage::write::checkpoint_files::offsets_file_name;
 use crate::storage::write::checkpoint_files::read_offsets;
 use crate::storage::write::checkpoint_files::read_offsets_by_name;
 use crate::storage::write::wal_file::is_old_wal_file_name;
-use crate::storage::write::wal_file::parse_wal_file_name;
-use crate::storage::write::wal_file::read_wal_file;
 use crate::types::{LogId, ShardId, TopicPartition, Uuid};
-use crate::wal::allocator::WalFileId;
-use crate::wal::format::FormatError;
-use crate::wal::replay::{self, RedoByPartition, WalFileContent};
+use crate::wal::replay::{self, RedoByPartition};
 
 /// Maximum size of `meta.properties`. Bytes.
 const SMALL_FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -70,15 +64,6 @@ pub(super) struct RecoveredBrokerState {
     pub(super) kafka_checkpoints: Vec<(usize, [OffsetsByName; 4])>,
     /// The broker epochs in the markers of a clean shutdown, one for each log directory that has a marker.
     shutdown_epochs: Vec<i64>,
-}
-
-struct WalFileFound {
-    /// Index of its log directory.
-    directory: usize,
-    shard: ShardId,
-    file: WalFileId,
-    path: PathBuf,
-    is_full_length: bool,
 }
 
 /// The contents of a readable log directory.
@@ -142,12 +127,10 @@ pub(super) async fn recover_state<E: Env>(
         shutdown_epochs: Vec::new(),
     };
     let mut ids = vec![None; settings.log_dirs.len()];
-    let mut contents = Vec::new();
     for directory in &seen {
         let index = directory.index;
         match recover_log_dir(env, settings, directory, &mut inherited).await {
-            Ok((id, found)) => {
-                contents.extend(found);
+            Ok(id) => {
                 if let Some(slot) = ids.get_mut(index) {
                     *slot = Some(id);
                 }
@@ -155,11 +138,20 @@ pub(super) async fn recover_state<E: Env>(
             Err(error) => failed.push(take_offline(settings, index, error)?),
         }
     }
-    let (mut redo, highest) = replay::merge_files(contents);
-    if inherited.common.was_clean {
-        redo.clear();
+    let highest = inherited.wal_files.iter().filter_map(|found| found.sequence).max();
+    inherited.common.next_wal_sequence = highest.unwrap_or(0) + 1;
+    let mut redo = RedoByPartition::new();
+    if !inherited.common.was_clean {
+        let on_failure = |index: usize, error| {
+            if ids.get_mut(index).and_then(Option::take).is_some() {
+                failed.push(take_offline(settings, index, error)?);
+            }
+            Ok(())
+        };
+        redo = index_wal_files(env, settings, &inherited.wal_files, on_failure).await?;
+        inherited.wal_files.retain(|found| !failed.contains(&found.directory));
+        inherited.kafka_checkpoints.retain(|(index, _)| !failed.contains(index));
     }
-    inherited.common.next_wal_sequence = highest + 1;
     inherited.metadata_redo = redo.remove(&METADATA_PARTITION).unwrap_or_default();
     inherited.redo = redo;
     inherited.identity.log_dirs = LogDirs::new(settings.node_id, ids);
@@ -224,13 +216,13 @@ async fn read_log_dir<E: Env>(
     Ok(LogDirContents { index, entries, meta, id })
 }
 
-/// Recovers the state in a log directory. Returns the directory's id and the contents of its write-ahead log files.
+/// Recovers the state in a log directory. Returns the directory's id.
 async fn recover_log_dir<E: Env>(
     env: &E,
     settings: &EngineSettings,
     directory: &LogDirContents,
     inherited: &mut RecoveredBrokerState,
-) -> Result<(Uuid, Vec<WalFileContent>), BootError> {
+) -> Result<Uuid, BootError> {
     let dir = settings.log_dir(directory.index);
     let io_error = |source| BootError::Io { path: dir.to_owned(), source };
     let cluster_id = &inherited.identity.cluster_id;
@@ -269,7 +261,7 @@ async fn recover_log_dir<E: Env>(
             .segment_checkpoints
             .extend(found.map(|(id, checkpoint)| (directory.index, id, checkpoint)));
     }
-    let (files, contents) = read_wal_files(env, settings, directory).await?;
+    let files = find_wal_files(env, directory.index, &directory.entries).await?;
     let common = &mut inherited.common;
     merge_offsets(&mut common.log_starts, log_starts.unwrap_or_default());
     merge_offsets(&mut common.clean_offsets, clean_offsets.unwrap_or_default());
@@ -277,54 +269,7 @@ async fn recover_log_dir<E: Env>(
     merge_offsets(Arc::make_mut(&mut common.high_watermarks), high_watermarks.unwrap_or_default());
     inherited.kafka_checkpoints.push((directory.index, named.map(Option::unwrap_or_default)));
     inherited.wal_files.extend(files);
-    Ok((id, contents))
-}
-
-/// Reads all write-ahead log files in a log directory, of any shard.
-async fn read_wal_files<E: Env>(
-    env: &E,
-    settings: &EngineSettings,
-    directory: &LogDirContents,
-) -> Result<(Vec<WalFileFound>, Vec<WalFileContent>), BootError> {
-    let named = directory.entries.iter().filter_map(|entry| {
-        let (shard, file) = parse_wal_file_name(&entry.name)?;
-        Some((shard, file, entry.path.as_path()))
-    });
-    let named: Vec<_> = named.collect();
-    // Read all files concurrently, because start-up time is disk time.
-    let read = join_all(named.iter().map(|(_, _, path)| async {
-        let bytes: Bytes = read_wal_file(env, path).await.map_err(|source| {
-            if DirectIo::is_unsupported(&source) {
-                BootError::DirectIoUnsupported {
-                    path: settings.log_dir(directory.index).to_owned(),
-                }
-            } else {
-                BootError::Io { path: path.to_path_buf(), source }
-            }
-        })?;
-        Ok::<_, BootError>((bytes.len() as u64 == WAL_FILE_BYTES, replay::parse_file(&bytes)))
-    }));
-    let mut contents = Vec::new();
-    let mut files = Vec::new();
-    for (&(shard, file, path), read) in named.iter().zip(read.await) {
-        let (is_full_length, content) = read?;
-        let (directory, path) = (directory.index, path.to_owned());
-        match content {
-            Ok(content) => {
-                for position in &content.corrupt_entries {
-                    tracing::error!(file = %path.display(), position,
-                        "corrupt entry in the write-ahead log; its records may still be in the segments");
-                }
-                contents.push(content);
-            }
-            Err(FormatError::NoSuperblock) => {}
-            Err(source @ FormatError::UnsupportedVersion { .. }) => {
-                return Err(BootError::UnsupportedWalVersion { path, source });
-            }
-        }
-        files.push(WalFileFound { directory, shard, file, path, is_full_length });
-    }
-    Ok((files, contents))
+    Ok(id)
 }
 
 impl RecoveredBrokerState {

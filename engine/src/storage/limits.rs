@@ -2,8 +2,12 @@
 
 /// Segment and WAL files that stay open between jobs.
 pub const OPEN_FILES_MAX: usize = 2_000;
-/// Partitions opened concurrently. Each one reads with a large buffer of its own.
+/// Partitions opened concurrently.
 pub const CONCURRENT_OPENS_MAX: usize = 16;
+/// Logs that a shard may recover concurrently, however little memory it has. Each one needs several large buffers.
+pub const CONCURRENT_SCANS_MIN: usize = 2;
+/// Concurrent reads of the write-ahead log for one partition that is being recovered.
+pub const CONCURRENT_REDO_READS_MAX: usize = 16;
 /// Concurrent cold reads, timestamp searches and reads of coordinator logs.
 pub const CONCURRENT_READS_MAX: usize = 64;
 /// Concurrent jobs that write to segments.

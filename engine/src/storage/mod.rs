@@ -64,6 +64,8 @@ struct Inner<E: Env> {
     index_cache: IndexCache,
     read_ahead: ReadAhead<E>,
     open_permits: Semaphore,
+    /// For logs that are being recovered. Their buffers take about four times as much memory as one of the caches.
+    scan_permits: Semaphore,
     read_permits: Semaphore,
     write_permits: Semaphore,
     /// Writes that no append waits for take turns, so that commits wait for one of them at most.
@@ -106,6 +108,10 @@ impl<E: Env> Storage<E> {
             verify_permits: Semaphore::new(1),
             catch_up_writes: Semaphore::new(limits::CONCURRENT_CATCH_UP_WRITES_MAX),
             index_cache: IndexCache::new(settings.cache_bytes),
+            scan_permits: Semaphore::new(
+                (settings.cache_bytes / crate::limits::READ_BYTES_MAX)
+                    .max(limits::CONCURRENT_SCANS_MIN),
+            ),
             settings,
             open_permits: Semaphore::new(CONCURRENT_OPENS_MAX),
             read_permits: Semaphore::new(CONCURRENT_READS_MAX),
@@ -166,7 +172,9 @@ impl<E: Env> Storage<E> {
 
     /// Opens the partition in this directory before others, because a client waits for it.
     pub fn prioritize_open(&self, dir: &Arc<Path>) {
-        self.0.open_permits.prioritize(self.0.partition_dirs.acquire(dir).incarnation);
+        let incarnation = self.0.partition_dirs.acquire(dir).incarnation;
+        self.0.open_permits.prioritize(incarnation);
+        self.0.scan_permits.prioritize(incarnation);
     }
 
     /// Number of files that are kept open.

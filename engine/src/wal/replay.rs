@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::extents::WalExtents;
 use super::format::{EntryHeader, EntryItem, FormatError, read_entry_header, read_superblock};
 use crate::limits::BLOCK_BYTES;
 use crate::record::crc;
@@ -23,13 +25,15 @@ pub struct RedoRecord {
     /// The bytes at that position. Empty where the entry is corrupt and only its header could be read: then the
     /// segment is known to have reached this position.
     pub bytes: Bytes,
+    /// Where the bytes are, if they have to be read again. Then `bytes` has only the header of the first batch.
+    pub extents: Option<Arc<WalExtents>>,
 }
 
 impl RedoRecord {
     /// Position after the last byte.
     #[must_use]
     pub fn end(&self) -> u64 {
-        self.position + self.bytes.len() as u64
+        self.position + self.extents.as_deref().map_or(self.bytes.len(), WalExtents::bytes) as u64
     }
 }
 
@@ -55,6 +59,24 @@ struct ReplayedEntry {
     bytes: usize,
 }
 
+/// The sequence of the WAL file that begins with these bytes.
+///
+/// # Errors
+/// See [`parse_file`].
+pub fn file_sequence(file: &[u8]) -> Result<u64, FormatError> {
+    match read_superblock(file.get(..BLOCK_BYTES).unwrap_or_default()) {
+        Ok(superblock) => Ok(superblock.file_sequence),
+        Err(error @ FormatError::UnsupportedVersion { .. }) => Err(error),
+        // The first entry repeats the sequence. If the superblock was torn when the file was started again, these
+        // are entries of its previous use. Segments contain their bytes already, so applying them changes nothing.
+        Err(error @ FormatError::NoSuperblock) => {
+            let first = file.get(BLOCK_BYTES..).and_then(read_entry_header);
+            let first = first.filter(|(header, _)| header.entry_sequence == 0).ok_or(error)?;
+            Ok(first.0.file_sequence)
+        }
+    }
+}
+
 /// Parses a whole WAL file.
 ///
 /// An entry without a valid header ends the file: it is a torn last write, or left over from an earlier use of the
@@ -64,19 +86,10 @@ struct ReplayedEntry {
 /// # Errors
 /// If nothing was ever written to the file, or it has another format version.
 pub fn parse_file(file: &Bytes) -> Result<WalFileContent, FormatError> {
-    let mut corrupt_entries = Vec::new();
-    let file_sequence = match read_superblock(file.get(..BLOCK_BYTES).unwrap_or_default()) {
-        Ok(superblock) => superblock.file_sequence,
-        Err(error @ FormatError::UnsupportedVersion { .. }) => return Err(error),
-        // The first entry repeats the sequence. If the superblock was torn when the file was started again, these
-        // are entries of its previous use. Segments contain their bytes already, so applying them changes nothing.
-        Err(error @ FormatError::NoSuperblock) => {
-            let first = file.get(BLOCK_BYTES..).and_then(read_entry_header);
-            let first = first.filter(|(header, _)| header.entry_sequence == 0).ok_or(error)?;
-            corrupt_entries.push(0);
-            first.0.file_sequence
-        }
-    };
+    let file_sequence = file_sequence(file)?;
+    let has_superblock =
+        file.get(..BLOCK_BYTES).is_some_and(|block| read_superblock(block).is_ok());
+    let corrupt_entries = if has_superblock { Vec::new() } else { vec![0] };
     let mut content = WalFileContent { file_sequence, redo: Vec::new(), corrupt_entries };
     let mut torn_or_corrupt: Option<(u64, ReplayedEntry)> = None;
     let (mut at, mut sequence) = (BLOCK_BYTES, 0);
@@ -138,7 +151,8 @@ fn parse_entry(
         let topic_id = Uuid::from_bytes(item.topic_id);
         let partition = TopicPartition { topic_id, partition: item.partition };
         let (generation, segment) = (item.generation, item.segment);
-        let record = |position, bytes| RedoRecord { generation, segment, position, bytes };
+        let record =
+            |position, bytes| RedoRecord { generation, segment, position, bytes, extents: None };
         let end = item.position.checked_add(u64::from(item.bytes))?;
         match parts.next() {
             Some(bytes) => redo.push((partition, record(item.position, bytes))),

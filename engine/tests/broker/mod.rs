@@ -9,6 +9,7 @@ mod hard_links;
 mod harness;
 mod log_dir_moves;
 mod log_dirs;
+mod memory_at_start;
 mod replication;
 mod segment_checkpoints;
 mod transaction_markers;

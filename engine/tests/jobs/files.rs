@@ -255,6 +255,7 @@ fn torn_tail_is_truncated_and_corrupt_flushed_records_are_not() {
             segment: shard.partition.active().base_offset,
             position,
             bytes: bytes.clone(),
+            extents: None,
         };
         let recovered = reopen(&env, settings(false), vec![redo(last_at, &last)]).await.unwrap();
         assert_eq!(
@@ -323,7 +324,13 @@ fn segments_are_recreated_from_the_wal() {
                 position = 0;
             }
             let segment = *bases.iter().rev().find(|segment| *segment <= base).unwrap();
-            redo.push(RedoRecord { generation, segment, position, bytes: bytes.clone() });
+            redo.push(RedoRecord {
+                generation,
+                segment,
+                position,
+                bytes: bytes.clone(),
+                extents: None,
+            });
             position += bytes.len() as u64;
         }
         for name in file_names(&env, &partition_dir()).await {

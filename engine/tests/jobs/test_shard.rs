@@ -250,6 +250,7 @@ impl TestShard {
             segment,
             position,
             bytes,
+            extents: None,
         });
         let leader_epoch = self.partition.leader_epoch;
         let mut job = open_job(leader_epoch, redo.collect(), self.segment_bytes);

@@ -97,10 +97,9 @@ impl Shard {
         self.memory.remove(&partition);
         // Recovery gets what the segment files lack from memory instead of the write-ahead log.
         let generation = partition.log_id().generation;
-        let redo = partition
-            .unwritten_ranges()
-            .into_iter()
-            .map(|(segment, position, bytes)| RedoRecord { generation, segment, position, bytes });
+        let redo = partition.unwritten_ranges().into_iter().map(|(segment, position, bytes)| {
+            RedoRecord { generation, segment, position, bytes, extents: None }
+        });
         self.recovery.redo.insert(id, redo.collect());
         let acks = std::mem::take(&mut partition.acks);
         let high_watermark = partition.offsets.high_watermark();

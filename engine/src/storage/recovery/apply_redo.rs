@@ -36,7 +36,8 @@ impl<F: File> ScannedSegment<F> {
                 record.position <= self.valid_end && record.end() > self.valid_end
             };
             let Some(record) = redo.iter().find(continues) else { return Ok(Some(next)) };
-            self.extend_from_redo(record, state)?;
+            let bytes = self.redo_reader.read(record).await?;
+            self.extend_from_redo(record, &bytes, state)?;
         }
     }
 
@@ -44,11 +45,12 @@ impl<F: File> ScannedSegment<F> {
     fn extend_from_redo(
         &mut self,
         record: &RedoRecord,
+        bytes: &Bytes,
         state: &mut LogState,
     ) -> Result<(), StorageError> {
         let position = self.valid_end;
         let index = |at: u64| usize::try_from(at - record.position).unwrap_or(usize::MAX);
-        let rest = record.bytes.slice(index(position).min(record.bytes.len())..);
+        let rest = bytes.slice(index(position).min(bytes.len())..);
         let mut scanner = self.scanner();
         scanner.feed(&rest, |batch| self.apply_batch(&batch, state));
         let end = scanner.finish();
@@ -63,13 +65,20 @@ impl<F: File> ScannedSegment<F> {
         if self.valid_end == position {
             return Ok(());
         }
-        let part = record.bytes.slice(index(position)..index(self.valid_end));
+        let (part, end) = (bytes.slice(index(position)..index(self.valid_end)), self.valid_end);
+        // A segment can lack more than fits into memory.
+        let kept = self.patches.iter().flat_map(|patch| &patch.parts).map(Bytes::len);
+        let is_kept = record.extents.is_none() || kept.sum::<usize>() < READ_BYTES_MAX;
         match self.patches.last_mut() {
-            Some(last) if last.end == position => {
-                last.parts.push(part);
-                last.end = self.valid_end;
+            _ if !is_kept => {
+                let unread = Some(record.clone());
+                self.patches.push(Patch { position, parts: Vec::new(), end, unread });
             }
-            _ => self.patches.push(Patch { position, parts: vec![part], end: self.valid_end }),
+            Some(last) if last.end == position && last.unread.is_none() => {
+                last.parts.push(part);
+                last.end = end;
+            }
+            _ => self.patches.push(Patch { position, parts: vec![part], end, unread: None }),
         }
         Ok(())
     }
@@ -94,7 +103,12 @@ impl<F: File> ScannedSegment<F> {
             file.sync_data().await.map_err(|error| storage_error("flush", &self.path, error))?;
             return Ok(false);
         }
-        for patch in std::mem::take(&mut self.patches) {
+        for mut patch in std::mem::take(&mut self.patches) {
+            if let Some(record) = patch.unread.take() {
+                let index = |at: u64| usize::try_from(at - record.position).unwrap_or(usize::MAX);
+                let bytes = self.redo_reader.read(&record).await?;
+                patch.parts.push(bytes.slice(index(patch.position)..index(patch.end)));
+            }
             let written = write_patch(env, &file, &patch).await;
             written.map_err(|error| storage_error("write", &self.path, error))?;
         }

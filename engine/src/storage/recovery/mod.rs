@@ -7,6 +7,7 @@ pub(crate) mod kafka_swap;
 pub(crate) mod load_if_consistent;
 pub(crate) mod log_state;
 pub(crate) mod open_partition;
+pub(crate) mod read_redo;
 pub(crate) mod recover_log;
 pub mod segment_checkpoints;
 pub(crate) mod segment_scan;

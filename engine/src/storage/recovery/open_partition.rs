@@ -55,7 +55,8 @@ pub(crate) async fn open<E: Env>(
 ) -> Result<RecoveredLog, StorageError> {
     dir.wait_for_previous().await;
     let permit = storage.0.open_permits.acquire_with_key(dir.incarnation).await;
-    let recovered = open_dir(storage, dir, open).await;
+    // All partitions wait for their permits at once, so the large state is allocated only now.
+    let recovered = Box::pin(open_dir(storage, dir, open)).await;
     drop(permit);
     recovered
 }
@@ -115,7 +116,12 @@ async fn open_dir<E: Env>(
         }
         _ => listing,
     };
+    let permit = match listing.segments.is_empty() && open.redo.is_empty() {
+        true => None,
+        false => Some(storage.0.scan_permits.acquire_with_key(dir.incarnation).await),
+    };
     let recovered = recover(storage, dir, &mut metadata, &listing, open).await?;
+    drop(permit);
     // If the end of the log is corrupt, nothing was cut yet. The next start tries again.
     if metadata.pending_change.is_some() && recovered.unrecoverable_tail.is_none() {
         // Otherwise removed files could come back after the truncation is complete.

@@ -27,6 +27,7 @@ use crate::storage::none_if_missing;
 use crate::storage::open_files::log_path;
 use crate::storage::read_error;
 use crate::storage::recovery::log_state::LogState;
+use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::recovery::segment_checkpoints::ResumedLog;
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
@@ -370,6 +371,7 @@ impl<E: Env> Storage<E> {
             ScannedSegment::new(base, input.index_rules, gaps_end, path, file).await?;
         segment.is_last = next.is_none();
         segment.end_offset_max = input.end_offset_max;
+        segment.redo_reader = RedoReader::new(self.env());
         let redo = input.redo.get(&base).map(Vec::as_slice).unwrap_or_default();
         if self.settings().fsync {
             segment.apply_redo_past_corruption(redo, next, state).await?;

@@ -18,6 +18,7 @@ use crate::storage::none_if_missing;
 use crate::storage::open_files::log_path;
 use crate::storage::read_error;
 use crate::storage::recovery::log_state::LogState;
+use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::scheduler::latest_wins_queue::QueuedWrite;
@@ -158,6 +159,7 @@ impl<E: Env> Storage<E> {
             ..LogState::offsets_only(active.next_offset)
         };
         let redo = input.redo.get(&base).map(Vec::as_slice).unwrap_or_default();
+        active.redo_reader = RedoReader::new(self.env());
         active.apply_redo_past_corruption(redo, None, &mut state).await?;
         let is_confirmed = active.has_reached_checkpoint() && !state.is_epoch_checkpoint_wrong;
         Ok(is_confirmed.then_some(ResumedLog { sealed, active, state }))

@@ -18,6 +18,7 @@ use crate::storage::limits::SEGMENT_FILE_BYTES_MAX;
 use crate::storage::read_error;
 use crate::storage::recovery::confirm_gap::HeldBatch;
 use crate::storage::recovery::log_state::LogState;
+use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::storage_error;
 use crate::types::{Offset, TimestampMs};
 use crate::wal::replay::RedoRecord;
@@ -29,6 +30,8 @@ pub struct Patch {
     /// The bytes, in order.
     pub parts: Vec<Bytes>,
     pub end: u64,
+    /// Instead of `parts`, the record from which they have to be read again.
+    pub unread: Option<RedoRecord>,
 }
 
 /// See the module documentation.
@@ -54,6 +57,7 @@ pub struct ScannedSegment<F> {
     pub first_timestamp: Option<TimestampMs>,
     /// What has to be written to the file.
     pub patches: Vec<Patch>,
+    pub redo_reader: RedoReader,
     /// Unreadable ranges that are followed by valid batches.
     pub corrupt_ranges: Vec<CorruptRange>,
     /// Whether the end of the file must be left alone, whatever it contains.
@@ -114,6 +118,7 @@ impl<F: File> ScannedSegment<F> {
             max_timestamp: -1,
             first_timestamp: None,
             patches: Vec::new(),
+            redo_reader: RedoReader::default(),
             corrupt_ranges: Vec::new(),
             keeps_tail: false,
             keeps_reserved_space: false,

@@ -55,14 +55,15 @@ impl<F: File> ScannedSegment<F> {
             match (next, missing) {
                 (Some((position, offset)), _) => self.skip_corrupt_range(position, offset),
                 (None, Some(record)) => {
-                    let header = BatchHeader::parse_stored(&record.bytes).map_err(|error| {
+                    let bytes = self.redo_reader.read(record).await?;
+                    let header = BatchHeader::parse_stored(&bytes).map_err(|error| {
                         let reason = format!(
                             "the write-ahead log's bytes for position {}: {error}",
                             record.position
                         );
                         corruption_error("recover", &self.path, reason)
                     })?;
-                    let offset = first_offset(&header, &record.bytes);
+                    let offset = first_offset(&header, &bytes);
                     self.skip_corrupt_range(record.position, offset);
                 }
                 (None, None) => return Ok(()),

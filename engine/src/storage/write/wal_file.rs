@@ -19,13 +19,12 @@ use crate::storage::none_if_missing;
 use crate::storage::storage_error;
 use crate::types::ShardId;
 use crate::wal::allocator::WalFileId;
+use crate::wal::extents::WAL_FILE_BYTES_MAX;
 
 const WAL_FILE_PREFIX: &str = "millrace-wal-";
 const RESERVE_FILE_PREFIX: &str = "millrace-reserve-";
 /// Prefix of the files that builds before the first release wrote, in a format that is not supported any more.
 const OLD_WAL_FILE_PREFIX: &str = "millrace-journal-";
-/// Larger files are not read. Bytes.
-const WAL_FILE_BYTES_MAX: u64 = 1 << 30;
 
 const _: () = assert!(WAL_FILE_BYTES <= WAL_FILE_BYTES_MAX);
 const _: () = assert!(WAL_FILE_BYTES.is_multiple_of(READ_BYTES_MAX as u64));

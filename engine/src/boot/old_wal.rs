@@ -1,0 +1,132 @@
+//! Reads the WAL files of the previous run, which can be much larger than the memory.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::{BootError, EngineSettings};
+use crate::io::join_all::join_all;
+use crate::io::{DirEntry, Env, File, OpenMode};
+use crate::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
+use crate::storage::DirectIo;
+use crate::storage::write::wal_file::{parse_wal_file_name, read_wal_file};
+use crate::types::ShardId;
+use crate::wal::allocator::WalFileId;
+use crate::wal::extents::RedoIndex;
+use crate::wal::format::FormatError;
+use crate::wal::replay::{self, RedoByPartition};
+
+/// Files that are read at the same time, at most, because start-up time is disk time.
+const CONCURRENT_FILES_MAX: usize = 8;
+/// This part of the memory for recent records is for files that are being read, and as much for the newest files, which recovery is most
+/// likely to need.
+const MEMORY_DIVISOR: usize = 3;
+
+/// A WAL file of the previous run.
+pub(super) struct WalFileFound {
+    /// Index of its log directory.
+    pub directory: usize,
+    pub shard: ShardId,
+    pub file: WalFileId,
+    pub path: PathBuf,
+    pub is_full_length: bool,
+    /// None if it has never been used.
+    pub sequence: Option<u64>,
+}
+
+/// Finds the WAL files of all shards among the entries of a log directory. Reads only their first blocks.
+pub(super) async fn find_wal_files<E: Env>(
+    env: &E,
+    directory: usize,
+    entries: &[DirEntry],
+) -> Result<Vec<WalFileFound>, BootError> {
+    let named = entries.iter().filter_map(|entry| Some((parse_wal_file_name(&entry.name)?, entry)));
+    let mut files = Vec::new();
+    for concurrent in named.collect::<Vec<_>>().chunks(CONCURRENT_FILES_MAX) {
+        let reads = concurrent.iter().map(|(_, entry)| async {
+            let file = env.open(&entry.path, OpenMode::ReadOnly).await?;
+            Ok((file.size().await?, file.read_at(0, BLOCK_BYTES).await?))
+        });
+        for (&((shard, file), entry), read) in concurrent.iter().zip(join_all(reads).await) {
+            let path = entry.path.clone();
+            let (size, first_block) = read.map_err(|source| read_failure(&path, source))?;
+            let sequence = read_sequence(env, &path, &first_block).await?;
+            let is_full_length = size == WAL_FILE_BYTES;
+            files.push(WalFileFound { directory, shard, file, path, is_full_length, sequence });
+        }
+    }
+    Ok(files)
+}
+
+async fn read_sequence<E: Env>(
+    env: &E,
+    path: &Path,
+    first_block: &[u8],
+) -> Result<Option<u64>, BootError> {
+    let mut sequence = replay::file_sequence(first_block);
+    if sequence == Err(FormatError::NoSuperblock) {
+        let read = async {
+            let file = env.open(path, OpenMode::ReadOnly).await?;
+            // Without a superblock the first entry decides, whose header can have any length. An unused file has none.
+            match file.read_at(BLOCK_BYTES as u64, BLOCK_BYTES).await?.iter().any(|byte| *byte != 0)
+            {
+                true => read_wal_file(env, path).await,
+                false => Ok(bytes::Bytes::new()),
+            }
+        };
+        sequence = replay::file_sequence(&read.await.map_err(|source| read_failure(path, source))?);
+    }
+    match sequence {
+        Ok(sequence) => Ok(Some(sequence)),
+        Err(FormatError::NoSuperblock) => Ok(None),
+        Err(source @ FormatError::UnsupportedVersion { .. }) => {
+            Err(BootError::UnsupportedWalVersion { path: path.to_owned(), source })
+        }
+    }
+}
+
+fn read_failure(path: &Path, source: io::Error) -> BootError {
+    match path.parent().filter(|_| DirectIo::is_unsupported(&source)) {
+        Some(log_dir) => BootError::DirectIoUnsupported { path: log_dir.to_owned() },
+        None => BootError::Io { path: path.to_owned(), source },
+    }
+}
+
+/// Verifies the entries of the files and returns their redo records. If a file cannot be read, `on_failure` gets the index of its log
+/// directory, and decides whether the broker can start without it.
+pub(super) async fn index_wal_files<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+    files: &[WalFileFound],
+    mut on_failure: impl FnMut(usize, BootError) -> Result<(), BootError>,
+) -> Result<RedoByPartition, BootError> {
+    let mut used: Vec<_> = files.iter().filter(|found| found.sequence.is_some()).collect();
+    used.sort_by_key(|found| found.sequence);
+    let mut index = RedoIndex::new(used.iter().map(|found| found.path.clone()));
+    let files_in_memory = settings.memory_bytes / MEMORY_DIVISOR / WAL_FILE_BYTES as usize;
+    let numbered: Vec<_> = used.iter().enumerate().collect();
+    for concurrent in numbered.chunks(files_in_memory.clamp(1, CONCURRENT_FILES_MAX)) {
+        let reads = join_all(concurrent.iter().map(|(_, found)| read_wal_file(env, &found.path)));
+        for (&(number, found), read) in concurrent.iter().zip(reads.await) {
+            let parsed = read.and_then(|bytes| {
+                // Its sequence could be read a moment ago.
+                Ok((replay::parse_file(&bytes).map_err(io::Error::other)?, bytes))
+            });
+            let (content, bytes) = match parsed {
+                Ok(parsed) => parsed,
+                Err(source) => {
+                    on_failure(found.directory, read_failure(&found.path, source))?;
+                    continue;
+                }
+            };
+            for position in &content.corrupt_entries {
+                tracing::error!(file = %found.path.display(), position,
+                    "corrupt entry in the write-ahead log; its records may still be in the segments");
+            }
+            index.add_file(number, &bytes, content.redo);
+            if used.len() - number <= files_in_memory {
+                index.cache(number, bytes);
+            }
+        }
+    }
+    Ok(index.finish())
+}

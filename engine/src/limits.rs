@@ -139,6 +139,9 @@ pub const SEGMENT_CHECKPOINT_SEGMENT_BYTES_MIN: u64 = bound(256 * 1024, 4 * 1024
 /// third, and so on.
 pub const SEGMENT_CHECKPOINT_INDEX_ENTRIES_MAX: usize = 256;
 
+/// A segment is rolled when it has this many aborted transactions, because they stay in memory until it is sealed.
+pub const ABORTED_TRANSACTIONS_MAX: usize = 8_192;
+
 /// Partitions with more idempotent producers have no segment checkpoint.
 pub const SEGMENT_CHECKPOINT_PRODUCERS_MAX: usize = 1_024;
 

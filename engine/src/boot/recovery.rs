@@ -82,6 +82,11 @@ impl LogDirContents {
         self.index > 0 && self.meta.is_none()
     }
 
+    /// Whether any release of this broker has used the directory.
+    fn has_own_files(&self) -> bool {
+        self.entries.iter().any(|entry| !entry.is_dir && entry.name.starts_with("millrace-"))
+    }
+
     pub(super) fn contains(&self, name: &str) -> bool {
         self.entries.iter().any(|entry| entry.name == name)
     }
@@ -116,6 +121,7 @@ pub(super) async fn recover_state<E: Env>(
         is_first_start: seen.iter().all(|directory| directory.meta.is_none()),
         common: RecoveredState {
             was_clean: seen.iter().all(|d| d.contains(CLEAN_SHUTDOWN) || d.is_new()),
+            is_from_kafka: !seen.iter().any(LogDirContents::has_own_files),
             ..RecoveredState::default()
         },
         metadata_redo: Vec::new(),

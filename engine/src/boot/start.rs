@@ -216,17 +216,8 @@ pub async fn run_shard<E: Env>(
 ) -> Result<ShardShutdown, BootError> {
     let ShardQueues { shard, senders, receivers } = queues;
     let client = ShardClient::new(env.clone(), shard, senders, signals);
-    let storage_for = |recovered: &RecoveredState| {
-        let settings = StorageSettings {
-            shard,
-            log_dir: Arc::from(settings.log_dir_of(shard)),
-            fsync: settings.fsync,
-            was_clean: recovered.was_clean,
-            recovery_points: Arc::clone(&recovered.recovery_points),
-            cache_bytes: settings.per_shard(settings.cache_bytes),
-        };
-        Storage::new(env.clone(), settings)
-    };
+    let storage_for =
+        |recovered: &RecoveredState| create_storage(&env, &settings, shard, recovered);
     if shard != 0 {
         let Some((recovered, identity)) = wait_for_recovered_state(&client, &receivers).await
         else {
@@ -307,6 +298,27 @@ pub async fn run_shard<E: Env>(
         }
     });
     Ok(driver.run(Some(Box::new(move |client| serve(client, identity)))).await)
+}
+
+fn create_storage<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+    shard: ShardId,
+    recovered: &RecoveredState,
+) -> Storage<E> {
+    let settings = StorageSettings {
+        shard,
+        log_dir: Arc::from(settings.log_dir_of(shard)),
+        fsync: settings.fsync,
+        was_clean: recovered.was_clean,
+        recovery_points: Arc::clone(&recovered.recovery_points),
+        cache_bytes: settings.per_shard(settings.cache_bytes),
+    };
+    let storage = Storage::new(env.clone(), settings);
+    if recovered.is_from_kafka {
+        storage.take_over_from_kafka();
+    }
+    storage
 }
 
 /// Where the broker has its metadata from.

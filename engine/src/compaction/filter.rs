@@ -60,6 +60,11 @@ impl KeyCollector {
         self.is_full
     }
 
+    /// The transactions at the position of the pass.
+    pub const fn transactions(&mut self) -> &mut Transactions {
+        &mut self.transactions
+    }
+
     /// Adds the next batch.
     ///
     /// # Errors
@@ -162,6 +167,11 @@ impl RecordFilter {
     #[must_use]
     pub const fn stats(&self) -> &FilterStats {
         &self.stats
+    }
+
+    /// The transactions at the position of the pass.
+    pub const fn transactions(&mut self) -> &mut Transactions {
+        &mut self.transactions
     }
 
     /// The transaction index for the batches since the last call.

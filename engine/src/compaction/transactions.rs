@@ -3,54 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use crate::log::transaction_index::AbortedTransaction;
 use crate::record::batch::BatchHeader;
 use crate::types::{Offset, ProducerId};
-
-/// Size of an entry of a transaction index.
-const ENTRY_BYTES: usize = 34;
-const VERSION: i16 = 0;
-
-/// An aborted transaction, as in the transaction index of a segment (`.txnindex`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AbortedTransaction {
-    /// Its producer.
-    pub producer_id: ProducerId,
-    /// Offset of its first record.
-    pub first_offset: Offset,
-    /// Offset of the marker that ended it.
-    pub last_offset: Offset,
-    /// The last stable offset after the marker.
-    pub last_stable_offset: Offset,
-}
-
-impl AbortedTransaction {
-    /// Decodes the entries of a transaction index. None if the index is invalid.
-    #[must_use]
-    pub fn parse_index(bytes: &[u8]) -> Option<Vec<Self>> {
-        let (entries, rest) = bytes.as_chunks::<ENTRY_BYTES>();
-        let parse = |entry: &[u8; ENTRY_BYTES]| {
-            let (version, fields) = entry.split_first_chunk::<2>()?;
-            let field =
-                |n: usize| fields.as_chunks::<8>().0.get(n).copied().map(i64::from_be_bytes);
-            (i16::from_be_bytes(*version) == VERSION).then_some(Self {
-                producer_id: field(0)?,
-                first_offset: field(1)?,
-                last_offset: field(2)?,
-                last_stable_offset: field(3)?,
-            })
-        };
-        if rest.is_empty() { entries.iter().map(parse).collect() } else { None }
-    }
-
-    fn put(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&VERSION.to_be_bytes());
-        for field in
-            [self.producer_id, self.first_offset, self.last_offset, self.last_stable_offset]
-        {
-            out.extend_from_slice(&field.to_be_bytes());
-        }
-    }
-}
 
 #[derive(Debug)]
 struct OpenAbortedTransaction {
@@ -66,17 +21,22 @@ pub struct Transactions {
     open_aborted: BTreeMap<ProducerId, OpenAbortedTransaction>,
     open_committed: BTreeSet<ProducerId>,
     /// Entries of aborted transactions whose markers are kept.
-    index: Vec<u8>,
+    index: Vec<AbortedTransaction>,
 }
 
 impl Transactions {
     /// Starts a pass at `start_offset`.
     #[must_use]
     pub fn new(aborted: &[AbortedTransaction], start_offset: Offset) -> Self {
-        let is_ahead = |aborted: &&AbortedTransaction| aborted.last_offset >= start_offset;
-        let key = |aborted: &AbortedTransaction| (aborted.first_offset, aborted.producer_id);
-        let next_aborted = aborted.iter().filter(is_ahead).map(|aborted| (key(aborted), *aborted));
-        Self { next_aborted: next_aborted.collect(), ..Self::default() }
+        let mut transactions = Self::default();
+        transactions.add_aborted(aborted.iter().filter(|entry| entry.last_offset >= start_offset));
+        transactions
+    }
+
+    /// Adds aborted transactions, each of them once and before the pass reaches its first batch.
+    pub fn add_aborted<'a>(&mut self, aborted: impl IntoIterator<Item = &'a AbortedTransaction>) {
+        let keyed = |entry: &AbortedTransaction| ((entry.first_offset, entry.producer_id), *entry);
+        self.next_aborted.extend(aborted.into_iter().map(keyed));
     }
 
     /// Whether a data batch belongs to an aborted transaction.
@@ -101,7 +61,7 @@ impl Transactions {
             Some(true) => !self.open_committed.remove(&header.producer_id),
             Some(false) => match self.open_aborted.remove(&header.producer_id) {
                 Some(open) if open.has_batches => {
-                    open.transaction.put(&mut self.index);
+                    self.index.push(open.transaction);
                     false
                 }
                 _ => true,
@@ -112,7 +72,7 @@ impl Transactions {
 
     /// Returns the transaction index for the batches since the last call.
     pub fn take_index(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.index)
+        AbortedTransaction::encode_index(&std::mem::take(&mut self.index))
     }
 
     fn begin_aborted(&mut self, offset: Offset) {

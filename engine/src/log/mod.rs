@@ -14,3 +14,4 @@ pub mod scan;
 pub mod segment;
 pub mod tail;
 pub mod text_file;
+pub mod transaction_index;

@@ -20,6 +20,7 @@ const TRUNCATE: &str = "millrace.truncate";
 const RESTART: &str = "millrace.restart";
 const REPLACE: &str = "millrace.replace";
 const COMPACTED: &str = "millrace.compacted";
+const TRANSACTION_INDEXES: &str = "millrace.txnindex";
 const GAPS_END: &str = "millrace.gaps.end";
 
 /// Contents of the file.
@@ -33,6 +34,8 @@ pub struct PartitionMetadata {
     pub redo_start: Offset,
     /// Whether the log was ever compacted, so that offsets may be missing.
     pub is_compacted: bool,
+    /// Whether the `.txnindex` files have been kept up to date. Early releases of this broker do not write them.
+    pub has_transaction_indexes: bool,
     /// Offsets may be missing before this one, because Kafka wrote that part of the log and may have compacted it.
     pub gaps_end: Option<Offset>,
     /// A change of the segment files that was started and may be incomplete.
@@ -70,6 +73,7 @@ impl PartitionMetadata {
             generation,
             redo_start: 0,
             is_compacted: false,
+            has_transaction_indexes: false,
             gaps_end: None,
             pending_change: None,
         }
@@ -183,6 +187,9 @@ impl PartitionMetadata {
         if let Some(gaps_end) = self.gaps_end {
             line(GAPS_END, &gaps_end);
         }
+        if self.has_transaction_indexes {
+            line(TRANSACTION_INDEXES, &true);
+        }
         match self.pending_change {
             Some(LogChange::Truncate { end_offset }) => line(TRUNCATE, &end_offset),
             Some(LogChange::Restart { start_offset }) => line(RESTART, &start_offset),
@@ -212,6 +219,9 @@ impl PartitionMetadata {
                 REDO_START => metadata.redo_start = parse(REDO_START, value)?,
                 COMPACTED => metadata.is_compacted = parse(COMPACTED, value)?,
                 GAPS_END => metadata.gaps_end = Some(parse(GAPS_END, value)?),
+                TRANSACTION_INDEXES => {
+                    metadata.has_transaction_indexes = parse(TRANSACTION_INDEXES, value)?;
+                }
                 TRUNCATE => {
                     let end_offset = parse(TRUNCATE, value)?;
                     metadata.pending_change = Some(LogChange::Truncate { end_offset });

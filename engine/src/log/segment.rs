@@ -2,6 +2,7 @@
 
 use super::index::{IndexRules, SegmentIndex};
 use super::tail::{BatchPosition, Tail};
+use super::transaction_index::AbortedTransaction;
 use crate::types::{Offset, TimestampMs};
 
 /// A segment to which nothing is appended any more; its files are complete.
@@ -62,6 +63,8 @@ pub struct OpenSegment {
     pub tail: Tail,
     /// Its sparse indexes.
     pub index: SegmentIndex,
+    /// The transactions that its markers abort, in order.
+    pub aborted: Vec<AbortedTransaction>,
     /// Position up to which the segment file durably contains the bytes.
     pub written: u64,
     /// Offset of the first batch at or after `written`.
@@ -102,6 +105,7 @@ impl OpenSegment {
             next_offset: base_offset,
             tail: Tail::new(0, bytes::Bytes::new()),
             index: SegmentIndex::new(base_offset, rules),
+            aborted: Vec::new(),
             written: 0,
             written_offset: base_offset,
             scheduled: 0,
@@ -137,6 +141,7 @@ impl OpenSegment {
             next_offset,
             tail: Tail::new(end, partial_block),
             index,
+            aborted: Vec::new(),
             written: end,
             written_offset: next_offset,
             scheduled: end,

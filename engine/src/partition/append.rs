@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Partition;
 use super::producer_snapshot;
 use super::producers::{Origin, ProducerError, SequenceCheck};
-use crate::limits::{DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN};
+use crate::limits::{ABORTED_TRANSACTIONS_MAX, DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN};
 use crate::log::index::IndexRules;
 use crate::log::segment::OpenSegment;
 use crate::log::tail::BatchPosition;
@@ -164,7 +164,9 @@ impl<W> Partition<W> {
         assert_eq!(header.size_bytes(), batch.len());
         let base_offset = self.append_batch(pool, now, &mut header, &mut head.clone(), body);
         if let Some(end) = EndTransactionMarker::from_batch(&header, batch) {
-            self.producers.end_transaction(&header, end, base_offset, header.max_timestamp);
+            let ended =
+                self.producers.end_transaction(&header, end, base_offset, header.max_timestamp);
+            self.index_transaction(ended);
         }
         Admitted { base_offset, end: self.offsets.log_end(), log_append_time_ms: -1 }
     }
@@ -239,7 +241,9 @@ impl<W> Partition<W> {
         };
         let is_old = age_ms > self.segment_ms_max();
         let offset_delta = header.last_offset() - active.base_offset;
-        if is_full || is_old || active.index.is_full() || offset_delta > i64::from(i32::MAX) {
+        let is_index_full =
+            active.index.is_full() || active.aborted.len() >= ABORTED_TRANSACTIONS_MAX;
+        if is_full || is_old || is_index_full || offset_delta > i64::from(i32::MAX) {
             self.roll();
         }
     }

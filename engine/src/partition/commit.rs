@@ -6,6 +6,7 @@ use crate::limits::{
     ALLOCATE_STEP_MAX, ALLOCATE_STEP_MIN, DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX,
 };
 use crate::log::segment::OpenSegment;
+use crate::log::transaction_index::AbortedTransaction;
 use crate::memory::{AlignedSlice, align_up};
 use crate::types::Offset;
 
@@ -72,6 +73,8 @@ pub struct Seal {
     pub offset_index: bytes::Bytes,
     /// Content of its `.timeindex` file.
     pub time_index: bytes::Bytes,
+    /// Entries of its `.txnindex` file.
+    pub aborted: Vec<AbortedTransaction>,
     /// The producer snapshot at the end of the segment: its offset and content.
     pub snapshot: Option<(Offset, bytes::Bytes)>,
 }
@@ -294,6 +297,7 @@ impl<W> Partition<W> {
             bytes: segment.bytes(),
             offset_index,
             time_index,
+            aborted: segment.aborted.clone(),
             snapshot: segment.snapshot_at_end.take().map(|bytes| (segment.next_offset, bytes)),
         }
     }

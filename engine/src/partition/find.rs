@@ -53,6 +53,8 @@ pub struct DiskRead {
     pub needs_one: bool,
     /// What the batches must match.
     pub expected: ExpectedBatches,
+    /// Whether to look up the aborted transactions of the batches.
+    pub lists_aborted: bool,
 }
 
 /// What a search by time looks for: the first record that is not older than a timestamp.
@@ -183,13 +185,18 @@ impl<W> Partition<W> {
             // Compaction may have removed all records between two segments.
             _ => offset.max(self.first_open_segment()),
         };
-        let limit = self.visible_end(isolation);
+        let lists_aborted = isolation == Isolation::Committed;
+        let limit = if lists_aborted { self.committed_read_limit(offset) } else { Offset::MAX };
+        let limit = limit.min(self.visible_end(isolation));
         if offset >= limit || (bytes_max == 0 && !needs_one) {
             return Ok(Found::End);
         }
         let at = self.open.partition_point(|segment| segment.base_offset <= offset);
         let Some(open) = at.checked_sub(1).and_then(|i| self.open.get(i)) else {
-            return Ok(self.find_sealed(offset, limit, bytes_max, needs_one));
+            let read = self.find_sealed(offset, limit, bytes_max, needs_one);
+            return Ok(
+                read.map_or(Found::End, |read| Found::Disk(DiskRead { lists_aborted, ..read }))
+            );
         };
         Ok(match open.tail.first_batch() {
             Some(first) if first.base_offset <= offset => {
@@ -205,6 +212,7 @@ impl<W> Partition<W> {
                     offset,
                     bytes_max,
                     needs_one,
+                    lists_aborted,
                     ..self.in_epoch(offset, limit, end)
                 })
             }
@@ -217,10 +225,10 @@ impl<W> Partition<W> {
         limit: Offset,
         bytes_max: usize,
         needs_one: bool,
-    ) -> Found {
+    ) -> Option<DiskRead> {
         let at = self.sealed.partition_point(|segment| segment.next_offset <= offset);
-        let Some(sealed) = self.sealed.get(at) else { return Found::End };
-        Found::Disk(DiskRead {
+        let sealed = self.sealed.get(at)?;
+        Some(DiskRead {
             segment: sealed.base_offset,
             from: None,
             to: sealed.bytes,
@@ -245,6 +253,7 @@ impl<W> Partition<W> {
             limit: limit.min(end),
             bytes_max: 0,
             needs_one: true,
+            lists_aborted: false,
             expected: ExpectedBatches { end_offset: Some(end_offset), epoch },
         }
     }

@@ -22,6 +22,8 @@ pub mod role;
 pub mod segment_checkpoint;
 #[cfg(test)]
 mod test_partition;
+mod transactions;
+mod unreplicated;
 
 use std::collections::VecDeque;
 use std::path::Path;

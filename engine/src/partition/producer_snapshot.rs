@@ -65,6 +65,14 @@ pub fn encode(entries: &[ProducerSnapshotEntry]) -> Vec<u8> {
     out
 }
 
+/// Whether a snapshot has a producer that uses transactions.
+#[must_use]
+pub fn has_transactions(entries: &[ProducerSnapshotEntry]) -> bool {
+    entries
+        .iter()
+        .any(|entry| entry.coordinator_epoch >= 0 || entry.transaction_first_offset.is_some())
+}
+
 /// Decodes a snapshot file.
 pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerSnapshotEntry>, SnapshotError> {
     let short = SnapshotError::Short(bytes.len());

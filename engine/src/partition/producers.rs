@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use super::unreplicated::UnreplicatedTransactions;
 use crate::record::batch::{BatchHeader, decrement_sequence};
 use crate::record::control::EndTransactionMarker;
 use crate::types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
@@ -268,8 +269,7 @@ pub struct ProducerStates {
     by_id: BTreeMap<ProducerId, ProducerState>,
     /// Open transactions: first offset and producer id.
     open: BTreeMap<Offset, ProducerId>,
-    /// Transactions that have ended, but whose marker is not below the high watermark: first and last offset.
-    unreplicated: BTreeMap<Offset, Offset>,
+    unreplicated: UnreplicatedTransactions,
 }
 
 impl ProducerStates {
@@ -300,6 +300,30 @@ impl ProducerStates {
     #[must_use]
     pub fn has_open_transaction(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         self.get(id).is_some_and(|p| p.epoch == epoch && p.transaction_first_offset.is_some())
+    }
+
+    /// Whether any producer has an open transaction.
+    #[must_use]
+    pub fn has_open_transactions(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    /// Whether any producer uses transactions.
+    #[must_use]
+    pub fn has_transactions(&self) -> bool {
+        self.has_open_transactions() || self.by_id.values().any(|p| p.coordinator_epoch >= 0)
+    }
+
+    /// Forgets the open transactions that have ended according to a snapshot at the same offset.
+    pub fn retain_open_transactions(&mut self, snapshot: &[ProducerSnapshotEntry]) {
+        let mut recorded = Self::default();
+        recorded.load(snapshot);
+        self.open.clear();
+        for (&id, producer) in &mut self.by_id {
+            let first_offset = recorded.get(id).and_then(ProducerState::transaction_first_offset);
+            producer.transaction_first_offset = producer.transaction_first_offset.and(first_offset);
+            self.open.extend(producer.transaction_first_offset.map(|first| (first, id)));
+        }
     }
 
     /// Checks a data batch before it is appended. Changes nothing.
@@ -415,7 +439,7 @@ impl ProducerStates {
         // The stable part of the log ends at the next open transaction, or else after the marker.
         let next_open = self.open.iter().find(|&(_, &other)| other != id).map(|(&at, _)| at);
         self.open.remove(&first_offset);
-        self.unreplicated.insert(first_offset, offset);
+        self.unreplicated.push(first_offset, offset);
         Some(EndedTransaction {
             producer_id: id,
             first_offset,
@@ -446,7 +470,7 @@ impl ProducerStates {
     #[must_use]
     pub fn first_unstable_offset(&self) -> Option<Offset> {
         let undecided = self.open.first_key_value().map(|(&offset, _)| offset);
-        let unreplicated = self.unreplicated.first_key_value().map(|(&offset, _)| offset);
+        let unreplicated = self.unreplicated.first_offset();
         match (undecided, unreplicated) {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),
@@ -462,7 +486,7 @@ impl ProducerStates {
     /// Removes ended transactions whose marker is below the high watermark, or below a log start offset that has
     /// moved.
     pub fn advance(&mut self, high_watermark: Offset) {
-        self.unreplicated.retain(|_, &mut last| last >= high_watermark);
+        self.unreplicated.advance(high_watermark);
     }
 
     /// Removes producers that have written nothing for `expiration_ms` and have no open transaction

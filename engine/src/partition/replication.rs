@@ -157,7 +157,9 @@ impl<W> Partition<W> {
                 return Err(corrupt("it overlaps with the log"));
             }
             self.store_batch(pool, now, &header, batch, &[]);
-            self.producers.replay(&header, EndTransactionMarker::from_batch(&header, batch));
+            let end = EndTransactionMarker::from_batch(&header, batch);
+            let ended = self.producers.replay(&header, end);
+            self.index_transaction(ended);
         }
         Ok(Appended::All)
     }

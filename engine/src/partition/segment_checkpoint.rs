@@ -94,11 +94,13 @@ impl SegmentCheckpoint {
 }
 
 impl<W> Partition<W> {
-    /// A checkpoint at the end of the log. `None` if recovery would save little time.
+    /// A checkpoint at the end of the log. `None` if recovery would save little time, or has to read the whole segment to find
+    /// its aborted transactions.
     #[must_use]
     pub fn segment_checkpoint(&self) -> Option<SegmentCheckpoint> {
         let active = self.active();
         if self.unrecoverable_tail.is_some()
+            || !active.aborted.is_empty()
             || active.written < SEGMENT_CHECKPOINT_SEGMENT_BYTES_MIN
             || self.producers.len() > SEGMENT_CHECKPOINT_PRODUCERS_MAX
         {

@@ -13,6 +13,7 @@ use crate::compaction::settings::CleanerLimits;
 use crate::coordinator::{SendError, SendId};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::log::segment::SealedSegment;
+use crate::log::transaction_index::AbortedTransaction;
 use crate::memory::AlignedSlice;
 use crate::metadata::MetadataImage;
 use crate::metadata::delta::MetadataUpdate;
@@ -142,6 +143,8 @@ pub struct DiskRecords {
     pub slices: Vec<Bytes>,
     /// Offset after the last one, or after the range that was searched if it has no batches.
     pub next_offset: Offset,
+    /// See [`DiskRead::lists_aborted`]. Only transactions whose marker is in a sealed segment are included.
+    pub aborted: Vec<AbortedTransaction>,
 }
 
 /// A failed disk operation.
@@ -485,6 +488,8 @@ pub struct Compaction {
     pub now_ms: TimestampMs,
     /// The last record of each idempotent producer.
     pub producers: BTreeMap<ProducerId, LastRecord>,
+    /// The aborted transactions with records in `segments` whose marker is in an open segment.
+    pub recently_aborted: Vec<AbortedTransaction>,
     /// The limits of the cleaner.
     pub limits: CleanerLimits,
 }

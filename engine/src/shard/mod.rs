@@ -211,6 +211,8 @@ pub struct RecoveredState {
     pub reusable_wal_files: Vec<WalFileId>,
     /// Whether the previous run shut down cleanly.
     pub was_clean: bool,
+    /// Whether the log directories have no files of this broker, so that only Apache Kafka can have used them.
+    pub is_from_kafka: bool,
     /// Whether WAL files of the previous run are needed until recovery points replace them.
     pub has_old_wal: bool,
     /// Recovery points: everything before them was flushed to segments.
@@ -244,6 +246,7 @@ impl Shard {
             high_watermarks,
             missing_logs,
             log_dirs,
+            is_from_kafka: _,
         } = recovered;
         let files_max = settings.wal_files_max;
         let mut wal = Wal::new(settings.shard, files_max, next_wal_sequence, next_wal_file);

@@ -12,6 +12,7 @@ mod read;
 pub mod recovery;
 mod scheduler;
 mod sealed_files;
+mod transaction_indexes;
 pub mod write;
 
 use std::cell::{Cell, RefCell};
@@ -78,6 +79,8 @@ struct Inner<E: Env> {
     move_permits: Semaphore,
     /// Whether the segment checkpoints from before this start were removed.
     has_removed_checkpoints: Cell<bool>,
+    /// See [`Storage::take_over_from_kafka`].
+    is_from_kafka: Cell<bool>,
     running_jobs: Cell<usize>,
     wal_bytes: Cell<u64>,
     /// Up to where the WAL file in use is filled. Before the first commit, [`u64::MAX`].
@@ -122,12 +125,18 @@ impl<E: Env> Storage<E> {
             checkpoint_removal: Semaphore::new(1),
             move_permits: Semaphore::new(1),
             has_removed_checkpoints: Cell::new(false),
+            is_from_kafka: Cell::new(false),
             running_jobs: Cell::new(0),
             wal_bytes: Cell::new(0),
             wal_position: Cell::new(u64::MAX),
             segment_bytes: Cell::new(0),
             is_stopping: Cell::new(false),
         }))
+    }
+
+    /// Declares that only Apache Kafka has used the log directory before, so that its transaction indexes need no rebuild.
+    pub fn take_over_from_kafka(&self) {
+        self.0.is_from_kafka.set(true);
     }
 
     fn env(&self) -> &E {

@@ -13,3 +13,4 @@ mod memory_at_start;
 mod replication;
 mod segment_checkpoints;
 mod transaction_markers;
+mod transactions;

@@ -380,6 +380,7 @@ fn deleted_segments_stay_readable_until_the_delay_ends() {
         assert!(found.contains(&"00000000000000000000.log.deleted".to_owned()), "{found:?}");
         assert!(!found.contains(&"00000000000000000000.log".to_owned()));
         let plan = millrace_engine::partition::find::DiskRead {
+            lists_aborted: false,
             segment: 0,
             from: Some(crate::jobs::test_shard::SEGMENT_START),
             to: sealed[0].bytes,

@@ -90,6 +90,7 @@ fn reads_return_whole_batches_from_any_offset() {
                 let offset = segment.base_offset + (env.random() % span) as i64;
                 let limit = offset + 1 + (env.random() % 20) as i64;
                 let plan = DiskRead {
+                    lists_aborted: false,
                     segment: segment.base_offset,
                     from: (env.random().is_multiple_of(2))
                         .then_some(crate::jobs::test_shard::SEGMENT_START),
@@ -196,6 +197,7 @@ fn corrupt_batch_is_not_returned_and_the_next_one_is() {
                 crate::jobs::test_shard::file_bytes(&env, &path).await[at..at + 4].to_vec();
             crate::jobs::test_shard::overwrite(&env, &path, at, &corrupt).await;
             let plan = DiskRead {
+                lists_aborted: false,
                 segment: segment.base_offset,
                 from: Some(crate::jobs::test_shard::SEGMENT_START),
                 to: segment.bytes,
@@ -236,6 +238,7 @@ fn read_error_of_the_disk_is_returned() {
         sim.run(async move { write_log(&env, &log_model, &[900_000; 9]).await }).expect("ends");
     sim.add_fault(FaultRule::Next(OpKind::Read, ".log".to_owned(), Fault::Io));
     let plan = DiskRead {
+        lists_aborted: false,
         segment: 0,
         from: None,
         to: shard.partition.sealed()[0].bytes,

@@ -292,6 +292,7 @@ impl TestShard {
             config: Arc::new(config),
             now_ms: self.env.wall_ms(),
             producers: self.partition.last_records_of_producers(),
+            recently_aborted: self.partition.recently_aborted(0..Offset::MAX),
             limits: CleanerLimits {
                 dedupe_buffer_bytes: 1 << 20,
                 load_factor: 0.9,

@@ -135,11 +135,12 @@ fn a_read_skips_the_end_of_a_segment_that_compaction_has_emptied() {
     };
     let (number, slot, plan) = next_read(&mut shard);
     assert_eq!((plan.segment, plan.offset, plan.limit), (0, 95, 100));
-    let empty = DiskRecords { slices: Vec::new(), next_offset: 100 };
+    let empty = DiskRecords { next_offset: 100, ..DiskRecords::default() };
     shard.event(2, Event::ReadDone { read: number, slot, result: Ok(empty) });
     let (number, slot, plan) = next_read(&mut shard);
     assert_eq!((plan.segment, plan.offset), (100, 100));
-    let records = DiskRecords { slices: vec![vec![7; 300].into()], next_offset: 150 };
+    let records =
+        DiskRecords { slices: vec![vec![7; 300].into()], next_offset: 150, aborted: Vec::new() };
     shard.event(3, Event::ReadDone { read: number, slot, result: Ok(records) });
     let part = read_result(&shard, 7).unwrap().as_ref().unwrap();
     assert_eq!((part.bytes, part.next_offset, part.is_from_disk), (300, 150, true));

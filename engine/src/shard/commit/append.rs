@@ -115,9 +115,9 @@ impl Shard {
         }
         let records = &append.item.records;
         let result = match (append.origin, append.converted.as_deref()) {
-            (AppendOrigin::Coordinator, _) => Ok(self
+            (AppendOrigin::Coordinator, _) => self
                 .memory
-                .track(partition, |log| log.append_internal(&self.pool, now, records))),
+                .track(partition, |log| log.append_from_coordinator(&self.pool, now, records, 0)),
             (AppendOrigin::Client { .. }, Some(Err(error))) => Err(error.clone()),
             (AppendOrigin::Client { .. }, Some(Ok(ConvertedBatch { records, validated }))) => self
                 .memory

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::purgatory::LogPosition;
 use crate::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, READ_BYTES_MAX};
+use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
 use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::epochs::EpochEnd;
@@ -27,6 +28,8 @@ pub struct PendingDiskRead {
     isolation: Isolation,
     /// The result without its records.
     part: ReadPart,
+    /// The aborted transactions of open segments. These may be sealed before the read ends.
+    aborted: Vec<AbortedTransaction>,
 }
 
 /// The result of reading one partition, or how to read it from disk.
@@ -84,8 +87,16 @@ impl Shard {
                 Ok(ItemRead::Disk(part, plan)) => {
                     // It is not known yet how much the disk read returns, so the others get what it is sure to leave.
                     bytes_left = bytes_left.saturating_sub(plan.bytes_max.max(1));
-                    self.start_disk_read(CallItem { call, slot }, item.partition, plan, effects);
-                    disk_reads.push(PendingDiskRead { slot, item, needs_one, isolation, part });
+                    let place = CallItem { call, slot };
+                    let aborted = self.start_disk_read(place, item.partition, plan, effects);
+                    disk_reads.push(PendingDiskRead {
+                        slot,
+                        item,
+                        needs_one,
+                        isolation,
+                        part,
+                        aborted,
+                    });
                     needs_one = false;
                     results.push(None);
                 }
@@ -129,6 +140,9 @@ impl Shard {
         match partition.find(item.offset, item.bytes_max, needs_one, isolation)? {
             Found::Memory { records, next_offset } => {
                 part.set_records(records, next_offset, CHUNK_BYTES);
+                if isolation == Isolation::Committed {
+                    part.set_aborted(&partition.recently_aborted(item.offset..next_offset));
+                }
                 Ok(ItemRead::Done(part))
             }
             Found::Disk(plan) => Ok(ItemRead::Disk(part, plan)),
@@ -136,16 +150,22 @@ impl Shard {
         }
     }
 
+    /// Returns the aborted transactions that the job does not find.
     fn start_disk_read(
         &self,
         place: CallItem,
         id: TopicPartition,
         plan: DiskRead,
         effects: &mut Vec<Effect>,
-    ) {
-        let dir = self.partition(id).expect("the read was planned by the partition").dir.clone();
+    ) -> Vec<AbortedTransaction> {
+        let partition = self.partition(id).expect("the read was planned by the partition");
+        let dir = partition.dir.clone();
         let CallItem { call: read, slot } = place;
         effects.push(Effect::Run(Job::Read { read, slot, dir, plan }));
+        match plan.lists_aborted {
+            true => partition.recently_aborted(plan.offset..plan.limit),
+            false => Vec::new(),
+        }
     }
 
     pub(in crate::shard) fn on_read_done(
@@ -158,7 +178,7 @@ impl Shard {
         let Some(at) = disk_reads.iter().position(|read| read.slot == place.slot) else { return };
         let mut read = disk_reads.swap_remove(at);
         let result = match result {
-            Ok(DiskRecords { slices, next_offset })
+            Ok(DiskRecords { slices, next_offset, .. })
                 if slices.is_empty()
                     && next_offset > read.item.offset
                     && next_offset < read.part.visible_end(read.isolation) =>
@@ -166,9 +186,12 @@ impl Shard {
                 read.item.offset = next_offset;
                 return self.continue_read(place, read, effects);
             }
-            Ok(DiskRecords { slices, next_offset }) => {
+            Ok(DiskRecords { slices, next_offset, mut aborted }) => {
                 read.part.is_from_disk = true;
                 read.part.set_records(slices, next_offset, READ_BYTES_MAX);
+                aborted.append(&mut read.aborted);
+                sort_by_marker(&mut aborted);
+                read.part.set_aborted(&aborted);
                 Ok(read.part)
             }
             Err(error) => Err(self.on_read_error(&error, effects)),
@@ -182,10 +205,17 @@ impl Shard {
         match self.read_item(&item, needs_one, isolation) {
             Ok(ItemRead::Done(part)) => self.complete_read(place, Ok(part), effects),
             Ok(ItemRead::Disk(part, plan)) => {
-                self.start_disk_read(place, item.partition, plan, effects);
+                let aborted = self.start_disk_read(place, item.partition, plan, effects);
                 if let Some(disk_reads) = self.reads.context_mut(place.call) {
                     let slot = place.slot;
-                    disk_reads.push(PendingDiskRead { slot, item, needs_one, isolation, part });
+                    disk_reads.push(PendingDiskRead {
+                        slot,
+                        item,
+                        needs_one,
+                        isolation,
+                        part,
+                        aborted,
+                    });
                 }
             }
             Err(error) => self.complete_read(place, Err(error), effects),
@@ -353,6 +383,12 @@ impl ReadPart {
         self.next_offset = next_offset;
     }
 
+    /// Lists those of the transactions that begin before the end of the records.
+    fn set_aborted(&mut self, aborted: &[AbortedTransaction]) {
+        let begun = aborted.iter().filter(|entry| entry.first_offset < self.next_offset);
+        self.aborted = begun.map(|entry| (entry.producer_id, entry.first_offset)).collect();
+    }
+
     /// Removes the batches at the end that do not fit into `bytes_max`. `offset` is the one that was read from.
     pub fn truncate(&mut self, bytes_max: usize, offset: Offset) {
         let (bytes, next_offset) = whole_batches(&self.records, bytes_max);
@@ -364,6 +400,7 @@ impl ReadPart {
         self.records.retain(|slice| !slice.is_empty());
         self.bytes = bytes;
         self.next_offset = next_offset.unwrap_or(offset);
+        self.aborted.retain(|(_, first_offset)| *first_offset < self.next_offset);
         if bytes == 0 {
             self.pinned_bytes = 0;
         }

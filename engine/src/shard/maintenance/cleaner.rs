@@ -194,6 +194,7 @@ impl Shard {
             config: partition.config.clone(),
             now_ms: now.wall_ms,
             producers: partition.last_records_of_producers(),
+            recently_aborted: partition.recently_aborted(0..dirty.first_uncleanable_offset),
             limits,
         };
         self.cleaner.running = Some(RunningCleaning {

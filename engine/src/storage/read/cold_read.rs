@@ -67,10 +67,29 @@ pub(crate) async fn read<E: Env>(
     plan: DiskRead,
 ) -> Result<DiskRecords, StorageError> {
     let permit = storage.0.read_permits.acquire().await;
-    let result = read_around_corruption(storage, dir, plan).await;
+    let result = match read_around_corruption(storage, dir, plan).await {
+        Ok(records) if plan.lists_aborted && !records.slices.is_empty() => {
+            add_aborted(storage, dir, plan.offset, records).await
+        }
+        result => result,
+    };
     drop(permit);
     // Errors do not matter once the partition has been deleted.
     if dir.is_removed() { result.or(Ok(DiskRecords::default())) } else { result }
+}
+
+/// Adds the aborted transactions of batches that were read from `offset` on.
+async fn add_aborted<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    offset: Offset,
+    records: DiskRecords,
+) -> Result<DiskRecords, StorageError> {
+    Ok(match storage.find_aborted(dir, offset..records.next_offset).await? {
+        Some(aborted) => DiskRecords { aborted, ..records },
+        // Retention has deleted the batches meanwhile. The next fetch reports that.
+        None => DiskRecords { next_offset: offset, ..DiskRecords::default() },
+    })
 }
 
 /// Reads batches. If something invalid is found, verifies the whole segment and tries again, now knowing its
@@ -130,10 +149,10 @@ async fn read_batches<E: Env>(
         reader.preload(at, &bytes);
     }
     let Some(range) = find_batches(&mut reader, start, &plan, budget as u64).await? else {
-        return Ok(DiskRecords { slices: Vec::new(), next_offset: plan.limit });
+        return Ok(DiskRecords { next_offset: plan.limit, ..DiskRecords::default() });
     };
     if range.begin == range.end {
-        return Ok(DiskRecords { slices: Vec::new(), next_offset: plan.offset });
+        return Ok(DiskRecords { next_offset: plan.offset, ..DiskRecords::default() });
     }
     reader.fill(range.begin, range.end).await?;
     let range = match verify_batches(&mut reader, range, &plan).await? {
@@ -149,7 +168,7 @@ async fn read_batches<E: Env>(
         read_ahead.prefetch(dir, plan.segment, &file, range.end, plan.to);
     }
     let slices = reader.slices(range.begin, range.end);
-    Ok(DiskRecords { slices, next_offset: range.next_offset })
+    Ok(DiskRecords { slices, next_offset: range.next_offset, aborted: Vec::new() })
 }
 
 /// Looks up the requested offset in the index file.

@@ -36,7 +36,12 @@ pub(crate) async fn complete_kafka_swap<E: Env>(
     let is_complete = |file: &LogFileName| cleaned_min.is_none_or(|min| file.offset < min);
     let swaps: Vec<_> = in_state(FileState::Swap).filter(is_complete).collect();
     let logs = || swaps.iter().filter(|file| file.kind == FileKind::Log);
-    let Some(first) = logs().map(|file| file.offset).min() else { return Ok(metadata) };
+    // The transaction index is renamed last, so an interruption may leave a new segment without it.
+    let is_transactional = |file: &LogFileName| file.kind == FileKind::TransactionIndex;
+    let Some(first) = logs().map(|file| file.offset).min() else {
+        rename_swaps(storage, dir, swaps.iter().copied().filter(is_transactional)).await?;
+        return Ok(metadata);
+    };
     let mut end = first;
     for swap in logs() {
         end = end.max(next_offset(storage, dir, *swap).await?);
@@ -54,15 +59,25 @@ pub(crate) async fn complete_kafka_swap<E: Env>(
         let removed = none_if_missing(storage.env().remove_file(&path).await);
         removed.map_err(|error| storage_error("remove", &path, error))?;
     }
+    rename_swaps(storage, dir, swaps.into_iter()).await?;
+    Ok(metadata)
+}
+
+/// Gives files their final names, one after the other.
+async fn rename_swaps<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    swaps: impl Iterator<Item = LogFileName>,
+) -> Result<(), StorageError> {
     for swap in swaps {
         let path = dir.path.join(swap.to_string());
         let live = dir.path.join(LogFileName::live(swap.offset, swap.kind).to_string());
         let renamed = storage.env().rename(&path, &live).await;
         renamed.map_err(|error| storage_error("rename", &path, error))?;
+        let synced = storage.env().sync_dir(&dir.path).await;
+        synced.map_err(|error| storage_error("flush directory", &dir.path, error))?;
     }
-    let synced = storage.env().sync_dir(&dir.path).await;
-    synced.map_err(|error| storage_error("flush directory", &dir.path, error))?;
-    Ok(metadata)
+    Ok(())
 }
 
 /// The offset after the last batch of a segment.

@@ -1,6 +1,7 @@
 //! The state that follows from the batches of a log: its end, its producers, its leader epochs.
 
 use crate::log::scan::ScannedBatch;
+use crate::log::transaction_index::AbortedTransaction;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::producers::ProducerStates;
 use crate::record::control::EndTransactionMarker;
@@ -45,15 +46,17 @@ impl LogState {
         }
     }
 
-    /// Applies the next batch.
-    pub fn apply_batch(&mut self, batch: &ScannedBatch<'_>) {
+    /// Applies the next batch. Returns the transaction that it aborts, if any.
+    pub fn apply_batch(&mut self, batch: &ScannedBatch<'_>) -> Option<AbortedTransaction> {
         let header = batch.header;
         self.next_offset = header.next_offset();
         self.check_epoch(header.partition_leader_epoch, header.base_offset);
         self.update_epochs(header.partition_leader_epoch, header.base_offset);
-        if header.base_offset >= self.producer_snapshot_offset {
-            self.producers.replay(header, EndTransactionMarker::from_batch(header, batch.bytes));
+        if header.base_offset < self.producer_snapshot_offset {
+            return None;
         }
+        let end = EndTransactionMarker::from_batch(header, batch.bytes);
+        self.producers.replay(header, end)?.index_entry()
     }
 
     /// Compares an epoch with the checkpoint. The checksum of a batch does not cover its epoch, so a single mismatch is

@@ -12,3 +12,4 @@ pub(crate) mod recover_log;
 pub mod segment_checkpoints;
 pub(crate) mod segment_scan;
 pub(crate) mod skip_corruption;
+pub(crate) mod transactions;

@@ -24,6 +24,7 @@ use crate::storage::read_error;
 use crate::storage::recovery::kafka_swap::complete_kafka_swap;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::recover_log::group_by_segment;
+use crate::storage::recovery::transactions::TransactionIndexFiles;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
@@ -45,6 +46,14 @@ struct DirListing {
     stale_files: Vec<String>,
     /// Whether there are `.swap` files, which only Apache Kafka makes.
     has_swap_files: bool,
+}
+
+impl DirListing {
+    /// Base offsets of the `.txnindex` files.
+    fn transaction_indexes(&self) -> BTreeSet<Offset> {
+        let files = self.index_files.iter().filter(|file| file.kind == FileKind::TransactionIndex);
+        files.map(|file| file.offset).collect()
+    }
 }
 
 /// Creates or recovers a partition.
@@ -171,33 +180,32 @@ async fn recover<E: Env>(
     let indexes = listing.index_files.iter().map(|file| file.offset);
     let gaps_end =
         if is_strict { 0 } else { offset_gaps::gaps_end(metadata, &listing.segments, indexes) };
-    let log = storage
-        .recover(
-            dir,
-            RecoveryInput {
-                redo: group_by_segment(&listing.segments, redo),
-                segments: listing.segments.clone(),
-                snapshots: listing.snapshots.clone(),
-                epochs: stored_epochs.clone(),
-                first_offset,
-                end_offset_max,
-                segment_checkpoint: open.segment_checkpoint.filter(|checkpoint| {
-                    checkpoint.generation == recorded.generation
-                        && metadata.pending_change.is_none()
-                }),
-                recovery_point: recovery_point.map(|point| point.min(end_offset_max)),
-                index_rules: index_rules(&open.config),
-                gaps_end,
-                needs_first_timestamps: open.config.cleanup_policy.compact,
-                epoch_max: match open.leader_epoch {
-                    // The metadata log is opened before its leader epoch is known.
-                    -1 => LeaderEpoch::MAX,
-                    epoch => epoch,
-                },
-                is_strict,
-            },
-        )
-        .await?;
+    let mut input = RecoveryInput {
+        redo: group_by_segment(&listing.segments, redo),
+        segments: listing.segments.clone(),
+        snapshots: listing.snapshots.clone(),
+        transaction_indexes: TransactionIndexFiles {
+            origin: storage.index_origin(metadata, recovery_point),
+            segments: listing.transaction_indexes(),
+        },
+        epochs: stored_epochs.clone(),
+        first_offset,
+        end_offset_max,
+        segment_checkpoint: open.segment_checkpoint.filter(|checkpoint| {
+            checkpoint.generation == recorded.generation && metadata.pending_change.is_none()
+        }),
+        recovery_point: recovery_point.map(|point| point.min(end_offset_max)),
+        index_rules: index_rules(&open.config),
+        gaps_end,
+        needs_first_timestamps: open.config.cleanup_policy.compact,
+        epoch_max: match open.leader_epoch {
+            // The metadata log is opened before its leader epoch is known.
+            -1 => LeaderEpoch::MAX,
+            epoch => epoch,
+        },
+        is_strict,
+    };
+    let log = storage.recover_with_transactions(dir, &mut input, metadata).await?;
     let (sealed, active, mut state, unrecoverable_tail) =
         (log.sealed, log.active, log.state, log.unrecoverable_tail);
     let end = state.next_offset;
@@ -279,6 +287,8 @@ async fn create_metadata<E: Env>(
     };
     let metadata = PartitionMetadata {
         is_compacted: open.config.cleanup_policy.compact,
+        has_transaction_indexes: listing.segments.is_empty()
+            && open.partition.topic_id != TopicId::METADATA_TOPIC,
         ..PartitionMetadata::new(open.partition.topic_id, generation)
     };
     write_metadata(storage, dir, &metadata).await?;

@@ -30,6 +30,7 @@ use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::recovery::segment_checkpoints::ResumedLog;
 use crate::storage::recovery::segment_scan::ScannedSegment;
+use crate::storage::recovery::transactions::TransactionIndexFiles;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::write_auxiliary_files;
 use crate::types::{LeaderEpoch, Offset};
@@ -45,6 +46,7 @@ pub struct RecoveryInput {
     pub segments: BTreeSet<Offset>,
     /// Offsets of the `.snapshot` files.
     pub snapshots: BTreeSet<Offset>,
+    pub transaction_indexes: TransactionIndexFiles,
     /// Leader epochs, if their file can be read.
     pub epochs: Option<LeaderEpochs>,
     /// See [`group_by_segment`].
@@ -94,21 +96,21 @@ struct ExaminedSegment<F> {
 }
 
 impl<E: Env> Storage<E> {
-    /// Recovers a partition's log.
+    /// Recovers a partition's log. Removes from `input` what turns out to be wrong.
     pub(crate) async fn recover(
         &self,
         dir: &PartitionDir,
-        input: RecoveryInput,
+        input: &mut RecoveryInput,
     ) -> Result<RecoveredSegments, StorageError> {
-        if let Some(log) = self.recover_after_clean_shutdown(dir, &input).await? {
+        if let Some(log) = self.recover_after_clean_shutdown(dir, input).await? {
             return Ok(log);
         }
         if let Some(ResumedLog { sealed, active, state }) =
-            self.recover_from_checkpoint(dir, &input).await?
+            self.recover_from_checkpoint(dir, input).await?
         {
-            return self.finish_recovery(dir, &input, (sealed, state), (Vec::new(), active)).await;
+            return self.finish_recovery(dir, input, (sealed, state), (Vec::new(), active)).await;
         }
-        let (sealed, mut state) = self.find_scan_start(dir, &input).await?;
+        let (sealed, mut state) = self.find_scan_start(dir, input).await?;
         let scan_from = sealed.last().map_or(Offset::MIN, |last| last.next_offset);
         let files = input.segments.range(scan_from..).copied();
         let bases: BTreeSet<Offset> =
@@ -118,22 +120,23 @@ impl<E: Env> Storage<E> {
             let next = bases.range(base + 1..).next().copied();
             let previous = examined.last_mut().map(|examined| &mut examined.segment);
             let segment =
-                self.examine_segment(dir, &input, (base, next), previous, &mut state).await?;
+                self.examine_segment(dir, input, (base, next), previous, &mut state).await?;
             let Some(segment) = segment else { break };
+            self.end_transactions_without_marker(dir, next, &mut state.producers).await?;
             let snapshot = producer_snapshot::encode(&state.producers.snapshot());
             examined.push(ExaminedSegment { segment, producer_snapshot: Bytes::from(snapshot) });
         }
         if state.is_epoch_checkpoint_wrong {
             tracing::warn!(dir = %dir.path.display(),
                 "leader-epoch-checkpoint contradicts the batches: rebuilding it from them");
-            let input = RecoveryInput { epochs: None, segment_checkpoint: None, ..input };
+            (input.epochs, input.segment_checkpoint) = (None, None);
             return Box::pin(self.recover(dir, input)).await;
         }
         match examined.pop() {
             Some(last) => {
-                self.finish_recovery(dir, &input, (sealed, state), (examined, last.segment)).await
+                self.finish_recovery(dir, input, (sealed, state), (examined, last.segment)).await
             }
-            None => self.recover_without_segments(dir, &input, (sealed, state)).await,
+            None => self.recover_without_segments(dir, input, (sealed, state)).await,
         }
     }
 
@@ -235,7 +238,7 @@ impl<E: Env> Storage<E> {
             return Ok(None);
         };
         let segment = self.load_active_if_consistent(dir, last, input.index_rules, &epochs).await?;
-        let Some(segment) = segment else { return Ok(None) };
+        let Some(mut segment) = segment else { return Ok(None) };
         let next_offset = segment.next_offset;
         if input.recovery_point.is_some_and(|point| point > next_offset) {
             return Ok(None);
@@ -243,6 +246,10 @@ impl<E: Env> Storage<E> {
         let Some(entries) = self.read_producer_snapshot(dir, next_offset).await? else {
             return Ok(None);
         };
+        let files = &input.transaction_indexes;
+        if !self.load_active_transaction_index(dir, files, &mut segment, &entries).await? {
+            return Ok(None);
+        }
         let producers = self.load_producers(&entries);
         let state = LogState {
             next_offset,
@@ -296,7 +303,9 @@ impl<E: Env> Storage<E> {
         let scan_from = scan_from.or(input.segments.first().copied()).unwrap_or(Offset::MIN);
         let mut producers = ProducerStates::default();
         let mut producer_snapshot_offset = Offset::MIN;
-        for &offset in input.snapshots.range(..=scan_from).rev() {
+        // A snapshot within a segment would hide the transactions that were aborted before it.
+        let is_base = |offset: &&Offset| input.segments.contains(offset);
+        for &offset in input.snapshots.range(..=scan_from).rev().filter(is_base) {
             if let Some(entries) = self.read_producer_snapshot(dir, offset).await? {
                 producers = self.load_producers(&entries);
                 producer_snapshot_offset = offset;
@@ -406,6 +415,7 @@ impl<E: Env> Storage<E> {
         dir: &PartitionDir,
         segment: &mut ScannedSegment<E::File>,
     ) -> Result<(), StorageError> {
+        self.keep_aborted_in_corrupt_ranges(dir, segment).await?;
         // Even if a corrupt WAL entry is all that is known of the segment: its file name keeps the offsets before it from
         // being assigned again.
         if segment.file.is_none() {
@@ -460,11 +470,12 @@ impl<E: Env> Storage<E> {
         let mut active =
             OpenSegment::resume(index, next_offset, end, partial_block, timestamps, modified_ms);
         active.allocated_bytes = allocated;
+        active.aborted = segment.aborted;
         Ok(active)
     }
 
     /// Reads a producer snapshot. None if it is missing or corrupt.
-    async fn read_producer_snapshot(
+    pub(crate) async fn read_producer_snapshot(
         &self,
         dir: &PartitionDir,
         offset: Offset,
@@ -515,6 +526,7 @@ fn build_seal<F>(segment: ScannedSegment<F>, producers_at_end: Bytes) -> Seal {
         bytes: segment.valid_end,
         offset_index: Bytes::copy_from_slice(index.offset_bytes()),
         time_index: Bytes::copy_from_slice(index.time_bytes()),
+        aborted: segment.aborted,
         snapshot: Some((segment.next_offset, producers_at_end)),
     }
 }

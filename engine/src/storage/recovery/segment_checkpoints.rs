@@ -21,6 +21,7 @@ use crate::storage::recovery::log_state::LogState;
 use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::segment_scan::ScannedSegment;
+use crate::storage::recovery::transactions::IndexOrigin;
 use crate::storage::scheduler::latest_wins_queue::QueuedWrite;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
@@ -110,7 +111,9 @@ impl<E: Env> Storage<E> {
     ) -> Result<Option<ResumedLog<E::File>>, StorageError> {
         let Some(checkpoint) = input.segment_checkpoint.as_ref() else { return Ok(None) };
         let settings = self.settings();
-        if settings.fsync && !settings.was_clean && !input.is_strict {
+        // Early releases also write checkpoints of segments with aborted transactions.
+        let is_own = input.transaction_indexes.origin == IndexOrigin::Own;
+        if settings.fsync && !settings.was_clean && !input.is_strict && is_own {
             let resumed = self.resume_from_checkpoint(dir, input, checkpoint).await?;
             if resumed.is_some() {
                 return Ok(resumed);

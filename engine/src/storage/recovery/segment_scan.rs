@@ -9,6 +9,7 @@ use crate::limits::{BATCH_BYTES_MAX, BLOCK_BYTES, READ_BYTES_MAX};
 use crate::log::corruption::CorruptRange;
 use crate::log::index::{IndexRules, SegmentIndex};
 use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
+use crate::log::transaction_index::AbortedTransaction;
 use crate::memory::{align_down, align_up};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::record::batch::BatchHeader;
@@ -51,6 +52,8 @@ pub struct ScannedSegment<F> {
     /// Why the scan ended there.
     pub stop: StopReason,
     pub index: SegmentIndex,
+    /// The transactions that its markers abort, in order.
+    pub aborted: Vec<AbortedTransaction>,
     /// Largest timestamp, or -1.
     pub max_timestamp: TimestampMs,
     /// Largest timestamp of the first batch.
@@ -115,6 +118,7 @@ impl<F: File> ScannedSegment<F> {
             valid_end: 0,
             stop: StopReason::CleanEnd,
             index: SegmentIndex::new(base_offset, rules),
+            aborted: Vec::new(),
             max_timestamp: -1,
             first_timestamp: None,
             patches: Vec::new(),
@@ -292,7 +296,7 @@ impl<F: File> ScannedSegment<F> {
             progress.is_reached |=
                 (self.valid_end, self.next_offset) == (progress.position, progress.offset);
         }
-        state.apply_batch(batch);
+        self.aborted.extend(state.apply_batch(batch));
     }
 }
 

@@ -16,6 +16,7 @@ use std::task::{Poll, Waker};
 use crate::storage::scheduler::latest_wins_queue::LatestWinsQueue;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::storage::sealed_files::SealedFiles;
+use crate::storage::transaction_indexes::TransactionIndexes;
 
 /// One incarnation of a partition's directory.
 #[derive(Debug)]
@@ -31,6 +32,7 @@ pub struct PartitionDir {
     pub is_deleting_segments: Cell<bool>,
     /// Access to the files of sealed segments.
     pub sealed_files: SealedFiles,
+    pub transaction_indexes: TransactionIndexes,
     /// Cloned by jobs that read segments for so long that these may be deleted meanwhile.
     pub long_reads: Rc<()>,
     guards: Cell<usize>,
@@ -156,6 +158,7 @@ impl DirTable {
             segment_deletions: Semaphore::new(1),
             is_deleting_segments: Cell::new(false),
             sealed_files: SealedFiles::default(),
+            transaction_indexes: TransactionIndexes::default(),
             long_reads: Rc::default(),
             guards: Cell::new(0),
             is_removed: Cell::new(false),

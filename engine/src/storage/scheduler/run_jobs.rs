@@ -75,6 +75,7 @@ impl<E: Env> Storage<E> {
             Job::Seal { dir, seal } => {
                 let dir = dirs.acquire(dir);
                 self.0.index_cache.insert_sealed(&dir, seal);
+                dir.transaction_indexes.insert_unwritten(seal.segment, &seal.aborted);
                 let access = dir.sealed_files.share();
                 OrderingToken::SealedFiles(dir, access)
             }

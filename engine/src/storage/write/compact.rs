@@ -9,22 +9,23 @@ use std::rc::Rc;
 use crate::compaction::filter::{InvalidBatch, KeyCollector, RecordFilter, RetentionRules};
 use crate::compaction::groups::group_segments;
 use crate::compaction::offset_map::OffsetMap;
-use crate::compaction::transactions::{AbortedTransaction, Transactions};
+use crate::compaction::transactions::Transactions;
 use crate::io::Env;
 use crate::limits::BATCH_BYTES_MAX;
-use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::index::IndexRules;
 use crate::log::scan::{ScanRules, ScannedBatch, SegmentScanner, StopReason};
 use crate::log::segment::SealedSegment;
+use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
 use crate::partition::append::index_rules;
 use crate::record::batch::BatchHeader;
 use crate::shard::event::{Compaction, CompactionSummary, Event, StorageError};
 use crate::storage::open_files::log_path;
 use crate::storage::recovery::segment_scan::read_chunk;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
+use crate::storage::transaction_indexes::IndexPage;
 use crate::storage::write::cleaned_segment::{CleanedSegmentWriter, remove_cleaned_files};
-use crate::storage::write::replace_segments::{load_metadata, replace_segments};
-use crate::storage::{Abort, Storage, corruption_error, storage_error};
+use crate::storage::write::replace_segments::{NewSegment, load_metadata, replace_segments};
+use crate::storage::{Abort, Storage, corruption_error};
 use crate::types::{Nanos, Offset};
 
 /// The longest time without a check whether the cleaning has to end, in milliseconds.
@@ -34,7 +35,7 @@ const PAUSE_MS_MAX: u64 = 50;
 pub(crate) async fn compact<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
-    request: Compaction,
+    mut request: Compaction,
     emit: &dyn Fn(Event),
 ) -> Result<Option<CompactionSummary>, StorageError> {
     let _reads = Rc::clone(&dir.long_reads);
@@ -44,7 +45,8 @@ pub(crate) async fn compact<E: Env>(
         index_rules: index_rules(&request.config),
         bytes_per_second: request.limits.io_bytes_per_second,
         next_io: storage.env().now(),
-        has_transaction_index: false,
+        recently_aborted: std::mem::take(&mut request.recently_aborted),
+        pass_start: 0,
     };
     match cleaner.run(request, emit).await {
         Ok(summary) => Ok(Some(summary)),
@@ -60,7 +62,9 @@ struct LogCleaner<'a, E: Env> {
     bytes_per_second: Option<u64>,
     /// The bandwidth limit allows the next read or write at this time.
     next_io: Nanos,
-    has_transaction_index: bool,
+    recently_aborted: Vec<AbortedTransaction>,
+    /// Base offset of the first segment of the current pass.
+    pass_start: Offset,
 }
 
 /// The second pass, and what it has kept since the last write.
@@ -88,9 +92,8 @@ impl<E: Env> LogCleaner<'_, E> {
         request: Compaction,
         emit: &dyn Fn(Event),
     ) -> Result<CompactionSummary, Abort> {
-        let aborted = self.read_aborted_transactions(&request).await?;
-        self.has_transaction_index = !aborted.is_empty();
-        let map = self.collect_keys(&request, &aborted).await?;
+        let map = self.collect_keys(&request).await?;
+        self.pass_start = request.segments.first().map_or(0, |first| first.base_offset);
         let mut summary = CompactionSummary {
             clean_offset: map.latest_offset() + 1,
             ..CompactionSummary::default()
@@ -104,7 +107,7 @@ impl<E: Env> LogCleaner<'_, E> {
             delete_retention_ms: request.config.delete_retention_ms,
             producers: request.producers,
         };
-        let filter = RecordFilter::new(map, Transactions::new(&aborted, 0), rules);
+        let filter = RecordFilter::new(map, Transactions::default(), rules);
         let (headers, batches) = (Vec::new(), Vec::new());
         let mut rewrite = Rewrite { filter, headers, batches, last_batch_end: None };
         for group in groups {
@@ -123,39 +126,24 @@ impl<E: Env> LogCleaner<'_, E> {
         Ok(summary)
     }
 
-    /// Reads the transaction indexes of the partition. Transactions may have ended after the segments that are cleaned.
-    async fn read_aborted_transactions(
+    /// The aborted transactions that the current pass meets first in this segment. Their markers may be in later segments.
+    async fn find_aborted(
         &self,
-        request: &Compaction,
+        segment: &SealedSegment,
     ) -> Result<Vec<AbortedTransaction>, Abort> {
-        let entries = self.storage.env().list_dir(&self.dir.path).await;
-        let entries = entries.map_err(|error| storage_error("list", &self.dir.path, error))?;
-        let first_offset = request.segments.first().map_or(0, |first| first.base_offset);
-        let is_index = |file: &LogFileName| {
-            (file.kind, file.state) == (FileKind::TransactionIndex, FileState::Live)
-                && file.offset >= first_offset
-        };
-        let files = entries.iter().filter_map(|entry| LogFileName::parse(&entry.name));
-        let mut aborted = Vec::new();
-        for file in files.filter(is_index) {
-            let content =
-                self.storage.read_auxiliary_file(self.dir, file.offset, file.kind).await?;
-            let Some(entries) = AbortedTransaction::parse_index(&content.unwrap_or_default())
-            else {
-                let path = self.dir.path.join(file.to_string());
-                return Err(corruption_error("clean", &path, "the file is invalid").into());
-            };
-            aborted.extend(entries);
+        let offsets = segment.base_offset..segment.next_offset;
+        let sealed = self.storage.find_aborted(self.dir, offsets.clone()).await?;
+        let mut aborted = sealed.ok_or(Abort::Cancelled)?;
+        aborted.extend(self.recently_aborted.iter().filter(|entry| entry.overlaps(&offsets)));
+        sort_by_marker(&mut aborted);
+        if offsets.start > self.pass_start {
+            aborted.retain(|entry| entry.first_offset >= offsets.start);
         }
         Ok(aborted)
     }
 
     /// The first pass.
-    async fn collect_keys(
-        &mut self,
-        request: &Compaction,
-        aborted: &[AbortedTransaction],
-    ) -> Result<OffsetMap, Abort> {
+    async fn collect_keys(&mut self, request: &Compaction) -> Result<OffsetMap, Abort> {
         let (env, limits) = (self.storage.env(), request.limits);
         let start = request.first_dirty_offset;
         let end = request.segments.last().map_or(start, |last| last.next_offset.max(start));
@@ -167,10 +155,10 @@ impl<E: Env> LogCleaner<'_, E> {
             start - 1,
         );
         let dirty = request.segments.iter().filter(|segment| segment.next_offset > start);
-        let first_offset = dirty.clone().next().map_or(start, |first| first.base_offset);
-        let transactions = Transactions::new(aborted, first_offset);
-        let mut collector = KeyCollector::new(map, transactions, start);
+        self.pass_start = dirty.clone().next().map_or(start, |first| first.base_offset);
+        let mut collector = KeyCollector::new(map, Transactions::default(), start);
         for segment in dirty {
+            collector.transactions().add_aborted(&self.find_aborted(segment).await?);
             let add = |collector: &mut KeyCollector, batch: &ScannedBatch<'_>| {
                 collector.add_batch(batch.header, batch.bytes)
             };
@@ -197,11 +185,12 @@ impl<E: Env> LogCleaner<'_, E> {
         let metadata = load_metadata(self.storage, self.dir).await?;
         let written = self.write_group(base_offset, group, rewrite).await;
         let written = written.and_then(|written| self.check_cancelled().map(|()| written));
-        let Ok((rewrite, segment)) = written else {
+        if written.is_err() {
             remove_cleaned_files(self.storage, self.dir, base_offset).await;
-            return written;
-        };
-        replace_segments(self.storage, self.dir, metadata, group, segment).await?;
+        }
+        let (rewrite, new) = written?;
+        let segment = new.segment;
+        replace_segments(self.storage, self.dir, metadata, group, new).await?;
         // The shard must hear of the new segment even if the broker is shutting down.
         if self.dir.is_removed() { Err(Abort::Cancelled) } else { Ok((rewrite, segment)) }
     }
@@ -211,7 +200,7 @@ impl<E: Env> LogCleaner<'_, E> {
         base_offset: Offset,
         group: &[SealedSegment],
         mut rewrite: Rewrite,
-    ) -> Result<(Rewrite, SealedSegment), Abort> {
+    ) -> Result<(Rewrite, NewSegment), Abort> {
         let (storage, dir) = (self.storage, self.dir);
         let mut writer =
             CleanedSegmentWriter::create(storage, dir, base_offset, self.index_rules).await?;
@@ -220,6 +209,7 @@ impl<E: Env> LogCleaner<'_, E> {
         for (index, segment) in group.iter().enumerate() {
             let is_last = last_with_content == Some(index);
             rewrite.last_batch_end = is_last.then_some(segment.bytes);
+            rewrite.filter.transactions().add_aborted(&self.find_aborted(segment).await?);
             rewrite = self
                 .scan(segment, rewrite, Rewrite::add, async |rewrite| {
                     writer.append(&rewrite.headers, &rewrite.batches).await?;
@@ -233,9 +223,12 @@ impl<E: Env> LogCleaner<'_, E> {
         let next_offset = group.last().map_or(base_offset, |last| last.next_offset);
         let transaction_index = rewrite.filter.take_transaction_index();
         // Without a new one, the old one of the first segment would stay.
-        let transaction_index = self.has_transaction_index.then_some(transaction_index);
+        let has_file = dir.transaction_indexes.has_any(base_offset..next_offset);
+        let transaction_index = Some(transaction_index).filter(|new| has_file || !new.is_empty());
+        let entries = transaction_index.as_deref().and_then(AbortedTransaction::parse_index);
+        let transaction_pages = entries.as_deref().map(IndexPage::all_of);
         let segment = writer.finish(next_offset, transaction_index).await?;
-        Ok((rewrite, segment))
+        Ok((rewrite, NewSegment { segment, transaction_pages }))
     }
 
     /// Reads a segment in chunks. `visit` gets its batches on another thread. After each chunk, `on_chunk` returns the number of

@@ -79,6 +79,7 @@ async fn rename_segment<E: Env>(
 ) -> Result<Vec<PathBuf>, StorageError> {
     let env = storage.env();
     let mut renamed = Vec::new();
+    dir.transaction_indexes.delete_before(segment.next_offset);
     for kind in FileKind::ALL {
         let live = LogFileName::live(segment.base_offset, kind);
         let deleted = LogFileName { state: FileState::Deleted, ..live };

@@ -16,7 +16,15 @@ use crate::storage::none_if_missing;
 use crate::storage::recovery::open_partition::{read_metadata, write_metadata};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
+use crate::storage::transaction_indexes::IndexPage;
 use crate::types::Offset;
+
+/// A complete `.cleaned` segment.
+pub(super) struct NewSegment {
+    pub segment: SealedSegment,
+    /// The pages of its transaction index, if it has one.
+    pub transaction_pages: Option<Vec<IndexPage>>,
+}
 
 /// Puts a complete `.cleaned` segment in the place of consecutive sealed segments. `metadata` is the result of
 /// [`load_metadata`].
@@ -25,8 +33,9 @@ pub(super) async fn replace_segments<E: Env>(
     dir: &PartitionDir,
     metadata: PartitionMetadata,
     old: &[SealedSegment],
-    new: SealedSegment,
+    new: NewSegment,
 ) -> Result<(), StorageError> {
+    let NewSegment { segment: new, transaction_pages } = new;
     let (first_offset, end_offset) = (new.base_offset, new.next_offset);
     let metadata = metadata.begin_replacement(first_offset, end_offset);
     commit(storage, dir, &metadata, first_offset).await?;
@@ -46,6 +55,10 @@ pub(super) async fn replace_segments<E: Env>(
         storage.0.index_cache.evict_segment(dir, old.base_offset);
         storage.0.read_ahead.evict_segment(dir, old.base_offset);
         storage.0.corrupt_ranges.clear_segment(dir, old.base_offset);
+    }
+    dir.transaction_indexes.remove(first_offset..end_offset);
+    if let Some(pages) = transaction_pages {
+        dir.transaction_indexes.insert_file(first_offset, pages);
     }
     dir.sealed_files.replaced_by(new);
     drop(lock);

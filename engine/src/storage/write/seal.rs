@@ -1,4 +1,4 @@
-//! Completes the files of a sealed segment: exact length, indexes, producer snapshot.
+//! Completes the files of a sealed segment: exact length, indexes, aborted transactions, producer snapshot.
 
 use std::path::Path;
 
@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::io::{Env, File};
 use crate::log::file_names::FileKind;
 use crate::partition::commit::Seal;
+use crate::partition::producer_snapshot;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
 use crate::storage::open_files::log_path;
@@ -39,12 +40,16 @@ pub(crate) async fn seal<E: Env>(
 }
 
 /// Writes the files that belong to a segment's `.log` file. The time index comes last: recovery trusts a segment only if
-/// it has both indexes.
+/// it has both indexes. The transaction index comes first: recovery trusts it if there is a snapshot at the segment's end.
 pub(crate) async fn write_auxiliary_files<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     seal: Seal,
 ) -> Result<(), StorageError> {
+    let producers = seal.snapshot.as_ref().map(|(_, bytes)| producer_snapshot::decode(bytes));
+    let is_expected =
+        producer_snapshot::has_transactions(&producers.and_then(Result::ok).unwrap_or_default());
+    storage.write_transaction_index(dir, seal.segment, &seal.aborted, is_expected).await?;
     write_producer_snapshot(storage, dir, seal.snapshot).await?;
     let path = segment_file_path(dir, seal.segment, FileKind::OffsetIndex);
     replace_file(storage, &path, seal.offset_index).await?;
@@ -52,7 +57,7 @@ pub(crate) async fn write_auxiliary_files<E: Env>(
     replace_file(storage, &path, seal.time_index).await
 }
 
-async fn write_producer_snapshot<E: Env>(
+pub(crate) async fn write_producer_snapshot<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     snapshot: Option<(i64, Bytes)>,

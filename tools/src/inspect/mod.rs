@@ -11,6 +11,7 @@ use millrace_engine::log::file_names::{FileKind, LogFileName, PartitionDirectory
 use millrace_engine::log::index::{OffsetIndex, TimeIndex};
 use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::log::partition_metadata::PARTITION_METADATA;
+use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::metadata::quorum_state::QuorumState;
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::partition::producer_snapshot;
@@ -130,10 +131,7 @@ fn print_file(path: &Path, detail: Detail, out: &mut dyn Write) -> io::Result<()
             FileKind::OffsetIndex => print_offset_index(&name, base, &fs::read(path)?, out),
             FileKind::TimeIndex => print_time_index(&name, base, &fs::read(path)?, out),
             FileKind::ProducerSnapshot => print_producer_snapshot(&name, &fs::read(path)?, out),
-            FileKind::TransactionIndex => {
-                let bytes = quantity(fs::metadata(path)?.len(), "byte");
-                writeln!(out, "{name}: {bytes}, not decoded")
-            }
+            FileKind::TransactionIndex => print_transaction_index(&name, &fs::read(path)?, out),
         };
     }
     if parse_wal_file_name(&name).is_some() {
@@ -201,6 +199,20 @@ fn print_time_index(name: &str, base: i64, bytes: &[u8], out: &mut dyn Write) ->
     writeln!(out, "{name}: {}", quantity(index.len(), "entry"))?;
     (0..index.len()).filter_map(|n| index.entry(n)).try_for_each(|entry| {
         writeln!(out, "  maximum timestamp up to offset {}: {}", entry.offset, entry.timestamp)
+    })
+}
+
+fn print_transaction_index(name: &str, bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
+    let Some(entries) = AbortedTransaction::parse_index(bytes) else {
+        return writeln!(out, "{name}: {}, not a valid index", quantity(bytes.len(), "byte"));
+    };
+    writeln!(out, "{name}: {}", quantity(entries.len(), "aborted transaction"))?;
+    entries.iter().try_for_each(|entry| {
+        let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } = entry;
+        writeln!(
+            out,
+            "  producer {producer_id}: offsets {first_offset} to {last_offset}, last stable offset {last_stable_offset}"
+        )
     })
 }
 

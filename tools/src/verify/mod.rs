@@ -2,6 +2,7 @@
 
 mod partition;
 mod report;
+mod transactions;
 
 use std::fs;
 use std::io::{self, Write};

@@ -15,6 +15,7 @@ use millrace_engine::types::Offset;
 use millrace_engine::wal::replay::RedoRecord;
 
 use super::report::Report;
+use super::transactions::TransactionCheck;
 use crate::directory::PartitionFiles;
 use crate::metadata::gaps_end;
 use crate::quantity::quantity;
@@ -65,12 +66,15 @@ pub(super) fn check(
     let mut epochs = Vec::new();
     let mut corruption: Option<String> = None;
     let mut is_whole = true;
+    let mut transactions = TransactionCheck::default();
     let bases: Vec<_> = segment_base_offsets(files, context.redo).into_iter().collect();
     let gaps_end = gaps_end(context.image, files);
     let mut follows_gaps = false;
     for (i, &base) in bases.iter().enumerate() {
         let is_last = i + 1 == bases.len();
-        let segment = check_segment(files, (base, is_last), gaps_end, context, report)?;
+        let segment =
+            check_segment(files, (base, is_last), (gaps_end, &mut transactions), context, report)?;
+        check_transactions(files, &segment, context, &mut transactions, report)?;
         let gap = expected.filter(|expected| {
             base < *expected || base > *expected && base > gaps_end && !follows_gaps
         });
@@ -126,7 +130,7 @@ pub(super) fn check(
 fn check_segment(
     files: &PartitionFiles,
     (base, is_last): (Offset, bool),
-    gaps_end: Offset,
+    (gaps_end, transactions): (Offset, &mut TransactionCheck),
     context: &Context<'_>,
     report: &mut Report<'_>,
 ) -> io::Result<Segment> {
@@ -140,6 +144,7 @@ fn check_segment(
     };
     let (offsets, times) = (file(offsets, OFFSET_ENTRY_BYTES), file(times, TIME_ENTRY_BYTES));
     let mut indexes = IndexCheck::new(base, offsets.as_deref(), times.as_deref());
+    transactions.begin_segment(files, base)?;
     let reader = SegmentReader::open(&path)?;
     let redo: Vec<_> = context.redo.iter().filter(|item| item.segment == base).collect();
     let mut batches = 0;
@@ -166,6 +171,7 @@ fn check_segment(
             }),
         }
         indexes.check_batch(&batch);
+        transactions.check_batch(&batch);
         if context.deep && unreadable.is_none() {
             unreadable = find_unreadable_record(&batch);
         }
@@ -210,6 +216,30 @@ fn without_reserved_entries(mut index: Vec<u8>, entry_bytes: usize) -> Vec<u8> {
         index.truncate(used.next_multiple_of(entry_bytes));
     }
     index
+}
+
+/// Reports what is wrong with the transaction index of a segment that was read.
+fn check_transactions(
+    files: &PartitionFiles,
+    segment: &Segment,
+    context: &Context<'_>,
+    transactions: &mut TransactionCheck,
+    report: &mut Report<'_>,
+) -> io::Result<()> {
+    if segment.corruption.is_some() {
+        transactions.skip_corruption();
+        return Ok(());
+    }
+    // After a crash, the broker reads the active segment and those that it had not sealed.
+    let is_sealed = !segment.is_last && files.file_path(segment.base, FileKind::TimeIndex).exists();
+    let problem = transactions.finish_segment().filter(|_| context.is_clean || is_sealed);
+    let Some(problem) = problem else { return Ok(()) };
+    let index = LogFileName::live(segment.base, FileKind::TransactionIndex);
+    let times = LogFileName::live(segment.base, FileKind::TimeIndex);
+    let text = format!(
+        "{index}: {problem}; remove {times}, and the broker rebuilds the indexes when it starts"
+    );
+    report.problem(&files.name(), &text)
 }
 
 /// Returns why the records of a batch cannot be parsed, if so.

@@ -6,4 +6,5 @@ mod compare;
 mod kafka_logs;
 mod repair;
 mod test_log_dir;
+mod transactions;
 mod verify_and_inspect;

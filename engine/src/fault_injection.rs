@@ -95,6 +95,8 @@ define_faults! {
     JoinInSyncEarly = "join-in-sync-early",
     /// A broker accepts appends although it does not lead the partition any more.
     AppendAsFollower = "append-as-follower",
+    /// What a cancelled load of a coordinator still reads reaches the next load.
+    ReplayCancelledLoad = "replay-cancelled-load",
     /// A proposal to add a follower to the in-sync replicas is repeated with the broker epoch of its latest fetch.
     RetryWithNewBrokerEpoch = "retry-with-new-broker-epoch",
     /// A replica on a lost disk begins again if metadata from before the broker's registration have another one in sync.

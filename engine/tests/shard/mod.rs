@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod cancelled_work;
 mod catch_up;
 mod cleaner;
 mod conversion;

@@ -63,6 +63,7 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::AssumeInSyncChange
         | InjectedFault::KeepLaggingInSync
         | InjectedFault::JoinInSyncEarly
+        | InjectedFault::ReplayCancelledLoad
         | InjectedFault::RetryWithNewBrokerEpoch
         | InjectedFault::ReplaceBeforeRegistration
         | InjectedFault::AppendAsFollower => &[Detector::Clusters],

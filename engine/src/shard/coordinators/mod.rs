@@ -3,6 +3,8 @@
 pub mod controller_host;
 pub mod metadata_follower;
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,6 +26,9 @@ pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinator>;
 #[derive(Debug, Default)]
 pub(super) struct Coordinators {
     groups: GroupCoordinators,
+    /// The load for which the log of a partition is being read, which may have been cancelled. Its successor reads afterwards, so
+    /// a leader that changes back and forth cannot pile up reads.
+    reads: BTreeMap<TopicPartition, LoadId>,
 }
 
 impl Coordinators {
@@ -116,6 +121,18 @@ impl Shard {
         {
             return;
         }
+        self.coordinators.groups.load(id, GroupCoordinator::new(self.settings.group.clone()));
+        self.read_coordinator_log(id, effects);
+        self.configure_coordinator(id);
+        self.update_coordinator_replicas(now, id, effects);
+    }
+
+    /// Starts to read the log for a new coordinator, unless the read of a cancelled load is still running.
+    fn read_coordinator_log(&mut self, id: TopicPartition, effects: &mut Vec<Effect>) {
+        let Some(PartitionState::Open(partition)) = self.partitions.get(&id) else { return };
+        let Some(load) = self.coordinators.groups.current_load(id) else { return };
+        let Entry::Vacant(read) = self.coordinators.reads.entry(id) else { return };
+        read.insert(load);
         let sealed = partition.sealed().iter().map(|segment| (segment.base_offset, segment.bytes));
         // A replica that becomes the leader has batches that are only in memory.
         let open = partition.open_segments().map(|open| (open.base_offset, open.tail.start()));
@@ -123,16 +140,12 @@ impl Shard {
             let slices = open.tail.slices(open.tail.start(), open.tail.end());
             (!slices.is_empty()).then(|| (open.base_offset, slices.concat().into()))
         });
-        let coordinator = GroupCoordinator::new(self.settings.group.clone());
         effects.push(Effect::Run(Job::ReadCoordinatorLog {
             partition: id,
             dir: partition.dir.clone(),
             segments: sealed.filter(|(_, bytes)| *bytes > 0).chain(open).collect(),
             recent: recent.collect(),
         }));
-        self.coordinators.groups.load(id, coordinator);
-        self.configure_coordinator(id);
-        self.update_coordinator_replicas(now, id, effects);
     }
 
     /// Passes the settings of its topic on to the coordinator of a partition, if it has one.
@@ -167,6 +180,17 @@ impl Shard {
         result: Result<Option<Bytes>, StorageError>,
         effects: &mut Vec<Effect>,
     ) {
+        let Some(&load) = self.coordinators.reads.get(&id) else { return };
+        let has_ended = !matches!(result, Ok(Some(_)));
+        if has_ended {
+            self.coordinators.reads.remove(&id);
+        }
+        if !self.coordinators.is_current(id, load) && !inject_fault!(ReplayCancelledLoad) {
+            if has_ended {
+                self.read_coordinator_log(id, effects);
+            }
+            return;
+        }
         match result {
             Ok(Some(batches)) => self.coordinators.groups.replay(id, &batches),
             Ok(None) => {

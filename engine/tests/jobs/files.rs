@@ -97,7 +97,8 @@ fn new_partition_has_its_files_after_a_power_failure() {
         let metadata = env.read_file(&partition_dir().join(&found[1]), 100).await.unwrap();
         let id = crate::jobs::test_shard::PARTITION.topic_id;
         let metadata = PartitionMetadata::from_text(&String::from_utf8(metadata).unwrap()).unwrap();
-        assert_eq!(metadata, PartitionMetadata::new(id, metadata.generation));
+        let new = PartitionMetadata::new(id, metadata.generation);
+        assert_eq!(metadata, PartitionMetadata { has_transaction_indexes: true, ..new });
         assert_ne!(metadata.generation, 0, "a new log gets a generation of its own");
     };
     sim.run(test).expect("ends");

@@ -14,7 +14,7 @@ use crate::broker::harness::LOG_DIR;
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 /// What becomes of a file, or none if it is removed.
-type Damage = fn(&[u8]) -> Option<Vec<u8>>;
+type Corruption = fn(&[u8]) -> Option<Vec<u8>>;
 
 fn partition_dir() -> PathBuf {
     Path::new(LOG_DIR).join("orders-0")
@@ -91,11 +91,11 @@ fn a_missing_or_corrupt_index_is_rebuilt() {
     let (sim, history) = written_log();
     let intact = indexes(&sim);
     assert!(intact.values().filter(|index| !index.is_empty()).count() > 3);
-    let damages: [Damage; 3] =
+    let corruptions: [Corruption; 3] =
         [|_| None, |index| Some([index, &[1]].concat()), |index| Some(vec![0; index.len()])];
-    for damage in damages {
+    for corrupt in corruptions {
         for (path, index) in &intact {
-            set_file(&sim, path, damage(index));
+            set_file(&sim, path, corrupt(index));
         }
         check(&sim, &history, End::Shutdown);
         assert_eq!(indexes(&sim), intact);

@@ -92,6 +92,10 @@ impl Shard {
             PartitionState::Open(_) | PartitionState::Opening(_) => false,
         };
         let is_complete = is_handed_over && !self.partitions.iter().any(is_missing);
+        if is_complete {
+            // What is left belongs to deleted partitions, and keeps WAL files in memory.
+            self.recovery.redo.clear();
+        }
         let result = RecoveryResult { is_complete };
         effects.extend(self.recovery.waiters.drain(..).map(|reply| reply.with(result)));
     }

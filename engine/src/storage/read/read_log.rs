@@ -24,7 +24,7 @@ pub(crate) async fn read_log<E: Env>(
     (segments, mut recent): (&[(Offset, u64)], BTreeMap<Offset, Bytes>),
     emit: &dyn Fn(Event),
 ) {
-    let permit = storage.0.read_permits.acquire().await;
+    let permit = storage.0.scan_permits.acquire().await;
     let emit_part = |part| emit(Event::CoordinatorLogRead { partition, result: Ok(Some(part)) });
     for &(segment, bytes) in segments {
         if let Err(error) = read_segment(storage, dir, segment, bytes, &emit_part).await {

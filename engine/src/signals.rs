@@ -23,6 +23,8 @@ pub struct BrokerSignals {
     pub readiness: Readiness,
     /// The epoch of the broker's registration in a cluster.
     pub broker_epoch: BrokerEpoch,
+    /// Whether the broker serves nobody at present.
+    pub suspension: Suspension,
     /// What throttled replicas have copied.
     pub throttled: ThrottledTransfers,
 }
@@ -43,6 +45,7 @@ impl BrokerSignals {
             },
             readiness: Readiness((0..shards).map(|_| ShardReadiness::default()).collect()),
             broker_epoch: BrokerEpoch::default(),
+            suspension: Suspension::default(),
             throttled: ThrottledTransfers::default(),
         }
     }
@@ -94,6 +97,24 @@ impl BrokerEpoch {
 impl Default for BrokerEpoch {
     fn default() -> Self {
         Self(Arc::new(AtomicI64::new(-1)))
+    }
+}
+
+/// Whether the broker serves nobody, because the cluster has ACLs that it cannot enforce.
+#[derive(Debug, Clone, Default)]
+pub struct Suspension(Arc<AtomicBool>);
+
+impl Suspension {
+    /// Whether requests have to be refused.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+
+    /// Begins or ends the suspension. Returns whether it was active.
+    #[must_use]
+    pub fn replace(&self, is_active: bool) -> bool {
+        self.0.swap(is_active, Ordering::AcqRel)
     }
 }
 

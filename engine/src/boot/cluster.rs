@@ -312,7 +312,7 @@ fn publish<E: Env>(
     observer: &mut Observer,
 ) -> Result<(), String> {
     let Some(committed) = observer.take_update() else { return Ok(()) };
-    let checked = check_update(settings, &committed.update);
+    let checked = check_update(settings, &client.signals().suspension, &committed.update);
     checked.map_err(|refusal| refusal.to_string())?;
     // The shards apply it while the next records are fetched.
     drop(client.call(CONTROLLER_SHARD, commit_call(client, committed)));

@@ -8,6 +8,7 @@ use crate::metadata::MetadataImage;
 use crate::metadata::delta::MetadataUpdate;
 use crate::metadata::support::{self, Refusal};
 use crate::metadata::topics::DIRECTORY_LOST;
+use crate::signals::Suspension;
 
 /// Checks the metadata that the broker starts with, before any partition is opened or moved.
 pub(super) async fn check_first_metadata<E: Env>(
@@ -59,6 +60,7 @@ async fn check_tiered_replicas<E: Env>(
 /// If the broker has to stop.
 pub(super) fn check_update(
     settings: &EngineSettings,
+    suspension: &Suspension,
     MetadataUpdate { image, delta }: &MetadataUpdate,
 ) -> Result<(), Refusal> {
     if delta.features.is_some() || delta.has_broker_configs() {
@@ -68,5 +70,13 @@ pub(super) fn check_update(
     if delta.quotas.is_some() {
         support::log_unenforced(image);
     }
-    support::access_refusal(image).map_or(Ok(()), Err)
+    let refusal = support::access_refusal(image);
+    match (suspension.replace(refusal.is_some()), refusal) {
+        (false, Some(refusal)) => {
+            tracing::error!("THE BROKER SERVES NO CLIENTS, because {refusal}")
+        }
+        (true, None) => tracing::info!("the cluster has no ACLs any more: serving clients again"),
+        _ => {}
+    }
+    Ok(())
 }

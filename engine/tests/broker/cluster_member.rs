@@ -246,6 +246,28 @@ fn replica_that_was_never_created_is_lost_only_if_a_log_directory_is() {
 }
 
 #[test]
+fn acls_prevent_the_start_and_suspend_a_running_broker_until_they_are_removed() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    let removal = || record::RemoveAccessControlEntry { id: acl().id };
+    controllers.append(acl());
+    let error = controllers.start(&sim, settings(2), |_| true).err().unwrap();
+    assert!(error.contains("ACLs") && error.contains("kafka-acls"), "{error}");
+    assert_eq!(list(&sim, LOG_DIR), ["__cluster_metadata-0"]);
+    sim.kill();
+    controllers.append(removal());
+    let signals = controllers.start(&sim, settings(2), |_| true).unwrap();
+    let harmless: MetadataRecord = record::UserScramCredential::default().into();
+    for (record, is_suspended) in
+        [(harmless, false), (acl().into(), true), (removal().into(), false)]
+    {
+        controllers.append(record);
+        run_for_a_second(&sim);
+        assert_eq!(signals.suspension.is_active(), is_suspended);
+        assert!(!signals.shutdown.has_started());
+    }
+}
+
+#[test]
 fn broker_stops_when_an_unsupported_feature_is_raised() {
     let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
     let signals = controllers.start(&sim, settings(2), |_| true).unwrap();

@@ -1,6 +1,7 @@
 //! Retention, as the shard schedules it.
 
 use millrace_engine::limits::ROLLED_SEGMENT_CHECK_MS;
+use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{Isolation, ListOffsets, OffsetQuery, OffsetSpec, Reply};
 use millrace_engine::shard::event::Event;
 use millrace_engine::topic_config::TopicConfig;
@@ -46,11 +47,7 @@ fn expired_active_segment_is_deleted_soon_after_it_was_rolled() {
 
 #[test]
 fn unsupported_setting_does_not_reset_the_retention_of_a_topic() {
-    for unsupported in [
-        ("message.format.version", "3.0"),
-        ("segment.bytes", "14"),
-        ("remote.storage.enable", "true"),
-    ] {
+    for unsupported in [("message.format.version", "3.0"), ("segment.bytes", "14")] {
         let defaults = TopicConfig { retention_bytes: 0, ..TopicConfig::default() };
         let mut shard = TestShard::with_topic_defaults(1, 64 << 20, defaults);
         shard.configure_topic(&[("retention.bytes", "-1"), unsupported]);
@@ -63,5 +60,32 @@ fn unsupported_setting_does_not_reset_the_retention_of_a_topic() {
             shard.shard.schedule(TestShard::clock(at));
             assert_eq!(log_start(&mut shard, at, 2 + check), 0, "{unsupported:?}");
         }
+    }
+}
+
+#[test]
+fn refused_topic_takes_no_records_and_deletes_none_until_its_setting_is_corrected() {
+    for (name, refused, corrected) in
+        [("remote.storage.enable", "true", "false"), ("retention.ms", "for ever", "-1")]
+    {
+        let defaults = TopicConfig { retention_bytes: 0, ..TopicConfig::default() };
+        let mut shard = TestShard::with_topic_defaults(1, 64 << 20, defaults);
+        shard.open(0, 0);
+        shard.append(0, 1, &[(0, 100)]);
+        shard.commit_all(0);
+        shard.configure_topic(&[(name, refused)]);
+        shard.append(0, 2, &[(0, 100)]);
+        assert_eq!(shard.base_offsets(2), Some(vec![Err(AppendError::NotLeader)]), "{name}");
+        let at = |check: u64| Nanos(0).plus_ms(check * 300_000).0;
+        for check in 0..4 {
+            shard.event(at(check), Event::Tick);
+            shard.commit_all(at(check));
+            shard.shard.schedule(TestShard::clock(at(check)));
+        }
+        shard.configure_topic(&[(name, corrected)]);
+        assert_eq!(log_start(&mut shard, at(3), 3), 0, "{name}");
+        shard.append(at(3), 4, &[(0, 100)]);
+        shard.commit_all(at(3));
+        assert_eq!(shard.base_offsets(4), Some(vec![Ok(1)]), "{name}");
     }
 }

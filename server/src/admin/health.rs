@@ -13,6 +13,8 @@ pub(super) enum Health {
     Running { offline_log_dirs: usize },
     /// It accepts connections, but cannot serve this many of the partitions that clients and controllers expect it to.
     Incomplete { unserved_partitions: usize },
+    /// It serves nobody, because the cluster has ACLs.
+    Suspended,
     /// It writes its state to disk.
     Stopping,
     /// A shard does not respond.
@@ -33,6 +35,9 @@ impl Health {
         }
         if running.signals.shutdown.has_started() {
             return Self::Stopping;
+        }
+        if running.signals.suspension.is_active() {
+            return Self::Suspended;
         }
         let unserved_partitions = running.signals.readiness.unserved_partitions();
         if unserved_partitions > 0 {
@@ -64,6 +69,7 @@ impl Health {
                 "partitions are missing, could not be opened or have lost records ({unserved_partitions}), all others are \
                  served: see the log"
             ),
+            Self::Suspended => "the broker serves no clients, because it cannot enforce the ACLs of its cluster".to_owned(),
             Self::Stopping => "the broker is shutting down".to_owned(),
             Self::Stuck(shard) => {
                 format!("shard {shard} is stuck: its partitions and connections are blocked")
@@ -109,6 +115,9 @@ mod tests {
         signals.readiness.set(0, 2);
         expect(Health::Incomplete { unserved_partitions: 2 }, true, false, "(2)");
         signals.readiness.set(0, 0);
+        assert!(!signals.suspension.replace(true));
+        expect(Health::Suspended, true, false, "ACLs");
+        assert!(signals.suspension.replace(false));
         signals.disks.mark_failed(1);
         expect(Health::Running { offline_log_dirs: 1 }, true, true, "offline log directories (1)");
         broker.set_stuck_shard(Some(3));

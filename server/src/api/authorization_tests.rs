@@ -11,11 +11,12 @@ use std::future::Future;
 use std::rc::Rc;
 
 use super::*;
-use crate::api::{SERVED, simulated_broker};
+use crate::api::{RequestError, SERVED, dispatch, simulated_broker};
 use crate::protocol::ApiKey;
+use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages::{self as m, Request};
 use millrace_engine::codec::{Records, Str};
-use millrace_engine::types::Uuid;
+use millrace_engine::types::{Nanos, Uuid};
 
 const TOPIC: &str = "orders";
 const GROUP: &str = "billing";
@@ -339,4 +340,17 @@ fn assert_declared((api, checked): (ApiKey, BTreeSet<Permission>)) {
         _ => declared == checked,
     };
     assert!(is_equal, "{api} declares {declared:?} and checks {checked:?}");
+}
+
+#[test]
+fn broker_that_cannot_enforce_acls_closes_connections() {
+    simulated_broker::run_with_defaults(None, |client| async move {
+        let suspension = &client.broker.client.signals().suspension;
+        assert!(!suspension.replace(true));
+        let frame = request_frame(&m::FetchRequest::default(), 12, 7, None).unwrap().into_bytes();
+        let result = dispatch(&client.broker, &client.peer, frame.slice(SIZE_BYTES..), Nanos(0));
+        assert_eq!(result.err(), Some(RequestError::Suspended));
+        assert!(suspension.replace(false));
+        assert_eq!(client.create_topic(TOPIC).await.topics[0].error_code, 0);
+    });
 }

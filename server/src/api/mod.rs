@@ -136,6 +136,9 @@ pub enum RequestError {
         /// Why encoding failed.
         cause: EncodeError,
     },
+    /// The broker serves nobody at present.
+    #[error("the cluster has ACLs, which this broker cannot enforce")]
+    Suspended,
     /// A Produce request with `acks=0` failed. Closing the connection is the only way to report it.
     #[error("a Produce request with acks=0 failed: {0}")]
     UnacknowledgedProduce(String),
@@ -259,6 +262,9 @@ pub fn dispatch<E: Env>(
     frame: Bytes,
     received: Nanos,
 ) -> Result<ResponseFuture, RequestError> {
+    if broker.client.signals().suspension.is_active() {
+        return Err(RequestError::Suspended);
+    }
     let bytes = frame.len();
     let mut reader = Reader::new(frame);
     let header = match RequestHeader::get(&mut reader) {

@@ -153,6 +153,7 @@ pub struct Member<E: Env> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Status {
     is_recovered: bool,
+    is_suspended: bool,
     wants_shutdown: bool,
     offline_log_dirs: Vec<Uuid>,
 }
@@ -358,6 +359,7 @@ impl<E: Env> Member<E> {
     fn status(&self) -> Status {
         Status {
             is_recovered: self.is_recovered.get(),
+            is_suspended: self.client.signals().suspension.is_active(),
             wants_shutdown: self.shutdown.is_requested(),
             offline_log_dirs: self.log_dirs(true),
         }
@@ -406,9 +408,10 @@ impl<E: Env> Member<E> {
             broker_id: self.settings.node_id,
             broker_epoch: self.client.broker_epoch(),
             current_metadata_offset: image.provenance.offset,
-            // Without a log directory, or with a full disk, others have to lead the partitions.
+            // Without a log directory, with a full disk, or while it serves nobody, others have to lead the partitions.
             want_fence: !status.is_recovered
-                || (self.is_disk_full() || self.has_lost_log_dirs()) && !status.wants_shutdown,
+                || (self.is_disk_full() || self.has_lost_log_dirs() || status.is_suspended)
+                    && !status.wants_shutdown,
             want_shut_down: status.wants_shutdown && !self.is_fenced.get(),
             offline_log_dirs: status.offline_log_dirs.clone(),
             cordoned_log_dirs: cordoned,

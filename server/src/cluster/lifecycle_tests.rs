@@ -127,3 +127,20 @@ fn shutdown_waits_for_the_controller() {
     });
     assert!(is_allowed);
 }
+
+#[test]
+fn suspended_broker_is_fenced_until_it_serves_again() {
+    on_shard(|env| async move {
+        let controller = start_controller(&env, &[ErrorCode::None]).await;
+        let (member, _shutdown) = member(&env, controller, 1_000);
+        member.is_recovered.set(true);
+        let member = Rc::new(member);
+        let sender = Rc::clone(&member);
+        env.spawn(async move { sender.send_heartbeats().await });
+        for is_suspended in [false, true, false] {
+            let _was_suspended = member.client.signals().suspension.replace(is_suspended);
+            member.pause(1_000).await;
+            assert_eq!(member.is_fenced.get(), is_suspended);
+        }
+    });
+}

@@ -8,14 +8,14 @@ use crate::log::file_names::directory_name;
 use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::configs::ResourceKind;
 use crate::metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
+use crate::metadata::support::topic_refusal;
 use crate::metadata::topics::{PartitionImage, TopicImage};
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition, RecoveredLog};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
 use crate::shard::event::{Effect, Job, Open, StorageError};
-use crate::shard::leadership::leadership;
 use crate::shard::{PartitionState, Shard};
-use crate::topic_config::TopicConfig;
+use crate::topic_config::{CleanupPolicy, TopicConfig};
 use crate::types::{LogId, TopicPartition};
 
 /// Directories of deleted partitions that have not been renamed yet.
@@ -90,6 +90,7 @@ impl Shard {
             self.apply_leadership(now, changed, effects);
         }
         self.apply_configs(&delta, &mut reconfigured);
+        self.apply_topic_refusals(now, &before.configs, &delta, effects);
         // After the changes of leaders: with a lower `min.insync.replicas`, appends that wait may be complete.
         for id in reconfigured {
             self.configure_coordinator(id);
@@ -113,7 +114,7 @@ impl Shard {
     }
 
     /// Opens a partition that was created or assigned to this broker, if it belongs to this shard. Returns false if it
-    /// does, but its log directory is not available.
+    /// does, but its log directory is not available and no other broker has its records.
     fn open_partition(&mut self, added: PartitionOfTopic<'_>, effects: &mut Vec<Effect>) -> bool {
         let id = added.id();
         if !self.is_local(added) || self.partitions.contains_key(&id) {
@@ -126,7 +127,7 @@ impl Shard {
         }
         if self.log_dirs.index_for_partition(added.partition).is_none() {
             self.partitions.insert(id, PartitionState::Offline);
-            return false;
+            return added.partition.is_in_sync_elsewhere(self.settings.node_id);
         }
         self.begin_opening(id, &added.topic.name, added.partition, effects);
         true
@@ -178,8 +179,13 @@ impl Shard {
         let Some(overrides) = self.image.configs.get_topic(topic) else {
             return Arc::clone(&self.dynamic_settings.topic_defaults);
         };
-        let (config, errors) =
+        let (mut config, errors) =
             TopicConfig::parse_lenient(overrides, &self.dynamic_settings.topic_defaults);
+        if let Some(refusal) = topic_refusal(&self.image.configs, topic) {
+            tracing::error!("A TOPIC IS OFFLINE on this broker, because {refusal}");
+            config.cleanup_policy = CleanupPolicy { compact: false, delete: false };
+            return Arc::new(config);
+        }
         for error in errors {
             tracing::warn!(topic, %error, "ignoring a setting of a topic; its other settings apply");
         }
@@ -274,7 +280,7 @@ impl Shard {
                 opened.apply_leadership(
                     self.settings.node_id,
                     now.monotonic,
-                    &leadership(partition),
+                    &self.leadership(&topic.name, partition),
                 );
                 if opened.followers().is_some() {
                     self.watch_followers(now.monotonic);

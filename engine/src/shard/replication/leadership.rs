@@ -2,26 +2,55 @@
 
 use std::sync::Arc;
 
-use crate::metadata::delta::PartitionOfTopic;
-use crate::metadata::topics::PartitionImage;
+use crate::metadata::configs::{Configs, ResourceKind};
+use crate::metadata::delta::{MetadataDelta, PartitionOfTopic};
+use crate::metadata::support::topic_refusal;
+use crate::metadata::topics::{NO_LEADER, PartitionImage};
 use crate::partition::AppendError;
 use crate::partition::append::Clock;
 use crate::partition::role::{Leadership, RoleChange};
 use crate::shard::Shard;
 use crate::shard::event::{Effect, Job};
 
-/// The replicas of a partition, as the state of a partition needs them.
-pub(in crate::shard) fn leadership(partition: &PartitionImage) -> Leadership<'_> {
-    Leadership {
-        leader: partition.leader,
-        leader_epoch: partition.leader_epoch,
-        partition_epoch: partition.partition_epoch,
-        replicas: &partition.replicas,
-        in_sync: &partition.isr,
-    }
-}
-
 impl Shard {
+    /// The replicas of a partition, as the state of a partition needs them. A refused topic has no leader for this broker, so its
+    /// replicas neither lead nor follow.
+    pub(in crate::shard) fn leadership<'a>(
+        &self,
+        topic: &str,
+        partition: &'a PartitionImage,
+    ) -> Leadership<'a> {
+        let is_refused = topic_refusal(&self.image.configs, topic).is_some();
+        Leadership {
+            leader: if is_refused { NO_LEADER } else { partition.leader },
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            replicas: &partition.replicas,
+            in_sync: &partition.isr,
+        }
+    }
+
+    /// Changes the roles of the replicas of topics that are refused now and were not with the configurations `before`, or the other way round.
+    pub(in crate::shard) fn apply_topic_refusals(
+        &mut self,
+        now: Clock,
+        before: &Configs,
+        delta: &MetadataDelta,
+        effects: &mut Vec<Effect>,
+    ) {
+        let image = Arc::clone(&self.image);
+        let topics = delta.configs.keys().filter(|resource| resource.kind == ResourceKind::TOPIC);
+        for topic in topics.filter_map(|resource| image.topics.by_name(&resource.name)) {
+            let is_refused = |configs| topic_refusal(configs, &topic.name).is_some();
+            if is_refused(before) == is_refused(&image.configs) {
+                continue;
+            }
+            for partition in &topic.partitions {
+                self.apply_leadership(now, PartitionOfTopic { topic, partition }, effects);
+            }
+        }
+    }
+
     pub(in crate::shard) fn apply_leadership(
         &mut self,
         now: Clock,
@@ -31,10 +60,11 @@ impl Shard {
         let id = changed.id();
         let node_id = self.settings.node_id;
         self.replication.leader_changed(id);
+        let leadership = self.leadership(&changed.topic.name, changed.partition);
         let Some(partition) = self.partition_mut(id) else { return };
-        let (image, epochs_before) = (changed.partition, partition.epochs.latest());
+        let epochs_before = partition.epochs.latest();
         let earlier = partition.offsets.high_watermark();
-        let change = partition.apply_leadership(node_id, now.monotonic, &leadership(image));
+        let change = partition.apply_leadership(node_id, now.monotonic, &leadership);
         if partition.epochs.latest() != epochs_before {
             let dir = Arc::clone(&partition.dir);
             let text = partition.epochs.to_text().into();

@@ -199,7 +199,8 @@ impl Shard {
     }
 
     fn leader_of(&self, id: TopicPartition) -> Option<NodeId> {
-        let leader = self.image.topics.partition(id)?.leader;
+        let topic = self.image.topics.by_id(id.topic_id)?;
+        let leader = self.leadership(&topic.name, topic.partition(id.partition)?).leader;
         (leader != NO_LEADER).then_some(leader)
     }
 

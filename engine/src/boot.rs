@@ -10,6 +10,7 @@ mod identity;
 mod load_metadata;
 pub mod lock;
 mod lost_replicas;
+mod missing_logs;
 mod old_wal;
 mod partition_dirs;
 mod recovery;
@@ -33,6 +34,7 @@ pub use crate::driver::ShardShutdown;
 pub use crate::rpc::BrokerIdentity;
 pub use crate::shard::scrub::ScrubSettings;
 pub use crate::signals::{BrokerSignals, SharedRate};
+pub use crate::storage::DescriptorBudget;
 
 use crate::group::GroupConfig;
 use crate::metadata::bootstrap::SUPPORTED_FEATURES;
@@ -70,6 +72,8 @@ pub struct EngineSettings {
     pub cache_bytes: usize,
     /// Memory that the pools of all shards keep instead of returning it to the kernel, including memory in use. Bytes.
     pub pool_bytes: usize,
+    /// File descriptors for the files of logs, for all shards together.
+    pub file_descriptors: usize,
     /// Maximum size of a shard's write-ahead log. Bytes.
     pub wal_bytes: u64,
     /// Whether acknowledgements wait until the records have been flushed to disk.
@@ -120,6 +124,7 @@ impl EngineSettings {
             memory_bytes: 64 << 20,
             cache_bytes: 16 << 20,
             pool_bytes: 64 << 20,
+            file_descriptors: usize::MAX,
             wal_bytes: 64 << 20,
             fsync: true,
             validate_records: false,

@@ -28,7 +28,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 pub use self::listeners::Addresses;
 use self::listeners::reserve_addresses;
-use self::open_files::descriptors_for_connections;
+use self::open_files::{Descriptors, TooFewDescriptors};
 pub use self::shard_server::ServerTemplate;
 use self::termination::TerminationSignals;
 use crate::admin::{AdminError, AdminListener, AdminState, RunningBroker};
@@ -69,6 +69,9 @@ pub enum LaunchError {
     /// The configured admin port cannot be opened.
     #[error(transparent)]
     Admin(#[from] AdminError),
+    /// The limit of open files is too low.
+    #[error(transparent)]
+    Descriptors(#[from] TooFewDescriptors),
     /// The engine cannot start.
     #[error("{0}")]
     Engine(Box<dyn std::error::Error + Send + Sync>),
@@ -164,6 +167,7 @@ fn print_config(config: &BrokerConfig) -> io::Result<()> {
 struct Resources {
     /// Held until the process has ended, because helper threads may still change files after the shards have stopped.
     locks: ManuallyDrop<DirLocks>,
+    descriptors: Descriptors,
     addresses: Addresses,
     port_reservations: Vec<socket2::Socket>,
     admin_port: Option<AdminListener>,
@@ -172,12 +176,14 @@ struct Resources {
 
 impl Resources {
     fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
+        let descriptors = Descriptors::acquire(config)?;
         check_io_uring_support().map_err(engine_error)?;
         log_dir_location::check_metadata_log(config)?;
         let locks = ManuallyDrop::new(DirLocks::acquire(&config.log_dirs).map_err(engine_error)?);
         let (addresses, port_reservations) = reserve_addresses(config)?;
         Ok(Self {
             locks,
+            descriptors,
             addresses,
             port_reservations,
             admin_port: AdminListener::open(config.admin.as_ref())?,
@@ -195,10 +201,11 @@ fn serve(
     resources: Resources,
     repeated: &RepeatedWarnings,
 ) -> Result<(), LaunchError> {
-    let Resources { locks, addresses, port_reservations, admin_port, termination } = resources;
+    let Resources { locks, descriptors, addresses, port_reservations, admin_port, termination } =
+        resources;
     let shards = config.millrace.shards;
     let (mut server, reports) =
-        ServerTemplate::new(Arc::clone(&config), addresses, descriptors_for_connections(shards));
+        ServerTemplate::new(Arc::clone(&config), addresses, descriptors.connections);
     let (addresses, counters) = (Arc::clone(&server.addresses), Arc::clone(&server.counters));
     let admin_state =
         Arc::new(AdminState::new(Arc::clone(&config), Arc::clone(&counters), repeated.clone()));
@@ -206,7 +213,13 @@ fn serve(
     let admin = admin_port.map(|port| port.serve(Arc::clone(&admin_state))).transpose();
     let admin = admin.map_err(engine_error)?;
     let (failed_log_dirs, lock_files) = (locks.failed_log_dirs.clone(), locks.files());
-    let settings = EngineSettings { failed_log_dirs, lock_files, ..server.engine_settings() };
+    let file_descriptors = descriptors.files;
+    let settings = EngineSettings {
+        failed_log_dirs,
+        file_descriptors,
+        lock_files,
+        ..server.engine_settings()
+    };
     let (shutdown, shutdown_request) = ControlledShutdown::new();
     let endpoints = settings.endpoints.clone();
     let member = server.cluster_member(endpoints, shutdown_request);

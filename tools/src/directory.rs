@@ -11,6 +11,9 @@ use millrace_engine::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, METADATA_TOPIC, PartitionDirectoryName,
 };
 use millrace_engine::log::meta_properties::META_PROPERTIES;
+use millrace_engine::log::missing_partitions::{
+    MISSING_PARTITIONS, MissingPartition, parse_missing_partitions,
+};
 use millrace_engine::log::offset_checkpoint::{
     LogOffsets, PartitionOffset, RECOVERY_POINTS, parse_offsets,
 };
@@ -169,6 +172,30 @@ impl LogDirectory {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
         Ok(dir)
+    }
+
+    /// Returns the partitions that the broker found missing at its last start, and that have been neither restored nor replaced since.
+    ///
+    /// # Errors
+    /// If their list cannot be read.
+    pub fn missing_partitions(&self) -> io::Result<Vec<MissingPartition>> {
+        let path = self.path.join(MISSING_PARTITIONS);
+        let text = match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            read => read.map_err(|error| with_path(&path, &error))?,
+        };
+        let parsed = parse_missing_partitions(&text).map_err(io::Error::other);
+        let mut listed = parsed.map_err(|error| with_path(&path, &error))?;
+        listed.retain(|missing| {
+            let name = missing.directory_name();
+            let files = self.partitions.iter().find(|files| files.name() == name);
+            files.is_none_or(|files| match files.metadata() {
+                Ok(stored) if stored.topic_id != missing.log.partition.topic_id => true,
+                Ok(stored) if stored.generation != missing.log.generation => false,
+                Ok(_) | Err(_) => files.segments.is_empty(),
+            })
+        });
+        Ok(listed)
     }
 
     /// Returns the recovery points, below which all records are known to be flushed. They come from

@@ -66,7 +66,8 @@ enum Command {
         complete: bool,
     },
     /// Finds corrupt records, and with `--accept-loss` replaces them with empty batches that cover
-    /// their offsets. Every changed file is backed up. Exits with 1 if corrupt records remain.
+    /// their offsets. Partitions that the broker has reported as missing start again empty, at the
+    /// offset that they had reached. Every changed file is backed up. Exits with 1 if corrupt records remain.
     Repair {
         /// The log directory.
         dir: PathBuf,

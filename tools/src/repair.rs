@@ -3,6 +3,7 @@
 //! This happens only if the loss is accepted, and every changed file is backed up.
 
 mod blocking_file;
+mod missing;
 
 use std::fs;
 use std::io::{self, Write};
@@ -30,7 +31,7 @@ use crate::wal;
 /// Number of corrupt ranges found and repaired.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Ranges of corrupt records.
+    /// Ranges of corrupt records. A missing partition counts as one.
     pub corrupt_ranges: usize,
     /// Ranges that were replaced with empty batches.
     pub repaired_ranges: usize,
@@ -52,7 +53,7 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
     };
     let image = metadata::load(&dir, &redo).ok().flatten().map(|loaded| loaded.image);
     let points = dir.recovery_points();
-    let mut summary = Summary::default();
+    let mut summary = missing::repair_missing(&dir, is_accepted, out)?;
     for files in &dir.partitions {
         let surveyed = find_corruption(files, image.as_deref(), points.get(files))?;
         let corrupt: Vec<_> =

@@ -95,6 +95,15 @@ pub enum BootError {
         /// Its cluster.
         cluster_id: String,
     },
+    /// The log directories have been used, but the metadata log is gone.
+    #[error(
+        "the metadata log {} is missing or empty, although the log directories have been used: restore it from a \
+         backup, or start with empty log directories", path.display()
+    )]
+    MetadataLogMissing {
+        /// Its directory.
+        path: PathBuf,
+    },
     /// A partition is in two directories.
     #[error(
         "partition {topic}-{partition} is in two log directories, {} and {}: move one of them away", first.display(), second.display()

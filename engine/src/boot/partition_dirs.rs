@@ -144,13 +144,18 @@ pub(super) async fn read_topic_id<E: Env>(
     env: &E,
     dir: &Path,
 ) -> Result<Option<TopicId>, BootError> {
+    Ok(read_partition_metadata(env, dir).await?.map(|metadata| metadata.topic_id))
+}
+
+/// The content of `partition.metadata` in a partition's directory, if there is a valid one.
+pub(super) async fn read_partition_metadata<E: Env>(
+    env: &E,
+    dir: &Path,
+) -> Result<Option<PartitionMetadata>, BootError> {
     let path = dir.join(PARTITION_METADATA);
     match env.read_file(&path, PARTITION_METADATA_BYTES_MAX).await {
         // Opening the partition reports a malformed file.
-        Ok(text) => {
-            let metadata = PartitionMetadata::from_text(&String::from_utf8_lossy(&text));
-            Ok(metadata.ok().map(|metadata| metadata.topic_id))
-        }
+        Ok(text) => Ok(PartitionMetadata::from_text(&String::from_utf8_lossy(&text)).ok()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(BootError::Io { path, source }),
     }

@@ -53,7 +53,7 @@ pub(super) struct RecoveredBrokerState {
     pub(super) common: RecoveredState,
     /// Redo records of the metadata log.
     pub(super) metadata_redo: Vec<replay::RedoRecord>,
-    redo: RedoByPartition,
+    pub(super) redo: RedoByPartition,
     wal_files: Vec<WalFileFound>,
     /// Segment checkpoints, with the index of the log directory that each was found in.
     segment_checkpoints: Vec<(usize, TopicPartition, SegmentCheckpoint)>,
@@ -69,7 +69,7 @@ pub(super) struct RecoveredBrokerState {
 /// The contents of a readable log directory.
 pub(super) struct LogDirContents {
     pub(super) index: usize,
-    entries: Vec<DirEntry>,
+    pub(super) entries: Vec<DirEntry>,
     /// `None` if the directory has never been used.
     pub(super) meta: Option<MetaProperties>,
     /// The id in `meta.properties`, or a new one.
@@ -114,6 +114,9 @@ pub(super) async fn recover_state<E: Env>(
         }
     }
     let known = super::identity::find_cluster_id(settings, &seen, in_cluster)?;
+    if !in_cluster {
+        super::missing_logs::check_metadata_log(env, settings, &seen).await?;
+    }
     let cluster_id = identify(known, &seen).await?;
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },

@@ -15,6 +15,7 @@ use futures_lite::future::BoxedLocal;
 use super::cluster::{ClusterMember, ClusterMetadata, JoinContext};
 use super::identity::new_id;
 use super::load_metadata::load_metadata_log;
+use super::missing_logs::find_missing_logs;
 use super::partition_dirs::locate_partitions;
 use super::recovery::{
     LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
@@ -33,10 +34,10 @@ use crate::metadata::MetadataImage;
 use crate::metadata::bootstrap::{self, NewEpoch};
 use crate::metadata::controller::Controller;
 use crate::metadata::controller::call::BrokerRegistration;
-use crate::metadata::placement::LogDirs;
 use crate::metadata::quorum_state::QuorumState;
 use crate::metadata::snapshot::SnapshotId;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
+use crate::metadata::topics::DIRECTORY_LOST;
 use crate::partition::append::Clock;
 use crate::partition::{Partition, RecoveredLog};
 use crate::rpc::{BrokerIdentity, Message, ShardClient};
@@ -252,7 +253,7 @@ pub async fn run_shard<E: Env>(
             Metadata::Local(Box::new(log))
         }
     };
-    let (unfinished, moved) = metadata.locate_replicas(&env, &settings, &log_dirs).await?;
+    let (unfinished, moved) = metadata.locate_replicas(&env, &settings, &mut broker).await?;
     let image = &metadata.image();
     let registration = image.cluster.broker(settings.node_id).filter(|_| cluster.is_some());
     broker.common.old_registration = registration.map(|registration| registration.epoch);
@@ -306,6 +307,7 @@ fn create_storage<E: Env>(
     shard: ShardId,
     recovered: &RecoveredState,
 ) -> Storage<E> {
+    let descriptors = settings.per_shard(settings.file_descriptors);
     let settings = StorageSettings {
         shard,
         log_dir: Arc::from(settings.log_dir_of(shard)),
@@ -314,7 +316,7 @@ fn create_storage<E: Env>(
         recovery_points: Arc::clone(&recovered.recovery_points),
         cache_bytes: settings.per_shard(settings.cache_bytes),
     };
-    let storage = Storage::new(env.clone(), settings);
+    let storage = Storage::with_descriptors(env.clone(), settings, descriptors);
     if recovered.is_from_kafka {
         storage.take_over_from_kafka();
     }
@@ -343,12 +345,15 @@ impl Metadata {
         &mut self,
         env: &E,
         settings: &EngineSettings,
-        log_dirs: &LogDirs,
+        broker: &mut RecoveredBrokerState,
     ) -> Result<(Vec<MovePartition>, BTreeMap<TopicPartition, Uuid>), BootError> {
-        let image = &self.image();
+        let (image, log_dirs) = (&self.image(), &broker.identity.log_dirs);
         let unfinished = complete_moves(env, settings, log_dirs, image).await?;
         let mut moved = locate_partitions(env, settings, log_dirs, image).await?;
+        broker.common.missing_logs =
+            find_missing_logs(env, settings, broker, (image, &moved)).await?;
         if let Self::Cluster(metadata) = self {
+            moved.extend(broker.common.missing_logs.iter().map(|id| (*id, DIRECTORY_LOST)));
             metadata.assign_log_dirs(env, settings, log_dirs, &mut moved).await?;
         }
         Ok((unfinished, moved))

@@ -7,6 +7,7 @@ pub mod file_names;
 pub mod index;
 pub mod index_check;
 pub mod meta_properties;
+pub mod missing_partitions;
 pub mod offset_checkpoint;
 pub mod offset_gaps;
 pub mod partition_metadata;

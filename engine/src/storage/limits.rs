@@ -12,6 +12,10 @@ pub const CONCURRENT_REDO_READS_MAX: usize = 16;
 pub const CONCURRENT_READS_MAX: usize = 64;
 /// Concurrent jobs that write to segments.
 pub const CONCURRENT_WRITES_MAX: usize = 64;
+/// Concurrent operations on small files and directories by jobs that have no other limit.
+pub const CONCURRENT_DIRECTORY_OPERATIONS_MAX: usize = 64;
+/// Deleted files that are truncated step by step at the same time.
+pub const CONCURRENT_REMOVALS_MAX: usize = 4;
 /// Concurrent write operations of followers that are behind. With two, the disk has work while the shard prepares the next one.
 pub const CONCURRENT_CATCH_UP_WRITES_MAX: usize = 2;
 /// Memory for the indexes of sealed segments, in bytes.

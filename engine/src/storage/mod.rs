@@ -4,6 +4,7 @@
 //! [`Storage::enqueue`] is called in the order in which the shard requests jobs and fixes every order that matters: jobs of
 //! successive incarnations of a directory, versions of a file. [`Storage::run_queued`] may then be polled in any order.
 
+mod descriptor_budget;
 pub mod integrity;
 pub mod limits;
 mod lru_cache;
@@ -21,8 +22,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+pub use descriptor_budget::DescriptorBudget;
 use integrity::corrupt_ranges::CorruptRanges;
-use limits::{CONCURRENT_OPENS_MAX, CONCURRENT_READS_MAX, CONCURRENT_WRITES_MAX};
 use open_files::OpenFiles;
 use read::index_cache::IndexCache;
 use read::read_ahead::ReadAhead;
@@ -32,6 +33,7 @@ pub use scheduler::run_jobs::QueuedJob;
 use scheduler::semaphore::{Acquire, Semaphore};
 use write::checkpoint_files::CheckpointWriters;
 
+use crate::io::shortage::Shortage;
 use crate::io::{Env, lacks_resources};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::shard::event::{Event, Job, StorageError};
@@ -69,6 +71,9 @@ struct Inner<E: Env> {
     scan_permits: Semaphore,
     read_permits: Semaphore,
     write_permits: Semaphore,
+    /// Held for one operation on a small file or a directory, never while waiting for anything else.
+    directory_permits: Semaphore,
+    removal_permits: Semaphore,
     /// Writes that no append waits for take turns, so that commits wait for one of them at most.
     background_writes: Semaphore,
     /// Followers that are behind have permits of their own, so that they cannot take all `write_permits`.
@@ -99,11 +104,18 @@ impl<E: Env> Clone for Storage<E> {
 }
 
 impl<E: Env> Storage<E> {
-    /// A storage without jobs.
+    /// A storage without jobs, which has all the file descriptors that it can use.
     #[must_use]
     pub fn new(env: E, settings: StorageSettings) -> Self {
+        Self::with_descriptors(env, settings, DescriptorBudget::FULL)
+    }
+
+    /// A storage without jobs, which uses at most this many file descriptors.
+    #[must_use]
+    pub fn with_descriptors(env: E, settings: StorageSettings, descriptors: usize) -> Self {
+        let budget = DescriptorBudget::new(descriptors);
         Self(Rc::new(Inner {
-            open_files: OpenFiles::new(env.clone()),
+            open_files: OpenFiles::new(env.clone(), budget.open_files),
             read_ahead: ReadAhead::new(env.clone(), settings.cache_bytes),
             env,
             partition_dirs: PartitionDirs::default(),
@@ -116,9 +128,11 @@ impl<E: Env> Storage<E> {
                     .max(limits::CONCURRENT_SCANS_MIN),
             ),
             settings,
-            open_permits: Semaphore::new(CONCURRENT_OPENS_MAX),
-            read_permits: Semaphore::new(CONCURRENT_READS_MAX),
-            write_permits: Semaphore::new(CONCURRENT_WRITES_MAX),
+            open_permits: Semaphore::new(budget.opens),
+            read_permits: Semaphore::new(budget.reads),
+            write_permits: Semaphore::new(budget.writes),
+            directory_permits: Semaphore::new(budget.directory_operations),
+            removal_permits: Semaphore::new(limits::CONCURRENT_REMOVALS_MAX),
             background_writes: Semaphore::new(1),
             checkpoint_writers: CheckpointWriters::default(),
             disk_pressure: DiskPressure::default(),
@@ -141,6 +155,12 @@ impl<E: Env> Storage<E> {
 
     fn env(&self) -> &E {
         &self.0.env
+    }
+
+    /// Runs an operation on a small file or a directory when there are descriptors for it. All partitions may ask for one at once.
+    async fn in_turn<T>(&self, operation: impl Future<Output = T>) -> T {
+        let _permit = self.0.directory_permits.acquire().await;
+        operation.await
     }
 
     /// The log directory of the shard.
@@ -226,7 +246,10 @@ impl<E: Env> Storage<E> {
 fn storage_error(action: &'static str, path: &Path, error: io::Error) -> StorageError {
     let is_full = is_full(&error);
     let path = path.display().to_string();
-    let reason = error.to_string();
+    let reason = match Shortage::of(&error) {
+        Some(shortage) => format!("{error}: {shortage}"),
+        None => error.to_string(),
+    };
     StorageError { action, path, reason, is_full, is_corruption: false, is_read_error: false }
 }
 

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use crate::io::{Env, File, OpenMode};
 use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::shard::event::StorageError;
-use crate::storage::limits::OPEN_FILES_MAX;
 use crate::storage::lru_cache::LruCache;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::types::Offset;
@@ -38,8 +37,8 @@ pub struct OpenFiles<E: Env> {
 }
 
 impl<E: Env> OpenFiles<E> {
-    pub fn new(env: E) -> Self {
-        let cache = Rc::new(RefCell::new(LruCache::new(OPEN_FILES_MAX)));
+    pub fn new(env: E, files_max: usize) -> Self {
+        let cache = Rc::new(RefCell::new(LruCache::new(files_max)));
         let shared = Rc::downgrade(&cache);
         // WAL files stay open, so that commits continue.
         env.shortages().on_lack_of_descriptors(move || {

@@ -1,7 +1,8 @@
 //! Starts simulated brokers, with two shards unless a test says otherwise, and calls them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::future::Future;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -9,7 +10,8 @@ use std::sync::mpsc::channel;
 use bytes::Bytes;
 use millrace_engine::boot::cluster::ClusterMember;
 use millrace_engine::boot::{
-    BrokerSignals, EngineSettings, ShardServer, connect_shards, run_shard,
+    BrokerSignals, EngineSettings, ShardServer, ShardShutdown, clean_shutdown_files,
+    connect_shards, run_shard,
 };
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Sim, SimEnv};
@@ -53,12 +55,11 @@ where
 pub fn start<T: 'static, F>(
     sim: &Sim,
     work: impl FnOnce(SimClient) -> F + 'static,
-) -> (T, BrokerSignals, Rc<Cell<u16>>)
+) -> (T, BrokerSignals, Rc<Ended>)
 where
     F: Future<Output = T> + 'static,
 {
-    start_with_settings(sim, settings(2), work)
-        .unwrap_or_else(|error| panic!("the broker does not start: {error}"))
+    run_broker(sim, settings(2), work)
 }
 
 /// The same with other settings. Returns the error message if the broker does not start.
@@ -66,7 +67,7 @@ pub fn start_with_settings<T: 'static, F>(
     sim: &Sim,
     settings: EngineSettings,
     work: impl FnOnce(SimClient) -> F + 'static,
-) -> Result<(T, BrokerSignals, Rc<Cell<u16>>), String>
+) -> Result<(T, BrokerSignals, Rc<Ended>), String>
 where
     F: Future<Output = T> + 'static,
 {
@@ -79,7 +80,7 @@ pub fn start_member<T: 'static, F>(
     settings: EngineSettings,
     mut member: Option<ClusterMember<SimEnv>>,
     work: impl FnOnce(SimClient) -> F + 'static,
-) -> Result<(T, BrokerSignals, Rc<Cell<u16>>), String>
+) -> Result<(T, BrokerSignals, Rc<Ended>), String>
 where
     F: Future<Output = T> + 'static,
 {
@@ -91,7 +92,7 @@ where
     let (report, _reported) = channel();
     let result: Rc<RefCell<Option<T>>> = Rc::default();
     let failed: Rc<RefCell<Option<String>>> = Rc::default();
-    let ended = Rc::new(Cell::new(0));
+    let ended = Rc::new(Ended::default());
     let mut work = Some(work);
     for (env, wiring) in envs.into_iter().zip(connect_shards(&wakes)) {
         let (work, result) = (work.take(), Rc::clone(&result));
@@ -107,11 +108,10 @@ where
         let (failed, ended) = (Rc::clone(&failed), Rc::clone(&ended));
         let member = member.take();
         env.clone().spawn(async move {
-            if let Err(error) = run_shard(env, wiring, settings, stop, member, serve, &report).await
-            {
-                *failed.borrow_mut() = Some(error.to_string());
+            match run_shard(env, wiring, settings, stop, member, serve, &report).await {
+                Ok(shutdown) => ended.0.borrow_mut().push(shutdown),
+                Err(error) => *failed.borrow_mut() = Some(error.to_string()),
             }
-            ended.set(ended.get() + 1);
         });
     }
     loop {
@@ -122,6 +122,49 @@ where
         if let Some(result) = result.borrow_mut().take() {
             return Ok((result, stop, ended));
         }
+    }
+}
+
+/// Starts a broker that has to start.
+pub fn run_broker<T: 'static, F>(
+    sim: &Sim,
+    settings: EngineSettings,
+    work: impl FnOnce(SimClient) -> F + 'static,
+) -> (T, BrokerSignals, Rc<Ended>)
+where
+    F: Future<Output = T> + 'static,
+{
+    let started = start_with_settings(sim, settings, work);
+    started.unwrap_or_else(|error| panic!("the broker does not start: {error}"))
+}
+
+/// The shards that have ended.
+#[derive(Default)]
+pub struct Ended(RefCell<Vec<ShardShutdown>>);
+
+impl Ended {
+    /// Their number.
+    pub fn get(&self) -> ShardId {
+        self.0.borrow().len() as ShardId
+    }
+}
+
+/// Shuts a broker with one log directory down, and writes the files of a clean shutdown if it was one.
+pub fn stop(sim: &Sim, signals: &BrokerSignals, ended: &Ended, shards: ShardId) {
+    signals.shutdown.start();
+    while ended.get() < shards {
+        assert!(sim.run_steps(100) > 0, "the broker does not stop");
+    }
+    let ended = ended.0.borrow();
+    if ended.iter().all(|shard| shard.is_clean) {
+        let (env, files) = (sim.env(0), clean_shutdown_files(&Vec::from_iter(&*ended), -1));
+        let write = async move {
+            for (name, text) in files {
+                let path = Path::new(LOG_DIR).join(name);
+                env.write_file_atomically(&path, text.into()).await.unwrap();
+            }
+        };
+        sim.run(write).unwrap();
     }
 }
 

@@ -39,8 +39,7 @@ fn run_broker<T: 'static, F>(
 where
     F: Future<Output = T> + 'static,
 {
-    let started = start_with_settings(sim, settings, work);
-    started.unwrap_or_else(|error| panic!("the broker does not start: {error}")).0
+    crate::broker::harness::run_broker(sim, settings, work).0
 }
 
 /// Starts a broker that must not start, and returns its error message.

@@ -4,12 +4,14 @@
 
 mod checkpoints;
 mod cluster_member;
+mod descriptors;
 mod full_disk;
 mod hard_links;
 mod harness;
 mod log_dir_moves;
 mod log_dirs;
 mod memory_at_start;
+mod missing_logs;
 mod replication;
 mod segment_checkpoints;
 mod transaction_markers;

@@ -45,6 +45,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         ),
         cache_bytes: bytes(cache_bytes),
         pool_bytes: bytes(pool_bytes),
+        file_descriptors: usize::MAX,
         wal_bytes: millrace.wal_bytes,
         fsync: millrace.durability == Durability::Fsync,
         validate_records: millrace.validation == RecordValidation::Deep,

@@ -1,25 +1,72 @@
 //! Limits of open files.
 
-use millrace_engine::types::ShardId;
+use millrace_engine::boot::DescriptorBudget;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Files that one shard may keep open: segments, indexes and write-ahead log files.
-const FILES_PER_SHARD: u32 = 2_100;
+use crate::config::BrokerConfig;
+use crate::limits::ADMIN_CONNECTIONS_MAX;
 
-/// How many file descriptors connections may use. The rest is for the files of the logs: [`FILES_PER_SHARD`], but at most half of
-/// all descriptors.
-pub(super) fn descriptors_for_connections(shards: ShardId) -> u32 {
-    let Some(limit) = raise_open_files() else { return u32::MAX };
-    let limit = u32::try_from(limit).unwrap_or(u32::MAX);
-    let wanted = u32::from(shards) * FILES_PER_SHARD;
-    let files = wanted.min(limit / 2);
-    if files < wanted {
-        tracing::warn!(
-            "the limit of {limit} open files is low for many clients or partitions: raise the hard limit \
-            (ulimit -Hn 65536, or LimitNOFILE=65536 for systemd)"
-        );
+/// Descriptors of the process itself: standard streams, signals, locks, and the admin port with its connections.
+const PER_PROCESS: usize = 24 + ADMIN_CONNECTIONS_MAX;
+/// Descriptors of a shard's rings and wakers.
+const PER_SHARD: usize = 8;
+/// A shard's connections to the controllers and to leaders. If it needs more, storage closes idle files.
+const PER_SHARD_IN_CLUSTER: usize = 8;
+/// With fewer descriptors, the jobs of a shard could hold all of them while each waits for one more.
+const FILES_PER_SHARD_MIN: usize = 16;
+/// Connections get at least one in this many descriptors.
+const CONNECTIONS_DIVISOR: usize = 8;
+
+const REMEDY: &str = "raise the hard limit (ulimit -Hn 65536, or LimitNOFILE=65536 for systemd)";
+
+/// The limit of open files does not suffice for the shards.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the limit of {limit} open files (RLIMIT_NOFILE) is too low for {shards} shards: {REMEDY}, or lower millrace.shards"
+)]
+pub struct TooFewDescriptors {
+    limit: usize,
+    shards: usize,
+}
+
+/// How the file descriptors of the process are divided, so that neither clients nor files can take all of them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Descriptors {
+    /// For the files of logs.
+    pub(super) files: usize,
+    /// For connections that the listeners accept.
+    pub(super) connections: u32,
+}
+
+impl Descriptors {
+    /// Raises the limit as far as possible, and divides it.
+    pub(super) fn acquire(config: &BrokerConfig) -> Result<Self, TooFewDescriptors> {
+        let limit = raise_open_files().and_then(|limit| usize::try_from(limit).ok());
+        let (limit, shards) = (limit.unwrap_or(usize::MAX), usize::from(config.millrace.shards));
+        let in_cluster = if config.cluster.is_some() { PER_SHARD_IN_CLUSTER } else { 0 };
+        let divided = Self::divide(limit, shards, config.listeners.len() + in_cluster)?;
+        let Self { files, connections } = divided;
+        if files < shards * DescriptorBudget::FULL {
+            tracing::warn!(
+                files,
+                connections,
+                "the limit of {limit} open files is low for many clients or partitions: {REMEDY}"
+            );
+        }
+        Ok(divided)
     }
-    limit - files
+
+    /// Files get what they can use, but at most half unless the shards need more. Each shard has `sockets` of its own.
+    fn divide(limit: usize, shards: usize, sockets: usize) -> Result<Self, TooFewDescriptors> {
+        let free = limit.saturating_sub(PER_PROCESS + shards * (PER_SHARD + sockets));
+        let wanted =
+            (free / 2).clamp(shards * DescriptorBudget::SMALLEST, shards * DescriptorBudget::FULL);
+        let files = wanted.min(free - free / CONNECTIONS_DIVISOR);
+        if files < shards * FILES_PER_SHARD_MIN {
+            return Err(TooFewDescriptors { limit, shards });
+        }
+        Ok(Self { files, connections: u32::try_from(free - files).unwrap_or(u32::MAX) })
+    }
 }
 
 /// Raises the soft limit of open files to the hard limit, as the JVM does for Kafka. Returns the new limit, or `None` if there is
@@ -42,6 +89,23 @@ fn raise_open_files() -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_and_connections_together_stay_below_the_limit() {
+        for (limit, shards) in [(256, 1), (1_024, 1), (1_024, 15), (1_024, 31), (65_536, 63)] {
+            let Descriptors { files, connections } = Descriptors::divide(limit, shards, 1).unwrap();
+            let own = PER_PROCESS + shards * (PER_SHARD + 1);
+            assert_eq!(own + files + connections as usize, limit);
+            assert!(files >= shards * FILES_PER_SHARD_MIN && connections >= 64, "{limit} {shards}");
+        }
+        let unlimited = Descriptors::divide(usize::MAX, 2, 1).unwrap();
+        assert_eq!(
+            (unlimited.files, unlimited.connections),
+            (2 * DescriptorBudget::FULL, u32::MAX)
+        );
+        let error = Descriptors::divide(1_024, 63, 1).unwrap_err().to_string();
+        assert!(error.contains("RLIMIT_NOFILE") && error.contains("millrace.shards"), "{error}");
+    }
 
     #[test]
     fn the_soft_limit_of_open_files_is_raised_to_the_hard_one() {

@@ -74,6 +74,10 @@ pub fn verify(path: &Path, deep: bool, out: &mut dyn Write) -> io::Result<Summar
     if let Some(image) = &image {
         check_missing_partitions(&dir, image, &mut report)?;
     }
+    for missing in dir.missing_partitions()? {
+        let text = format!("the log is missing; it had reached offset {}", missing.end_offset);
+        report.problem(&missing.directory_name(), &text)?;
+    }
     for name in &dir.inactive_partitions {
         report.note(name, "not an active partition, skipped")?;
     }

@@ -6,6 +6,9 @@ use std::fs;
 
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::log::file_names::FileKind;
+use millrace_engine::log::missing_partitions::{
+    MISSING_PARTITIONS, MissingPartition, format_missing_partitions,
+};
 use millrace_engine::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
 use millrace_engine::storage::write::checkpoint_files::format_checkpoint;
 use millrace_engine::types::{LogId, TopicPartition};
@@ -132,6 +135,29 @@ fn records_that_the_wal_may_restore_are_not_replaced() {
     assert_eq!(summary, Summary { corrupt_ranges: 1, repaired_ranges: 0 }, "{text}");
     assert!(text.contains("Start the broker and stop it once"), "{text}");
     assert_eq!(partition_files(&test_log_dir), before);
+}
+
+#[test]
+fn missing_partition_continues_at_its_old_end_only_if_the_loss_is_accepted() {
+    let test_log_dir = TestLogDir::new();
+    let log =
+        LogId { partition: TopicPartition { topic_id: TOPIC_ID, partition: 0 }, generation: 0 };
+    let missing = [MissingPartition { topic: "orders".to_owned(), log, end_offset: 40 }];
+    test_log_dir.write_file(MISSING_PARTITIONS, format_missing_partitions(&missing).as_bytes());
+    assert_eq!(run_repair(&test_log_dir, true).0, Summary::default(), "it has been restored");
+    fs::remove_dir_all(test_log_dir.partition_dir()).unwrap();
+    assert_eq!(
+        run_repair(&test_log_dir, false).0,
+        Summary { corrupt_ranges: 1, repaired_ranges: 0 }
+    );
+    assert!(!test_log_dir.partition_dir().exists() && !is_verify_ok(&test_log_dir));
+    assert_eq!(
+        run_repair(&test_log_dir, true).0,
+        Summary { corrupt_ranges: 1, repaired_ranges: 1 }
+    );
+    let names: Vec<_> = partition_files(&test_log_dir).into_keys().collect();
+    assert_eq!(names, ["00000000000000000040.log", "partition.metadata"]);
+    assert_eq!(run_repair(&test_log_dir, true).0, Summary::default());
 }
 
 /// A process can lock the directory twice, so the test needs a second process.

@@ -124,6 +124,10 @@ impl<E: Env> Storage<E> {
             let Some(segment) = segment else { break };
             self.end_transactions_without_marker(dir, next, &mut state.producers).await?;
             let snapshot = producer_snapshot::encode(&state.producers.snapshot());
+            // A log may have more segments than there are descriptors. Repairing a segment opens it again.
+            if let Some(previous) = examined.last_mut() {
+                previous.segment.file = None;
+            }
             examined.push(ExaminedSegment { segment, producer_snapshot: Bytes::from(snapshot) });
         }
         if state.is_epoch_checkpoint_wrong {
@@ -148,7 +152,7 @@ impl<E: Env> Storage<E> {
         (sealed, state): (Vec<SealedSegment>, LogState),
     ) -> Result<RecoveredSegments, StorageError> {
         let active = OpenSegment::new(state.next_offset, input.index_rules);
-        let is_lost = |point: &Offset| *point > state.next_offset && self.settings().fsync;
+        let is_lost = |point: &Offset| *point > state.next_offset;
         let unrecoverable_tail = input.recovery_point.filter(is_lost);
         if input.is_strict && unrecoverable_tail.is_some() {
             let reason = "the log is gone: restore it from a copy";
@@ -170,7 +174,9 @@ impl<E: Env> Storage<E> {
         (mut sealed, mut state): (Vec<SealedSegment>, LogState),
         (examined, mut last): (Vec<ExaminedSegment<E::File>>, ScannedSegment<E::File>),
     ) -> Result<RecoveredSegments, StorageError> {
-        let unrecoverable_tail = match self.settings().fsync {
+        // Without flushes the end of a log may be torn anywhere, but not before a recovery point.
+        let is_short = input.recovery_point.is_some_and(|point| point > last.next_offset);
+        let unrecoverable_tail = match self.settings().fsync || is_short {
             true => {
                 let redo = input.redo.get(&last.base_offset).map(Vec::as_slice);
                 let redo = redo.unwrap_or_default();

@@ -60,7 +60,7 @@ pub(crate) async fn write_epochs<E: Env>(
         return Ok(());
     }
     dir.wait_for_previous().await;
-    replace_file(storage, &dir.path.join(epochs::FILE_NAME), text).await
+    storage.in_turn(replace_file(storage, &dir.path.join(epochs::FILE_NAME), text)).await
 }
 
 /// Orders the writes to each of a shard's checkpoint files.

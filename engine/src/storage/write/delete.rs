@@ -99,14 +99,15 @@ async fn rename_segment<E: Env>(
     storage.0.index_cache.evict_segment(dir, segment.base_offset);
     storage.0.corrupt_ranges.clear_segment(dir, segment.base_offset);
     dir.sealed_files.deleted(segment.base_offset);
-    let mut synced = env.sync_dir(&dir.path).await;
+    let mut synced = storage.in_turn(env.sync_dir(&dir.path)).await;
     if synced.as_ref().is_err_and(is_full) {
         // These files may be all that can be freed.
         for path in renamed.drain(..) {
             drop(env.remove_file(&path).await);
         }
         storage.0.open_files.evict_segment(dir, segment.base_offset);
-        synced = storage.retry_while_full(async || env.sync_dir(&dir.path).await).await;
+        synced =
+            storage.retry_while_full(async || storage.in_turn(env.sync_dir(&dir.path)).await).await;
     }
     synced.map_err(|error| storage_error("flush directory", &dir.path, error))?;
     Ok(renamed)
@@ -130,11 +131,11 @@ pub(crate) async fn delete_partition<E: Env>(
     drop(running);
     let Some(target) = target else { return };
     storage.0.disk_pressure.delay_deletion(storage.env(), at).await;
-    for file in storage.env().list_dir(&target).await.unwrap_or_default() {
+    for file in storage.in_turn(storage.env().list_dir(&target)).await.unwrap_or_default() {
         // If this fails, removing the directory does, too.
         drop(storage.remove_gradually(&file.path, || false).await);
     }
-    if let Err(error) = none_if_missing(storage.env().remove_dir(&target).await) {
+    if let Err(error) = none_if_missing(storage.in_turn(storage.env().remove_dir(&target)).await) {
         tracing::warn!(path = %target.display(), %error,
             "cannot remove the directory of a deleted partition");
     }
@@ -152,7 +153,8 @@ async fn rename_dir<E: Env>(
     let was_full = renamed.as_ref().is_err_and(is_full);
     if was_full {
         // The new name may need another block. Removing files does not.
-        let removed = storage.retry_while_full(async || storage.env().remove_dir(path).await);
+        let removed = storage
+            .retry_while_full(async || storage.in_turn(storage.env().remove_dir(path)).await);
         renamed = none_if_missing(removed.await).map(|_| None);
     }
     // Also after a failure: a new partition of this name will find out itself.
@@ -162,10 +164,12 @@ async fn rename_dir<E: Env>(
         return Ok(None);
     }
     let parent = target.parent().unwrap_or(&target);
-    let mut synced = storage.env().sync_dir(parent).await;
+    let mut synced = storage.in_turn(storage.env().sync_dir(parent)).await;
     if synced.as_ref().is_err_and(is_full) {
-        drop(storage.env().remove_dir(&target).await);
-        synced = storage.retry_while_full(async || storage.env().sync_dir(parent).await).await;
+        drop(storage.in_turn(storage.env().remove_dir(&target)).await);
+        synced = storage
+            .retry_while_full(async || storage.in_turn(storage.env().sync_dir(parent)).await)
+            .await;
     }
     synced.map_err(|error| storage_error("flush directory", parent, error))?;
     Ok(renamed.map(|()| target))

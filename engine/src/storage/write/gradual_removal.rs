@@ -6,10 +6,15 @@
 use std::io;
 use std::path::Path;
 
+use futures_lite::future;
+
 use crate::io::{Env, File, OpenMode};
 use crate::limits::{REMOVAL_PAUSE_FACTOR, REMOVAL_STEP_BYTES};
 use crate::storage::{Storage, none_if_missing};
 use crate::types::Nanos;
+
+/// How often a removal that waits for its turn checks whether it has become urgent.
+const URGENCY_CHECK_MS: u64 = 500;
 
 impl<E: Env> Storage<E> {
     /// Removes a file that nothing reads any more. While the disk is full, or as soon as `is_urgent` returns true, this takes only
@@ -20,6 +25,18 @@ impl<E: Env> Storage<E> {
         is_urgent: impl Fn() -> bool,
     ) -> io::Result<()> {
         let env = self.env();
+        // The caller may hold up a truncation of its partition while it waits.
+        let becomes_urgent = async {
+            while !is_urgent() {
+                env.sleep_until(env.now().plus_ms(URGENCY_CHECK_MS)).await;
+            }
+            None
+        };
+        let permit = async { Some(self.0.removal_permits.acquire().await) };
+        let Some(_permit) = future::or(permit, becomes_urgent).await else {
+            let removed = self.retry_while_full(async || env.remove_file(path).await).await;
+            return none_if_missing(removed).map(drop);
+        };
         // The content stays allocated while the file is open.
         let file = env.open(path, OpenMode::ReadWrite).await;
         none_if_missing(self.retry_while_full(async || env.remove_file(path).await).await)?;

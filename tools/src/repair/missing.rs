@@ -1,0 +1,61 @@
+//! Gives up partitions whose directory or segments are missing. Each starts again without records, at the offset that it had reached.
+
+use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Write};
+use std::path::Path;
+
+use millrace_engine::log::file_names::{FileKind, LogFileName};
+use millrace_engine::log::missing_partitions::MissingPartition;
+use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
+use millrace_engine::types::Generation;
+
+use super::Summary;
+use crate::directory::{LogDirectory, with_path};
+
+/// Reports the missing partitions, each as one corrupt range. If the loss is accepted, creates them again.
+pub(super) fn repair_missing(
+    dir: &LogDirectory,
+    is_accepted: bool,
+    out: &mut dyn Write,
+) -> io::Result<Summary> {
+    let mut summary = Summary::default();
+    for missing in dir.missing_partitions()? {
+        let (name, end) = (missing.directory_name(), missing.end_offset);
+        writeln!(out, "{name}: the log is missing; it had reached offset {end} at least")?;
+        summary.corrupt_ranges += 1;
+        let path = dir.path.join(&name);
+        if !is_accepted {
+            continue;
+        }
+        if dir.partitions.iter().any(|files| files.path == path && !files.segments.is_empty()) {
+            let text =
+                "not repaired: its directory has the records of another topic. Move it away first";
+            writeln!(out, "{name}: {text}")?;
+            continue;
+        }
+        create_empty_log(&path, &missing).map_err(|error| with_path(&path, &error))?;
+        File::open(&dir.path)?.sync_all()?;
+        writeln!(out, "{name}: created an empty log that continues at offset {end}")?;
+        summary.repaired_ranges += 1;
+    }
+    Ok(summary)
+}
+
+/// The segment comes first, because its name holds the offset: without it, the new generation would start at 0.
+fn create_empty_log(path: &Path, missing: &MissingPartition) -> io::Result<()> {
+    fs::create_dir_all(path)?;
+    let segment = LogFileName::live(missing.end_offset, FileKind::Log);
+    File::create(path.join(segment.to_string()))?.sync_all()?;
+    File::open(path)?.sync_all()?;
+    // Redo records and checkpoints of the lost log do not apply to another generation. 0 is that of Kafka's logs.
+    let random = RandomState::new().hash_one(missing.log.generation) >> 32;
+    let generation = Generation::try_from(random).unwrap_or_default() | 1;
+    let metadata = PartitionMetadata::new(missing.log.partition.topic_id, generation);
+    let temporary = path.join(format!("{PARTITION_METADATA}.tmp"));
+    let mut file = File::create(&temporary)?;
+    file.write_all(metadata.to_text().as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&temporary, path.join(PARTITION_METADATA))?;
+    File::open(path)?.sync_all()
+}

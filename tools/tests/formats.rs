@@ -7,6 +7,7 @@ use millrace_engine::limits::{
     BLOCK_BYTES, IDLE_MS, INDEX_INTERVAL_BYTES_MIN, OUT_OF_LINE_BYTES_MIN, WAL_FILE_BYTES,
 };
 use millrace_engine::log::index::{IndexRules, OFFSET_ENTRY_BYTES, SegmentIndex, TIME_ENTRY_BYTES};
+use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::{BatchMetadata, ProducerSnapshotEntry};
 use millrace_engine::partition::segment_checkpoint;
@@ -66,6 +67,22 @@ fn check_fields(table: &[Row], bytes: &[u8], of: impl Fn(&str) -> Option<Vec<u8>
         assert_eq!(expected.len(), *size, "size of {field}");
         assert_eq!(&bytes[*at..end], expected, "{field} at {at}");
     }
+}
+
+#[test]
+fn transaction_index_entry() {
+    let entry = AbortedTransaction {
+        producer_id: 7,
+        first_offset: 8,
+        last_offset: 9,
+        last_stable_offset: 10,
+    };
+    let bytes = AbortedTransaction::encode_index(&[entry]);
+    check_fields(&table("entry version", 0), &bytes, |field| {
+        let fields = ["producer id", "first offset", "last offset", "last stable offset"];
+        let value = (7_i64..).zip(fields).find(|(_, name)| *name == field);
+        Some(value.map_or(vec![0, 0], |(value, _)| value.to_be_bytes().to_vec()))
+    });
 }
 
 #[test]

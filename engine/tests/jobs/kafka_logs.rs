@@ -273,3 +273,38 @@ fn raised_offset_between_gaps_loses_only_its_batch() {
     };
     sim.run(test).expect("ends");
 }
+
+#[test]
+fn segment_whose_offsets_overflow_its_index_is_served() {
+    const FAR: Offset = 5_000_000_000;
+    let sim = Sim::new(7);
+    let env = sim.env(0);
+    let test = async move {
+        let segments = [(0, &batches(&[0, FAR, FAR + 1])[..]), (FAR + 2, &batches(&[FAR + 2]))];
+        install(&env, KAFKA, &segments).await;
+        for _ in 0..2 {
+            let found = first_offsets(&env, &[0, 1, FAR + 1, FAR + 2]).await;
+            assert_eq!(found, [0, FAR, FAR + 1, FAR + 2].map(Some));
+        }
+    };
+    sim.run(test).expect("ends");
+}
+
+/// Older versions of Kafka made one entry for all batches of an append: the position of the first, and the offset of the last.
+#[test]
+fn index_entry_for_several_batches_is_valid_in_the_active_segment() {
+    let sim = Sim::new(8);
+    let env = sim.env(0);
+    let test = async move {
+        install(&env, KAFKA, &[(0, &batches(&[0, 1, 2, 3, 4]))]).await;
+        start(&env, false).await.stop_cleanly().await;
+        let entry = [3, batches(&[0]).len() as u32].map(u32::to_be_bytes).concat();
+        put(&env, &log_name(0).replace(".log", ".index"), &entry).await;
+        let shard = start(&env, true).await;
+        assert_eq!(shard.partition.active().index.offset_bytes(), entry);
+        for offset in (0..5).rev() {
+            assert_eq!(fetch(&shard, offset, 1).await, Some(batches(&[offset])));
+        }
+    };
+    sim.run(test).expect("ends");
+}

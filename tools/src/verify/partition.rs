@@ -71,9 +71,14 @@ pub(super) fn check(
     let gaps_end = gaps_end(context.image, files);
     let mut follows_gaps = false;
     for (i, &base) in bases.iter().enumerate() {
-        let is_last = i + 1 == bases.len();
-        let segment =
-            check_segment(files, (base, is_last), (gaps_end, &mut transactions), context, report)?;
+        let next_base = bases.get(i + 1).copied();
+        let segment = check_segment(
+            files,
+            (base, next_base),
+            (gaps_end, &mut transactions),
+            context,
+            report,
+        )?;
         check_transactions(files, &segment, context, &mut transactions, report)?;
         let gap = expected.filter(|expected| {
             base < *expected || base > *expected && base > gaps_end && !follows_gaps
@@ -129,11 +134,12 @@ pub(super) fn check(
 
 fn check_segment(
     files: &PartitionFiles,
-    (base, is_last): (Offset, bool),
+    (base, next_base): (Offset, Option<Offset>),
     (gaps_end, transactions): (Offset, &mut TransactionCheck),
     context: &Context<'_>,
     report: &mut Report<'_>,
 ) -> io::Result<Segment> {
+    let is_last = next_base.is_none();
     let path = files.file_path(base, FileKind::Log);
     let offsets = fs::read(files.file_path(base, FileKind::OffsetIndex)).ok();
     let times = fs::read(files.file_path(base, FileKind::TimeIndex)).ok();
@@ -176,13 +182,10 @@ fn check_segment(
             unreadable = find_unreadable_record(&batch);
         }
     })?;
-    // The next segment confirms the last batch of the others.
-    let is_gap_valid = match end.stop_reason {
-        StopReason::BadOffset { .. } => false,
-        _ => {
-            !is_last || end.next_offset <= gaps_end.max(context.recovery_point.unwrap_or_default())
-        }
-    };
+    let confirmed_end =
+        next_base.unwrap_or(gaps_end.max(context.recovery_point.unwrap_or_default()));
+    let is_gap_valid = end.next_offset <= confirmed_end
+        && !matches!(end.stop_reason, StopReason::BadOffset { .. });
     has_offset_gaps |= gap.is_some() && is_gap_valid;
     let mut segment =
         Segment { base, is_last, batches, epochs, has_offset_gaps, end, corruption: None };

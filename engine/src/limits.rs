@@ -15,7 +15,7 @@ pub const CHUNK_BYTES: usize = bound(64 * 1024, 8 * 1024);
 /// write-ahead log.
 pub const NON_TEMPORAL_BYTES_MIN: usize = bound(8 * 1024, 1024);
 
-/// Largest record batch in bytes. `max.message.bytes` cannot be set higher.
+/// Largest record batch in bytes. A higher `max.message.bytes` has no effect.
 pub const BATCH_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// Largest decompressed size of a batch in bytes. A little more than the largest uncompressed batch.

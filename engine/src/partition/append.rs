@@ -7,7 +7,9 @@ use bytes::Bytes;
 use super::Partition;
 use super::producer_snapshot;
 use super::producers::{Origin, ProducerError, SequenceCheck};
-use crate::limits::{ABORTED_TRANSACTIONS_MAX, DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN};
+use crate::limits::{
+    ABORTED_TRANSACTIONS_MAX, BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN,
+};
 use crate::log::index::IndexRules;
 use crate::log::segment::OpenSegment;
 use crate::log::tail::BatchPosition;
@@ -74,7 +76,10 @@ pub fn produce_rules(
     zstd_allowed: bool,
 ) -> ProduceRules {
     ProduceRules {
-        batch_bytes_max: usize::try_from(config.max_message_bytes).unwrap_or_default(),
+        // A larger batch could not be read again.
+        batch_bytes_max: usize::try_from(config.max_message_bytes)
+            .unwrap_or_default()
+            .min(BATCH_BYTES_MAX),
         timestamp_type: config.message_timestamp_type,
         timestamp_before_max_ms: config.message_timestamp_before_max_ms,
         timestamp_after_max_ms: config.message_timestamp_after_max_ms,

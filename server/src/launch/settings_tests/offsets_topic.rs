@@ -1,7 +1,10 @@
 //! Groups while the partitions and the settings of `__consumer_offsets` change.
 
 use millrace_engine::io::sim::Sim;
+use millrace_engine::limits::BATCH_BYTES_MAX;
 use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
+use millrace_engine::partition::append::produce_rules;
+use millrace_engine::topic_config::TopicConfig;
 
 use super::{Client, run};
 use crate::protocol::ErrorCode;
@@ -79,4 +82,10 @@ fn the_size_of_an_assignment_is_limited_by_max_message_bytes() {
         client.send(&m::AlterConfigsRequest { resources: vec![topic], validate_only: false }).await;
         assert_eq!(sync(&client).await, ErrorCode::None);
     });
+}
+
+#[test]
+fn max_message_bytes_is_limited_to_batches_that_can_be_read_again() {
+    let config = TopicConfig { max_message_bytes: i32::MAX, ..TopicConfig::default() };
+    assert_eq!(produce_rules(&config, true, true).batch_bytes_max, BATCH_BYTES_MAX);
 }

@@ -1,6 +1,6 @@
 //! Calls whose items complete one by one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::call::{
     Append, Appended, DeleteRecords, EpochEnd, FindEpochEnds, GetPartitionSizes, GetProducers,
@@ -13,7 +13,7 @@ use crate::partition::AppendError;
 use crate::types::Offset;
 
 /// The place of an item's result: the number of its call and the index in it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallItem {
     /// Number of the call, see [`PendingCalls::next`].
     pub call: u64,
@@ -47,6 +47,8 @@ pub type PendingReads = PendingCalls<Read, Result<ReadPart, ReadError>, Vec<Pend
 pub struct PendingQueries {
     /// Offset lookups.
     pub offsets: PendingCalls<ListOffsets, Result<OffsetAndTimestamp, ReadError>>,
+    /// Those of them that began while the high watermark lagged. If they find nothing, the record may still be committed.
+    pub inconclusive_searches: BTreeSet<CallItem>,
     /// Lookups of the ends of leader epochs.
     pub epoch_ends: PendingCalls<FindEpochEnds, Result<EpochEnd, ReadError>>,
     /// Deletions of records, which return the new log start offset.

@@ -5,10 +5,11 @@ use millrace_engine::metadata::record;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::RecoveredState;
 use millrace_engine::shard::call::{
-    AwaitFollowed, GetStats, Isolation, Read, ReadError, ReadItem, Reader, Reply,
+    AwaitFollowed, GetStats, Isolation, ListOffsets, OffsetAndTimestamp, OffsetQuery, OffsetSpec,
+    Read, ReadError, ReadItem, Reader, Reply,
 };
 use millrace_engine::shard::event::{CheckpointFile, Event};
-use millrace_engine::types::{NodeId, Uuid};
+use millrace_engine::types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use crate::shard::harness::{TestShard, io_error, partition, partition_record, topic_record};
 
@@ -135,5 +136,86 @@ fn restarted_broker_loads_no_coordinator_before_it_has_registered_again() {
     for leader_epoch in [2, 3] {
         shard.apply_metadata(metadata(8, leader_epoch));
         assert_eq!(shard.pending_reads.len(), 1);
+    }
+}
+
+/// A shard with one committed and one uncommitted record of epoch 0, after an election. Broker 2 is in sync but never fetches.
+fn after_election(leader: NodeId) -> TestShard {
+    let mut shard = TestShard::new(1);
+    let elect = |shard: &mut TestShard, leader, leader_epoch| {
+        let replicated = record::Partition {
+            partition_id: 0,
+            topic_id: partition(0).topic_id,
+            replicas: vec![1, 2],
+            directories: vec![Uuid(9); 2],
+            isr: vec![1, 2],
+            leader,
+            leader_epoch,
+            partition_epoch: leader_epoch + 1,
+            ..record::Partition::default()
+        };
+        shard.apply_metadata([topic_record(), replicated.into()]);
+    };
+    shard.append(1, 1, &[(0, 10)]);
+    shard.commit_all(2);
+    elect(&mut shard, 1, 0);
+    shard.append(3, 2, &[(0, 10)]);
+    shard.commit_all(4);
+    elect(&mut shard, leader, 1);
+    shard
+}
+
+fn look_up(
+    shard: &mut TestShard,
+    spec: OffsetSpec,
+    isolation: Isolation,
+    leader_epoch: LeaderEpoch,
+) {
+    let query = OffsetQuery { partition: partition(0), spec, leader_epoch, isolation };
+    shard.call(5, 10, ListOffsets(vec![query]));
+}
+
+fn found_offset(shard: &mut TestShard) -> Result<Offset, ReadError> {
+    match shard.replies.remove(&10) {
+        Some(Reply::ListOffsets(results)) => results[0].map(|found| found.offset),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn lagging_leader_finds_committed_records_by_time() {
+    let mut shard = after_election(1);
+    let first = OffsetAndTimestamp { offset: 0, timestamp: 0, leader_epoch: 0 };
+    for (query, found, expected) in
+        [(0, Some(first), Ok(0)), (1, None, Err(ReadError::NotAvailable))]
+    {
+        look_up(&mut shard, OffsetSpec::AtTime(0), Isolation::Uncommitted, 1);
+        shard.event(6, Event::SearchDone { query, slot: 0, result: Ok(found) });
+        assert_eq!(found_offset(&mut shard), expected);
+    }
+    for (spec, isolation, expected) in [
+        (OffsetSpec::AtTime(i64::MAX), Isolation::Uncommitted, Err(ReadError::NotAvailable)),
+        (OffsetSpec::Latest, Isolation::Committed, Err(ReadError::NotAvailable)),
+        (OffsetSpec::Earliest, Isolation::Uncommitted, Ok(0)),
+        (OffsetSpec::AtTime(i64::MAX), Isolation::LogEnd, Ok(-1)),
+        (OffsetSpec::Latest, Isolation::LogEnd, Ok(2)),
+    ] {
+        look_up(&mut shard, spec, isolation, 1);
+        assert_eq!(found_offset(&mut shard), expected, "{spec:?} {isolation:?}");
+    }
+}
+
+#[test]
+fn follower_reports_its_log_end_and_outdated_epochs() {
+    let mut shard = after_election(2);
+    for (isolation, epoch, expected) in [
+        (Isolation::LogEnd, -1, Ok(2)),
+        (Isolation::LogEnd, 0, Err(ReadError::FencedEpoch)),
+        (Isolation::Uncommitted, 0, Err(ReadError::FencedEpoch)),
+        (Isolation::Uncommitted, 1, Err(ReadError::NotLeader)),
+        (Isolation::Uncommitted, 2, Err(ReadError::UnknownEpoch)),
+    ] {
+        look_up(&mut shard, OffsetSpec::Latest, isolation, epoch);
+        assert_eq!(found_offset(&mut shard), expected, "{isolation:?} in epoch {epoch}");
     }
 }

@@ -174,7 +174,12 @@ fn readable_partitions<E: Env>(
             is_here.then_some(id).ok_or(ErrorCode::NotLeaderOrFollower)
         });
         match target {
-            Err(error) => responses[index] = Some(partition_error(wanted.partition, error)),
+            Err(error) => {
+                // In Kafka, the list is null only if the broker has tried to read.
+                let aborted_transactions = (error != ErrorCode::NotLeaderOrFollower).then(Vec::new);
+                let failed = partition_error(wanted.partition, error);
+                responses[index] = Some(FetchResponsePartition { aborted_transactions, ..failed });
+            }
             Ok(partition) => {
                 let item = ReadItem {
                     partition,

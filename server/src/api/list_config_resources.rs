@@ -44,7 +44,7 @@ pub(super) async fn handle<E: Env>(
         let names: Vec<Str> = match kind {
             ResourceKind::TOPIC => image.topics.iter().map(|topic| (&*topic.name).into()).collect(),
             ResourceKind::BROKER | ResourceKind::BROKER_LOGGER => {
-                image.cluster.active_brokers().map(|broker| broker.id.to_string().into()).collect()
+                image.cluster.brokers.values().map(|broker| broker.id.to_string().into()).collect()
             }
             _ => Vec::new(),
         };

@@ -13,7 +13,7 @@ use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{
     Isolation, ListOffsets, OffsetAndTimestamp, OffsetQuery, OffsetSpec, ReadError,
 };
-use millrace_engine::types::TopicPartition;
+use millrace_engine::types::{NodeId, TopicPartition};
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
@@ -23,6 +23,10 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsResponse,
     ListOffsetsResponsePartition, ListOffsetsResponseTopic,
 };
+
+const CONSUMER: NodeId = -1;
+/// The replica id of tools that inspect any replica.
+const DEBUGGER: NodeId = -2;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -45,13 +49,38 @@ fn offset_spec(timestamp: i64, version: i16) -> Result<Option<OffsetSpec>, Error
     }
 }
 
+/// A query for a shard, and what becomes of its result.
+struct Lookup {
+    /// The indexes of the topic and the partition in the response.
+    place: (usize, usize),
+    query: OffsetQuery,
+    /// Whether the offset is in tiered storage. The query then only checks the replica and the leader epoch.
+    is_tiered: bool,
+    /// Whether this broker leads the partition, or the client accepts any replica.
+    may_answer: bool,
+}
+
+impl Lookup {
+    fn answer(
+        &self,
+        result: Result<OffsetAndTimestamp, ReadError>,
+    ) -> Result<OffsetAndTimestamp, ReadError> {
+        let found = result?;
+        if !self.may_answer {
+            return Err(ReadError::NotLeader);
+        }
+        let nothing = OffsetAndTimestamp { offset: -1, timestamp: -1, leader_epoch: -1 };
+        Ok(if self.is_tiered { nothing } else { found })
+    }
+}
+
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let isolation = match request.isolation_level {
-        _ if request.replica_id >= 0 => Isolation::LogEnd,
+        _ if request.replica_id != CONSUMER => Isolation::LogEnd,
         1 => Isolation::Committed,
         _ => Isolation::Uncommitted,
     };
@@ -71,8 +100,11 @@ pub(super) async fn handle<E: Env>(
                 Ok(()) if duplicates.contains(&key) => Err(ErrorCode::InvalidRequest),
                 Ok(()) => offset_query(context.version(), isolation, known, requested),
             };
-            if let Ok(Some(query)) = query {
-                queries.push(((topic_index, index), query.partition, query));
+            if let Ok((query, is_tiered)) = query {
+                let partition = known.and_then(|known| known.partition(requested.partition_index));
+                let may_answer = request.replica_id == DEBUGGER
+                    || partition.is_some_and(|partition| partition.leader == broker.node_id());
+                queries.push(Lookup { place: (topic_index, index), query, is_tiered, may_answer });
             }
             partitions.push(ListOffsetsResponsePartition {
                 partition_index: requested.partition_index,
@@ -83,10 +115,11 @@ pub(super) async fn handle<E: Env>(
         let name = topic.name.clone();
         response.topics.push(ListOffsetsResponseTopic { name, partitions });
     }
-    let items = queries.iter().map(|(_, partition, query)| (*partition, *query));
+    let items = queries.iter().map(|lookup| (lookup.query.partition, lookup.query));
     let results = Scatter::begin(&broker.client, items, ListOffsets).gather().await;
-    for (((topic, partition), ..), result) in queries.iter().zip(results) {
-        response.topics[*topic].partitions[*partition].set(result, context.version());
+    for (lookup, result) in queries.iter().zip(results) {
+        let (topic, partition) = lookup.place;
+        response.topics[topic].partitions[partition].set(lookup.answer(result), context.version());
     }
     response
 }
@@ -101,23 +134,24 @@ fn duplicate_partitions(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {
     partitions.filter(|partition| !seen.insert(*partition)).collect()
 }
 
-/// The query for the shard that owns the partition, or `None` if the response is known to be -1.
+/// The query for the shard that owns the partition, and whether the offset is in tiered storage.
 fn offset_query(
     version: i16,
     isolation: Isolation,
     topic: Option<&TopicImage>,
     requested: &ListOffsetsRequestPartition,
-) -> Result<Option<OffsetQuery>, ErrorCode> {
+) -> Result<(OffsetQuery, bool), ErrorCode> {
     let spec = offset_spec(requested.timestamp, version)?;
     let partition = requested.partition_index;
     let topic = topic.filter(|topic| topic.partition(partition).is_some());
     let topic_id = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
-    Ok(spec.map(|spec| OffsetQuery {
+    let query = OffsetQuery {
         partition: TopicPartition { topic_id, partition },
-        spec,
+        spec: spec.unwrap_or(OffsetSpec::Earliest),
         leader_epoch: requested.current_leader_epoch,
         isolation,
-    }))
+    };
+    Ok((query, spec.is_none()))
 }
 
 impl ListOffsetsResponsePartition {

@@ -82,7 +82,12 @@ pub(super) async fn handle<E: Env>(
         RequestedTopics::Invalid => invalid_request(&request),
     };
     if request.include_topic_authorized_operations {
-        for topic in topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::None.code()) {
+        // Like in Kafka, a client also learns what it may do with a topic that does not exist.
+        let is_visible = |topic: &&mut MetadataResponseTopic| {
+            topic.name.as_deref().is_some_and(|name| builder.authorize(name).is_ok())
+                && topic.error_code != ErrorCode::InvalidRequest.code()
+        };
+        for topic in topics.iter_mut().filter(is_visible) {
             let resource = Resource::Topic(topic.name.as_deref().unwrap_or_default());
             topic.topic_authorized_operations = broker.authorized_operations(context, resource);
         }
@@ -218,15 +223,26 @@ impl<E: Env> ResponseBuilder<'_, E> {
             (Some(_), None) if self.context.version() >= 6 => ErrorCode::ListenerNotFound,
             _ => ErrorCode::LeaderNotAvailable,
         };
+        let replica_nodes = self.listed_replicas(&partition.replicas);
+        let lacks_replicas = error.is_none() && replica_nodes.len() < partition.replicas.len();
         MetadataResponsePartition {
-            error_code: error.code(),
+            error_code: if lacks_replicas { ErrorCode::ReplicaNotAvailable } else { error }.code(),
             partition_index: partition.index,
             leader_id: if error.is_none() { partition.leader } else { NO_LEADER },
             leader_epoch: partition.leader_epoch,
-            replica_nodes: partition.replicas.clone(),
-            isr_nodes: partition.isr.clone(),
+            replica_nodes,
+            isr_nodes: self.listed_replicas(&partition.isr),
             offline_replicas: offline_replicas(self.image, partition),
         }
+    }
+
+    /// Clients that use version 0 expect every replica among the brokers of the response.
+    fn listed_replicas(&self, replicas: &[NodeId]) -> Vec<NodeId> {
+        let is_listed = |id: &NodeId| {
+            let broker = self.image.cluster.broker(*id).filter(|broker| !broker.fenced);
+            broker.is_some_and(|broker| self.broker.endpoint(broker, &self.context.peer).is_some())
+        };
+        replicas.iter().copied().filter(|id| self.context.version() > 0 || is_listed(id)).collect()
     }
 }
 

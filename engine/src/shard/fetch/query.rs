@@ -1,5 +1,6 @@
 //! Queries about partitions that are not reads of their records.
 
+use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::find::OffsetLookup;
 use crate::partition::producers::ProducerState;
@@ -13,10 +14,23 @@ use crate::shard::event::{Effect, Job, StorageError};
 use crate::shard::opening::QueuedItem;
 use crate::shard::pending::{CallItem, PendingCalls, PendingQueries};
 use crate::typed_call::TypedCall;
-use crate::types::{Offset, TopicPartition};
+use crate::types::{LeaderEpoch, Offset, TopicPartition};
 
-const NOT_FOUND: OffsetAndTimestamp =
-    OffsetAndTimestamp { offset: -1, timestamp: -1, leader_epoch: -1 };
+/// The result of a search by time without a match. `is_lagging` means that committed records may not have been visible.
+fn not_found(is_lagging: bool) -> Result<OffsetAndTimestamp, ReadError> {
+    let nothing = OffsetAndTimestamp { offset: -1, timestamp: -1, leader_epoch: -1 };
+    if is_lagging { Err(ReadError::NotAvailable) } else { Ok(nothing) }
+}
+
+/// As in Kafka, a follower first tells the caller whose metadata are outdated, and only then that it is not the leader.
+fn check_epoch_and_role<W>(
+    partition: &Partition<W>,
+    epoch: LeaderEpoch,
+    needs_leader: bool,
+) -> Result<(), ReadError> {
+    partition.check_reader(epoch, Isolation::Uncommitted)?;
+    if needs_leader { partition.check_leader(epoch) } else { Ok(()) }
+}
 
 /// How the queries `Q` of a call `C` are run. Each of them is about one partition and has a result `R`.
 pub(in crate::shard) struct QueryKind<C, Q, R> {
@@ -130,32 +144,39 @@ impl Shard {
 
     /// None means that the offset is being searched for on disk.
     fn find_offset(
-        &self,
+        &mut self,
         query: &OffsetQuery,
         place: CallItem,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<OffsetAndTimestamp>, ReadError> {
         let partition =
             self.partition(query.partition).ok_or(self.unavailable_reason(query.partition))?;
-        partition.check_leader(query.leader_epoch)?;
-        if query.isolation != Isolation::LogEnd
-            && query.spec != OffsetSpec::Earliest
-            && !partition.knows_high_watermark()
-        {
-            return Err(ReadError::NotAvailable);
-        }
+        // Every replica reports the offsets of its own log, but only the leader knows which are committed.
+        let is_for_consumer = query.isolation != Isolation::LogEnd;
+        check_epoch_and_role(partition, query.leader_epoch, is_for_consumer)?;
+        // Records below a lagging high watermark are committed. Any other answer could appear to move back (KIP-207).
+        let is_lagging = is_for_consumer && !partition.knows_high_watermark();
         match partition.find_offset(query.spec, query.isolation) {
+            OffsetLookup::Known(_) if is_lagging && query.spec != OffsetSpec::Earliest => {
+                Err(ReadError::NotAvailable)
+            }
+            OffsetLookup::Known(found) if query.spec == OffsetSpec::Latest => {
+                Ok(Some(OffsetAndTimestamp { leader_epoch: partition.leader_epoch, ..found }))
+            }
             OffsetLookup::Known(found) => Ok(Some(found)),
             OffsetLookup::Search { on_disk, in_memory, .. }
                 if on_disk.is_empty() && in_memory.is_empty() =>
             {
-                Ok(Some(NOT_FOUND))
+                not_found(is_lagging).map(Some)
             }
             OffsetLookup::Search { on_disk, in_memory, target } => {
                 let dir = partition.dir.clone();
                 let CallItem { call: query, slot } = place;
                 let job = Job::Search { query, slot, dir, on_disk, in_memory, target };
                 effects.push(Effect::Run(job));
+                if is_lagging {
+                    self.queries.inconclusive_searches.insert(place);
+                }
                 Ok(None)
             }
         }
@@ -167,8 +188,9 @@ impl Shard {
         result: Result<Option<OffsetAndTimestamp>, StorageError>,
         effects: &mut Vec<Effect>,
     ) {
+        let was_lagging = self.queries.inconclusive_searches.remove(&place);
         let found = match result {
-            Ok(found) => Ok(found.unwrap_or(NOT_FOUND)),
+            Ok(found) => found.map_or_else(|| not_found(was_lagging), Ok),
             Err(failure) => Err(self.on_read_error(&failure, effects)),
         };
         self.complete_query(place, found, &OFFSETS, effects);
@@ -177,7 +199,7 @@ impl Shard {
     fn epoch_end(&self, query: &EpochQuery) -> Result<EpochEnd, ReadError> {
         let partition =
             self.partition(query.partition).ok_or(self.unavailable_reason(query.partition))?;
-        partition.check_leader(query.current_epoch)?;
+        check_epoch_and_role(partition, query.current_epoch, true)?;
         let end = partition.epoch_end(query.epoch);
         // The epoch may have ended in the lost records.
         if partition.unrecoverable_tail.is_some() && end.end_offset >= partition.offsets.log_end() {

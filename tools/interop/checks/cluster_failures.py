@@ -1,28 +1,41 @@
 """Failures of a cluster under load: processes, disks and links.
 
-They happen in random order. `INTEROP_CLUSTER_ROUNDS` sets their number. By default, there are six that are always the same.
+They happen in random order. `INTEROP_CLUSTER_ROUNDS` sets their number. By default, each kind happens once.
 """
 
 import json
 import os
 import random
 import shutil
+import subprocess
 import time
 
+import provision
 from check import FRESH, Failed, check, expect
 from client import tools
 from cluster import Cluster
 from loop_disk import LoopDisk
 from network import Network
+
 from . import confluent
-from .cluster import NEEDS, ROUNDS, SESSION_MS, SETTINGS, TOPIC, Load, compare_replicas, elect_preferred, partitions, wait_in_sync
+from .cluster import (
+    NEEDS,
+    ROUNDS,
+    SESSION_MS,
+    SETTINGS,
+    TOPIC,
+    Load,
+    compare_replicas,
+    elect_preferred,
+    partitions,
+    wait_in_sync,
+)
 
 REASSIGN = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
-FAILURES = ROUNDS or 6
-# A short run always has the same failures, so that its result depends on the broker and not on luck.
-SHORT_RUN_SEED = 182_912
 # Longer than the session of a broker, so that others take over.
 HANG_SECONDS = 20 if ROUNDS else SESSION_MS / 1000 + 1
+# The longest that a link stays cut if no session has to expire.
+EXTRA_SECONDS = HANG_SECONDS if ROUNDS else 2
 # A broker that has lost its disk copies everything that was written since the start.
 RECOVERY_SECONDS = 300 if ROUNDS else 150
 
@@ -32,7 +45,7 @@ class Failures:
 
     def __init__(self, context, cluster, load, disk, rng):
         self.context, self.cluster, self.load, self.disk, self.rng = context, cluster, load, disk, rng
-        self.began = time.monotonic()
+        self.began, self.happened = time.monotonic(), set()
 
     def log(self, text):
         """Writes to the history of this run, which helps to understand a failure."""
@@ -67,7 +80,8 @@ class Failures:
         """Leaves no space for another segment, until the writes of broker 1 fail and others have taken over."""
         with self.disk.filled():
             self.log("the disk of broker 1 is full")
-            time.sleep(2 * HANG_SECONDS)
+            confluent.until(lambda: all(1 not in each.isrs for topic, each in partitions(self.context) if topic == TOPIC),
+                            "broker 1 stays in sync although its disk is full", 120)
             self.expect_progress("others lead the partitions of broker 1")
 
     def freeze_broker(self):
@@ -105,7 +119,7 @@ class Failures:
         one, other = self.rng.sample(list(self.cluster.brokers.values()), 2)
         how = self.cut(one.host, [other.host])
         self.expect_progress(f"link from broker {one.id} to broker {other.id}: {how}")
-        time.sleep(self.rng.uniform(0, HANG_SECONDS))
+        time.sleep(self.rng.uniform(0, EXTRA_SECONDS))
         self.cluster.network.mend()
 
     def cut_from_controller(self):
@@ -138,7 +152,7 @@ class Failures:
         broker = self.leader()
         how = self.cut(broker.host, [self.cluster.network.CLIENTS])
         self.log(f"links from broker {broker.id} to the clients: {how}")
-        time.sleep(self.rng.uniform(1, HANG_SECONDS))
+        time.sleep(self.rng.uniform(1, EXTRA_SECONDS))
         self.cluster.network.mend()
         self.expect_progress("the clients reach the broker again")
 
@@ -177,24 +191,34 @@ class Failures:
             wait_in_sync(self.context, "afterwards", RECOVERY_SECONDS, answers=10)
         except Failed as error:
             raise Failed(f"failure {number}, {name}: {error}") from None
+        self.happened.add(failure)
 
     def run(self, count):
-        """Lets this many failures happen. Each kind happens once before any is repeated."""
+        """Lets this many failures happen, but at least one of each kind. Each kind happens once before any is repeated."""
         kinds = [self.kill_broker, self.lose_disk, self.fill_disk, self.freeze_broker, self.restart_broker, self.kill_controller,
                  self.cut_between_brokers, self.cut_from_controller, self.isolate_broker, self.isolate_controller,
                  self.cut_from_clients, self.move_partitions]
-        plan = []
+        plan, count = [], max(count, len(kinds))
         while len(plan) < count:
             plan += self.rng.sample(kinds, len(kinds))
         for number, failure in enumerate(plan[:count], 1):
             self.happen(number, failure)
+        expect(self.happened == set(kinds), f"failures that did not happen: {[kind.__name__ for kind in set(kinds) - self.happened]}")
+
+
+def default_seed():
+    """Each commit tests another order of the failures, and always the same one."""
+    if ROUNDS or not (provision.ROOT / ".git").exists():
+        return time.time_ns() % 1_000_000
+    commit = subprocess.run(["git", "rev-parse", "HEAD"], cwd=provision.ROOT, capture_output=True, text=True, check=False).stdout
+    return int(commit[:5] or "0", 16)
 
 
 def fail_and_compare(context, cluster, disk, seed):
     """Lets failures happen under load, and then verifies the records and compares the replicas."""
     load = Load(context, seed)
     load.expect_progress("start")
-    Failures(context, cluster, load, disk, random.Random(seed)).run(FAILURES)
+    Failures(context, cluster, load, disk, random.Random(seed)).run(ROUNDS)
     load.finish()
     wait_in_sync(context, "end")
     codes = cluster.stop()
@@ -203,9 +227,9 @@ def fail_and_compare(context, cluster, disk, seed):
 
 
 @check("cluster: nodes, disks and links fail under load; no acknowledged record is lost, and all replicas are identical",
-       needs=(*NEEDS, "loop", "network"), stage=FRESH, seconds=420 + 60 * ROUNDS, quick=False)
+       needs=(*NEEDS, "loop", "network"), stage=FRESH, seconds=600 + 60 * ROUNDS, quick=False)
 def failures(context):
-    seed = int(os.environ.get("MILLRACE_SEED", time.time_ns() % 1_000_000 if ROUNDS else SHORT_RUN_SEED))
+    seed = int(os.environ.get("MILLRACE_SEED", default_seed()))
     context.note(f"MILLRACE_SEED={seed}")
     cluster = context.broker = Cluster(context.work, context.target.name, overrides=SETTINGS, network=Network())
     with LoopDisk(context.work, "ext4", 1024 + 25 * ROUNDS) as disk:

@@ -186,6 +186,41 @@ const BEHAVIOUR: &str = "
   leader, and clients get `KAFKA_STORAGE_ERROR`.
 ";
 
+/// `tools/interop/differential/compare.py` reads this table from the manual.
+const RESPONSES: &str = "
+## Differences in responses
+
+A check sends requests of every API to clusters of Kafka and of millrace in several states, and compares whole responses
+([how](../tools/interop/README.md)). It accepts exactly the differences in this table. The requests have the names that the check gives them, and
+`*` stands for any text. Records are compared up to the end of their leader epoch, because a read from disk ends there.
+
+| APIs | requests | fields | difference and reason |
+|--|--|--|--|
+| `*` | `*` | `*ErrorMessage` | Error messages have their own wording. Clients act on the codes. |
+| `ApiVersions` | `*` | `ApiKeys[*]`, `SupportedFeatures*` | Unsupported APIs and features are not announced. The range of `metadata.version` ends at a higher level. |
+| `Fetch`, `ListOffsets` | `partition named twice` | `* again]` | Each entry of the request gets an answer. Kafka merges them. |
+| `Fetch`, `ListOffsets` | `undefined isolation level` | `*` | It counts as `read_uncommitted`. Kafka fails with `UNKNOWN_SERVER_ERROR`. |
+| `ListOffsets` | `earliest*, replica id -2` | `*LeaderEpoch` | A follower with an empty log returns the current leader epoch. Kafka returns -1, because it has no epoch with records. |
+| `Fetch` | `limit within a batch` | `*Records` | Only whole batches are returned. Clients discard the partial batch that Kafka adds. |
+| `Fetch` | `replica id -3` | `*` | It is served like a consumer. Kafka uses this id internally for moves between log directories, and returns uncommitted records. |
+| `Fetch` | `replica id 2`, `replica id 9*` | `*` | Followers need version 13 (Kafka 3.1), because their sessions use topic ids. They also get the leader's endpoint, and their offset is checked before their id. |
+| `Fetch` | `newer epoch`, `older epoch` | `*ErrorCode` | Before version 11, a follower returns `NOT_LEADER_OR_FOLLOWER` without checking the epoch. Clients retry after either error. |
+| `Produce` | `*` | `*LogStartOffset` | It is -1 after an error. Clients use it only after `UNKNOWN_PRODUCER_ID`, which is never returned. |
+| `Produce` | `timeout` | `*BaseOffset` | It is -1, because the records may never be committed. |
+| `Produce` | `repeated sequence` | `*LogAppendTimeMs` | It is -1 with `CreateTime`, as in the first response. Kafka returns the timestamp of the batch. |
+| `Produce` | `empty records`, `incomplete batch`, `two batches`, `undefined codec` | `*ErrorCode`, `*CurrentLeader*`, `NodeEndpoints*` | Only the leader validates batches. An undefined codec is `UNSUPPORTED_COMPRESSION_TYPE` instead of `UNKNOWN_SERVER_ERROR`. |
+| `Metadata` | `topic id and name` | `Brokers*`, `ClusterId`, `ControllerId` | The response to an invalid request still describes the cluster. |
+| `JoinGroup`, `SyncGroup`, `Heartbeat`, `LeaveGroup`, `OffsetDelete` | `empty id*`, `short session`, `long session` | `ErrorCode`, `MemberId` | Only the coordinator validates group ids and session timeouts. Other brokers return `NOT_COORDINATOR`. |
+| `DescribeGroups`, `DeleteGroups`, `OffsetCommit`, `OffsetDelete` | `group of the deleted topic*`, `old topic id*` | `*` | A group that never had members disappears with its last offset. Kafka keeps it until its next check for expired offsets. |
+| `DescribeConfigs` | `broker` | `*[listeners].Synonyms*`, `*[node.id].Synonyms*` | The defaults differ: the broker starts without settings, and listens on loopback. |
+| `DescribeConfigs` | `documentation` | `*Documentation` | The descriptions are those of [CONFIGURATION.md](CONFIGURATION.md). |
+| `DescribeConfigs`, `IncrementalAlterConfigs` | `logger`, `group`, `client metrics` | `*` | Loggers, groups and client metrics have no settings. |
+| `DescribeConfigs` | `all brokers` | `*[millrace.offsets.topic.partitions.*` | The cluster records the number of partitions by which groups are assigned to coordinators. |
+| `AlterConfigs`, `IncrementalAlterConfigs` | `null value`, `undefined type` | `*ErrorCode` | The controllers decide: a null value removes the setting, and an undefined type is `UNSUPPORTED_VERSION`. Kafka's brokers return `INVALID_REQUEST` first. |
+| `AlterClientQuotas`, `DescribeClientQuotas` | `set`, `remove`, `undefined entity` | `*ErrorCode`, `Entries` | There are no quotas. |
+| `FindCoordinator`, `InitProducerId`, `DescribeTransactions` | `transaction`, `share group`, `transactional producer`, `unknown id` | `*ErrorCode` | There are no coordinators of transactions and share groups, so the error is one that clients do not retry. |
+";
+
 /// Checked with the tools of Kafka 4.3.1.
 const TOOLS: &str = "
 ## Kafka's tools
@@ -218,6 +253,7 @@ pub fn markdown() -> String {
         }
     }
     text.push_str(BEHAVIOUR);
+    text.push_str(RESPONSES);
     text.push_str(TOOLS);
     text.push_str(MISSING_INTRODUCTION);
     for api in KAFKA.iter().filter(|api| served(api).is_none()) {

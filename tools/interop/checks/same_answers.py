@@ -1,0 +1,35 @@
+"""Brokers of millrace answer as those of Apache Kafka do, or the manual says why not."""
+
+import os
+
+import provision
+from check import FRESH, check, expect
+from differential import compare, states
+
+NEEDS = ("jars",)
+
+
+def expect_none(problems, context, answers):
+    compare.save(answers, context.work / "answers.json.xz")
+    expect(not problems, "\n".join(problems[:40]))
+    context.note(f"{len(answers)} responses")
+
+
+def millrace_answers(context):
+    answers = states.run(context.work, "millrace")
+    expect_none(compare.unexplained(compare.load(), answers), context, answers)
+
+
+def kafka_answers(context):
+    answers = states.run(context.work, "kafka")
+    if os.environ.get("INTEROP_RECORD"):
+        compare.save(answers)
+    expect_none(compare.describe(compare.differences(compare.load(), answers)), context, answers)
+
+
+# Controllers of other versions answer forwarded requests differently.
+if provision.CONTROLLER_JARS == provision.JARS:
+    check("differential: in every state of a cluster, millrace gives the answers recorded from Apache Kafka", needs=NEEDS, stage=FRESH,
+          seconds=600, targets=("millrace",), quick=False)(millrace_answers)
+    check("differential: Apache Kafka gives the recorded answers", needs=NEEDS, stage=FRESH, seconds=600, quick=False,
+          long=True)(kafka_answers)

@@ -220,15 +220,7 @@ pub async fn run_shard<E: Env>(
     let storage_for =
         |recovered: &RecoveredState| create_storage(&env, &settings, shard, recovered);
     if shard != 0 {
-        let Some((recovered, identity)) = wait_for_recovered_state(&client, &receivers).await
-        else {
-            return Ok(ShardShutdown::default());
-        };
-        client.set_log_dirs(identity.log_dirs.clone());
-        let storage = storage_for(&recovered);
-        let core = Shard::new(settings.shard_settings(shard), Arc::clone(env.pool()), recovered);
-        let driver = Driver::new(core, client.clone(), storage, receivers);
-        return Ok(driver.run(Some(Box::new(move |client| serve(client, identity)))).await);
+        return Ok(run_other_shard(client, receivers, &settings, serve).await);
     }
     let mut metadata_of_cluster = None;
     let identify = async |known: Option<String>, seen: &[LogDirContents]| {
@@ -299,6 +291,24 @@ pub async fn run_shard<E: Env>(
         }
     });
     Ok(driver.run(Some(Box::new(move |client| serve(client, identity)))).await)
+}
+
+/// Runs a shard other than shard 0, which sends it what was found on disk.
+async fn run_other_shard<E: Env>(
+    client: ShardClient<E>,
+    receivers: Vec<ShardQueueReceiver<Message>>,
+    settings: &EngineSettings,
+    serve: ShardServer<E>,
+) -> ShardShutdown {
+    let Some((recovered, identity)) = wait_for_recovered_state(&client, &receivers).await else {
+        return ShardShutdown::default();
+    };
+    client.set_log_dirs(identity.log_dirs.clone());
+    let (env, shard) = (client.env(), client.shard());
+    let storage = create_storage(env, settings, shard, &recovered);
+    let core = Shard::new(settings.shard_settings(shard), Arc::clone(env.pool()), recovered);
+    let driver = Driver::new(core, client, storage, receivers);
+    driver.run(Some(Box::new(move |client| serve(client, identity)))).await
 }
 
 fn create_storage<E: Env>(

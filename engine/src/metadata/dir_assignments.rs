@@ -234,7 +234,7 @@ impl DirAssignments {
         let recorded = of.partition.directory_on(self.node_id);
         let is_refused = support::topic_refusal(&image.configs, &of.topic.name).is_some();
         let wanted = if is_refused { DIRECTORY_LOST } else { actual };
-        // The report that brings a replica back elects nobody, because the controllers still judge by the earlier directory. The next does.
+        // The report that brings a replica back elects no leader, because the controllers still judge by the earlier directory. The next does.
         let broker = image.cluster.broker(self.node_id);
         let awaits_election = of.partition.leader == NO_LEADER
             && of.partition.isr.contains(&self.node_id)

@@ -1,4 +1,4 @@
-//! Where replicas are placed, and what the controllers are told.
+//! Where replicas are placed, and what the broker reports to the controllers.
 
 use super::*;
 use crate::metadata::features::METADATA_VERSION;

@@ -5,7 +5,7 @@
 //! | cause | at the start | while the broker runs |
 //! |---|---|---|
 //! | [`broker_refusal`] | it does not start | it stops |
-//! | [`access_refusal`] | it does not start | it serves nobody and is fenced, until the cause is gone |
+//! | [`access_refusal`] | it does not start | it serves no client and is fenced, until the cause is gone |
 //! | [`topic_refusal`] | it does not start on a replica that Kafka may have tiered | the replicas neither lead nor follow, until the cause is gone |
 
 pub mod table;

@@ -136,7 +136,7 @@ pub enum RequestError {
         /// Why encoding failed.
         cause: EncodeError,
     },
-    /// The broker serves nobody at present.
+    /// The broker serves no client at present.
     #[error("the cluster has ACLs, which this broker cannot enforce")]
     Suspended,
     /// A Produce request with `acks=0` failed. Closing the connection is the only way to report it.

@@ -174,7 +174,8 @@ impl<E: Env> Member<E> {
             settings.cluster.controllers.clone(),
             settings.node_id.to_string(),
             settings.cluster.session_timeout_ms / 2,
-        );
+        )
+        .with_timeouts(settings.cluster.controller_timeouts);
         Self {
             incarnation_id: incarnation_id.unwrap_or(Uuid::ZERO),
             client,
@@ -408,7 +409,7 @@ impl<E: Env> Member<E> {
             broker_id: self.settings.node_id,
             broker_epoch: self.client.broker_epoch(),
             current_metadata_offset: image.provenance.offset,
-            // Without a log directory, with a full disk, or while it serves nobody, others have to lead the partitions.
+            // Without a log directory, with a full disk, or while it serves no client, others have to lead the partitions.
             want_fence: !status.is_recovered
                 || (self.is_disk_full() || self.has_lost_log_dirs() || status.is_suspended)
                     && !status.wants_shutdown,

@@ -143,6 +143,7 @@ pub const ENGINE: &[Layer] = &[
             "memory",
             "metadata",
             "partition",
+            "record",
             "rpc",
             "shard",
             "signals",
@@ -181,7 +182,7 @@ pub const SERVER: &[Layer] = &[
     layer("repeated_warnings", &["limits"], &[]),
     layer("event", &[], &[]),
     layer("protocol", &[], &["codec", "types"]),
-    layer("config", &[], &["boot", "group", "limits", "metadata", "topic_config", "types"]),
+    layer("config", &["limits"], &["boot", "group", "limits", "metadata", "topic_config", "types"]),
     // Speaks Kafka's protocol to other nodes.
     layer(
         "cluster",
@@ -244,7 +245,7 @@ pub const SERVER: &[Layer] = &[
         &["boot", "group", "io", "shard", "types"],
     ),
     // Generates documents from tables in the code.
-    layer("document", &["api", "config", "protocol"], &["codec", "types"]),
+    layer("document", &["api", "config", "protocol"], &["codec", "metadata", "types"]),
     layer("cli", &["config"], &[]),
     layer("supervisor", &["config", "limits"], &["types"]),
     layer(
@@ -269,6 +270,7 @@ pub const SERVER: &[Layer] = &[
             "rpc",
             // Only for tests, which send requests to a simulated broker.
             "codec",
+            "partition",
             "record",
             "shard",
             "group",

@@ -12,6 +12,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("is_same_state", "tests and fuzz targets compare images of different positions"),
     ("markdown", "a test generates the reference pages"),
     ("read_ahead_hits", "its effect cannot be observed otherwise"),
+    ("replay_record", "it was released; tests use it to replay single records"),
     ("version_max", "the tests encode every version"),
 ];
 

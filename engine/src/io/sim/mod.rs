@@ -37,6 +37,7 @@ mod fault;
 mod hash;
 mod machine;
 mod namespace;
+mod oneshot;
 pub mod prng;
 mod socket;
 mod sparse_file;

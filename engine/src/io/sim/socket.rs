@@ -11,8 +11,8 @@ use std::task::{Poll, Waker};
 use bytes::{Bytes, BytesMut};
 
 use super::disk::os_error;
+use super::oneshot::Oneshot;
 use super::wire::{Delivery, Link, Wire};
-use super::world::Oneshot;
 use crate::io::network::{ListenSocket, SocketOptions, StreamSocket};
 
 /// A send completes when the peer has read all but this many bytes.
@@ -62,7 +62,8 @@ impl Interface {
             if delivery == Delivery::Lost {
                 return;
             }
-            let stream = self.wire.choose_listener(to).map(|backlog| backlog.add(&self, from));
+            let stream =
+                self.wire.choose_listener::<Backlog>(to).map(|backlog| backlog.add(&self, from));
             self.wire.send(link.reversed(), move |delivery| {
                 if delivery == Delivery::Arrived {
                     reply.set(stream.ok_or_else(|| os_error(libc::ECONNREFUSED)));
@@ -80,7 +81,7 @@ fn wake(waker: &Cell<Option<Waker>>) {
 }
 
 /// The connections that a listening socket has not accepted yet.
-pub(super) struct Backlog {
+struct Backlog {
     interface: Rc<Interface>,
     address: SocketAddr,
     streams: RefCell<VecDeque<SimStream>>,

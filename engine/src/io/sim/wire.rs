@@ -1,12 +1,12 @@
 //! The network between simulated machines. It delays packets, and links fail in one direction or both.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 
 use super::prng::Prng;
-use super::socket::Backlog;
 use crate::types::Nanos;
 
 /// The usual time that a packet takes is at most this. Nanoseconds.
@@ -56,7 +56,7 @@ pub struct Wire {
     /// By time of arrival, and in the order in which they were sent.
     in_flight: RefCell<BTreeMap<(Nanos, u64), (Link, Packet)>>,
     failed_links: RefCell<BTreeSet<Link>>,
-    listeners: RefCell<BTreeMap<SocketAddr, Vec<Weak<Backlog>>>>,
+    listeners: RefCell<BTreeMap<SocketAddr, Vec<Weak<dyn Any>>>>,
     chosen_ports: Cell<u16>,
 }
 
@@ -144,17 +144,18 @@ impl Wire {
         EPHEMERAL_PORT_MIN | chosen
     }
 
-    pub(super) fn add_listener(&self, address: SocketAddr, backlog: &Rc<Backlog>) {
-        self.listeners.borrow_mut().entry(address).or_default().push(Rc::downgrade(backlog));
+    pub(super) fn add_listener<L: Any>(&self, address: SocketAddr, listener: &Rc<L>) {
+        let listener: Weak<L> = Rc::downgrade(listener);
+        self.listeners.borrow_mut().entry(address).or_default().push(listener);
     }
 
     /// Chooses one of the sockets that listen on an address.
-    pub(super) fn choose_listener(&self, address: SocketAddr) -> Option<Rc<Backlog>> {
+    pub(super) fn choose_listener<L: Any>(&self, address: SocketAddr) -> Option<Rc<L>> {
         let mut listeners = self.listeners.borrow_mut();
         let open = listeners.get_mut(&address)?;
-        open.retain(|backlog| backlog.strong_count() > 0);
+        open.retain(|listener| listener.strong_count() > 0);
         let index = self.prng.borrow_mut().index(open.len().max(1));
-        open.get(index)?.upgrade()
+        open.get(index)?.upgrade()?.downcast().ok()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::shard::Shard;
 use crate::types::TopicPartition;
 
-/// Does not include the partitions of offline log directories, of which controllers and clients are told.
+/// Does not include the partitions of offline log directories, which the broker reports to controllers and clients.
 #[derive(Debug)]
 pub struct UnservedPartitions {
     /// Partitions of any shard whose records were missing at the start. They must not be created again.

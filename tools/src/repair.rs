@@ -2,16 +2,18 @@
 //! of these records, so that consumers can continue after them and no offset is assigned twice.
 //! This happens only if the loss is accepted, and every changed file is backed up.
 
+mod abort_markers;
 mod blocking_file;
 mod missing;
 
 use std::fs;
 use std::io::{self, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use abort_markers::AbortMarkers;
 use blocking_file::{BlockingFile, block_on};
 use millrace_engine::boot::lock::DirLock;
-use millrace_engine::log::corruption::CorruptRange;
 use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::partition::epochs::{self, LeaderEpochs};
@@ -147,13 +149,23 @@ fn rewrite_segment(files: &PartitionFiles, found: &SegmentReport) -> io::Result<
         let index = |position| usize::try_from(position).unwrap_or(usize::MAX);
         original.get(index(from)..index(to).min(original.len())).unwrap_or_default()
     };
+    let mut markers = AbortMarkers::read(files, found.base_offset)?;
     // A leftover may have another name, so it is not overwritten.
     remove_if_present(&temporary)?;
     let mut file = fs::File::create_new(&temporary)?;
     let mut from = 0;
     for range in &found.corrupt_ranges {
-        file.write_all(part(from, range.position))?;
-        file.write_all(&empty_batches(range, epochs.epoch_of(range.first_offset).unwrap_or(-1)))?;
+        let intact = part(from, range.position);
+        file.write_all(intact)?;
+        markers.replay(intact);
+        let epoch = epochs.epoch_of(range.first_offset).unwrap_or(-1);
+        let mut first = range.first_offset;
+        for (offset, marker) in markers.lost_in(range, epoch) {
+            file.write_all(&empty_batches(first..offset, epoch))?;
+            file.write_all(&marker)?;
+            first = offset + 1;
+        }
+        file.write_all(&empty_batches(first..range.next_offset, epoch))?;
         from = range.end_position;
     }
     file.write_all(part(from, found.content_end.max(from)))?;
@@ -187,12 +199,12 @@ fn unused_backup_path(path: &Path) -> PathBuf {
     (1..).map(named).find(|name| !name.exists()).unwrap_or_else(|| named(u32::MAX))
 }
 
-/// Builds batches without records that cover the offsets of a range, as compaction does.
-fn empty_batches(range: &CorruptRange, epoch: LeaderEpoch) -> Vec<u8> {
+/// Builds batches without records that cover these offsets, as compaction does.
+fn empty_batches(offsets: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let mut first = range.first_offset;
-    while first < range.next_offset {
-        let delta = i32::try_from(range.next_offset - 1 - first).unwrap_or(i32::MAX);
+    let mut first = offsets.start;
+    while first < offsets.end {
+        let delta = i32::try_from(offsets.end - 1 - first).unwrap_or(i32::MAX);
         let mut header = BatchHeader {
             base_offset: first,
             batch_length: (HEADER_BYTES - PREFIX_BYTES) as i32,

@@ -1,4 +1,4 @@
-//! Tests of `verify` and `inspect` on transaction indexes.
+//! Tests of `verify`, `repair` and `inspect` on transaction indexes.
 
 use std::fs;
 
@@ -8,9 +8,10 @@ use millrace_engine::record::batch::stamp_leader;
 use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_tools::inspect::{Detail, inspect};
+use millrace_tools::repair::repair;
 use millrace_tools::verify::verify;
 
-use crate::test_log_dir::{SEGMENT_RECORDS, TestLogDir, segment_file_name};
+use crate::test_log_dir::{SEGMENT_RECORDS, TestLogDir, batch, segment_file_name};
 
 const BASE: i64 = 2 * SEGMENT_RECORDS;
 const ABORTED: AbortedTransaction = AbortedTransaction {
@@ -69,6 +70,28 @@ fn the_transaction_index_of_the_active_segment_is_not_checked_after_a_crash() {
     assert_eq!(problems(&log_dir).len(), 1);
     log_dir.remove_clean_shutdown_marker();
     assert_eq!(problems(&log_dir), [""; 0]);
+}
+
+#[test]
+fn repair_restores_an_abort_marker_from_the_index() {
+    let log_dir = log_with_index(&[ABORTED]);
+    let intact = [log_dir.read_log(BASE), batch(BASE + 4).to_vec()].concat();
+    let mut corrupt = intact.clone();
+    // The last byte of the marker.
+    corrupt[intact.len() - batch(BASE + 4).len() - 1] ^= 1;
+    log_dir.write_log(BASE, &corrupt);
+    log_dir.write_log(BASE + 8, &batch(BASE + 8));
+    assert_eq!(repair(&log_dir.path, true, &mut Vec::new()).unwrap().repaired_ranges, 1);
+    let mut repaired = log_dir.read_log(BASE);
+    // The log has no file of leader epochs, so the marker gets none.
+    let marker = intact.len() - batch(BASE + 4).len() - abort_marker_bytes();
+    stamp_leader(repaired[marker..].first_chunk_mut().unwrap(), ABORTED.last_offset, 0);
+    assert_eq!(repaired, intact);
+}
+
+fn abort_marker_bytes() -> usize {
+    let end = EndTransactionMarker { commit: false, coordinator_epoch: 0 };
+    end_transaction_batch(7, 0, 0, end).unwrap().len()
 }
 
 #[test]

@@ -143,7 +143,11 @@ impl<E: Env> Driver<E> {
         self.shard.end_iteration(end, &mut self.effects);
         self.shard.schedule(now);
         let readiness = &self.client.signals().readiness;
-        readiness.set(self.client.shard(), self.shard.unserved_partitions());
+        readiness.set(
+            self.client.shard(),
+            self.shard.unserved_partitions(),
+            self.env.shortages().is_stalled(),
+        );
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full
@@ -199,6 +203,7 @@ impl<E: Env> Driver<E> {
         match effect {
             Effect::Reply(caller, Reply::GetStats(mut stats)) => {
                 stats.corrupt_ranges = self.storage.corrupt_ranges();
+                stats.resource_waits = self.env.shortages().waits();
                 stats.wal_bytes = self.storage.wal_bytes();
                 stats.segment_bytes = self.storage.segment_bytes();
                 self.client.reply(caller, Reply::GetStats(stats));

@@ -58,16 +58,26 @@ pub struct Readiness(Arc<[ShardReadiness]>);
 #[derive(Debug, Default)]
 struct ShardReadiness {
     unserved_partitions: AtomicUsize,
+    lacks_resources: AtomicBool,
 }
 
 impl Readiness {
     /// Publishes the state of a shard.
-    pub fn set(&self, shard: ShardId, unserved_partitions: usize) {
+    pub fn set(&self, shard: ShardId, unserved_partitions: usize, lacks_resources: bool) {
         let Some(own) = self.0.get(usize::from(shard)) else { return };
         // The load keeps the cache line shared in the usual case.
         if own.unserved_partitions.load(Ordering::Relaxed) != unserved_partitions {
             own.unserved_partitions.store(unserved_partitions, Ordering::Relaxed);
         }
+        if own.lacks_resources.load(Ordering::Relaxed) != lacks_resources {
+            own.lacks_resources.store(lacks_resources, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a file operation has been waiting for descriptors or memory for a second or longer.
+    #[must_use]
+    pub fn lacks_resources(&self) -> bool {
+        self.0.iter().any(|shard| shard.lacks_resources.load(Ordering::Relaxed))
     }
 
     /// The number of partitions that are missing, could not be opened, or have lost the end of their log.

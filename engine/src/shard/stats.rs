@@ -36,12 +36,14 @@ pub struct ShardStats {
     pub commits: u64,
     /// Writes to segment files since the start.
     pub flushes: u64,
-    /// Bytes written to the write-ahead log since the start. The driver fills this in, like the next two fields.
+    /// Bytes written to the write-ahead log since the start. The driver fills this in, like the next three fields.
     pub wal_bytes: u64,
     /// Bytes written to segment files since the start, except by the log cleaner.
     pub segment_bytes: u64,
     /// Known ranges of corrupt records.
     pub corrupt_ranges: u64,
+    /// File operations that have waited for descriptors, memory or threads since the start.
+    pub resource_waits: u64,
     /// Whether the log directory is offline.
     pub is_offline: bool,
     /// Partitions that reject appends because the end of their log was lost.

@@ -84,10 +84,12 @@ fn a_partition_opens_when_descriptors_are_free_again() {
         sleep(70_000).await;
         let stats = client.call(0, GetStats).await;
         assert_eq!((stats.partitions_opening, stats.is_offline), (1, false));
+        assert!(stats.resource_waits > 0 && client.signals().readiness.lacks_resources());
         machine.descriptors().set_limit(None);
         assert_eq!(append(&client, "new", 10).await, Ok(0));
         assert_eq!(append(&client, "old", 400_000).await, Ok(3));
         sleep(1_000).await;
         read_all(&client, "old", 4).await;
+        assert!(!client.signals().readiness.lacks_resources());
     });
 }

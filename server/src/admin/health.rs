@@ -15,6 +15,8 @@ pub(super) enum Health {
     Incomplete { unserved_partitions: usize },
     /// It serves nobody, because the cluster has ACLs.
     Suspended,
+    /// It accepts connections, but its storage waits for file descriptors or memory.
+    LacksResources,
     /// It writes its state to disk.
     Stopping,
     /// A shard does not respond.
@@ -38,6 +40,9 @@ impl Health {
         }
         if running.signals.suspension.is_active() {
             return Self::Suspended;
+        }
+        if running.signals.readiness.lacks_resources() {
+            return Self::LacksResources;
         }
         let unserved_partitions = running.signals.readiness.unserved_partitions();
         if unserved_partitions > 0 {
@@ -70,6 +75,9 @@ impl Health {
                  served: see the log"
             ),
             Self::Suspended => "the broker serves no clients, because it cannot enforce the ACLs of its cluster".to_owned(),
+            Self::LacksResources => {
+ "storage waits for file descriptors, memory or threads: the log names the limit".to_owned()
+ }
             Self::Stopping => "the broker is shutting down".to_owned(),
             Self::Stuck(shard) => {
                 format!("shard {shard} is stuck: its partitions and connections are blocked")
@@ -112,9 +120,11 @@ mod tests {
         let signals = BrokerSignals::new(vec![Sim::new(1).env(0).waker()]);
         broker.set_running(RunningBroker { cluster_id: "c".to_owned(), signals: signals.clone() });
         expect(Health::Running { offline_log_dirs: 0 }, true, true, "ok");
-        signals.readiness.set(0, 2);
+        signals.readiness.set(0, 2, false);
         expect(Health::Incomplete { unserved_partitions: 2 }, true, false, "(2)");
-        signals.readiness.set(0, 0);
+        signals.readiness.set(0, 0, true);
+        expect(Health::LacksResources, true, false, "descriptors");
+        signals.readiness.set(0, 0, false);
         assert!(!signals.suspension.replace(true));
         expect(Health::Suspended, true, false, "ACLs");
         assert!(signals.suspension.replace(false));

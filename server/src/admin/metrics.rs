@@ -184,6 +184,12 @@ const STATS: &[(MetricType, &str, &str, ReadStats)] = &[
         "Partitions that are missing, could not be opened or have lost their end; the broker is not ready while there are any.",
         |r| r.stats.partitions_unserved as f64,
     ),
+    (
+        MetricType::Counter,
+        "millrace_resource_waits_total",
+        "File operations that had to wait for descriptors, memory or threads.",
+        |r| r.stats.resource_waits as f64,
+    ),
     (MetricType::Counter, "millrace_scrubbed_bytes_total", "Bytes read by scrubs.", |r| {
         r.stats.scrubbed_bytes as f64
     }),

@@ -128,7 +128,8 @@ impl<E: Env> OpenFiles<E> {
         // recovery could not tell a gap before valid records from corruption.
         self.flush_before(dir, base).await?;
         let created = self.env.open(&path, OpenMode::CreateNew).await;
-        let file = created.map_err(|error| storage_error("create", &path, error))?;
+        // Jobs that hold one descriptor while they wait for another could block each other during a shortage.
+        drop(created.map_err(|error| storage_error("create", &path, error))?);
         let synced = match inject_fault!(NoDirectoryFlush) {
             false => self.env.sync_dir(&dir.path).await,
             true => Ok(()),
@@ -138,6 +139,8 @@ impl<E: Env> OpenFiles<E> {
             drop(self.env.remove_file(&path).await);
             return Err(storage_error("flush directory", &dir.path, error));
         }
+        let opened = self.env.open(&path, OpenMode::ReadWrite).await;
+        let file = opened.map_err(|error| storage_error("open", &path, error))?;
         self.insert(key, &file);
         Ok(file)
     }

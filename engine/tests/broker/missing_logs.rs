@@ -44,6 +44,8 @@ async fn sleep(client: &SimClient, ms: u64) {
 
 /// Writes records, and waits until they are in their segment.
 async fn populate(client: SimClient) {
+    // Until the first WAL file exists, appends bypass it, and after a crash nothing shows where they ended.
+    sleep(&client, 1_000).await;
     for topic in ["orders", "others"] {
         create_topic(&client, topic).await;
         for offset in 0..RECORDS {

@@ -29,9 +29,10 @@ pub(crate) async fn seal<E: Env>(
     };
     let path = log_path(dir, seal.segment);
     let size = file.size().await;
-    if size.map_err(|error| storage_error("get the size of", &path, error))? != seal.bytes
-        && let Some(file) = storage.unshared_segment(dir, seal.segment, file).await?
-    {
+    if size.map_err(|error| storage_error("get the size of", &path, error))? == seal.bytes {
+        // During a shortage, its descriptor is needed for the other files.
+        drop(file);
+    } else if let Some(file) = storage.unshared_segment(dir, seal.segment, file).await? {
         let truncated = file.truncate(seal.bytes).await;
         truncated.map_err(|error| storage_error("truncate", &path, error))?;
         file.sync_data().await.map_err(|error| storage_error("flush", &path, error))?;

@@ -1,13 +1,15 @@
 //! Conformance tests: both implementations of `Env` must behave identically, so that results of simulations apply
-//! to real disks.
+//! to real disks and networks.
 
 use std::fmt::Write;
 use std::io;
+use std::net::Shutdown;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
+use super::network::{ListenSocket, SocketOptions, StreamSocket};
 use super::runtime::{Runtime, ShardSpec};
 use super::sim::Sim;
 use super::{Env, File, OpenMode};
@@ -142,4 +144,40 @@ fn simulated_and_real_disk_behave_identically() {
     std::fs::remove_dir_all(&root).unwrap();
     assert_eq!(simulated, result.recv().unwrap());
     assert_eq!(simulated.lines().count(), 47);
+}
+
+/// Uses a connection on the loopback interface from both ends, and returns a log of the results.
+async fn socket_scenario(env: impl Env) -> Vec<String> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let listener = env.listen("127.0.0.1:0".parse().unwrap(), 8).await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let client = env.connect(address).await.unwrap();
+    let server = listener.accept().await.unwrap();
+    assert_eq!(client.peer_addr(), Some(address));
+    client.configure(SocketOptions::default()).unwrap();
+    client.send(vec![Bytes::from("a"), Bytes::from("bcdefg")]).await.unwrap();
+    let mut log = vec![text(&server.recv_up_to(1).await.unwrap())];
+    log.push(text(&server.recv_into(BytesMut::with_capacity(16), 4).await.unwrap().0));
+    client.shutdown(Shutdown::Write).unwrap();
+    log.push(outcome(client.send(vec![Bytes::from("late")]).await));
+    log.push(text(&server.recv_into(BytesMut::with_capacity(16), 8).await.unwrap().0));
+    log.push(text(&server.recv_up_to(8).await.unwrap()));
+    server.send(vec![Bytes::from("hi")]).await.unwrap();
+    drop(server);
+    log.push(text(&client.recv_into(BytesMut::with_capacity(16), 8).await.unwrap().0));
+    drop(listener);
+    log.push(outcome(env.connect(address).await));
+    log.push(env.run_blocking(|| "done".to_owned()).await.unwrap());
+    log
+}
+
+#[test]
+fn simulated_and_real_sockets_behave_identically() {
+    let expected = ["a", "bcde", "BrokenPipe", "fg", "", "hi", "ConnectionRefused", "done"];
+    let sim = Sim::new(11);
+    assert_eq!(sim.run(socket_scenario(sim.env(0))).unwrap(), expected);
+    let (sender, result) = mpsc::channel();
+    let main = async move |env| sender.send(socket_scenario(env).await).unwrap();
+    Runtime::start(vec![(ShardSpec::new(0, None).unwrap(), main)]).unwrap().join();
+    assert_eq!(result.recv().unwrap(), expected);
 }

@@ -21,5 +21,7 @@ pub mod metadata_fetcher;
 pub mod offsets_topic;
 pub mod replica_fetcher;
 #[cfg(test)]
+mod replica_fetcher_tests;
+#[cfg(test)]
 pub mod test_node;
 pub mod throttle;

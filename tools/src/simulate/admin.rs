@@ -1,8 +1,6 @@
 //! Clients that create, grow, alter, truncate and delete topics, and fetch producer ids.
 
-use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::metadata::MetadataImage;
@@ -16,13 +14,12 @@ use millrace_engine::metadata::controller::internal_topics::{
 };
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, ReadError};
-use millrace_engine::shard::log_dir_moves::{MoveError, MovePartition};
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{NodeId, ProducerId};
 
-use super::broker::LOG_DIRS;
 use super::context::{DiskFault, SimClient, SimContext, call_owner, sleep};
 use super::model::{PartitionKey, TopicIndex, TopicState};
+use super::moves::move_partition;
 use super::produce;
 use super::shrink::Feature;
 
@@ -297,20 +294,6 @@ async fn delete_records(context: &Rc<SimContext>, client: &SimClient) {
         other => context.fail_unless_affected(client, key, || {
             format!("cannot delete the records of {key:?} before {before_offset}: {other:?}")
         }),
-    }
-}
-
-/// Moves a partition to a random log directory. If it is there already, this cancels an earlier move.
-async fn move_partition(context: &Rc<SimContext>, client: &SimClient) {
-    let Some(key) = context.random_partition() else { return };
-    let Some(partition) = context.topic_partition(key) else { return };
-    let log_dir = context.rng.below(context.log_dir_count as u64) as usize;
-    let path = Arc::from(Path::new(LOG_DIRS[log_dir]));
-    context.model.borrow_mut().moved_partitions.insert(key);
-    context.trace(|| format!("  moving {key:?} to log directory {log_dir}"));
-    let call = MovePartition { partition, log_dir, path };
-    if let Err(MoveError::Storage) = call_owner(context, client, partition, call).await {
-        context.fail_unless_affected(client, key, || format!("cannot move {key:?}"));
     }
 }
 

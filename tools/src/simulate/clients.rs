@@ -8,7 +8,7 @@ use millrace_engine::io::Env;
 
 use super::context::{Phase, SimClient, SimContext, sleep};
 use super::shrink::Feature;
-use super::{admin, compaction, groups, produce, read};
+use super::{admin, compaction, groups, moves, produce, read};
 
 const PRODUCERS: usize = 4;
 const GROUPS: usize = 4;
@@ -30,6 +30,7 @@ pub async fn run_shard_clients(
             context.fail(format!("the cluster id changed from {known} to {}", identity.cluster_id));
         }
         context.phase.set(Phase::Verifying);
+        moves::watch_unfinished(&context, &client);
         verify_recovered_state(&context, &client).await;
         admin::create_offsets_topic(&context, &client).await;
         if context.workload.has(Feature::Compaction) {

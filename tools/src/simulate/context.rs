@@ -214,7 +214,7 @@ impl SimContext {
 
     /// Whether a partition may reject requests because it moves to another log directory.
     pub fn may_move(&self, key: PartitionKey) -> bool {
-        self.model.borrow().moved_partitions.contains(&key)
+        self.model.borrow().moving_partitions.contains_key(&key)
     }
 
     /// Registers a call until the returned guard is dropped.

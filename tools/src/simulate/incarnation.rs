@@ -361,7 +361,7 @@ fn stop_cleanly(sim: &Sim, context: &SimContext, broker: &Broker) -> bool {
     }
     if !broker.is_clean() {
         // A partition may have been on its way to another log directory.
-        if context.model.borrow().moved_partitions.is_empty() {
+        if context.model.borrow().moving_partitions.is_empty() {
             context.fail_unless_disk_fault(|| "the stop was not clean".to_owned());
         }
         return false;

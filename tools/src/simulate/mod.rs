@@ -4,7 +4,7 @@
 //!
 //! * [`broker`]: the broker on a simulated machine; [`incarnation`]: one run of it from start to
 //!   crash or stop.
-//! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`]: the clients.
+//! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`], [`moves`]: the clients.
 //! * [`model`], [`idempotent_producers`], [`committed_offsets`], [`expected_keys`]: the expected state; [`clients`],
 //!   [`disk_check`]: compare it with the broker and its files.
 //! * [`crash_explorer`]: cuts the power at every change of the disk; [`io_faults`]: makes every
@@ -37,6 +37,7 @@ mod incarnation;
 mod injected_faults;
 mod io_faults;
 mod model;
+mod moves;
 mod parallel;
 mod produce;
 mod read;

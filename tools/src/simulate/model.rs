@@ -94,8 +94,9 @@ pub struct Model {
     pub idempotent_producers: IdempotentProducers,
     pub committed_offsets: CommittedOffsets,
     pub compacted_keys: ExpectedKeys,
-    /// Partitions that were requested to move to another log directory. They may reject requests for a moment.
-    pub moved_partitions: BTreeSet<PartitionKey>,
+    /// Partitions that may be moving to another log directory, and reject requests for a moment. The value counts the requests whose
+    /// move has not been seen to end.
+    pub moving_partitions: BTreeMap<PartitionKey, u64>,
     /// The end of the producer ids allocated so far.
     pub producer_ids_end: i64,
     /// The cluster id, once known.
@@ -151,6 +152,7 @@ impl Model {
         let topic = &mut self.topics[index];
         topic.state = TopicState::Deleted;
         topic.logs.clear();
+        self.moving_partitions.retain(|key, _| key.topic != index);
         self.sent_batches.retain(|_, attempt| attempt.partition.topic != index);
         self.idempotent_producers.remove_topic(index);
         self.committed_offsets.remove_topic(index);

@@ -10,6 +10,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::cluster;
+use super::cluster::coverage::{COMPLETE_CLUSTERS_MIN, Coverage};
 use super::incarnation::RunStats;
 use super::io_faults::{self, IoFaultPoint};
 use super::parallel::{self, run_parallel};
@@ -22,12 +23,18 @@ const IO_FAULT_SEEDS: u64 = 10;
 /// Maximum number of power cuts per seed.
 const POWER_CUTS_PER_SEED_MAX: u64 = 1_000;
 
+/// The smallest seed that `--seed-from` derives.
+const DERIVED_SEED_MIN: u64 = 1_000_000;
+
 /// Arguments of the command.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
     /// Seed of the first run. Further runs use the following seeds.
     #[arg(long, default_value_t = 1)]
     seed: u64,
+    /// Derive the first seed from this text, such as the hash of a commit, and print the command that repeats the runs.
+    #[arg(long, value_name = "TEXT", conflicts_with = "seed")]
+    seed_from: Option<String>,
     /// Incarnations of the broker per run. Each ends with a crash or a clean shutdown.
     #[arg(long, default_value_t = 20)]
     incarnations: u64,
@@ -55,7 +62,8 @@ pub struct Args {
     /// Let the operation complete partly instead of failing.
     #[arg(long, requires = "io_fault")]
     short: bool,
-    /// Simulate this many clusters of several brokers, each with its own seed.
+    /// Simulate this many clusters of several brokers, each with its own seed. With 24 or more,
+    /// the command also fails if a kind of failure never happens.
     #[arg(long, conflicts_with_all = ["runs", "power_cuts", "io_faults", "io_fault"])]
     clusters: Option<u64>,
     /// Disable these parts of the workload.
@@ -139,7 +147,12 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
         millrace_engine::fault_injection::set_active_fault(args.inject);
     }
     let mut totals = Totals::default();
-    let seed = args.seed;
+    let seed = args.seed_from.as_deref().map_or(args.seed, derive_seed);
+    if let Some(text) = &args.seed_from {
+        let repeat = with_fixed_seed(std::env::args().skip(1), seed);
+        writeln!(out, "the seeds of {text:?} start at {seed}; repeat: millrace-tools {repeat}")?;
+    }
+    let args = &Args { seed, ..args.clone() };
     match (args.minutes, args.io_faults, args.io_fault) {
         (Some(minutes), ..) => {
             soak::run_for(minutes, seed, args.threads(), &mut totals, out)?;
@@ -176,6 +189,24 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
          {io_faults} I/O faults, {acked_batches} batches acknowledged, {failed_runs} failed",
     )?;
     Ok(if failed_runs == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Returns the first seed for a text. The fixed seeds are smaller.
+fn derive_seed(text: &str) -> u64 {
+    DERIVED_SEED_MIN + u64::from(crc32c::crc32c(text.as_bytes()))
+}
+
+/// Formats command-line arguments with `--seed` in the place of `--seed-from`.
+fn with_fixed_seed(mut arguments: impl Iterator<Item = String>, seed: u64) -> String {
+    let mut kept = Vec::new();
+    while let Some(argument) = arguments.next() {
+        if argument == "--seed-from" {
+            arguments.next();
+        } else if !argument.starts_with("--seed-from=") {
+            kept.push(argument);
+        }
+    }
+    format!("{} --seed {seed}", kept.join(" "))
 }
 
 /// Runs simulations with crashes, with or without power cuts at changes of the disk.
@@ -225,17 +256,26 @@ fn run_clusters(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let seeds = args.seed..args.seed.saturating_add(clusters);
+    let mut all = Coverage::default();
     run_parallel(
         args.threads(),
         seeds,
-        |seed| (seed, cluster::run(seed, args.verbose)),
-        |(seed, outcome)| {
+        |seed| (seed, cluster::run_and_count(seed, args.verbose)),
+        |(seed, (outcome, coverage))| {
+            all.add(&coverage);
             totals.add(&outcome);
             print_run_summary(seed, &outcome, out)?;
             print_failure(&outcome, &cluster::replay_arguments(seed), out)?;
-            Ok(true)
+            Ok::<_, io::Error>(true)
         },
-    )
+    )?;
+    writeln!(out, "failures: {all}")?;
+    let missing = all.missing();
+    if clusters >= COMPLETE_CLUSTERS_MIN && !missing.is_empty() {
+        totals.failed_runs += 1;
+        writeln!(out, "FAILED: these kinds of failures never happened: {missing:?}")?;
+    }
+    Ok(())
 }
 
 /// Prints the summary of one run.
@@ -342,4 +382,21 @@ fn git_commit() -> String {
     let output = output.ok().filter(|output| output.status.success());
     let commit = output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
     commit.unwrap_or_else(|| "unknown".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn derived_seeds_are_repeated_by_the_printed_command() {
+        // The check value of CRC-32C. Seeds must not depend on the platform.
+        assert_eq!(derive_seed("123456789"), DERIVED_SEED_MIN + 0xe306_9283);
+        for line in
+            ["simulate --seed-from abc --clusters 8", "simulate --clusters 8 --seed-from=abc"]
+        {
+            let arguments = line.split(' ').map(str::to_owned);
+            assert_eq!(with_fixed_seed(arguments, 7), "simulate --clusters 8 --seed 7");
+        }
+    }
 }

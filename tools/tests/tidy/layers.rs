@@ -188,7 +188,8 @@ pub const SERVER: &[Layer] = &[
         "cluster",
         &["config", "event", "limits", "protocol", "repeated_warnings"],
         // `boot` for the hook that lets the broker join the cluster.
-        &["boot", "codec", "io", "metadata", "rpc", "shard", "types"],
+        // `record` and `topic_config` only for tests, which start a follower.
+        &["boot", "codec", "io", "metadata", "record", "rpc", "shard", "topic_config", "types"],
     ),
     layer("fetch_sessions", &["limits", "protocol"], &["codec", "types"]),
     layer(
@@ -327,7 +328,8 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "typed_call",
             "types",
         ],
-        server: &[],
+        // Only the simulator, which runs the server and speaks its protocol.
+        server: &["cluster", "config", "launch", "protocol"],
     },
     // The fuzz targets cover every decoder of untrusted input.
     DependentCrate {

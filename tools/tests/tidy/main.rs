@@ -33,7 +33,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("engine", "millrace_engine", &[]),
     ("server", "millrace", &["millrace-engine"]),
     ("bench", "millrace_bench", &["millrace-engine", "millrace"]),
-    ("tools", "millrace_tools", &["millrace-engine"]),
+    ("tools", "millrace_tools", &["millrace-engine", "millrace"]),
     ("tools/fuzz", "millrace_fuzz", &["millrace-engine", "millrace"]),
 ];
 
@@ -68,7 +68,7 @@ fn crates_depend_downwards() {
     }
     assert_no_violations(
         &violations,
-        "crates depend downwards: fuzz and bench > server > engine < tools",
+        "crates depend downwards: fuzz, bench and tools > server > engine",
     );
 }
 

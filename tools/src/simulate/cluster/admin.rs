@@ -1,152 +1,145 @@
 //! Clients that commit offsets and delete records.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use millrace_engine::group::call::{
-    OffsetCommitCall, OffsetCommitPartition, OffsetCommitTopic, OffsetFetchCall, OffsetFetchTopic,
+use millrace::protocol::messages::delete_records::{
+    DeleteRecordsRequestPartition, DeleteRecordsRequestTopic,
 };
+use millrace::protocol::messages::offset_commit::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use millrace::protocol::messages::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchRequestGroupTopic,
+};
+use millrace::protocol::messages::{DeleteRecordsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use millrace_engine::group::partition_for;
-use millrace_engine::io::Env;
-use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem};
-use millrace_engine::types::{Nanos, Offset, TopicId, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
-use super::super::context::SimClient;
-use super::clients::{Clients, KnownLeader, RETRY_MS, Target};
+use super::clients::{Clients, Route, Target};
 
 /// The number of partitions of `__consumer_offsets`.
 pub const OFFSETS_PARTITIONS: i32 = 2;
-/// A broker may not know for this long that another one coordinates its groups now. Then it finds older offsets. Milliseconds.
-const OUTDATED_MS_MAX: u64 = 6_000;
-/// A request that was delayed does not arrive later than this. Milliseconds.
+/// A request that was delayed does not arrive later than this after the last failure. Milliseconds.
 const LATE_MS_MAX: u64 = 1_000;
-
 /// How often a group looks for its last offset.
 const FINAL_ATTEMPTS: usize = 200;
 
-/// A group, and where its offsets are stored.
+/// A group that commits increasing offsets for one partition.
 struct Group {
     name: String,
+    /// Where its offsets are stored.
     log: TopicPartition,
-    topic: (String, TopicId),
-}
-
-impl Group {
-    fn commit(&self, offset: Offset) -> OffsetCommitCall {
-        let partition =
-            OffsetCommitPartition { partition: 0, offset, leader_epoch: -1, metadata: None };
-        let (name, topic_id) = self.topic.clone();
-        OffsetCommitCall {
-            group_id: self.name.clone(),
-            generation: -1,
-            member_id: String::new(),
-            instance_id: None,
-            retention_ms: None,
-            topics: vec![OffsetCommitTopic { name, topic_id, partitions: vec![partition] }],
-        }
-    }
-
-    fn fetch(&self) -> OffsetFetchCall {
-        let (name, topic_id) = self.topic.clone();
-        OffsetFetchCall {
-            group_id: self.name.clone(),
-            topics: Some(vec![OffsetFetchTopic { name, topic_id, partitions: vec![0] }]),
-            require_stable: true,
-        }
-    }
+    topic_id: TopicId,
+    route: Route,
+    /// The last offset that was acknowledged during each leader epoch of the log.
+    acknowledged: BTreeMap<LeaderEpoch, Offset>,
+    /// The commits without a response. They may arrive after later ones.
+    unanswered: BTreeSet<Offset>,
 }
 
 impl Clients {
-    /// Commits increasing offsets of one group, and checks that none is lost.
+    /// Commits increasing offsets of one group, and checks that they never go back.
     pub async fn commit_offsets(self: Rc<Self>, number: i32, offsets: TopicId, target: Target) {
         let name = format!("group-{number}");
         let partition = partition_for(&name, OFFSETS_PARTITIONS);
-        let topic = self.context.model.borrow().topic(target.key.topic).name.clone();
-        let log = TopicPartition { topic_id: offsets, partition };
-        let group = Rc::new(Group { name, log, topic: (topic, target.id.topic_id) });
-        let mut leader = KnownLeader::default();
-        // Acknowledged commits, the newest last.
-        let mut committed: VecDeque<(Nanos, Offset)> = VecDeque::new();
-        let mut next = 1;
+        let mut group = Group {
+            name,
+            log: TopicPartition { topic_id: offsets, partition },
+            topic_id: target.id.topic_id,
+            route: Route::default(),
+            acknowledged: BTreeMap::new(),
+            unanswered: BTreeSet::new(),
+        };
+        let mut last = 0;
         while !self.is_ending.get() {
-            while !self.commit(&mut leader, &group, next).await {
-                self.pause(RETRY_MS).await;
-            }
-            committed.push_back((self.env.now(), next));
-            next += 1;
+            last += 1;
+            self.commit_until_stored(&mut group, last).await;
             self.pause(self.context.rng.log_uniform(50)).await;
-            let found = loop {
-                match self.fetch_committed(&mut leader, &group).await {
-                    Some(found) => break found,
-                    None => self.pause(RETRY_MS).await,
-                }
-            };
-            let outdated = Nanos(self.env.now().0.saturating_sub(OUTDATED_MS_MAX * 1_000_000));
-            while committed.get(1).is_some_and(|(at, _)| *at < outdated) {
-                committed.pop_front();
-            }
-            let oldest = committed.front().map_or(0, |(_, offset)| *offset);
-            if !(oldest..next).contains(&found) {
-                let (name, log, leader) = (&group.name, group.log, leader.id);
-                return self.context.fail(format!(
-                    "{name} in {log:?} has committed {oldest} to {next}, but finds {found} on broker {leader:?}"
-                ));
+            while self.check_committed(&mut group, last).await.is_none() {
+                group.route.leader = None;
+                self.back_off().await;
             }
         }
         self.pause(LATE_MS_MAX).await;
-        while !self.commit(&mut leader, &group, next).await {
-            self.pause(RETRY_MS).await;
-        }
+        last += 1;
+        self.commit_until_stored(&mut group, last).await;
         for _ in 0..FINAL_ATTEMPTS {
-            if self.fetch_committed(&mut leader, &group).await == Some(next) {
+            if self.check_committed(&mut group, last).await == Some(last) {
                 return self.running_producers.set(self.running_producers.get() - 1);
             }
-            self.pause(RETRY_MS).await;
+            group.route.leader = None;
+            self.back_off().await;
         }
-        self.context.fail(format!("{} does not find its last committed offset {next}", group.name));
+        self.context.fail(format!("{} does not find its last committed offset {last}", group.name));
     }
 
-    /// Commits an offset. Returns whether that was acknowledged.
-    async fn commit(&self, leader: &mut KnownLeader, group: &Rc<Group>, offset: Offset) -> bool {
-        let (at, call) = (group.log, group.commit(offset));
-        let handle = async move |client: SimClient| client.call_group(at, call).await;
-        let Some(Ok(Ok(topics))) = self.call_leader(leader, at, handle).await else {
-            leader.id = None;
-            return false;
+    async fn commit_until_stored(&self, group: &mut Group, offset: Offset) {
+        let partition =
+            OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
+        let (topic_id, partitions) = (group.topic_id, vec![partition]);
+        let request = OffsetCommitRequest {
+            group_id: group.name.as_str().into(),
+            topics: vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }],
+            ..Default::default()
         };
-        let mut results = topics.iter().flat_map(|topic| &topic.partitions);
-        results.all(|(_, result)| result.is_ok())
+        loop {
+            if let Some(leader) = self.find_leader(&mut group.route, group.log).await {
+                match self.call(&mut group.route, leader, &request).await {
+                    Some(response) if response.topics[0].partitions[0].error_code == 0 => break,
+                    Some(_) => {}
+                    None => drop(group.unanswered.insert(offset)),
+                }
+            }
+            group.route.leader = None;
+            self.back_off().await;
+        }
+        let controller = self.controller.borrow();
+        let epoch = controller.image().topics.partition(group.log).map(|log| log.leader_epoch);
+        group.acknowledged.extend(epoch.map(|epoch| (epoch, offset)));
     }
 
-    async fn fetch_committed(&self, leader: &mut KnownLeader, group: &Rc<Group>) -> Option<Offset> {
-        let (at, call) = (group.log, group.fetch());
-        let handle = async move |client: SimClient| client.call_group(at, call).await;
-        let Some(Ok(Ok(topics))) = self.call_leader(leader, at, handle).await else {
-            leader.id = None;
-            return None;
-        };
-        Some(topics.first()?.partitions.first()?.offset)
+    /// Fetches the committed offset, which is `last` unless the broker has not learned yet that another one has taken over. Returns
+    /// `None` after any error.
+    async fn check_committed(&self, group: &mut Group, last: Offset) -> Option<Offset> {
+        let (topic_id, partition_indexes) = (group.topic_id, vec![0]);
+        let topic =
+            OffsetFetchRequestGroupTopic { topic_id, partition_indexes, ..Default::default() };
+        let (group_id, topics) = (group.name.as_str().into(), Some(vec![topic]));
+        let groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
+        let request = OffsetFetchRequest { groups, require_stable: true, ..Default::default() };
+        let leader = self.find_leader(&mut group.route, group.log).await?;
+        let machine = self.machines.iter().find(|machine| machine.id == leader)?;
+        let known_epoch = machine.known_epoch(group.log).unwrap_or(-1);
+        let response = self.call(&mut group.route, leader, &request).await?;
+        let result = response.groups.first().filter(|result| result.error_code == 0)?;
+        let result = result.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+        let found = result.committed_offset;
+        let oldest = group.acknowledged.range(..=known_epoch).next_back().map_or(-1, |(_, it)| *it);
+        if !(oldest..=last).contains(&found) && !group.unanswered.contains(&found) {
+            let (name, log) = (&group.name, group.log);
+            self.context.fail(format!(
+                "{name} in {log:?} has committed {oldest} to {last}, but finds {found} on broker {leader}"
+            ));
+        }
+        Some(found)
     }
 
     /// Deletes the records that a consumer has read, from time to time.
     pub async fn delete_records(self: Rc<Self>, target: Target, consumed: Rc<Cell<Offset>>) {
-        let mut leader = KnownLeader::default();
+        let mut route = Route::default();
+        let name = self.context.model.borrow().topic(target.key.topic).name.clone();
         while !self.is_ending.get() {
             self.pause(self.context.rng.log_uniform(3_000)).await;
-            let (partition, before_offset) = (target.id, consumed.get());
-            self.context.model.borrow_mut().record_log_start_request(target.key, before_offset);
-            let call = DeleteRecords(vec![DeleteRecordsItem {
-                partition,
-                before_offset,
-                timeout_ms: 1_000,
-            }]);
-            let handle = async move |client: SimClient| {
-                client.call(client.owner(partition), call).await.remove(0)
-            };
-            if !matches!(self.call_leader(&mut leader, partition, handle).await, Some(Ok(_))) {
-                leader.id = None;
-            }
+            route.leader = None;
+            let Some(leader) = self.find_leader(&mut route, target.id).await else { continue };
+            let (partition_index, offset) = (target.id.partition, consumed.get());
+            self.context.model.borrow_mut().record_log_start_request(target.key, offset);
+            let partitions = vec![DeleteRecordsRequestPartition { partition_index, offset }];
+            let topics = vec![DeleteRecordsRequestTopic { name: name.as_str().into(), partitions }];
+            self.call(&mut route, leader, &DeleteRecordsRequest { topics, timeout_ms: 1_000 })
+                .await;
         }
         self.running_producers.set(self.running_producers.get() - 1);
     }

@@ -1,26 +1,43 @@
 //! Clients of the cluster. Producers repeat a request until it succeeds, like those of Kafka. Consumers read from leaders and followers.
 
-use std::cell::Cell;
-use std::collections::VecDeque;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace::cluster::connection::NodeConnection;
+use millrace::protocol::ErrorCode;
+use millrace::protocol::messages::fetch::{
+    FetchRequestPartition, FetchRequestTopic, FetchResponsePartition,
+};
+use millrace::protocol::messages::metadata::MetadataRequestTopic;
+use millrace::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
+use millrace::protocol::messages::{FetchRequest, MetadataRequest, ProduceRequest, Request};
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::SimEnv;
-use millrace_engine::partition::AppendError;
-use millrace_engine::shard::call::{
-    Acks, Append, AppendItem, AppendOrigin, Appended, Isolation, Read, ReadError, ReadItem,
-    ReadPart, Reader,
-};
+use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
 use millrace_engine::types::{LeaderEpoch, NodeId, Offset, ProducerId, TopicPartition};
 
 use super::super::batch::{BatchId, build_batch, parse_batches};
 use super::super::context::{SimClient, SimContext};
 use super::super::model::PartitionKey;
-use super::network::{CLIENTS, Link, Network};
+use super::controller::Controller;
+use super::machine::{Machine, REQUEST_TIMEOUT_MS};
+use super::network::host_port;
 
-const REQUEST_TIMEOUT_MS: u64 = 400;
-pub const RETRY_MS: u64 = 10;
+/// The errors of Produce after which a client repeats its batch. Any other one is a defect.
+const RETRIABLE: [ErrorCode; 6] = [
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::UnknownTopicId,
+    ErrorCode::KafkaStorageError,
+    ErrorCode::NotEnoughReplicas,
+    ErrorCode::NotEnoughReplicasAfterAppend,
+    ErrorCode::RequestTimedOut,
+];
+/// Values of `acks`.
+const ALL_REPLICAS: i16 = -1;
+const LEADER_ONLY: i16 = 1;
+const RETRY_MS: u64 = 10;
 const BATCH_BYTES_MAX: u64 = 6_000;
 /// A producer can repeat this many batches, the default of `max.in.flight.requests.per.connection`.
 const REPEATED_BATCHES: usize = 5;
@@ -30,9 +47,12 @@ const REPEAT_PERCENT: u64 = 4;
 /// What all clients share.
 pub struct Clients {
     pub context: Rc<SimContext>,
-    pub network: Rc<Network>,
     pub env: SimEnv,
-    pub brokers: Vec<NodeId>,
+    /// The state of the brokers and the controller decides what a response may contain, but not what clients send.
+    pub machines: Rc<[Machine]>,
+    pub controller: Rc<RefCell<Controller>>,
+    /// How much longer producers and consumers pause between two requests. Milliseconds.
+    pub extra_pause_ms: Cell<u64>,
     /// Whether producers stop after their current batch.
     pub is_ending: Cell<bool>,
     /// Producers that have not stopped yet.
@@ -50,12 +70,13 @@ pub struct Target {
     pub has_deletions: bool,
 }
 
-/// The leader of a partition that a client knows. Like Kafka's clients, it never returns to one of an earlier epoch.
+/// The connections of a client, and the leader of its partition. Like Kafka's clients, it never returns to one of an earlier epoch.
 #[derive(Debug, Default)]
-pub struct KnownLeader {
+pub struct Route {
     /// None if it has to be looked up.
-    pub id: Option<NodeId>,
+    pub leader: Option<NodeId>,
     epoch: LeaderEpoch,
+    connections: BTreeMap<NodeId, NodeConnection<SimEnv>>,
 }
 
 impl Clients {
@@ -63,50 +84,58 @@ impl Clients {
         self.env.sleep_until(self.env.now().plus_ms(ms)).await;
     }
 
+    /// Waits between two requests.
+    async fn think(&self, ms_max: u64) {
+        self.pause(self.extra_pause_ms.get() + self.context.rng.log_uniform(ms_max)).await;
+    }
+
+    /// Waits before a request is repeated.
+    pub async fn back_off(&self) {
+        self.pause(RETRY_MS + self.context.rng.log_uniform(RETRY_MS * 4)).await;
+    }
+
     fn random_broker(&self) -> NodeId {
-        self.context.rng.choose(&self.brokers).copied().unwrap_or_default()
+        self.context.rng.choose(&self.machines).map_or(0, |machine| machine.id)
     }
 
-    async fn call<T: 'static, F: Future<Output = T> + 'static>(
+    /// Sends a request to a broker. Returns `None` if there is no response.
+    pub async fn call<R: Request>(
         &self,
+        route: &mut Route,
         broker: NodeId,
-        handle: impl FnOnce(SimClient) -> F + 'static,
-    ) -> Option<T> {
-        let link = Link::new(CLIENTS, broker);
-        let handle = move |client, _| handle(client);
-        self.network.call_broker(&self.env, link, REQUEST_TIMEOUT_MS, handle).await
-    }
-
-    /// Calls the leader of a partition, which is looked up if it is not known.
-    pub async fn call_leader<T: 'static, F: Future<Output = T> + 'static>(
-        &self,
-        leader: &mut KnownLeader,
-        id: TopicPartition,
-        handle: impl FnOnce(SimClient) -> F + 'static,
-    ) -> Option<T> {
-        if leader.id.is_none()
-            && let Some((id, epoch)) = self.find_leader(id).await
-            && epoch >= leader.epoch
-        {
-            *leader = KnownLeader { id: Some(id), epoch };
-        }
-        self.call(leader.id?, handle).await
-    }
-
-    /// Asks any broker for the leader of a partition and its epoch. It may not know the current one.
-    async fn find_leader(&self, id: TopicPartition) -> Option<(NodeId, LeaderEpoch)> {
-        let find = async move |client: SimClient| {
-            let image = client.image();
-            let partition = image.topics.partition(id)?;
-            Some((partition.leader, partition.leader_epoch))
+        request: &R,
+    ) -> Option<R::Response> {
+        let connection = match route.connections.remove(&broker).filter(|it| !it.is_closed()) {
+            Some(connection) => connection,
+            None => {
+                let address = host_port(broker);
+                NodeConnection::connect(&self.env, &address, "", REQUEST_TIMEOUT_MS).await.ok()?
+            }
         };
-        self.call(self.random_broker(), find).await.flatten().filter(|(leader, _)| *leader >= 0)
+        let response = connection.call(request, REQUEST_TIMEOUT_MS).await.ok()?;
+        route.connections.insert(broker, connection);
+        Some(response)
+    }
+
+    /// Returns the leader of a partition. If it is not known, asks any broker, which may not know the current one.
+    pub async fn find_leader(&self, route: &mut Route, id: TopicPartition) -> Option<NodeId> {
+        if route.leader.is_none() {
+            let topics = Some(vec![MetadataRequestTopic { topic_id: id.topic_id, name: None }]);
+            let request = MetadataRequest { topics, ..Default::default() };
+            let response = self.call(route, self.random_broker(), &request).await?;
+            let mut partitions = response.topics.first()?.partitions.iter();
+            let found = partitions.find(|found| found.partition_index == id.partition)?;
+            if found.leader_id >= 0 && found.leader_epoch >= route.epoch {
+                (route.leader, route.epoch) = (Some(found.leader_id), found.leader_epoch);
+            }
+        }
+        route.leader
     }
 
     /// Sends batches of an idempotent producer to one partition, one at a time, until the simulation ends.
     pub async fn produce(self: Rc<Self>, to: Target, producer: ProducerId, sender: u16) {
         let mut sequence = 0;
-        let mut leader = KnownLeader::default();
+        let mut route = Route::default();
         let mut recent = VecDeque::new();
         while !self.is_ending.get() {
             let rng = &self.context.rng;
@@ -126,20 +155,20 @@ impl Clients {
             if recent.len() > REPEATED_BATCHES {
                 recent.pop_front();
             }
-            if !self.send_until_stored(&mut leader, to, id, &batch).await {
+            if !self.send_until_stored(&mut route, to, id, &batch).await {
                 return;
             }
             if !to.has_deletions && rng.chance_percent(REPEAT_PERCENT) {
                 // A client with several requests in flight repeats those whose responses were lost.
                 let index = usize::try_from(rng.below(recent.len() as u64)).unwrap_or_default();
                 for (id, batch) in recent.range(index..) {
-                    if !self.send_until_stored(&mut leader, to, *id, batch).await {
+                    if !self.send_until_stored(&mut route, to, *id, batch).await {
                         return;
                     }
                 }
             }
             sequence += records;
-            self.pause(self.context.rng.log_uniform(to.pause_ms_max)).await;
+            self.think(to.pause_ms_max).await;
         }
         self.running_producers.set(self.running_producers.get() - 1);
     }
@@ -147,24 +176,26 @@ impl Clients {
     /// Repeats a batch until it is acknowledged. Returns false if the broker rejects it.
     async fn send_until_stored(
         &self,
-        leader: &mut KnownLeader,
+        route: &mut Route,
         to: Target,
         id: BatchId,
         batch: &Bytes,
     ) -> bool {
         loop {
-            match self.append(leader, to.id, batch.clone(), Acks::All).await {
-                Some(Ok(appended)) => {
-                    let offset = appended.base_offset;
+            match self.append(route, to.id, batch.clone(), ALL_REPLICAS).await {
+                Some(Ok(offset)) => {
                     self.context.trace(|| {
-                        format!("acknowledged {id} in {:?} at {offset} by {:?}", to.key, leader.id)
+                        format!(
+                            "acknowledged {id} in {:?} at {offset} by {:?}",
+                            to.key, route.leader
+                        )
                     });
                     let ack = self.context.model.borrow_mut().record_ack(id, offset);
                     self.context.check(ack);
                     return true;
                 }
-                Some(Err(error @ (AppendError::Producer(_) | AppendError::Batch(_)))) => {
-                    let (key, leader) = (to.key, leader.id);
+                Some(Err(error)) if !RETRIABLE.contains(&error) => {
+                    let (key, leader) = (to.key, route.leader);
                     self.context.fail(format!(
                         "batch {id} of {key:?} was rejected by broker {leader:?}: {error}"
                     ));
@@ -174,12 +205,12 @@ impl Clients {
                     self.context.trace(|| {
                         format!(
                             "not acknowledged: {id} in {:?} by {:?}: {result:?}",
-                            to.key, leader.id
+                            to.key, route.leader
                         )
                     });
-                    leader.id = None;
+                    route.leader = None;
                     self.context.model.borrow_mut().record_repetition(id);
-                    self.pause(self.context.rng.log_uniform(RETRY_MS * 4)).await;
+                    self.back_off().await;
                 }
             }
         }
@@ -187,94 +218,118 @@ impl Clients {
 
     /// Sends batches that only the leader has to store, and never repeats one. They may be lost.
     pub async fn produce_unreliably(self: Rc<Self>, to: Target, sender: u16) {
+        let mut route = Route::default();
         while !self.is_ending.get() {
             let id = self.context.model.borrow_mut().next_batch_id();
             let bytes = self.context.rng.log_uniform(BATCH_BYTES_MAX) as usize;
             let batch = build_batch(id, 1, bytes, self.env.wall_ms(), None);
             self.context.model.borrow_mut().record_sent(id, to.key, 1, batch.clone(), Some(sender));
-            let reply = self.append(&mut KnownLeader::default(), to.id, batch, Acks::Leader).await;
+            // It also returns to former leaders.
+            (route.leader, route.epoch) = (None, 0);
+            let reply = self.append(&mut route, to.id, batch, LEADER_ONLY).await;
             if reply.is_none() {
                 self.context.model.borrow_mut().record_timeout(id);
             }
-            self.pause(self.context.rng.log_uniform(to.pause_ms_max)).await;
+            self.think(to.pause_ms_max).await;
         }
         self.running_producers.set(self.running_producers.get() - 1);
     }
 
+    /// Returns the offset of the batch, or `None` if there is no response.
     async fn append(
         &self,
-        leader: &mut KnownLeader,
-        partition: TopicPartition,
-        records: Bytes,
-        acks: Acks,
-    ) -> Option<Result<Appended, AppendError>> {
-        let handle = async move |client: SimClient| {
-            let append = Append {
-                items: vec![AppendItem { partition, records }],
-                acks,
-                timeout_ms: REQUEST_TIMEOUT_MS,
-                origin: AppendOrigin::Client { zstd_allowed: true },
-            };
-            client.call(client.owner(partition), append).await.results.remove(0)
+        route: &mut Route,
+        id: TopicPartition,
+        batch: Bytes,
+        acks: i16,
+    ) -> Option<Result<Offset, ErrorCode>> {
+        let partition =
+            ProduceRequestPartition { index: id.partition, records: Some(batch.into()) };
+        let topic = ProduceRequestTopic {
+            topic_id: id.topic_id,
+            partition_data: vec![partition],
+            ..Default::default()
         };
-        self.call_leader(leader, partition, handle).await
+        let (timeout_ms, topic_data) =
+            (i32::try_from(REQUEST_TIMEOUT_MS * 3 / 4).ok()?, vec![topic]);
+        let request = ProduceRequest { acks, timeout_ms, topic_data, ..Default::default() };
+        let leader = self.find_leader(route, id).await?;
+        let response = self.call(route, leader, &request).await?;
+        let result = &response.responses[0].partition_responses[0];
+        Some(match ErrorCode::from_code(result.error_code) {
+            Some(ErrorCode::None) => Ok(result.base_offset),
+            error => Err(error.unwrap_or(ErrorCode::UnknownServerError)),
+        })
     }
 
     /// Reads one partition from its start until the simulation ends. `position` is the next offset.
     pub async fn consume(self: Rc<Self>, from: Target, position: Rc<Cell<Offset>>) {
-        let mut replica = None;
+        let (mut route, mut replica) = (Route::default(), None);
         loop {
             if replica.is_none() || self.context.rng.chance_percent(5) {
+                (route.leader, route.epoch) = (None, 0);
                 replica = match self.context.rng.chance_percent(30) {
                     true => Some(self.random_broker()),
-                    false => self.find_leader(from.id).await.map(|(leader, _)| leader),
+                    false => self.find_leader(&mut route, from.id).await,
                 };
             }
-            let (offset, bytes_max) = (position.get(), 1 + self.context.rng.log_uniform(50_000));
-            let result = match replica {
-                Some(broker) => {
-                    let read = move |client| read(client, from.id, offset, bytes_max as usize);
-                    self.call(broker, read).await
-                }
-                None => None,
-            };
-            let Some(Ok(part)) = result else {
+            let offset = position.get();
+            let Some(part) = self.fetch(&mut route, replica, from.id, offset).await else {
                 replica = None;
-                self.pause(RETRY_MS).await;
+                self.back_off().await;
                 continue;
             };
-            if part.records.is_empty() {
-                self.pause(self.context.rng.log_uniform(30)).await;
-                continue;
-            }
-            match check_records(&self.context, from, offset, &part) {
+            let records = part.records.unwrap_or_default().into_bytes();
+            match check_records(&self.context, from, offset, &records, part.high_watermark) {
                 Ok(next) => position.set(next),
                 Err(error) => {
                     return self.context.fail(format!("a consumer of broker {replica:?}: {error}"));
                 }
             }
+            self.think(30).await;
         }
+    }
+
+    /// Fetches committed records. Returns `None` after any error.
+    async fn fetch(
+        &self,
+        route: &mut Route,
+        replica: Option<NodeId>,
+        id: TopicPartition,
+        fetch_offset: Offset,
+    ) -> Option<FetchResponsePartition> {
+        let partition = FetchRequestPartition {
+            partition: id.partition,
+            fetch_offset,
+            partition_max_bytes: i32::try_from(self.context.rng.log_uniform(50_000)).ok()?,
+            ..Default::default()
+        };
+        let (topic_id, partitions) = (id.topic_id, vec![partition]);
+        let topics = vec![FetchRequestTopic { topic_id, partitions, ..Default::default() }];
+        let request = FetchRequest { max_wait_ms: 200, min_bytes: 1, topics, ..Default::default() };
+        let mut response = self.call(route, replica?, &request).await?;
+        response.responses.pop()?.partitions.pop().filter(|part| part.error_code == 0)
     }
 }
 
-/// Reads committed records of a partition.
-pub async fn read(
-    client: SimClient,
-    partition: TopicPartition,
-    offset: Offset,
-    bytes_max: usize,
-) -> Result<ReadPart, ReadError> {
-    let item = ReadItem {
-        partition,
-        offset,
-        bytes_max,
-        leader_epoch: -1,
-        last_fetched_epoch: -1,
-        log_start_offset: -1,
-    };
-    let (items, isolation) = (vec![item], Isolation::Uncommitted);
-    let read = Read { items, bytes_max, isolation, reader: Reader::default() };
-    client.call(client.owner(partition), read).await.remove(0)
+/// Hands a batch to a shard, as the handler of Produce does if its broker was the leader a moment ago.
+pub fn append_late(context: &Rc<SimContext>, client: SimClient, to: Target) {
+    let context = Rc::clone(context);
+    client.env().clone().spawn(async move {
+        let id = context.model.borrow_mut().next_batch_id();
+        let records = build_batch(id, 1, 100, client.env().wall_ms(), None);
+        context.model.borrow_mut().record_sent(id, to.key, 1, records.clone(), None);
+        let append = Append {
+            items: vec![AppendItem { partition: to.id, records }],
+            acks: Acks::All,
+            timeout_ms: REQUEST_TIMEOUT_MS,
+            origin: AppendOrigin::Client { zstd_allowed: true },
+        };
+        if let Ok(appended) = client.call(client.owner(to.id), append).await.results.remove(0) {
+            let ack = context.model.borrow_mut().record_ack(id, appended.base_offset);
+            context.check(ack);
+        }
+    });
 }
 
 /// Compares what was read from `offset` on with the model. Returns the offset after the last record.
@@ -282,14 +337,14 @@ pub fn check_records(
     context: &SimContext,
     from: Target,
     offset: Offset,
-    part: &ReadPart,
+    records: &[u8],
+    high_watermark: Offset,
 ) -> Result<Offset, String> {
-    let records = part.records.concat();
-    let (batches, _) = parse_batches(&records)?;
+    let (batches, _) = parse_batches(records)?;
     let mut next = offset;
     for batch in batches {
-        if batch.base_offset != next || batch.next_offset > part.high_watermark {
-            let (base, end) = (batch.base_offset, part.high_watermark);
+        if batch.base_offset != next || batch.next_offset > high_watermark {
+            let (base, end) = (batch.base_offset, high_watermark);
             return Err(format!(
                 "{from:?} has batch {} at {base} instead of {next}, with the high watermark {end}",
                 batch.id

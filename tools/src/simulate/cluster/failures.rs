@@ -1,13 +1,17 @@
-//! Failures of the cluster: crashes, links that fail, and clocks that jump. Each one ends after a random time.
+//! Random failures of the cluster. Each one ends after a random time.
 
 use std::collections::BTreeMap;
 
+use millrace_engine::io::sim::Link;
 use millrace_engine::types::{Nanos, NodeId};
 
 use super::super::rng::Rng;
 use super::Cluster;
+use super::clients::append_late;
+use super::controller::{APIS, MessageFailure};
+use super::coverage::FailureKind;
 use super::machine::{Crash, Machine};
-use super::network::{CLIENTS, CONTROLLER, Link};
+use super::network::{CLIENTS, CONTROLLER, address, link};
 
 /// The longest time between two failures, and the longest duration of one. Milliseconds.
 const INTERVAL_MS_MAX: u64 = 700;
@@ -21,6 +25,7 @@ enum Event {
     StartBroker(NodeId),
     RepairLinks(Vec<Link>),
     RepairDisk(NodeId),
+    RepairController,
 }
 
 /// The planned events.
@@ -62,105 +67,121 @@ impl Failures {
                     self.plan(now.plus_ms(pause_ms), Event::Fail);
                 }
                 Event::StartBroker(id) => {
-                    if cluster.context.rng.chance_percent(20) {
-                        cluster.replace_disk(id);
+                    let machine = cluster.machine(id).filter(|machine| !machine.is_running());
+                    if let Some(machine) = machine.filter(|_| cluster.is_expendable(id))
+                        && cluster.context.rng.chance_percent(30)
+                    {
+                        cluster.note(FailureKind::EmptyDisk, || format!("broker {id}"));
+                        machine.replace_disk();
                     }
                     cluster.start_broker(id);
                 }
                 Event::RepairDisk(id) => {
                     cluster.machine(id).into_iter().for_each(Machine::repair_disk);
                 }
+                Event::RepairController => cluster.server.failure.set(None),
                 Event::RepairLinks(links) => {
                     cluster.context.trace(|| format!("{now:?}: repaired {links:?}"));
-                    links.into_iter().for_each(|link| cluster.network.repair_link(link));
+                    links.into_iter().for_each(|link| cluster.wire.repair_link(link));
                 }
             }
         }
     }
 
-    fn fail(&mut self, now: Nanos, cluster: &Cluster) {
+    /// Lets something fail. Returns `None` if the chosen failure is not possible now.
+    fn fail(&mut self, now: Nanos, cluster: &Cluster) -> Option<()> {
         let rng = &cluster.context.rng;
-        let Some(id) = rng.choose(&cluster.brokers).copied() else { return };
-        let duration_ms = rng.log_uniform(DURATION_MS_MAX);
+        let (kind, duration_ms) = (choose_kind(rng), rng.log_uniform(DURATION_MS_MAX));
         let end = now.plus_ms(duration_ms);
-        let Some(machine) = cluster.machine(id).filter(|machine| machine.is_running()) else {
-            return;
-        };
-        match rng.below(100) {
-            0..5 => {
-                cluster.context.trace(|| format!("{now:?}: all machines lose power"));
+        let machine = rng.choose(&cluster.machines).filter(|machine| machine.is_running())?;
+        let partition = rng.choose(&cluster.controller.borrow().partitions())?.0;
+        let id = machine.id;
+        let mut details = format!("broker {id} for {duration_ms} ms");
+        match kind {
+            FailureKind::Kill | FailureKind::PowerCut => {
+                machine.crash(if kind == FailureKind::Kill {
+                    Crash::Kill
+                } else {
+                    Crash::PowerCut
+                });
+                self.plan(end, Event::StartBroker(id));
+            }
+            FailureKind::TotalPowerCut => {
                 for machine in cluster.machines.iter().filter(|machine| machine.is_running()) {
-                    machine.crash(&cluster.network, Crash::PowerCut);
+                    machine.crash(Crash::PowerCut);
                     self.plan_start(now, machine.id, rng);
                 }
             }
-            5..25 => {
-                let crash = if rng.chance_percent(50) { Crash::Kill } else { Crash::PowerCut };
-                cluster
-                    .context
-                    .trace(|| format!("{now:?}: {crash:?} of broker {id} for {duration_ms} ms"));
-                machine.crash(&cluster.network, crash);
-                self.plan(end, Event::StartBroker(id));
-            }
-            25..35 => {
-                cluster.context.trace(|| format!("{now:?}: broker {id} shuts down"));
-                machine.request_shutdown();
-            }
-            35..50 => {
-                cluster
-                    .context
-                    .trace(|| format!("{now:?}: broker {id} stands still for {duration_ms} ms"));
-                machine.suspended_until.set(end);
-            }
-            50..55 => {
-                cluster.context.trace(|| {
-                    format!("{now:?}: the clock of broker {id} jumps by {duration_ms} ms")
-                });
-                machine.advance_clock(duration_ms);
-            }
-            55..60 => {
+            FailureKind::Shutdown => machine.request_shutdown(),
+            FailureKind::Suspension => machine.suspended_until.set(end),
+            FailureKind::ClockJump => machine.advance_clock(duration_ms),
+            FailureKind::WallClockChange => {
                 let ms = i64::try_from(duration_ms).unwrap_or_default();
                 machine.sim.adjust_wall_clock(if rng.chance_percent(50) { ms } else { -ms });
             }
-            60..65 => {
-                let mut controller = cluster.controller.borrow_mut();
-                if let Some((id, _)) = rng.choose(&controller.partitions()) {
-                    controller.elect_preferred(*id);
-                }
+            FailureKind::Election => {
+                details = format!("{partition:?}");
+                cluster.controller.borrow_mut().elect_preferred(partition);
             }
-            65..70 => {
+            FailureKind::Reassignment => {
                 let replicas = choose_replicas(cluster);
-                let mut controller = cluster.controller.borrow_mut();
-                if let Some((id, _)) = rng.choose(&controller.partitions()) {
-                    cluster.context.trace(|| format!("{now:?}: {id:?} moves to {replicas:?}"));
-                    controller.reassign(*id, &replicas);
-                }
+                details = format!("{partition:?} to {replicas:?}");
+                cluster.controller.borrow_mut().reassign(partition, &replicas);
             }
-            70..73 => {
-                cluster.context.trace(|| format!("{now:?}: the disk of broker {id} fails"));
-                machine.fail_disk(rng);
+            FailureKind::LogDirMove => {
+                details = format!("{partition:?} on broker {id}");
+                machine.move_partition(partition, rng);
             }
-            73..76 => {
-                cluster.context.trace(|| {
-                    format!("{now:?}: the disk of broker {id} is full for {duration_ms} ms")
-                });
+            // A failed flush would lose records that the broker has acknowledged.
+            FailureKind::DiskError => machine.is_durable.get().then(|| machine.fail_disk(rng))?,
+            FailureKind::FullDisk => {
                 machine.fill_disk(rng.log_uniform(400_000));
                 self.plan(end, Event::RepairDisk(id));
             }
-            76..80 => {
-                if let Some((partition, _)) = rng.choose(&cluster.controller.borrow().partitions())
-                {
-                    machine.move_partition(*partition, &cluster.network, rng);
-                }
-            }
-            _ => {
+            FailureKind::LinkFailure => {
                 let links = links_to_fail(cluster, id);
-                cluster.context.trace(|| format!("{now:?}: {links:?} fail for {duration_ms} ms"));
-                links.iter().for_each(|link| cluster.network.fail_link(*link));
+                details = format!("{links:?} for {duration_ms} ms");
+                links.iter().for_each(|link| cluster.wire.fail_link(*link));
                 self.plan(end, Event::RepairLinks(links));
             }
+            FailureKind::LateAppend => {
+                let target = *rng.choose(&cluster.targets.borrow())?;
+                append_late(&cluster.context, machine.client()?, target);
+            }
+            FailureKind::LostRequest
+            | FailureKind::DelayedRequest
+            | FailureKind::LostResponse
+            | FailureKind::DelayedResponse => {
+                let api = rng.choose(&APIS).copied().filter(|_| rng.chance_percent(60));
+                let percent = if api.is_some() { 100 } else { 30 };
+                cluster.server.failure.set(Some(MessageFailure { kind, api, percent }));
+                self.plan(end, Event::RepairController);
+                // The controller counts the messages that are affected.
+                return Some(());
+            }
+            FailureKind::EmptyDisk
+            | FailureKind::LostUnflushedData
+            | FailureKind::Isolation
+            | FailureKind::LossDuringProposal
+            | FailureKind::LostShrink
+            | FailureKind::PowerCutDuringStall
+            | FailureKind::UnmountedDisk
+            | FailureKind::MoveDuringLoad => unreachable!("{kind:?} has no weight"),
+        }
+        cluster.note(kind, || details);
+        Some(())
+    }
+}
+
+fn choose_kind(rng: &Rng) -> FailureKind {
+    let mut left = rng.below(FailureKind::WEIGHTS.iter().map(|(_, weight)| weight).sum());
+    for (kind, weight) in FailureKind::WEIGHTS {
+        match left.checked_sub(*weight) {
+            Some(rest) => left = rest,
+            None => return *kind,
         }
     }
+    unreachable!("the number is below the sum of the weights")
 }
 
 /// Chooses brokers for the replicas of a partition.
@@ -186,10 +207,10 @@ fn links_to_fail(cluster: &Cluster, id: NodeId) -> Vec<Link> {
         2 => vec![CONTROLLER],
         _ => rng.choose(&others).copied().into_iter().collect(),
     };
-    let both = nodes.into_iter().flat_map(|other| [Link::new(id, other), Link::new(other, id)]);
+    let both = nodes.into_iter().flat_map(|other| [link(id, other), link(other, id)]);
     match rng.below(4) {
-        0 => both.filter(|link| link.from == id).collect(),
-        1 => both.filter(|link| link.to == id).collect(),
+        0 => both.filter(|link| link.from == address(id)).collect(),
+        1 => both.filter(|link| link.to == address(id)).collect(),
         _ => both.collect(),
     }
 }

@@ -1,34 +1,42 @@
 //! A machine that runs one broker: starting, stopping and crashing it.
 
 use std::cell::{Cell, RefCell};
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
+use millrace::cluster::controlled_shutdown::ControlledShutdown;
+use millrace::config::{HostEnvironment, load};
+use millrace::launch::ServerTemplate;
 use millrace_engine::boot::{EngineSettings, ShardServer};
-use millrace_engine::group::GroupConfig;
 use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv};
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv, Wire};
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::metadata::broker_config::FixedBrokerConfig;
 use millrace_engine::shard::log_dir_moves::MovePartition;
 use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{Nanos, NodeId, ShardId, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
 
 use super::super::broker::{Broker, LOG_DIRS};
+use super::super::context::SimClient;
 use super::super::disk_check::used_bytes;
 use super::super::rng::Rng;
-use super::controller::Controller;
-use super::member::Member;
-use super::network::Network;
-use super::replica_fetcher;
+use super::controller::SESSION_MS;
+use super::network::{CONTROLLER, PORT, address, host_port};
 
 /// One in this many machines has two log directories.
 const TWO_LOG_DIRS_INTERVAL: u64 = 3;
 /// `replica.lag.time.max.ms`
 pub const LAG_MS_MAX: u64 = 800;
-/// `offsets.commit.timeout.ms`
-const COMMIT_TIMEOUT_MS: u64 = 300;
+/// How long brokers and clients wait for a response. Milliseconds.
+pub const REQUEST_TIMEOUT_MS: u64 = 400;
+/// How long a broker runs with a failed log directory before an operator restarts it. Milliseconds.
+const OFFLINE_LOG_DIR_MS: u64 = 300;
+
+/// The extension of a log directory whose disk is not mounted.
+const UNMOUNTED: &str = "unmounted";
 
 /// How a broker process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,14 +47,28 @@ pub enum Crash {
     PowerCut,
 }
 
+/// A running broker.
+struct Process {
+    broker: Broker,
+    /// The shards that serve clients.
+    shards: Rc<RefCell<Vec<SimClient>>>,
+    shutdown: ControlledShutdown,
+    is_shutting_down: bool,
+    /// When a log directory was found to have failed.
+    offline_since: Option<Nanos>,
+}
+
 pub struct Machine {
     pub id: NodeId,
     pub sim: Sim,
     log_dirs: &'static [&'static str],
     /// The machine's clock at the start of the simulation.
     clock_start: Cell<u64>,
-    broker: RefCell<Option<Broker>>,
-    wants_shutdown: RefCell<Rc<Cell<bool>>>,
+    process: RefCell<Option<Process>>,
+    /// Whether its broker flushes records before it acknowledges them.
+    pub is_durable: Cell<bool>,
+    /// Whether it has lost power, and the effect on the disk is still open. See [`Self::crash`].
+    has_lost_power: Cell<bool>,
     /// Whether its disk may have made operations fail since the broker was started.
     pub has_disk_fault: Cell<bool>,
     is_disk_full: Cell<bool>,
@@ -55,8 +77,9 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn new(id: NodeId, seed: u64) -> Self {
+    pub fn new(id: NodeId, seed: u64, wire: &Rc<Wire>) -> Self {
         let sim = Sim::new(seed);
+        sim.attach(wire, address(id));
         Self {
             id,
             clock_start: Cell::new(sim.now().0),
@@ -66,8 +89,9 @@ impl Machine {
             } else {
                 &LOG_DIRS[..1]
             },
-            broker: RefCell::default(),
-            wants_shutdown: RefCell::default(),
+            process: RefCell::default(),
+            is_durable: Cell::new(true),
+            has_lost_power: Cell::default(),
             has_disk_fault: Cell::default(),
             is_disk_full: Cell::default(),
             suspended_until: Cell::default(),
@@ -104,63 +128,124 @@ impl Machine {
     }
 
     pub fn is_running(&self) -> bool {
-        self.broker.borrow().is_some()
+        self.process.borrow().is_some()
     }
 
-    /// Starts the broker with random settings.
-    pub fn start(&self, rng: &Rng, network: &Rc<Network>, controller: &Rc<RefCell<Controller>>) {
+    /// Starts the engine and the server, as the launcher does, with random settings.
+    pub fn start(&self, rng: &Rng) {
         self.has_disk_fault.set(self.is_disk_full.get());
-        let process = network.start_process(self.id);
-        let wants_shutdown = Rc::default();
-        self.wants_shutdown.replace(Rc::clone(&wants_shutdown));
-        let member = Member {
-            id: self.id,
-            network: Rc::clone(network),
-            controller: Rc::clone(controller),
-            wants_shutdown,
-        };
+        self.has_lost_power.set(false);
+        let host = HostEnvironment { cores: 1, host_name: None };
+        let config = load(self.properties(rng).as_bytes(), &[], &host).expect("valid").config;
+        let addresses = vec![("PLAINTEXT".to_owned(), SocketAddr::new(address(self.id), PORT))];
+        let (server, _) = ServerTemplate::new(Arc::new(config), addresses, u32::MAX);
+        let settings = shrink_settings(server.engine_settings(), rng);
+        let (shutdown, request) = ControlledShutdown::new();
+        let member = server.cluster_member(settings.endpoints.clone(), request);
+        let shards = Rc::<RefCell<Vec<SimClient>>>::default();
         let serve = || -> ShardServer<SimEnv> {
-            let (member, process) = (member.clone(), Rc::clone(&process));
-            Box::new(move |client, _| {
-                Box::pin(async move {
-                    process.shards.borrow_mut().push(client.clone());
-                    let (network, id) = (Rc::clone(&member.network), member.id);
-                    client.env().spawn(member.propose_in_sync_changes(client.clone()));
-                    replica_fetcher::replicate(network, id, client).await;
-                })
+            let (serve, shards) = (server.shard_server(), Rc::clone(&shards));
+            Box::new(move |client, identity| {
+                shards.borrow_mut().push(client.clone());
+                serve(client, identity)
             })
         };
-        let cluster = member.clone().into_cluster_member(self.sim.env(0));
-        let broker = Broker::start(&self.sim, self.settings(rng), Some(cluster), serve);
-        self.broker.replace(Some(broker));
+        let member = member.map(|member| member(self.sim.env(0)));
+        let broker = Broker::start(&self.sim, settings, member, serve);
+        let process =
+            Process { broker, shards, shutdown, is_shutting_down: false, offline_since: None };
+        self.process.replace(Some(process));
     }
 
-    /// Returns why the broker does not start.
-    pub fn startup_error(&self) -> Option<String> {
-        self.broker.borrow().as_ref().and_then(Broker::startup_error)
+    /// The content of `server.properties`. Times are short, so that much happens in a run.
+    fn properties(&self, rng: &Rng) -> String {
+        let (id, log_dirs) = (self.id, self.log_dirs.join(","));
+        let (listener, controller) = (host_port(id), host_port(CONTROLLER));
+        // Each log directory has a shard of its own.
+        let shards = rng.between(1, 3).max(self.log_dirs.len() as u64);
+        let durability = if self.is_durable.get() { "fsync" } else { "written" };
+        let fetch_bytes = 1 + rng.log_uniform(30_000);
+        // Without a free slot, followers fetch without a session.
+        let sessions = if rng.chance_percent(15) { 0 } else { 1_000 };
+        format!(
+            "process.roles=broker
+             node.id={id}
+             listeners=PLAINTEXT://{listener}
+             controller.listener.names=CONTROLLER
+             controller.quorum.bootstrap.servers={controller}
+             log.dirs={log_dirs}
+             millrace.shards={shards}
+             millrace.durability={durability}
+             broker.session.timeout.ms={SESSION_MS}
+             broker.heartbeat.interval.ms=100
+             controller.quorum.fetch.timeout.ms=700
+             controller.quorum.request.timeout.ms={REQUEST_TIMEOUT_MS}
+             request.timeout.ms={REQUEST_TIMEOUT_MS}
+             socket.connection.setup.timeout.ms={REQUEST_TIMEOUT_MS}
+             replica.socket.timeout.ms={REQUEST_TIMEOUT_MS}
+             replica.lag.time.max.ms={LAG_MS_MAX}
+             replica.fetch.wait.max.ms=150
+             replica.fetch.backoff.ms=80
+             replica.fetch.max.bytes={fetch_bytes}
+             replica.high.watermark.checkpoint.interval.ms=100
+             max.incremental.fetch.session.cache.slots={sessions}
+             log.flush.offset.checkpoint.interval.ms=500
+             offsets.commit.timeout.ms=300"
+        )
     }
 
-    /// Asks the broker to hand over its partitions and to stop.
+    /// Returns a shard of the broker, if that serves clients.
+    pub fn client(&self) -> Option<SimClient> {
+        self.process.borrow().as_ref()?.shards.borrow().first().cloned()
+    }
+
+    /// Returns the leader epoch of a partition that all shards know, if they serve clients.
+    pub fn known_epoch(&self, id: TopicPartition) -> Option<LeaderEpoch> {
+        let process = self.process.borrow();
+        let shards = process.as_ref()?.shards.borrow();
+        let epoch = |shard: &SimClient| Some(shard.image().topics.partition(id)?.leader_epoch);
+        let is_complete = shards.len() == usize::from(shards.first()?.shards());
+        shards.iter().map(epoch).min().flatten().filter(|_| is_complete)
+    }
+
+    /// Sends the broker a termination signal.
     pub fn request_shutdown(&self) {
-        self.wants_shutdown.borrow().set(true);
+        let mut process = self.process.borrow_mut();
+        let Some(process) = process.as_mut() else { return };
+        process.is_shutting_down = true;
+        if process.shards.borrow().is_empty() {
+            process.broker.stop();
+        } else {
+            process.shutdown.request();
+        }
     }
 
-    pub fn is_shutting_down(&self) -> bool {
-        self.wants_shutdown.borrow().get()
-    }
-
-    /// Whether the process has ended by itself.
-    pub fn has_stopped(&self) -> bool {
-        self.broker.borrow().as_ref().is_some_and(Broker::has_stopped)
-    }
-
-    /// Ends the process after a shutdown. Returns whether that was clean.
-    pub fn finish_shutdown(&self, network: &Network) -> bool {
-        let is_clean = self.broker.borrow().as_ref().is_some_and(|broker| {
-            broker.is_clean() && broker.write_clean_shutdown_files(&self.sim).is_ok()
-        });
-        self.crash(network, Crash::Kill);
-        is_clean
+    /// Does what the main thread of the broker and its operator do. If that ends the process, returns whether its shutdown was clean.
+    ///
+    /// # Errors
+    /// If the broker gives up without a reason.
+    pub fn supervise(&self, now: Nanos) -> Result<Option<bool>, String> {
+        let mut running = self.process.borrow_mut();
+        let Some(process) = running.as_mut() else { return Ok(None) };
+        let broker = &process.broker;
+        if process.is_shutting_down && process.shutdown.wait(Duration::ZERO) {
+            broker.stop();
+        }
+        let error = broker.startup_error();
+        let has_ended = error.is_some() || broker.has_stopped();
+        if has_ended && !process.is_shutting_down && !self.has_disk_fault.get() {
+            let reason = error.as_deref().unwrap_or("it has stopped itself");
+            return Err(format!("broker {} does not run: {reason}", self.id));
+        }
+        let is_given_up = broker.has_offline_log_dir()
+            && now.ms_since(*process.offline_since.get_or_insert(now)) >= OFFLINE_LOG_DIR_MS;
+        if !has_ended && !is_given_up {
+            return Ok(None);
+        }
+        let is_clean = broker.is_clean() && broker.write_clean_shutdown_files(&self.sim).is_ok();
+        drop(running);
+        self.crash(Crash::Kill);
+        Ok(Some(is_clean))
     }
 
     /// Makes a flush, a write or a read fail soon. The broker cannot use its log directory afterwards, unless it was a read and no other
@@ -187,8 +272,8 @@ impl Machine {
     }
 
     /// Moves a partition to a random log directory, which may be the one that it is in.
-    pub fn move_partition(&self, partition: TopicPartition, network: &Network, rng: &Rng) {
-        let Some(client) = network.connect(self.id) else { return };
+    pub fn move_partition(&self, partition: TopicPartition, rng: &Rng) {
+        let Some(client) = self.client() else { return };
         let log_dir = usize::try_from(rng.below(self.log_dirs.len() as u64)).unwrap_or_default();
         let path = Arc::from(Path::new(self.log_dirs[log_dir]));
         client.env().clone().spawn(async move {
@@ -198,46 +283,72 @@ impl Machine {
         });
     }
 
-    /// Whether a log directory has failed.
-    pub fn has_offline_log_dir(&self) -> bool {
-        self.broker.borrow().as_ref().is_some_and(Broker::has_offline_log_dir)
-    }
-
     /// Gives the machine an empty disk. No broker may be running.
     pub fn replace_disk(&self) {
-        for log_dir in self.log_dirs {
-            let env = self.sim.env(0);
+        self.for_each_log_dir(async |env, log_dir| {
             // Fails if there is nothing to remove.
-            self.sim.run(async move { env.remove_dir(Path::new(log_dir)).await.ok() }).ok();
-        }
+            env.remove_dir(log_dir).await.ok();
+        });
     }
 
-    pub fn crash(&self, network: &Network, crash: Crash) {
-        network.end_process(self.id);
+    /// Hides the content of the disk. No broker may be running.
+    pub fn unmount_disk(&self) {
+        self.for_each_log_dir(async |env, log_dir| {
+            env.rename(log_dir, &log_dir.with_extension(UNMOUNTED)).await.expect("it exists");
+        });
+    }
+
+    /// Brings the content back, in the place of what was written since. No broker may be running.
+    pub fn mount_disk(&self) {
+        self.replace_disk();
+        self.for_each_log_dir(async |env, log_dir| {
+            env.rename(&log_dir.with_extension(UNMOUNTED), log_dir).await.expect("it was hidden");
+        });
+    }
+
+    /// Changes the name of each log directory durably.
+    fn for_each_log_dir(&self, change: impl AsyncFn(&SimEnv, &Path) + 'static) {
+        let (env, log_dirs) = (self.sim.env(0), self.log_dirs);
+        let all = self.sim.run(async move {
+            for log_dir in log_dirs.iter().map(Path::new) {
+                change(&env, log_dir).await;
+                // Fails if the broker has never created it.
+                env.sync_dir(log_dir.parent().unwrap_or(log_dir)).await.ok();
+            }
+        });
+        all.expect("nothing else runs on the machine");
+    }
+
+    /// Ends the process. A broker that does not flush would lose acknowledged records with its power, perhaps their last copy. So it
+    /// keeps its data for now, and [`Self::lose_unflushed_data`] takes them when that is known to be harmless.
+    pub fn crash(&self, crash: Crash) {
         self.sim.clear_faults();
-        self.broker.replace(None);
+        self.process.replace(None);
         match crash {
-            Crash::Kill => self.sim.kill(),
-            Crash::PowerCut => self.sim.power_cut(),
+            Crash::PowerCut if self.is_durable.get() => self.sim.power_cut(),
+            Crash::PowerCut | Crash::Kill => self.sim.kill(),
         }
+        self.has_lost_power.set(crash == Crash::PowerCut && !self.is_durable.get());
     }
 
-    fn settings(&self, rng: &Rng) -> EngineSettings {
-        let topic_defaults =
-            TopicConfig { segment_bytes: 60_000, retention_ms: -1, ..TopicConfig::default() };
-        let shards = if rng.chance_percent(50) { 1 } else { 2 };
-        EngineSettings {
-            // Each log directory has a shard of its own.
-            shards: ShardId::try_from(self.log_dirs.len()).unwrap_or_default().max(shards),
-            memory_bytes: if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 },
-            wal_bytes: rng.between(2, 5) * WAL_FILE_BYTES,
-            checkpoint_interval_ms: 500,
-            high_watermark_checkpoint_ms: 100,
-            replica_lag_ms_max: LAG_MS_MAX,
-            group: GroupConfig { commit_timeout_ms: COMMIT_TIMEOUT_MS, ..GroupConfig::default() },
-            broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults.clone())),
-            log_dirs: self.log_dirs.iter().map(PathBuf::from).collect(),
-            ..EngineSettings::single_node(self.id, LOG_DIRS[0].into(), topic_defaults)
+    /// Completes the power failure of a broker that does not flush. Returns false if there was none.
+    pub fn lose_unflushed_data(&self) -> bool {
+        let has_lost_power = self.has_lost_power.replace(false);
+        if has_lost_power {
+            self.sim.power_cut();
         }
+        has_lost_power
+    }
+}
+
+/// Sets sizes that are smaller than a configuration can have, so that a run reaches them with little data.
+fn shrink_settings(settings: EngineSettings, rng: &Rng) -> EngineSettings {
+    let topic_defaults =
+        TopicConfig { segment_bytes: 60_000, retention_ms: -1, ..TopicConfig::default() };
+    EngineSettings {
+        memory_bytes: if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 },
+        wal_bytes: rng.between(2, 5) * WAL_FILE_BYTES,
+        broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
+        ..settings
     }
 }

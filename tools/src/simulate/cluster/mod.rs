@@ -1,39 +1,40 @@
 //! Deterministic simulation of a cluster. Several brokers with disks and clocks of their own replicate partitions, while machines, links
-//! and clocks fail. The engine decides everything about replication; this module does what the server and Kafka's controller do.
+//! and clocks fail. Each broker is the engine with the server that users run, on a simulated wire.
 //!
-//! * [`machine`]: a machine with one broker; [`member`], [`replica_fetcher`], [`fetch_sessions`]: what the server does for it.
-//! * [`controller`], [`election`]: a model of the controller.
-//! * [`network`]: messages between all of them; [`failures`]: what goes wrong.
+//! * [`machine`]: a machine with one broker; [`network`]: its address.
+//! * [`controller`]: a model of Kafka's controller, which speaks the wire protocol.
+//! * [`scenarios`], [`failures`]: what goes wrong, in a fixed order and at random; [`coverage`]: counts it.
 //! * [`clients`], [`admin`]: clients, which compare everything with the expected state in [`super::model`]; [`replicas`]: compares the
 //!   replicas at the end.
 
 mod admin;
 mod clients;
 mod controller;
-mod election;
+pub mod coverage;
 mod failures;
-mod fetch_sessions;
 mod machine;
-mod member;
 mod network;
-mod replica_fetcher;
 mod replicas;
+mod scenarios;
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
 
 use millrace_engine::io::Env;
+use millrace_engine::io::sim::Wire;
 use millrace_engine::metadata::bootstrap::random_uuid;
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::types::{Nanos, NodeId, Offset, ProducerId, TopicId, TopicPartition};
 
 use admin::OFFSETS_PARTITIONS;
 use clients::{Clients, Target};
-use controller::Controller;
+use controller::{Controller, ControllerServer};
+use coverage::{Coverage, FailureKind};
 use failures::Failures;
-use machine::Machine;
-use network::{CLIENTS, Network};
+use machine::{Crash, Machine};
+use network::{CLIENTS, CONTROLLER};
+use scenarios::SCENARIOS;
 
 use super::context::SimContext;
 use super::incarnation::RunStats;
@@ -47,35 +48,50 @@ const STEP_NS: u64 = 50_000;
 const FAILURES_MS: u64 = 8_000;
 /// How long the cluster may take to recover after that. Milliseconds.
 const RECOVERY_MS_MAX: u64 = 30_000;
+/// One in this many clusters has a broker with `millrace.durability=written`.
+const UNFLUSHED_INTERVAL: u64 = 2;
+/// A scenario needs few records, so clients are slower by this during it. Milliseconds.
+const SCENARIO_PAUSE_MS: u64 = 100;
 const PARTITIONS_PER_TOPIC: i32 = 2;
 const PRODUCERS_PER_PARTITION: u16 = 2;
 
 /// A simulated cluster.
 pub struct Cluster {
-    pub context: Rc<SimContext>,
-    pub brokers: Vec<NodeId>,
-    pub network: Rc<Network>,
-    machines: Vec<Machine>,
+    context: Rc<SimContext>,
+    brokers: Vec<NodeId>,
+    wire: Rc<Wire>,
+    machines: Rc<[Machine]>,
     controller: Rc<RefCell<Controller>>,
-    /// The machine of the clients, which never fails.
-    outside: Machine,
+    server: Rc<ControllerServer>,
+    /// The machines of the clients and of the controller, which never fail.
+    outside: [Machine; 2],
+    /// The partitions that clients use.
+    targets: RefCell<Vec<Target>>,
     now: Cell<Nanos>,
     failures: RefCell<Option<Failures>>,
+    coverage: Rc<RefCell<Coverage>>,
     stats: RefCell<RunStats>,
 }
 
 /// Runs a cluster until it has recovered from all failures.
 pub fn run(seed: u64, is_verbose: bool) -> Outcome {
+    run_and_count(seed, is_verbose).0
+}
+
+/// The same. Also returns which failures have happened.
+pub fn run_and_count(seed: u64, is_verbose: bool) -> (Outcome, Coverage) {
     let context = SimContext::new(seed, is_verbose, Workload::default(), None);
-    let cluster = Rc::new(Cluster::new(seed, Rc::clone(&context)));
-    let outcome = run_catching_panics(&cluster.outside.sim, &context, |stats| {
-        cluster.run();
+    let cluster = Cluster::new(seed, Rc::clone(&context));
+    let outcome = run_catching_panics(&cluster.outside[0].sim, &context, |stats| {
+        cluster.run(seed);
         *stats = *cluster.stats.borrow();
     });
     let hashes = cluster.machines.iter().map(|machine| machine.sim.trace_hash());
     let trace_hash = hashes.fold(outcome.trace_hash, |all, hash| all.rotate_left(7) ^ hash);
-    cluster.stop();
-    Outcome { trace_hash, simulated_ns: cluster.now.get().0, ..outcome }
+    // Tasks and packets refer to what contains them.
+    cluster.all_machines().for_each(|machine| machine.crash(Crash::Kill));
+    cluster.wire.clear();
+    (Outcome { trace_hash, simulated_ns: cluster.now().0, ..outcome }, cluster.coverage.take())
 }
 
 /// Formats the command-line arguments that repeat a run.
@@ -91,20 +107,37 @@ impl Cluster {
             2 => 5,
             _ => 3,
         };
-        let brokers: Vec<NodeId> = (1..=count).collect();
-        let machine = |id: &NodeId| {
-            Machine::new(*id, seed.wrapping_mul(31).wrapping_add(u64::from(id.unsigned_abs())))
+        let (brokers, wire): (Vec<NodeId>, _) = ((1..=count).collect(), Wire::new(seed));
+        let machine = |id: NodeId| {
+            let seed = seed.wrapping_mul(31).wrapping_add(u64::from(id.unsigned_abs()));
+            Machine::new(id, seed, &wire)
         };
+        let machines: Rc<[Machine]> = brokers.iter().copied().map(machine).collect();
+        // Each scenario runs with and without one.
+        if (seed / SCENARIOS).is_multiple_of(UNFLUSHED_INTERVAL) {
+            context.rng.choose(&machines).iter().for_each(|machine| machine.is_durable.set(false));
+        }
+        let outside = [CLIENTS, CONTROLLER].map(machine);
+        let (controller, coverage) = (Rc::new(RefCell::new(Controller::new())), Rc::default());
+        let server = ControllerServer::start(
+            outside[1].sim.env(0),
+            Rc::clone(&context),
+            Rc::clone(&controller),
+            Rc::clone(&coverage),
+        );
         Self {
-            machines: brokers.iter().map(machine).collect(),
+            context,
             brokers,
-            network: Network::new(seed),
-            controller: Rc::new(RefCell::new(Controller::new())),
-            outside: Machine::new(CLIENTS, seed),
+            wire,
+            machines,
+            controller,
+            server,
+            outside,
+            targets: RefCell::default(),
             now: Cell::default(),
             failures: RefCell::default(),
+            coverage,
             stats: RefCell::default(),
-            context,
         }
     }
 
@@ -112,60 +145,64 @@ impl Cluster {
         self.now.get()
     }
 
-    /// Ends all processes, so that nothing refers to the cluster any more.
-    fn stop(&self) {
-        for machine in self.machines.iter().chain([&self.outside]) {
-            machine.crash(&self.network, machine::Crash::Kill);
-        }
+    fn all_machines(&self) -> impl Iterator<Item = &Machine> {
+        self.machines.iter().chain(&self.outside)
     }
 
-    pub fn machine(&self, id: NodeId) -> Option<&Machine> {
+    fn machine(&self, id: NodeId) -> Option<&Machine> {
         self.machines.iter().find(|machine| machine.id == id)
     }
 
-    pub fn start_broker(&self, id: NodeId) {
+    /// Counts and logs a failure that happens.
+    fn note(&self, kind: FailureKind, details: impl FnOnce() -> String) {
+        self.coverage.borrow_mut().count(kind);
+        self.context.trace(|| format!("{:?}: {kind:?}: {}", self.now(), details()));
+    }
+
+    fn start_broker(&self, id: NodeId) {
         let Some(machine) = self.machine(id).filter(|machine| !machine.is_running()) else {
             return;
         };
+        if self.is_expendable(id) && machine.lose_unflushed_data() {
+            self.note(FailureKind::LostUnflushedData, || format!("broker {id}"));
+        }
         self.stats.borrow_mut().crashes += u64::from(self.now() > Nanos::default());
         self.context.trace(|| format!("{:?}: broker {id} starts", self.now()));
         self.stats.borrow_mut().incarnations += 1;
-        machine.start(&self.context.rng, &self.network, &self.controller);
+        self.server.note_start(id);
+        machine.start(&self.context.rng);
     }
 
-    fn run(self: &Rc<Self>) {
-        self.brokers.iter().for_each(|id| self.start_broker(*id));
-        if !self.run_until(RECOVERY_MS_MAX, || {
-            self.brokers.iter().all(|id| self.controller.borrow().is_active(*id))
-        }) {
+    /// Whether the controller knows that a broker is gone, and other brokers have all of its committed records.
+    fn is_expendable(&self, id: NodeId) -> bool {
+        let controller = self.controller.borrow();
+        !controller.is_active(id) && !controller.is_in_sync(id)
+    }
+
+    fn run(&self, seed: u64) {
+        self.repair();
+        if !self.run_until(RECOVERY_MS_MAX, || !self.has_lagging_replica()) {
             return self.context.fail("the brokers do not start");
         }
         let clients = Rc::new(Clients {
             context: Rc::clone(&self.context),
-            network: Rc::clone(&self.network),
-            env: self.outside.sim.env(0),
-            brokers: self.brokers.clone(),
+            env: self.outside[0].sim.env(0),
+            machines: Rc::clone(&self.machines),
+            controller: Rc::clone(&self.controller),
+            extra_pause_ms: Cell::new(SCENARIO_PAUSE_MS),
             is_ending: Cell::new(false),
             running_producers: Cell::new(0),
         });
         let (targets, offsets) = self.create_topics();
+        self.targets.replace(targets.clone());
         let positions = self.start_clients(&clients, &targets, offsets);
-        if self.context.rng.chance_percent(30) {
-            self.check_isolation(&targets);
-        }
+        self.run_scenario(seed, &targets);
+        clients.extra_pause_ms.set(0);
+        self.repair();
         self.failures.replace(Some(Failures::new(self.now())));
-        self.run_until(FAILURES_MS, || false);
+        self.wait(FAILURES_MS);
         self.failures.replace(None);
-        self.network.repair_all();
-        self.context.trace(|| format!("{:?}: everything is repaired", self.now()));
-        for machine in &self.machines {
-            machine.suspended_until.set(machine.suspended_until.get().min(self.now()));
-            machine.repair_disk();
-            if machine.has_disk_fault.get() {
-                // Partitions that could not be opened stay offline until the broker is restarted.
-                machine.crash(&self.network, machine::Crash::Kill);
-            }
-        }
+        self.repair();
         clients.is_ending.set(true);
         let is_recovered = || {
             self.brokers.iter().for_each(|id| self.start_broker(*id));
@@ -183,6 +220,26 @@ impl Cluster {
         }
     }
 
+    /// Ends all failures, and starts the brokers that do not run.
+    fn repair(&self) {
+        self.context.trace(|| format!("{:?}: everything is repaired", self.now()));
+        self.wire.repair_all();
+        self.server.failure.set(None);
+        for machine in self.machines.iter() {
+            machine.suspended_until.set(machine.suspended_until.get().min(self.now()));
+            machine.repair_disk();
+            if machine.has_disk_fault.get() {
+                // Partitions that could not be opened stay offline until the broker is restarted.
+                machine.crash(Crash::Kill);
+            }
+            self.start_broker(machine.id);
+        }
+    }
+
+    fn wait(&self, ms: u64) {
+        self.run_until(ms, || false);
+    }
+
     /// Runs until `is_done`, or for `ms_max` milliseconds. Returns whether it is done.
     fn run_until(&self, ms_max: u64, is_done: impl Fn() -> bool) -> bool {
         let end = self.now().plus_ms(ms_max);
@@ -193,7 +250,7 @@ impl Cluster {
                 if is_done() {
                     return true;
                 }
-                next_check = self.now().plus_ms(5);
+                next_check = self.now().plus_ms(1);
             }
         }
         false
@@ -202,20 +259,18 @@ impl Cluster {
     /// Lets all machines run until something else may happen.
     fn step(&self, end: Nanos) {
         let now = self.now();
-        let all_machines = self.machines.iter().chain([&self.outside]);
-        let machines = all_machines.filter_map(Machine::next_event);
+        let machines = self.all_machines().filter_map(Machine::next_event);
         let failures = self.failures.borrow().as_ref().and_then(Failures::next_event);
-        let events = machines.chain(failures).chain(self.network.next_arrival());
+        let events = machines.chain(failures).chain(self.wire.next_arrival());
         let next = events.min().unwrap_or(end).min(now.plus_ms(5)).min(end);
         let now = next.max(Nanos(now.0 + STEP_NS));
         self.now.set(now);
-        self.network.run_until(now);
-        for machine in &self.machines {
-            machine.run_until(now);
-            self.check_process(machine);
-        }
-        self.outside.run_until(now);
+        self.wire.run_until(now);
         self.controller.borrow_mut().run_until(now);
+        for machine in self.all_machines() {
+            machine.run_until(now);
+            self.supervise(machine);
+        }
         let failures = self.failures.take();
         if let Some(mut failures) = failures {
             failures.run_until(now, self);
@@ -224,37 +279,18 @@ impl Cluster {
     }
 
     /// Reacts to the end of a broker process.
-    fn check_process(&self, machine: &Machine) {
+    fn supervise(&self, machine: &Machine) {
         let id = machine.id;
-        let startup_error = machine.startup_error();
-        // A broker that is asked to stop may not have joined the cluster yet.
-        if let Some(error) = startup_error
-            .as_ref()
-            .filter(|_| !machine.is_shutting_down() && !machine.has_disk_fault.get())
-        {
-            return self.context.fail(format!("broker {id} does not start: {error}"));
-        }
-        let is_broken = machine.has_disk_fault.get() && startup_error.is_some();
-        if !machine.has_stopped() && !machine.has_offline_log_dir() && !is_broken {
-            return;
-        }
-        let is_clean = machine.finish_shutdown(&self.network);
+        let is_clean = match machine.supervise(self.now()) {
+            Ok(None) => return,
+            Ok(Some(is_clean)) => is_clean,
+            Err(error) => return self.context.fail(error),
+        };
         self.context
             .trace(|| format!("{:?}: broker {id} has stopped, clean: {is_clean}", self.now()));
         self.stats.borrow_mut().clean_stops += u64::from(is_clean);
         if let Some(failures) = &mut *self.failures.borrow_mut() {
             failures.plan_start(self.now(), id, &self.context.rng);
-        }
-    }
-
-    /// Replaces the disk of a broker that is not running, unless it may have the only copy of a record.
-    pub fn replace_disk(&self, id: NodeId) {
-        let controller = self.controller.borrow();
-        let is_needed = controller.partitions().iter().any(|(_, part)| part.isr.contains(&id));
-        let machine = self.machine(id).filter(|machine| !machine.is_running());
-        if let Some(machine) = machine.filter(|_| !is_needed && !controller.is_active(id)) {
-            self.context.trace(|| format!("{:?}: broker {id} gets an empty disk", self.now()));
-            machine.replace_disk();
         }
     }
 
@@ -292,7 +328,7 @@ impl Cluster {
             (CONSUMER_OFFSETS, offsets),
             OFFSETS_PARTITIONS,
             replicas,
-            &[("cleanup.policy", "compact")],
+            &[("cleanup.policy", "compact"), ("segment.ms", "500")],
         );
         (targets, offsets)
     }

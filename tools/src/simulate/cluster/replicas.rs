@@ -4,46 +4,23 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use millrace_engine::metadata::topics::PartitionImage;
-use millrace_engine::shard::call::{GetReplicaPositions, ReadError};
-use millrace_engine::types::{NodeId, Offset};
+use millrace_engine::shard::call::{
+    GetReplicaPositions, Isolation, Read, ReadError, ReadItem, ReadPart, Reader,
+};
+use millrace_engine::types::{NodeId, Offset, TopicPartition};
 
 use super::super::batch::parse_batches;
+use super::super::context::SimClient;
 use super::Cluster;
-use super::clients::{Target, check_records, read};
-use super::machine::LAG_MS_MAX;
-use super::network::Link;
+use super::clients::{Target, check_records};
+use super::machine::Machine;
 
 /// How long followers may take to learn the last high watermark, and consumers to read the last records. Milliseconds.
 const SETTLE_MS_MAX: u64 = 5_000;
-/// How long a broker is isolated. Leaders check their followers twice in `replica.lag.time.max.ms`.
-const ISOLATION_MS: u64 = LAG_MS_MAX * 5 / 2;
 const CHECK_INTERVAL_MS: u64 = 50;
 const READ_BYTES_MAX: usize = 1 << 20;
 
 impl Cluster {
-    /// Cuts a broker off from the others, but not from clients and the controller. Leaders have to continue without their followers.
-    pub fn check_isolation(&self, targets: &[Target]) {
-        let Some(isolated) = self.context.rng.choose(&self.brokers).copied() else { return };
-        let others = self.brokers.iter().filter(|id| **id != isolated);
-        let links: Vec<_> = others.map(|other| Link::new(isolated, *other)).collect();
-        let both = || links.iter().flat_map(|link| [*link, link.reversed()]);
-        self.context.trace(|| format!("{:?}: broker {isolated} is isolated", self.now()));
-        both().for_each(|link| self.network.fail_link(link));
-        self.run_until(ISOLATION_MS, || false);
-        for target in targets {
-            let controller = self.controller.borrow();
-            let Some(partition) = controller.image().topics.partition(target.id) else { continue };
-            let is_apart = |id: &&NodeId| (**id == isolated) != (partition.leader == isolated);
-            if let Some(lagging) = partition.isr.iter().find(is_apart) {
-                self.context.fail(format!(
-                    "broker {lagging} is still in sync although it cannot reach the leader: {:?} is {partition:?}",
-                    target.key
-                ));
-            }
-        }
-        both().for_each(|link| self.network.repair_link(link));
-    }
-
     /// Whether a broker is fenced, or a replica is not in sync.
     pub fn has_lagging_replica(&self) -> bool {
         let controller = self.controller.borrow();
@@ -63,12 +40,14 @@ impl Cluster {
         let Some((id, partition)) = lagging else { return String::new() };
         let mut text = format!("{id:?} is {partition:?}");
         for replica in &partition.replicas {
-            let (machine, client) = (self.machine(*replica), self.network.connect(*replica));
-            let position = machine.zip(client).map(|(machine, client)| {
-                let owner = client.owner(id);
-                let ask = async move { client.call(owner, GetReplicaPositions(vec![id])).await };
-                machine.sim.run(ask)
-            });
+            let machine = self.machine(*replica);
+            let position =
+                machine.zip(machine.and_then(Machine::client)).map(|(machine, client)| {
+                    let owner = client.owner(id);
+                    let ask =
+                        async move { client.call(owner, GetReplicaPositions(vec![id])).await };
+                    machine.sim.run(ask)
+                });
             text += &format!(", broker {replica} says {position:?}");
         }
         text
@@ -82,7 +61,7 @@ impl Cluster {
                 if self.now() >= end || self.context.failure().is_some() {
                     return self.context.fail(difference);
                 }
-                self.run_until(CHECK_INTERVAL_MS, || false);
+                self.wait(CHECK_INTERVAL_MS);
             }
         }
     }
@@ -128,10 +107,10 @@ impl Cluster {
     fn read_replica(&self, id: NodeId, target: Target) -> Result<Replica, String> {
         let missing = || format!("broker {id} does not serve clients");
         let machine = self.machine(id).ok_or_else(missing)?;
-        let client = self.network.connect(id).ok_or_else(missing)?;
+        let client = machine.client().ok_or_else(missing)?;
         let (mut replica, mut offset) = (Replica { start: 0, records: Vec::new() }, 0);
         loop {
-            let read = read(client.clone(), target.id, offset, READ_BYTES_MAX);
+            let read = read(client.clone(), target.id, offset);
             let part = match machine.sim.run(read).map_err(|stalled| stalled.to_string())? {
                 Ok(part) => part,
                 Err(ReadError::OutOfRange { log_start_offset, .. })
@@ -152,10 +131,30 @@ impl Cluster {
                     ))
                 };
             }
-            offset = check_records(&self.context, target, offset, &part)?;
-            replica.records.extend(part.records.concat());
+            let records = part.records.concat();
+            offset = check_records(&self.context, target, offset, &records, part.high_watermark)?;
+            replica.records.extend(records);
         }
     }
+}
+
+/// Reads committed records of a partition from its shard, which also tells where the log ends.
+async fn read(
+    client: SimClient,
+    partition: TopicPartition,
+    offset: Offset,
+) -> Result<ReadPart, ReadError> {
+    let item = ReadItem {
+        partition,
+        offset,
+        bytes_max: READ_BYTES_MAX,
+        leader_epoch: -1,
+        last_fetched_epoch: -1,
+        log_start_offset: -1,
+    };
+    let (items, isolation) = (vec![item], Isolation::Uncommitted);
+    let read = Read { items, bytes_max: READ_BYTES_MAX, isolation, reader: Reader::default() };
+    client.call(client.owner(partition), read).await.remove(0)
 }
 
 /// Whether all replicas are in sync.

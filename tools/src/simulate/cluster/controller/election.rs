@@ -20,6 +20,8 @@ pub struct Target {
     pub removing: Vec<NodeId>,
     pub adding: Vec<NodeId>,
     pub in_sync: Vec<NodeId>,
+    /// A replica that is in another log directory now.
+    pub log_dir: Option<(NodeId, Uuid)>,
 }
 
 /// What the controller knows of brokers.
@@ -31,23 +33,22 @@ pub struct Brokers<'a> {
 }
 
 impl Target {
-    /// The current state with other in-sync replicas.
-    pub fn with_in_sync(partition: &PartitionImage, in_sync: Vec<NodeId>) -> Self {
+    /// The current state.
+    pub fn unchanged(partition: &PartitionImage) -> Self {
         Self {
             replicas: partition.replicas.clone(),
             removing: partition.removing_replicas.clone(),
             adding: partition.adding_replicas.clone(),
-            in_sync,
+            in_sync: partition.isr.clone(),
+            log_dir: None,
         }
     }
 
-    /// The start of a reassignment. Replicas are removed when the new ones are in sync.
-    pub fn reassigned(partition: &PartitionImage, replicas: &[NodeId]) -> Self {
-        let known = &partition.replicas;
-        let removing: Vec<_> = known.iter().copied().filter(|id| !replicas.contains(id)).collect();
-        let adding = replicas.iter().copied().filter(|id| !known.contains(id)).collect();
-        let replicas = replicas.iter().chain(&removing).copied().collect();
-        Self { replicas, removing, adding, in_sync: partition.isr.clone() }
+    /// Starts a reassignment. Replicas are removed when the new ones are in sync.
+    pub fn start_reassignment(&mut self, replicas: &[NodeId]) {
+        self.removing = self.replicas.iter().copied().filter(|id| !replicas.contains(id)).collect();
+        self.adding = replicas.iter().copied().filter(|id| !self.replicas.contains(id)).collect();
+        self.replicas = replicas.iter().chain(&self.removing).copied().collect();
     }
 
     /// Ends a reassignment whose new replicas are in sync.
@@ -65,7 +66,7 @@ impl Target {
         {
             return;
         }
-        *self = Self { replicas, in_sync, removing: Vec::new(), adding: Vec::new() };
+        *self = Self { replicas, in_sync, removing: Vec::new(), adding: Vec::new(), ..*self };
     }
 }
 
@@ -78,7 +79,7 @@ pub fn change(
     brokers: &Brokers<'_>,
 ) -> Option<PartitionChange> {
     target.complete_reassignment();
-    let Target { replicas, removing, adding, in_sync } = target;
+    let Target { replicas, removing, adding, in_sync, log_dir } = target;
     let can_lead = |id: &NodeId| in_sync.contains(id) && (brokers.is_acceptable)(*id);
     let preferred = replicas.first().filter(|_| election == Election::Preferred);
     let candidates = preferred.into_iter().chain([&partition.leader]).chain(&replicas);
@@ -86,9 +87,14 @@ pub fn change(
     // The leader epoch changes with every removal of a replica.
     let is_same_epoch =
         leader == partition.leader && partition.replicas.iter().all(|id| replicas.contains(id));
-    let directory = |id: &NodeId| partition.directory_on(*id).unwrap_or((brokers.directory)(*id));
+    let directory = |id: &NodeId| {
+        let assigned = log_dir.filter(|(replica, _)| replica == id).map(|(_, log_dir)| log_dir);
+        assigned.or(partition.directory_on(*id)).unwrap_or((brokers.directory)(*id))
+    };
     let has_new_replicas = replicas != partition.replicas;
-    let directories = has_new_replicas.then(|| replicas.iter().map(directory).collect());
+    let directories: Vec<_> = replicas.iter().map(directory).collect();
+    let directories =
+        (has_new_replicas || directories != partition.directories).then_some(directories);
     let unchanged = PartitionChange {
         partition_id: id.partition,
         topic_id: id.topic_id,

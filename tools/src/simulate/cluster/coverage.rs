@@ -1,0 +1,109 @@
+//! Counts the failures that have happened, so that a kind cannot drop out of the simulation unnoticed.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// From this number of clusters on, every kind of failure has to happen.
+pub const COMPLETE_CLUSTERS_MIN: u64 = 24;
+
+macro_rules! failure_kinds {
+    ($($(#[$doc:meta])* $kind:ident = $weight:literal,)*) => {
+        /// Something that goes wrong in a cluster.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum FailureKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl FailureKind {
+            /// All kinds, each with its share of the random failures. Those without a share happen in other ways.
+            pub const WEIGHTS: &[(Self, u64)] = &[$((Self::$kind, $weight)),*];
+        }
+    };
+}
+
+failure_kinds! {
+    /// A broker is killed.
+    Kill = 10,
+    /// A machine loses power.
+    PowerCut = 10,
+    /// All machines lose power.
+    TotalPowerCut = 4,
+    /// A broker hands its partitions over and stops.
+    Shutdown = 10,
+    /// A machine stands still.
+    Suspension = 13,
+    /// The monotonic clock jumps forward.
+    ClockJump = 5,
+    /// The wall clock is set.
+    WallClockChange = 5,
+    /// The preferred replica of a partition is elected.
+    Election = 5,
+    /// A partition moves to other brokers.
+    Reassignment = 5,
+    /// A partition moves to another log directory.
+    LogDirMove = 4,
+    /// A flush, a write or a read fails.
+    DiskError = 4,
+    /// A disk is full.
+    FullDisk = 4,
+    /// Links of a broker fail.
+    LinkFailure = 18,
+    /// An append reaches a shard although another broker leads the partition.
+    LateAppend = 4,
+    /// A request does not reach the controller.
+    LostRequest = 4,
+    /// A request reaches the controller late, perhaps after its repetition.
+    DelayedRequest = 4,
+    /// The controller processes a request, but the broker does not learn that.
+    LostResponse = 4,
+    /// A response of the controller arrives late.
+    DelayedResponse = 4,
+    /// A broker starts with an empty disk.
+    EmptyDisk = 0,
+    /// A broker that acknowledges without flushing starts without what it had not flushed.
+    LostUnflushedData = 0,
+    /// A broker cannot reach the other brokers.
+    Isolation = 0,
+    /// A follower loses its records while the proposal to add it to the in-sync replicas is repeated.
+    LossDuringProposal = 0,
+    /// A leader fails while its proposal to remove its followers is repeated.
+    LostShrink = 0,
+    /// The last in-sync replica loses power while its disk stalls.
+    PowerCutDuringStall = 0,
+    /// The last in-sync replica starts without its disk.
+    UnmountedDisk = 0,
+    /// A group coordinator moves away and back while it loads.
+    MoveDuringLoad = 0,
+}
+
+/// How often each kind of failure has happened.
+#[derive(Debug, Clone, Default)]
+pub struct Coverage(BTreeMap<FailureKind, u64>);
+
+impl Coverage {
+    pub fn count(&mut self, kind: FailureKind) {
+        *self.0.entry(kind).or_default() += 1;
+    }
+
+    pub fn of(&self, kind: FailureKind) -> u64 {
+        self.0.get(&kind).copied().unwrap_or_default()
+    }
+
+    pub fn add(&mut self, other: &Self) {
+        other.0.iter().for_each(|(kind, count)| *self.0.entry(*kind).or_default() += count);
+    }
+
+    /// The kinds that have never happened.
+    pub fn missing(&self) -> Vec<FailureKind> {
+        let kinds = FailureKind::WEIGHTS.iter().map(|(kind, _)| *kind);
+        kinds.filter(|kind| self.of(*kind) == 0).collect()
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts: Vec<_> =
+            self.0.iter().map(|(kind, count)| format!("{count} {kind:?}")).collect();
+        f.write_str(&counts.join(", "))
+    }
+}

@@ -1,0 +1,220 @@
+//! Failures that are only dangerous in a certain order, which chance would rarely produce. Each run begins with one of these scenarios.
+//! The clients continue meanwhile, and notice what is lost.
+
+use millrace::protocol::ApiKey;
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
+use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_engine::metadata::topics::DIRECTORY_UNASSIGNED;
+use millrace_engine::types::{NodeId, TopicPartition};
+
+use super::clients::{Target, append_late};
+use super::controller::{MessageFailure, SESSION_MS};
+use super::coverage::FailureKind;
+use super::machine::{Crash, LAG_MS_MAX, Machine, REQUEST_TIMEOUT_MS};
+use super::network::link;
+use super::{Cluster, RECOVERY_MS_MAX};
+
+/// The number of scenarios.
+pub const SCENARIOS: u64 = 6;
+/// How long the clients work before a scenario. Milliseconds.
+const WARM_UP_MS: u64 = 300;
+/// How long a step of a scenario may take: a session ends, and a registration is repeated. Milliseconds.
+const STEP_MS_MAX: u64 = 3 * SESSION_MS;
+/// How long a broker is isolated. Leaders check their followers twice in `replica.lag.time.max.ms`.
+const ISOLATION_MS: u64 = LAG_MS_MAX * 5 / 2;
+/// How long a coordinator takes to read a part of its log. Milliseconds.
+const LOAD_MS: u64 = 200;
+
+const fn stall(ms: u64) -> Fault {
+    Fault::Stall(ms * 1_000_000)
+}
+
+impl Cluster {
+    /// Runs the scenario of a seed. Successive seeds have different ones.
+    pub fn run_scenario(&self, seed: u64, targets: &[Target]) {
+        self.wait(WARM_UP_MS);
+        let is_settled = || {
+            let partitions = self.controller.borrow().partitions();
+            let mut directories = partitions.iter().flat_map(|(_, it)| &it.directories);
+            directories.all(|id| *id != DIRECTORY_UNASSIGNED) && !self.has_lagging_replica()
+        };
+        if !self.run_until(RECOVERY_MS_MAX, is_settled) {
+            return self.context.fail("the cluster does not become ready without failures");
+        }
+        let Some(target) = self.context.rng.choose(targets) else { return };
+        for client in self.machines.iter().filter_map(Machine::client) {
+            targets.iter().for_each(|to| append_late(&self.context, client.clone(), *to));
+        }
+        self.wait(WARM_UP_MS / 3);
+        match seed % SCENARIOS {
+            0 => self.isolate_broker(targets),
+            1 => self.lose_records_during_proposal(target.id),
+            2 => self.unmount_last_replica(target.id),
+            3 => self.move_loading_coordinator(),
+            // The first topic has `min.insync.replicas=1`.
+            4 => self.lose_shrink_proposal(targets[0].id),
+            _ => self.cut_power_of_slow_follower(target.id),
+        };
+    }
+
+    /// The leader of a partition, and the machine of one of its followers.
+    fn leader_and_follower(&self, id: TopicPartition) -> Option<(NodeId, &Machine)> {
+        let partition = self.controller.borrow().image().topics.partition(id).cloned()?;
+        let mut followers = partition.replicas.clone();
+        followers.retain(|replica| *replica != partition.leader);
+        Some((partition.leader, self.machine(*self.context.rng.choose(&followers)?)?))
+    }
+
+    /// Waits for the next step of a scenario. Returns `None` if it does not come, which ends the scenario.
+    fn step_when(&self, is_done: impl Fn() -> bool) -> Option<()> {
+        self.run_until(STEP_MS_MAX, is_done).then_some(())
+    }
+
+    fn is_active(&self, machine: &Machine) -> bool {
+        self.controller.borrow().is_active(machine.id)
+    }
+
+    fn kill_all_but(&self, survivor: &Machine) {
+        let others = self.machines.iter().filter(|machine| machine.id != survivor.id);
+        others.for_each(|machine| machine.crash(Crash::Kill));
+    }
+
+    /// The session of `last` ends last, so it stays wherever it is in sync.
+    fn cut_power_after_others_fail(&self, last: &Machine) -> Option<()> {
+        self.kill_all_but(last);
+        self.wait(SESSION_MS / 2);
+        last.crash(Crash::PowerCut);
+        self.step_when(|| !self.is_active(last))
+    }
+
+    fn fail_links_to_brokers(&self, isolated: NodeId) {
+        for other in self.brokers.iter().filter(|id| **id != isolated) {
+            self.wire.fail_link(link(isolated, *other));
+            self.wire.fail_link(link(*other, isolated));
+        }
+    }
+
+    /// Lets no change of in-sync replicas reach the controller.
+    fn lose_proposals(&self) {
+        let (kind, api) = (FailureKind::LostRequest, Some(ApiKey::AlterPartition));
+        self.server.failure.set(Some(MessageFailure { kind, api, percent: 100 }));
+    }
+
+    /// Separates a broker from the others, but not from clients and the controller. Leaders have to continue without their followers.
+    fn isolate_broker(&self, targets: &[Target]) -> Option<()> {
+        let isolated = *self.context.rng.choose(&self.brokers)?;
+        self.note(FailureKind::Isolation, || format!("broker {isolated}"));
+        self.fail_links_to_brokers(isolated);
+        self.wait(ISOLATION_MS);
+        for target in targets {
+            let partition =
+                self.controller.borrow().image().topics.partition(target.id).cloned()?;
+            let is_apart = |id: &&NodeId| (**id == isolated) != (partition.leader == isolated);
+            if let Some(lagging) = partition.isr.iter().find(is_apart) {
+                self.context.fail(format!(
+                    "broker {lagging} is still in sync although it cannot reach the leader: {:?} is {partition:?}",
+                    target.key
+                ));
+            }
+        }
+        self.wire.repair_all();
+        Some(())
+    }
+
+    /// A follower catches up, but the proposal to add it to the in-sync replicas is lost. The follower returns with an empty disk, and
+    /// fetches. Then the proposal arrives, and all other brokers fail. The follower must not be elected (KIP-903).
+    fn lose_records_during_proposal(&self, id: TopicPartition) -> Option<()> {
+        let (_, follower) = self.leader_and_follower(id)?;
+        follower.crash(Crash::Kill);
+        self.step_when(|| !self.is_active(follower))?;
+        self.lose_proposals();
+        self.start_broker(follower.id);
+        self.step_when(|| self.coverage.borrow().of(FailureKind::LostRequest) > 0)?;
+        // Its other partitions catch up, too.
+        self.wait(WARM_UP_MS / 3);
+        follower.crash(Crash::Kill);
+        self.step_when(|| self.is_expendable(follower.id))?;
+        self.note(FailureKind::LossDuringProposal, || format!("broker {}", follower.id));
+        follower.replace_disk();
+        self.fail_links_to_brokers(follower.id);
+        self.start_broker(follower.id);
+        self.step_when(|| self.is_active(follower))?;
+        // It opens its partitions. Then it can fetch, but not store what it gets.
+        self.wait(WARM_UP_MS);
+        follower.sim.add_fault(FaultRule::Every(String::new(), stall(STEP_MS_MAX + SESSION_MS)));
+        self.wire.repair_all();
+        self.wait(REQUEST_TIMEOUT_MS * 2);
+        self.server.failure.set(None);
+        self.run_until(REQUEST_TIMEOUT_MS * 2, || self.controller.borrow().is_in_sync(follower.id));
+        self.cut_power_after_others_fail(follower)
+    }
+
+    /// A leader cannot reach its followers, and its proposal to continue without them is lost. Then it fails, and one of them is elected.
+    fn lose_shrink_proposal(&self, id: TopicPartition) -> Option<()> {
+        let (leader, _) = self.leader_and_follower(id)?;
+        self.note(FailureKind::LostShrink, || format!("broker {leader}"));
+        self.lose_proposals();
+        self.fail_links_to_brokers(leader);
+        self.wait(ISOLATION_MS);
+        let leader = self.machine(leader)?;
+        leader.crash(Crash::Kill);
+        self.step_when(|| !self.is_active(leader))
+    }
+
+    /// The disk of a follower stalls, the other brokers fail, and the follower loses power as the last in-sync replica.
+    fn cut_power_of_slow_follower(&self, id: TopicPartition) -> Option<()> {
+        let (_, follower) = self.leader_and_follower(id)?;
+        self.note(FailureKind::PowerCutDuringStall, || format!("broker {}", follower.id));
+        follower.sim.add_fault(FaultRule::Every(String::new(), stall(STEP_MS_MAX)));
+        self.wait(LAG_MS_MAX / 2);
+        self.cut_power_after_others_fail(follower)
+    }
+
+    /// All other brokers fail, and the last one is restarted without its disk before the controller notices any of that. The others must
+    /// keep their records until an operator mounts the disk.
+    fn unmount_last_replica(&self, id: TopicPartition) -> Option<()> {
+        let (_, last) = self.leader_and_follower(id)?;
+        self.kill_all_but(last);
+        self.wait(SESSION_MS / 2);
+        self.note(FailureKind::UnmountedDisk, || format!("broker {}", last.id));
+        last.crash(Crash::Kill);
+        last.unmount_disk();
+        self.start_broker(last.id);
+        // It may refuse to start.
+        last.has_disk_fault.set(true);
+        self.step_when(|| !self.is_active(last));
+        self.step_when(|| self.is_active(last) || !last.is_running());
+        let others = self.brokers.iter().filter(|id| **id != last.id);
+        others.for_each(|id| self.start_broker(*id));
+        self.wait(SESSION_MS);
+        last.crash(Crash::Kill);
+        self.step_when(|| !self.is_active(last));
+        last.mount_disk();
+        self.start_broker(last.id);
+        // Random failures would start before the controller knows where the replicas are.
+        self.run_until(RECOVERY_MS_MAX, || !self.has_lagging_replica()).then_some(())
+    }
+
+    /// A partition of `__consumer_offsets` moves to a broker that reads it slowly, away, and back. The end of the first load must not
+    /// count for the second one, because offsets were committed in between.
+    fn move_loading_coordinator(&self) -> Option<()> {
+        // Until then, the log is only in memory.
+        self.wait(WARM_UP_MS * 2);
+        let topic_id = self.controller.borrow().image().topics.id_of(CONSUMER_OFFSETS)?;
+        for partition in 0..super::admin::OFFSETS_PARTITIONS {
+            let id = TopicPartition { topic_id, partition };
+            let (leader, slow) = self.leader_and_follower(id)?;
+            self.note(FailureKind::MoveDuringLoad, || format!("{id:?} on broker {}", slow.id));
+            let path = format!("{CONSUMER_OFFSETS}-{partition}/");
+            let read = FaultRule::Next(OpKind::Read, path, stall(LOAD_MS));
+            (0..2).for_each(|_| slow.sim.add_fault(read.clone()));
+            for (next, ms) in
+                [(slow.id, LOAD_MS / 10), (leader, LOAD_MS / 2), (slow.id, LOAD_MS * 2)]
+            {
+                self.controller.borrow_mut().prefer(id, next);
+                self.wait(ms);
+            }
+        }
+        Some(())
+    }
+}

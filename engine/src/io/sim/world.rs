@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Wake as TaskWake, Waker};
+use std::task::{Context, Wake as TaskWake, Waker};
 
 use crossbeam_queue::SegQueue;
 

@@ -121,21 +121,24 @@ impl Cluster {
         Some(())
     }
 
-    /// A follower catches up, but the proposal to add it to the in-sync replicas is lost. The follower returns with an empty disk, and
-    /// fetches. Then the proposal arrives, and all other brokers fail. The follower must not be elected (KIP-903).
+    /// A follower catches up without flushing, but the proposal to add it to the in-sync replicas is lost. The follower loses power,
+    /// returns, and fetches. Then the proposal arrives, and all other brokers fail. The follower must not be elected (KIP-903).
+    ///
+    /// An empty disk would not do: its new directory id changes the partition epoch, which ends the proposal.
     fn lose_records_during_proposal(&self, id: TopicPartition) -> Option<()> {
         let (_, follower) = self.leader_and_follower(id)?;
         follower.crash(Crash::Kill);
         self.step_when(|| !self.is_active(follower))?;
         self.lose_proposals();
+        follower.is_durable.set(false);
         self.start_broker(follower.id);
         self.step_when(|| self.coverage.borrow().of(FailureKind::LostRequest) > 0)?;
         // Its other partitions catch up, too.
         self.wait(WARM_UP_MS / 3);
-        follower.crash(Crash::Kill);
+        follower.crash(Crash::PowerCut);
         self.step_when(|| self.is_expendable(follower.id))?;
         self.note(FailureKind::LossDuringProposal, || format!("broker {}", follower.id));
-        follower.replace_disk();
+        follower.is_durable.set(true);
         self.fail_links_to_brokers(follower.id);
         self.start_broker(follower.id);
         self.step_when(|| self.is_active(follower))?;

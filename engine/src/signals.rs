@@ -23,7 +23,7 @@ pub struct BrokerSignals {
     pub readiness: Readiness,
     /// The epoch of the broker's registration in a cluster.
     pub broker_epoch: BrokerEpoch,
-    /// Whether the broker serves nobody at present.
+    /// Whether the broker serves no client at present.
     pub suspension: Suspension,
     /// What throttled replicas have copied.
     pub throttled: ThrottledTransfers,
@@ -110,7 +110,7 @@ impl Default for BrokerEpoch {
     }
 }
 
-/// Whether the broker serves nobody, because the cluster has ACLs that it cannot enforce.
+/// Whether the broker serves no client, because the cluster has ACLs that it cannot enforce.
 #[derive(Debug, Clone, Default)]
 pub struct Suspension(Arc<AtomicBool>);
 

@@ -13,7 +13,7 @@ pub(super) enum Health {
     Running { offline_log_dirs: usize },
     /// It accepts connections, but cannot serve this many of the partitions that clients and controllers expect it to.
     Incomplete { unserved_partitions: usize },
-    /// It serves nobody, because the cluster has ACLs.
+    /// It serves no client, because the cluster has ACLs.
     Suspended,
     /// It accepts connections, but its storage waits for file descriptors or memory.
     LacksResources,

@@ -144,6 +144,7 @@ fn fuzz_partition(input: &[u8]) {
                 segment: if flags & 4 == 0 { 0 } else { 15 },
                 position: u64::from(flags) * 16,
                 bytes: Bytes::copy_from_slice(part),
+                extents: None,
             })
             .collect();
         let was_clean = flags & 2 != 0 && redo.is_empty();

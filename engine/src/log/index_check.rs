@@ -50,8 +50,9 @@ impl<'a> IndexCheck<'a> {
     pub fn check_batch(&mut self, batch: &ScannedBatch<'_>) {
         if self.problem.is_none() {
             self.check_offset_entries(batch);
+            let is_largest = batch.header.max_timestamp > self.largest_timestamp;
             self.largest_timestamp = self.largest_timestamp.max(batch.header.max_timestamp);
-            self.check_time_entries(batch.header.last_offset());
+            self.check_time_entries(batch.header.last_offset(), is_largest);
         }
     }
 
@@ -87,8 +88,8 @@ impl<'a> IndexCheck<'a> {
         }
     }
 
-    /// An entry says the largest timestamp so far, and where it stands.
-    fn check_time_entries(&mut self, last_offset: Offset) {
+    /// An entry has the largest timestamp so far, and names the first batch with it. `is_largest` is whether this is that batch.
+    fn check_time_entries(&mut self, last_offset: Offset, is_largest: bool) {
         let Some(bytes) = self.times else { return };
         let index = TimeIndex::new(self.base_offset, bytes);
         while let Some(entry) = index.entry(self.next_time_entry) {
@@ -96,7 +97,7 @@ impl<'a> IndexCheck<'a> {
                 return;
             }
             // Kafka may name any record of the batch.
-            let is_elsewhere = self.is_strict && entry.offset != last_offset;
+            let is_elsewhere = self.is_strict && (entry.offset != last_offset || !is_largest);
             if self.largest_timestamp != entry.timestamp || is_elsewhere {
                 self.problem = Some(format!(
                     ".timeindex entry {} says that up to offset {} no timestamp is above {}; in the batch \

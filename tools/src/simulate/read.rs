@@ -277,7 +277,9 @@ fn check_read(
             return None;
         }
     };
-    if found.is_empty() && (!rest.is_empty() || offset < part.high_watermark) {
+    // A read is empty if its segment is deleted meanwhile. The next one is out of range.
+    let is_kept = offset >= context.model.borrow().requested_log_start(key);
+    if found.is_empty() && (!rest.is_empty() || (is_kept && offset < part.high_watermark)) {
         context.fail(format!("{key:?}: no whole batch at {offset}, below the high watermark"));
     }
     let mut at = offset;

@@ -2,7 +2,7 @@
 """Runs all checks of millrace: format, lints, tests, simulation, and unmodified Kafka clients against the broker.
 
     tools/test                     every step
-    tools/test --long              also the client checks that take minutes
+    tools/test --long              also the client checks that take minutes, and simulations with seeds from the commit
     tools/test --only unit         one step: fmt, simulator, build, unit, clients, simulate or clippy
     tools/test --only 'kcat|rdk'   the client checks whose name matches
     tools/test --quick             without the slower client checks
@@ -164,6 +164,13 @@ def options():
     return parser.parse_args()
 
 
+def simulations_of_commit() -> list[list[str]]:
+    """Simulations with seeds that no other commit has. Each prints the command that repeats it."""
+    found = subprocess.run(["git", "rev-parse", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False)
+    seeds = ["--seed-from", found.stdout.strip() or "no commit"]
+    return [[*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]]
+
+
 def plan(arguments):
     """The steps to run, in order."""
     extra = ["--target", arguments.target] + [f"--{flag}" for flag in ("quick", "long") if getattr(arguments, flag)]
@@ -184,6 +191,8 @@ def plan(arguments):
         commands = [command if callable(command) else list(command) for command in STEPS[name]]
         if name == "clients":
             commands[0] += extra
+        if name == "simulate" and arguments.long:
+            commands += simulations_of_commit()
         is_beside = name in BESIDE and len(chosen) > 1
         steps.append(Step(name, commands, priority=15 if is_beside else 0))
     return steps

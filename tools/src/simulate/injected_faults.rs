@@ -6,9 +6,10 @@ use std::num::NonZero;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use millrace_engine::fault_injection::{InjectedFault, active_fault, set_active_fault};
 
+use super::cluster::scenarios::{SCENARIOS, Scenario};
 use super::command::print_failure;
 use super::parallel::run_parallel;
-use super::shrink::Workload;
+use super::shrink::{Feature, Workload};
 use super::{Outcome, RunConfig, clock, cluster, io_faults, run};
 
 /// A kind of simulation that can detect an injected fault.
@@ -18,8 +19,10 @@ enum Detector {
     /// Power cuts at every change of the disk.
     PowerCuts,
     IoFaults,
-    /// Clusters of several brokers.
-    Clusters,
+    /// Crashes after few client steps, on a disk that does not fail.
+    QuickRestarts,
+    /// Clusters of several brokers, with the seeds of this scenario.
+    Clusters(Scenario),
 }
 
 /// Maximum number of runs per detector. There is no time limit, so that the result is the same on a busy machine.
@@ -30,6 +33,8 @@ const POWER_CUT_INCARNATIONS: u64 = 2;
 const POWER_CUTS: u64 = 1_000;
 /// Maximum number of client steps per incarnation in runs with power cuts.
 const POWER_CUT_STEPS: u64 = 200;
+/// The same in runs with quick restarts.
+const QUICK_RESTART_STEPS: u64 = 400;
 /// One in this many disk operations fails.
 const IO_FAULT_INTERVAL: usize = 7;
 
@@ -55,18 +60,20 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::DropLastPartialBlock
         | InjectedFault::IgnoreLeaderEpoch
         | InjectedFault::ReorderWhileOpening
-        | InjectedFault::ReleaseLockEarly
         | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
+        InjectedFault::ReleaseLockEarly => &[Detector::QuickRestarts],
+        InjectedFault::KeepLaggingInSync | InjectedFault::AppendAsFollower => {
+            &[Detector::Clusters(Scenario::Isolation)]
+        }
+        InjectedFault::RetryWithNewBrokerEpoch | InjectedFault::JoinInSyncEarly => {
+            &[Detector::Clusters(Scenario::LossDuringProposal)]
+        }
+        InjectedFault::ReplaceBeforeRegistration => &[Detector::Clusters(Scenario::UnmountedDisk)],
+        InjectedFault::ReplayCancelledLoad => &[Detector::Clusters(Scenario::MoveDuringLoad)],
         InjectedFault::KeepDivergingRecords
-        | InjectedFault::ReplicateBeforeFlush
         | InjectedFault::AdvanceHighWatermarkEarly
-        | InjectedFault::AssumeInSyncChange
-        | InjectedFault::KeepLaggingInSync
-        | InjectedFault::JoinInSyncEarly
-        | InjectedFault::ReplayCancelledLoad
-        | InjectedFault::RetryWithNewBrokerEpoch
-        | InjectedFault::ReplaceBeforeRegistration
-        | InjectedFault::AppendAsFollower => &[Detector::Clusters],
+        | InjectedFault::AssumeInSyncChange => &[Detector::Clusters(Scenario::LostShrink)],
+        InjectedFault::ReplicateBeforeFlush => &[Detector::Clusters(Scenario::PowerCutDuringStall)],
     }
 }
 
@@ -164,7 +171,13 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
             let config = RunConfig::new(seed, POWER_CUT_INCARNATIONS, POWER_CUTS);
             detect_with_run("power cuts", RunConfig { workload, ..config })
         }
-        Detector::Clusters => {
+        Detector::QuickRestarts => {
+            let workload = Workload::new(QUICK_RESTART_STEPS).without(Feature::DiskFaults);
+            let config = RunConfig { workload, ..RunConfig::new(seed, INCARNATIONS, 0) };
+            detect_with_run("crashes", config)
+        }
+        Detector::Clusters(scenario) => {
+            let seed = scenario as u64 + (seed - 1) * SCENARIOS;
             let run = || cluster::run(seed, false);
             detect("clusters", run, |_| (cluster::replay_arguments(seed), run()))
         }

@@ -15,7 +15,7 @@ mod failures;
 mod machine;
 mod network;
 mod replicas;
-mod scenarios;
+pub mod scenarios;
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;

@@ -15,7 +15,7 @@ use super::network::link;
 use super::{Cluster, RECOVERY_MS_MAX};
 
 /// The number of scenarios.
-pub const SCENARIOS: u64 = 6;
+pub const SCENARIOS: u64 = Scenario::ALL.len() as u64;
 /// How long the clients work before a scenario. Milliseconds.
 const WARM_UP_MS: u64 = 300;
 /// How long a step of a scenario may take: a session ends, and a registration is repeated. Milliseconds.
@@ -24,6 +24,28 @@ const STEP_MS_MAX: u64 = 3 * SESSION_MS;
 const ISOLATION_MS: u64 = LAG_MS_MAX * 5 / 2;
 /// How long a coordinator takes to read a part of its log. Milliseconds.
 const LOAD_MS: u64 = 200;
+
+/// A scenario. Its value is the first seed that runs it.
+#[derive(Debug, Clone, Copy)]
+pub enum Scenario {
+    Isolation,
+    LossDuringProposal,
+    UnmountedDisk,
+    MoveDuringLoad,
+    LostShrink,
+    PowerCutDuringStall,
+}
+
+impl Scenario {
+    const ALL: [Self; 6] = [
+        Self::Isolation,
+        Self::LossDuringProposal,
+        Self::UnmountedDisk,
+        Self::MoveDuringLoad,
+        Self::LostShrink,
+        Self::PowerCutDuringStall,
+    ];
+}
 
 const fn stall(ms: u64) -> Fault {
     Fault::Stall(ms * 1_000_000)
@@ -46,14 +68,14 @@ impl Cluster {
             targets.iter().for_each(|to| append_late(&self.context, client.clone(), *to));
         }
         self.wait(WARM_UP_MS / 3);
-        match seed % SCENARIOS {
-            0 => self.isolate_broker(targets),
-            1 => self.lose_records_during_proposal(target.id),
-            2 => self.unmount_last_replica(target.id),
-            3 => self.move_loading_coordinator(),
+        match Scenario::ALL[(seed % SCENARIOS) as usize] {
+            Scenario::Isolation => self.isolate_broker(targets),
+            Scenario::LossDuringProposal => self.lose_records_during_proposal(target.id),
+            Scenario::UnmountedDisk => self.unmount_last_replica(target.id),
+            Scenario::MoveDuringLoad => self.move_loading_coordinator(),
             // The first topic has `min.insync.replicas=1`.
-            4 => self.lose_shrink_proposal(targets[0].id),
-            _ => self.cut_power_of_slow_follower(target.id),
+            Scenario::LostShrink => self.lose_shrink_proposal(targets[0].id),
+            Scenario::PowerCutDuringStall => self.cut_power_of_slow_follower(target.id),
         };
     }
 

@@ -96,7 +96,7 @@ fn empty_group_without_offsets_is_removed() {
 #[test]
 fn tombstones_are_split_into_batches() {
     let mut host = Harness::with(GroupConfig { batch_bytes_max: 1_000, ..GroupConfig::default() });
-    for partition in 0..100 {
+    for partition in 0..200 {
         host.commit(commit_of("orders", partition, ("", -1), 1)).unwrap();
     }
     host.auto_commit = false;

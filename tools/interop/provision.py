@@ -77,6 +77,14 @@ def package(command, apt_name):
         raise Missing(remedy)
 
 
+def conda(directory, *packages):
+    """Installs packages of conda-forge in `directory`."""
+    if not shutil.which("micromamba"):
+        raise Unsupported(f"micromamba is missing, which installs {', '.join(packages)}")
+    shutil.rmtree(directory, ignore_errors=True)
+    run(["micromamba", "create", "--quiet", "--yes", "--prefix", directory, "--channel", "conda-forge", *packages])
+
+
 def digest(*files):
     hashed = hashlib.sha256()
     for file in files:
@@ -136,20 +144,19 @@ def archive_classes():
         say(f"Kafka's tools will start slowly, because their classes could not be archived: {error}")
 
 
-def venv():
-    """A virtual environment with confluent-kafka, kafka-python and aiokafka."""
-    requirements = HERE / "requirements.txt"
+def venv(directory=VENV, requirements=HERE / "requirements.txt"):
+    """A virtual environment, by default the one with confluent-kafka, kafka-python and aiokafka."""
 
     def build():
         try:
-            run([sys.executable, "-m", "venv", "--clear", VENV])
+            run([sys.executable, "-m", "venv", "--clear", directory])
         except Missing:
             install_venv_module()
-            run([sys.executable, "-m", "venv", "--clear", VENV])
-        run([VENV / "bin" / "pip", "install", "-q", "--disable-pip-version-check",
+            run([sys.executable, "-m", "venv", "--clear", directory])
+        run([directory / "bin" / "pip", "install", "-q", "--disable-pip-version-check",
              "-r", requirements])
 
-    once(VENV, digest(requirements) + sys.version, build)
+    once(directory, digest(requirements) + sys.version, build)
 
 
 def install_venv_module():

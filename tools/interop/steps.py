@@ -3,7 +3,7 @@
 
     tools/test                     every step
     tools/test --long              also the client checks that take minutes, and simulations with seeds from the commit
-    tools/test --only unit         one step: fmt, simulator, build, unit, clients, simulate or clippy
+    tools/test --only unit         one step: fmt, simulator, build, unit, clients, simulate, clippy or lint
     tools/test --only 'kcat|rdk'   the client checks whose name matches
     tools/test --quick             without the slower client checks
     tools/test --target kafka      the client checks against Apache Kafka, which tests the suite itself
@@ -65,6 +65,7 @@ STEPS = {
         ["cargo", "clippy", "--locked", "--profile", "checked", "-p", "millrace-tools", "--features", "small,injected_faults",
          "--all-targets", "--", "-D", "warnings"],
     ],
+    "lint": [[sys.executable, str(HERE / "lint.py")]],
 }
 # Steps that only need processor time: they run beside the others and yield to them.
 BESIDE = ["simulate", "clippy"]

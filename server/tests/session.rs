@@ -460,3 +460,17 @@ fn stalled_consumers_are_disconnected_when_others_need_their_memory() {
     let cut = log.lines().filter(|line| line.contains("stopped reading for")).count();
     assert_eq!(cut, 1, "{log}");
 }
+
+/// The kernel closes the files of an io_uring after its last write, so a killed broker keeps its lock until then.
+#[test]
+fn the_ring_of_every_shard_holds_the_lock_of_the_log_directory() {
+    let broker = Broker::start("session-lock", &["millrace.shards=2"]);
+    let holders = || {
+        let descriptors = std::fs::read_dir(format!("/proc/{}/fdinfo", broker.process.id()));
+        let texts = descriptors.unwrap().flatten().map(|it| std::fs::read_to_string(it.path()));
+        texts.flatten().filter(|text| text.contains("UserFiles") && text.contains(".lock")).count()
+    };
+    // The kernel may omit the files of a ring that is busy.
+    let mut counts = (0..1_000).map(|_| holders()).inspect(|_| pause(10));
+    assert!(counts.any(|count| count >= 2), "{} rings hold the lock", holders());
+}

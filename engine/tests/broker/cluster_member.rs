@@ -22,7 +22,9 @@ use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::AwaitRecovery;
 use millrace_engine::types::{NodeId, Offset, Uuid};
 
-use crate::broker::harness::{LOG_DIR, SimClient, settings, start_member, start_with_settings};
+use crate::broker::harness::{
+    LOG_DIR, SimClient, append, settings, start_member, start_with_settings,
+};
 
 const TOPIC: Uuid = Uuid(700);
 const SECOND_LOG_DIR: &str = "/second/millrace";
@@ -93,6 +95,17 @@ impl Controllers {
         settings: EngineSettings,
         before_registration: fn(&Self) -> bool,
     ) -> Result<BrokerSignals, String> {
+        self.run(sim, settings, before_registration, |_| async {})
+    }
+
+    /// The same, and runs `work` on the broker.
+    fn run<F: Future<Output = ()> + 'static>(
+        &self,
+        sim: &Sim,
+        settings: EngineSettings,
+        before_registration: fn(&Self) -> bool,
+        work: impl FnOnce(SimClient) -> F + 'static,
+    ) -> Result<BrokerSignals, String> {
         let controllers = self.clone();
         let join = move |client: SimClient, _: JoinContext| -> BoxedLocal<_> {
             Box::pin(async move {
@@ -119,7 +132,7 @@ impl Controllers {
         };
         let quorum = Rc::new(Connection { env: sim.env(0), controllers: self.clone() });
         let member = ClusterMember { quorum, join: Box::new(join) };
-        let started = start_member(sim, settings, Some(member), |_| async {});
+        let started = start_member(sim, settings, Some(member), work);
         started.map(|(_, signals, _)| signals)
     }
 }
@@ -243,6 +256,42 @@ fn replica_that_was_never_created_is_lost_only_if_a_log_directory_is() {
             sim.kill();
         }
     }
+}
+
+#[test]
+fn missing_log_is_created_again_only_when_another_broker_leads_it() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.append(record::RemoveTopic { topic_id: TOPIC });
+    let quorum = controllers.clone();
+    let populate = async move |client: SimClient| {
+        quorum.append(record::Topic { name: "t".into(), topic_id: TOPIC });
+        quorum.append(record::Partition {
+            partition_id: 0,
+            topic_id: TOPIC,
+            replicas: vec![1, 2],
+            isr: vec![1],
+            leader: 1,
+            leader_epoch: 0,
+            partition_epoch: 0,
+            directories: vec![client.online_log_dirs()[0], Uuid(900)],
+            ..Default::default()
+        });
+        client.env().sleep_until(client.env().now().plus_ms(1_000)).await;
+        assert_eq!(append(&client, "t", 10).await, Ok(0));
+    };
+    controllers.run(&sim, settings(2), |_| true, populate).unwrap();
+    sim.kill();
+    let env = sim.env(0);
+    sim.run(async move { env.remove_dir(&Path::new(LOG_DIR).join("t-0")).await }).unwrap().unwrap();
+    controllers.start(&sim, settings(2), |_| true).unwrap();
+    run_for_a_second(&sim);
+    sim.kill();
+    let signals = controllers.start(&sim, settings(2), |_| true).unwrap();
+    run_for_a_second(&sim);
+    assert_eq!((has_replica(&sim), signals.readiness.unserved_partitions()), (false, 1));
+    controllers.elect(2, &[2]);
+    run_for_a_second(&sim);
+    assert_eq!((has_replica(&sim), signals.readiness.unserved_partitions()), (true, 0));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv};
 use millrace_engine::limits::{IDLE_MS, REMOVAL_STEP_BYTES};
+use millrace_engine::storage::write::wal_file::reserve_recovery_space;
 use millrace_engine::topic_config::TopicConfig;
 
 use crate::broker::harness::{
@@ -166,4 +167,22 @@ fn records_in_a_copy_survive_a_kill_during_its_rename_and_a_later_power_failure(
             with_broker(&sim, move |client| async move { read(&client, "t", offset).await });
         assert!(batch.unwrap().ends_with(&[9, 9, 0]), "seed {seed}");
     }
+}
+
+#[test]
+fn linked_file_of_reserved_space_does_not_grow() {
+    let sim = Sim::new(6);
+    let reserve = || {
+        let env = sim.env(0);
+        let grow = async move {
+            env.create_dir(Path::new(LOG_DIR)).await.unwrap();
+            reserve_recovery_space(&env, Path::new(LOG_DIR), 0, 4_096).await.unwrap()
+        };
+        sim.run(grow).unwrap()
+    };
+    assert_eq!(reserve(), 0);
+    sim.link_tree(Path::new(LOG_DIR), Path::new(BACKUP));
+    let backup = contents_now(&sim, BACKUP);
+    assert_eq!([reserve(), reserve()], [4_096, 8_192]);
+    assert_eq!(contents_now(&sim, BACKUP), backup);
 }

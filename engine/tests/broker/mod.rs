@@ -12,6 +12,7 @@ mod log_dir_moves;
 mod log_dirs;
 mod memory_at_start;
 mod missing_logs;
+mod old_formats;
 mod replication;
 mod segment_checkpoints;
 mod transaction_markers;

@@ -35,6 +35,17 @@ pub struct Client {
 }
 
 impl Client {
+    /// An anonymous client of this broker.
+    pub fn new(broker: Broker<SimEnv>) -> Self {
+        let peer = Rc::new(Peer {
+            address: None,
+            listener: "PLAINTEXT".into(),
+            principal: Principal::ANONYMOUS,
+            is_reading: Cell::new(false),
+        });
+        Self { broker: Rc::new(broker), peer }
+    }
+
     /// Sends a request in its latest version.
     pub async fn send<R: Request>(&self, request: &R) -> R::Response {
         self.send_version(request, R::API.spec().max).await
@@ -115,13 +126,7 @@ pub fn run<F>(
         Box::pin(async move {
             let mut broker = Broker::new(client, config, &identity.cluster_id, Counters::new(0));
             broker.authorizer = authorizer;
-            let peer = Rc::new(Peer {
-                address: None,
-                listener: "PLAINTEXT".into(),
-                principal: Principal::ANONYMOUS,
-                is_reading: Cell::new(false),
-            });
-            test(Client { broker: Rc::new(broker), peer }).await;
+            test(Client::new(broker)).await;
             done.set(true);
         })
     });

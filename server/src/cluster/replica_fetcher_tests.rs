@@ -27,13 +27,17 @@ use millrace_engine::types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 use super::replica_fetcher::replicate;
 use super::test_node::{on_shard, raw_frame, start_node};
+use crate::api::Broker;
+use crate::api::simulated_broker::Client;
 use crate::config::{HostEnvironment, load};
+use crate::metrics::Counters;
 use crate::protocol::frame::response_frame;
 use crate::protocol::messages::fetch::{
     FetchResponseDivergingEpoch, FetchResponsePartition, FetchResponseTopic,
 };
 use crate::protocol::messages::list_offsets::{
-    ListOffsetsResponsePartition, ListOffsetsResponseTopic,
+    ListOffsetsRequestPartition, ListOffsetsRequestTopic, ListOffsetsResponsePartition,
+    ListOffsetsResponseTopic,
 };
 use crate::protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -115,8 +119,8 @@ impl Quorum for MetadataLog {
     }
 }
 
-/// Starts a broker that follows the node with this port, and runs nothing of the server but the replica fetcher.
-fn start_follower(env: &SimEnv, port: u16) {
+/// Starts a broker that follows the node with this port, and runs nothing of the server but the replica fetcher. Returns a client of it.
+async fn start_follower(env: &SimEnv, port: u16) -> Client {
     let log = MetadataLog(env.clone(), Rc::default());
     let feature_level = METADATA_VERSION_MAX;
     log.append(record::FeatureLevel { name: METADATA_VERSION.into(), feature_level });
@@ -132,9 +136,14 @@ fn start_follower(env: &SimEnv, port: u16) {
     };
     let properties = b"process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=c:1";
     let config = load(properties, &[], &HostEnvironment { cores: 1, host_name: None }).unwrap();
-    let config = Arc::new(config.config.cluster.unwrap());
-    let serve: ShardServer<SimEnv> =
-        Box::new(move |client, _| Box::pin(replicate(client, config, FOLLOWER)));
+    let started = Rc::new(RefCell::new(None));
+    let broker = Rc::clone(&started);
+    let serve: ShardServer<SimEnv> = Box::new(move |client, identity| {
+        let cluster = Arc::new(config.config.cluster.clone().unwrap());
+        let (config, id) = (Arc::new(config.config), &identity.cluster_id);
+        broker.replace(Some(Broker::new(client.clone(), config, id, Counters::new(0))));
+        Box::pin(replicate(client, cluster, FOLLOWER))
+    });
     let settings = Arc::new(EngineSettings {
         memory_bytes: 32 << 20,
         wal_bytes: 16 << 20,
@@ -146,6 +155,10 @@ fn start_follower(env: &SimEnv, port: u16) {
         let (report, _reports) = channel();
         run_shard(shard, queues, settings, signals, Some(member), serve, &report).await.unwrap();
     });
+    while started.borrow().is_none() {
+        env.sleep_until(env.now().plus_ms(1)).await;
+    }
+    Client::new(started.take().unwrap())
 }
 
 /// What a Fetch request asks for: its session with the epoch, and the offset and last epoch if it names the partition.
@@ -174,7 +187,7 @@ fn follow(responses: Vec<Option<FetchResponse>>) -> Vec<Wanted> {
                 None => Some(raw_frame(&[])),
             }
         });
-        start_follower(&env, leader.await.port);
+        start_follower(&env, leader.await.port).await;
         env.sleep_until(env.now().plus_ms(5_000)).await;
         requests.take()
     })
@@ -266,4 +279,22 @@ fn partition_is_fetched_again_after_an_error_or_corrupt_records() {
         let positions: Vec<_> = requests.iter().map(|(_, position)| *position).collect();
         assert_eq!(positions, [Some((0, -1)), Some((0, -1)), Some((1, 3))]);
     }
+}
+
+#[test]
+fn follower_reports_its_log_end_only_to_the_debugging_replica_id() {
+    on_shard(|env| async move {
+        let leader = start_node(&env, |_, _| None).await;
+        let client = start_follower(&env, leader.port).await;
+        client.sleep_ms(1_000).await;
+        let refused = (ErrorCode::NotLeaderOrFollower.code(), -1);
+        for (replica_id, expected) in [(-2, (0, 0)), (-1, refused), (LEADER, refused)] {
+            let latest = ListOffsetsRequestPartition { timestamp: -1, ..Default::default() };
+            let topic = ListOffsetsRequestTopic { name: "orders".into(), partitions: vec![latest] };
+            let request =
+                ListOffsetsRequest { replica_id, topics: vec![topic], ..Default::default() };
+            let found = client.send(&request).await.topics.remove(0).partitions.remove(0);
+            assert_eq!((found.error_code, found.offset), expected, "replica id {replica_id}");
+        }
+    });
 }

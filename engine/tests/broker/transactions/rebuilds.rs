@@ -147,6 +147,26 @@ fn the_indexes_of_kafka_are_trusted_if_it_has_flushed_them() {
     }
 }
 
+/// Kafka removes the suffix `.swap` from the files of a compacted segment one by one.
+#[test]
+fn an_index_survives_a_compaction_in_which_kafka_was_interrupted() {
+    let kinds = ["log", "index", "timeindex", "txnindex"];
+    for renamed in 0..kinds.len() {
+        let (sim, history) = written_log();
+        remove_own_metadata(&sim);
+        files(&sim, LOG_DIR.into(), "millrace-").keys().for_each(|path| set_file(&sim, path, None));
+        let (path, index) = indexes(&sim).into_iter().find(|(_, index)| !index.is_empty()).unwrap();
+        let all = files(&sim, partition_dir(), ".");
+        for kind in &kinds[renamed..] {
+            let live = path.with_extension(kind);
+            set_file(&sim, &live.with_added_extension("swap"), Some(all[&live].clone()));
+            set_file(&sim, &live, None);
+        }
+        check(&sim, &history, End::Kill);
+        assert_eq!(indexes(&sim)[&path], index, "after {renamed} files");
+    }
+}
+
 #[test]
 fn an_index_that_changes_while_the_broker_runs_fails_the_fetch() {
     let (sim, _) = written_log();

@@ -1,5 +1,10 @@
 //! Groups while the partitions and the settings of `__consumer_offsets` change.
 
+use std::path::Path;
+use std::rc::Rc;
+
+use millrace_engine::codec::{Frame, Message, Reader};
+use millrace_engine::io::Env;
 use millrace_engine::io::sim::Sim;
 use millrace_engine::limits::BATCH_BYTES_MAX;
 use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
@@ -7,8 +12,12 @@ use millrace_engine::partition::append::produce_rules;
 use millrace_engine::topic_config::TopicConfig;
 
 use super::{Client, run};
-use crate::protocol::ErrorCode;
+use crate::cluster::controller_channel::ControllerChannel;
+use crate::cluster::forwarding::Controllers;
+use crate::cluster::test_node::{leader_of, start_node};
+use crate::protocol::frame::{SIZE_BYTES, response_frame};
 use crate::protocol::messages as m;
+use crate::protocol::{ApiKey, ErrorCode, RequestHeader};
 
 impl Client {
     async fn grow_offsets_topic(&self, count: i32) {
@@ -47,6 +56,75 @@ fn groups_keep_their_offsets_when_the_topic_grows() {
         client.grow_offsets_topic(11).await;
         assert_eq!(client.committed().await, 5);
     });
+}
+
+/// A controller that accepts every forwarded CreatePartitions request.
+fn grow_any_topic(header: &RequestHeader, mut body: Reader) -> Option<Frame> {
+    if header.api == ApiKey::Fetch {
+        return response_frame(header, &leader_of(None)).ok();
+    }
+    let mut body = Reader::new(m::EnvelopeRequest::decode(0, &mut body).unwrap().request_data);
+    let inner = RequestHeader::get(&mut body).unwrap();
+    let topics = m::CreatePartitionsRequest::decode(inner.version, &mut body).unwrap().topics;
+    let results =
+        topics.into_iter().map(|topic| m::create_partitions::CreatePartitionsResponseTopic {
+            name: topic.name,
+            ..Default::default()
+        });
+    let response = m::CreatePartitionsResponse { results: results.collect(), throttle_time_ms: 0 };
+    let data = response_frame(&inner, &response).unwrap().into_bytes().slice(SIZE_BYTES..);
+    response_frame(header, &m::EnvelopeResponse { response_data: Some(data), error_code: 0 }).ok()
+}
+
+#[test]
+fn a_cluster_refuses_to_grow_the_topic_and_forwards_the_others() {
+    super::with_broker("", |mut client| async move {
+        let env = client.broker.client.env().clone();
+        let controller = start_node(&env, grow_any_topic).await;
+        let channel = ControllerChannel::new(&env, vec![controller], "1".into(), 1_000);
+        Rc::get_mut(&mut client.broker).unwrap().controllers = Some(Controllers::new(channel, 1));
+        let refused = ("__consumer_offsets", ErrorCode::InvalidPartitions.code());
+        for expected in [&[refused][..], &[("orders", 0), refused]] {
+            let topics = expected.iter().map(|&(name, _)| {
+                let name = name.into();
+                m::create_partitions::CreatePartitionsRequestTopic {
+                    name,
+                    count: 99,
+                    assignments: None,
+                }
+            });
+            let request =
+                m::CreatePartitionsRequest { topics: topics.collect(), ..Default::default() };
+            let results = client.send(&request).await.results;
+            let results: Vec<_> = results.iter().map(|it| (&*it.name, it.error_code)).collect();
+            assert_eq!(results, expected);
+        }
+    });
+}
+
+#[test]
+fn groups_get_an_error_instead_of_no_offsets_while_their_log_is_missing() {
+    let (sim, properties) = (Sim::new(1), "offsets.topic.num.partitions=1");
+    let rename = |from: &'static str, to: &'static str| {
+        sim.kill();
+        let env = sim.env(0);
+        sim.run(async move { env.rename(Path::new(from), Path::new(to)).await }).unwrap().unwrap();
+    };
+    run(&sim, properties, |client| async move {
+        client.topic().await;
+        client.find_coordinator().await;
+        assert_eq!(client.commit("").await, ErrorCode::None);
+    });
+    rename("/data/__consumer_offsets-0", "/elsewhere");
+    run(&sim, properties, |client| async move {
+        let request = m::OffsetFetchRequest { group_id: "simple".into(), ..Default::default() };
+        let response = client.send_version(&request, 7).await;
+        assert_ne!(response.error_code, 0, "a consumer would reset its position");
+        assert_ne!(client.commit("").await, ErrorCode::None);
+        assert_eq!(client.broker.client.signals().readiness.unserved_partitions(), 1);
+    });
+    rename("/elsewhere", "/data/__consumer_offsets-0");
+    run(&sim, properties, |client| async move { assert_eq!(client.committed().await, 5) });
 }
 
 #[test]

@@ -170,3 +170,33 @@ impl ListOffsetsResponsePartition {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::simulated_broker::Client;
+    use crate::cluster::test_follower::start_follower;
+    use crate::cluster::test_node::{on_shard, start_node};
+    use crate::metrics::Counters;
+    use crate::protocol::messages::list_offsets::ListOffsetsRequestTopic;
+
+    #[test]
+    fn follower_reports_its_log_end_only_to_the_debugging_replica_id() {
+        on_shard(|env| async move {
+            let leader = start_node(&env, |_, _| None).await;
+            let (shard, config) = start_follower(&env, leader.port).await;
+            let client = Client::new(Broker::new(shard, config, "cluster", Counters::new(0)));
+            client.sleep_ms(1_000).await;
+            let refused = (ErrorCode::NotLeaderOrFollower.code(), -1);
+            for (replica_id, expected) in [(-2, (0, 0)), (-1, refused), (2, refused)] {
+                let latest = ListOffsetsRequestPartition { timestamp: -1, ..Default::default() };
+                let topic =
+                    ListOffsetsRequestTopic { name: "orders".into(), partitions: vec![latest] };
+                let request =
+                    ListOffsetsRequest { replica_id, topics: vec![topic], ..Default::default() };
+                let found = client.send(&request).await.topics.remove(0).partitions.remove(0);
+                assert_eq!((found.error_code, found.offset), expected, "replica id {replica_id}");
+            }
+        });
+    }
+}

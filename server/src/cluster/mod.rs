@@ -23,5 +23,7 @@ pub mod replica_fetcher;
 #[cfg(test)]
 mod replica_fetcher_tests;
 #[cfg(test)]
+pub mod test_follower;
+#[cfg(test)]
 pub mod test_node;
 pub mod throttle;

@@ -1,0 +1,143 @@
+//! A broker with a real shard that follows one partition of the topic `orders`, for tests.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
+
+use bytes::Bytes;
+use futures_lite::future::BoxedLocal;
+use millrace_engine::boot::cluster::{ClusterMember, ObserverIdentity, Quorum, QuorumError};
+use millrace_engine::boot::{
+    BrokerSignals, EngineSettings, ShardServer, connect_shards, run_shard,
+};
+use millrace_engine::io::Env;
+use millrace_engine::io::sim::SimEnv;
+use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
+use millrace_engine::metadata::observer::{
+    FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
+};
+use millrace_engine::metadata::record::{self, MetadataRecord};
+use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+use millrace_engine::rpc::ShardClient;
+use millrace_engine::topic_config::TopicConfig;
+use millrace_engine::types::{LeaderEpoch, NodeId, Offset, Uuid};
+
+use super::replica_fetcher::replicate;
+use crate::config::{BrokerConfig, HostEnvironment, load};
+
+pub(super) const FOLLOWER: NodeId = 1;
+const LEADER: NodeId = 2;
+pub(super) const BROKER_EPOCH: i64 = 2;
+pub(super) const LEADER_EPOCH: LeaderEpoch = 4;
+pub(super) const TOPIC: Uuid = Uuid(700);
+
+pub(super) fn batch(
+    base_offset: Offset,
+    partition_leader_epoch: LeaderEpoch,
+    value: &[u8],
+) -> Bytes {
+    let options = BatchOptions { base_offset, partition_leader_epoch, ..Default::default() };
+    let mut builder = BatchBuilder::new(options);
+    builder.push(0, None, Some(value), &[]).unwrap();
+    builder.finish()
+}
+
+/// The metadata log, with one batch for each record.
+#[derive(Clone)]
+struct MetadataLog(SimEnv, Rc<RefCell<Vec<Bytes>>>);
+
+impl MetadataLog {
+    fn append(&self, record: impl Into<MetadataRecord>) {
+        let (record, mut log) = (record.into(), self.1.borrow_mut());
+        let value = record.encode(record.version_at(METADATA_VERSION_MAX)).unwrap();
+        let offset = Offset::try_from(log.len()).unwrap();
+        log.push(batch(offset, 1, &value));
+    }
+
+    /// Registers the follower, and creates a topic with one partition.
+    fn join(&self, client: &ShardClient<SimEnv>) {
+        let log_dir = client.log_dirs().id(0).unwrap();
+        client.signals().broker_epoch.set(BROKER_EPOCH);
+        self.append(record::RegisterBroker {
+            broker_id: FOLLOWER,
+            broker_epoch: BROKER_EPOCH,
+            fenced: false,
+            log_dirs: vec![log_dir],
+            ..Default::default()
+        });
+        self.append(record::Topic { name: "orders".into(), topic_id: TOPIC });
+        self.append(record::Partition {
+            topic_id: TOPIC,
+            partition_id: 0,
+            replicas: vec![LEADER, FOLLOWER],
+            directories: vec![Uuid(900), log_dir],
+            isr: vec![LEADER],
+            leader: LEADER,
+            leader_epoch: LEADER_EPOCH,
+            ..Default::default()
+        });
+    }
+}
+
+impl Quorum for MetadataLog {
+    fn cluster_id(&self) -> BoxedLocal<Result<String, QuorumError>> {
+        Box::pin(async { Ok("c2ltdWxhdGVkLWNsdXN0ZQ".to_owned()) })
+    }
+
+    fn fetch(
+        &self,
+        _: &ObserverIdentity,
+        request: ObserverFetch,
+    ) -> BoxedLocal<Result<ObserverReply, QuorumError>> {
+        let Self(env, log) = self.clone();
+        let FetchTarget::Log { offset, .. } = request.target else { panic!("{request:?}") };
+        Box::pin(async move {
+            env.sleep_until(env.now().plus_ms(50)).await;
+            let records = log.borrow()[usize::try_from(offset).unwrap()..].concat().into();
+            let high_watermark = Offset::try_from(log.borrow().len()).unwrap();
+            let fetched = FetchedMetadata::Records { records, high_watermark };
+            Ok(ObserverReply { leader: QuorumLeader { id: Some(9), epoch: 1 }, fetched })
+        })
+    }
+}
+
+/// Starts a broker that follows the node with this port, and runs nothing of the server but the replica fetcher.
+pub async fn start_follower(env: &SimEnv, port: u16) -> (ShardClient<SimEnv>, Arc<BrokerConfig>) {
+    let log = MetadataLog(env.clone(), Rc::default());
+    let feature_level = METADATA_VERSION_MAX;
+    log.append(record::FeatureLevel { name: METADATA_VERSION.into(), feature_level });
+    let (name, host) = ("PLAINTEXT".into(), "127.0.0.1".into());
+    let end_points = vec![record::Endpoint { name, host, port, security_protocol: 0 }];
+    log.append(record::RegisterBroker { broker_id: LEADER, end_points, ..Default::default() });
+    let member = ClusterMember {
+        quorum: Rc::new(log.clone()),
+        join: Box::new(move |client, _| {
+            log.join(&client);
+            Box::pin(async { Ok(()) })
+        }),
+    };
+    let properties = b"process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=c:1";
+    let config = load(properties, &[], &HostEnvironment { cores: 1, host_name: None }).unwrap();
+    let started = Rc::new(RefCell::new(None));
+    let (slot, cluster) = (Rc::clone(&started), Arc::new(config.config.cluster.clone().unwrap()));
+    let serve: ShardServer<SimEnv> = Box::new(move |client, _| {
+        slot.replace(Some(client.clone()));
+        Box::pin(replicate(client, cluster, FOLLOWER))
+    });
+    let settings = Arc::new(EngineSettings {
+        memory_bytes: 32 << 20,
+        wal_bytes: 16 << 20,
+        ..EngineSettings::single_node(FOLLOWER, "/data".into(), TopicConfig::default())
+    });
+    let (shard, wakers) = (env.clone(), vec![env.waker()]);
+    let (queues, signals) = (connect_shards(&wakers).remove(0), BrokerSignals::new(wakers));
+    env.spawn(async move {
+        let (report, _reports) = channel();
+        run_shard(shard, queues, settings, signals, Some(member), serve, &report).await.unwrap();
+    });
+    while started.borrow().is_none() {
+        env.sleep_until(env.now().plus_ms(1)).await;
+    }
+    (started.take().unwrap(), Arc::new(config.config))
+}

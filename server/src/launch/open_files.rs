@@ -13,7 +13,9 @@ const PER_SHARD: usize = 8;
 /// A shard's connections to the controllers and to leaders. If it needs more, storage closes idle files.
 const PER_SHARD_IN_CLUSTER: usize = 8;
 /// With fewer descriptors, the jobs of a shard could hold all of them while each waits for one more.
-const FILES_PER_SHARD_MIN: usize = 16;
+const FILES_PER_SHARD_SAFE: usize = 16;
+/// A shard needs this many to open one partition.
+const FILES_PER_SHARD_MIN: usize = 3;
 /// Connections get at least one in this many descriptors.
 const CONNECTIONS_DIVISOR: usize = 8;
 
@@ -44,9 +46,16 @@ impl Descriptors {
         let limit = raise_open_files().and_then(|limit| usize::try_from(limit).ok());
         let (limit, shards) = (limit.unwrap_or(usize::MAX), usize::from(config.millrace.shards));
         let in_cluster = if config.cluster.is_some() { PER_SHARD_IN_CLUSTER } else { 0 };
-        let divided = Self::divide(limit, shards, config.listeners.len() + in_cluster)?;
+        let divided = Self::divide(limit, shards, config.listeners.len(), in_cluster)?;
         let Self { files, connections } = divided;
-        if files < shards * DescriptorBudget::FULL {
+        if files < shards * FILES_PER_SHARD_SAFE {
+            tracing::warn!(
+                files,
+                connections,
+                "with {shards} shards, the limit of {limit} open files suffices only for a few partitions, and storage may stall: \
+                {REMEDY}, or lower millrace.shards"
+            );
+        } else if files < shards * DescriptorBudget::FULL {
             tracing::warn!(
                 files,
                 connections,
@@ -56,9 +65,17 @@ impl Descriptors {
         Ok(divided)
     }
 
-    /// Files get what they can use, but at most half unless the shards need more. Each shard has `sockets` of its own.
-    fn divide(limit: usize, shards: usize, sockets: usize) -> Result<Self, TooFewDescriptors> {
-        let free = limit.saturating_sub(PER_PROCESS + shards * (PER_SHARD + sockets));
+    /// Files get what they can use, but at most half unless the shards need more. Each shard has `listeners` sockets, and may open
+    /// `outgoing` more. These are only reserved if enough is left.
+    fn divide(
+        limit: usize,
+        shards: usize,
+        listeners: usize,
+        outgoing: usize,
+    ) -> Result<Self, TooFewDescriptors> {
+        let free = limit.saturating_sub(PER_PROCESS + shards * (PER_SHARD + listeners));
+        let spare = free.saturating_sub(shards * 2 * FILES_PER_SHARD_SAFE);
+        let free = free - spare.min(shards * outgoing);
         let wanted =
             (free / 2).clamp(shards * DescriptorBudget::SMALLEST, shards * DescriptorBudget::FULL);
         let files = wanted.min(free - free / CONNECTIONS_DIVISOR);
@@ -93,18 +110,32 @@ mod tests {
     #[test]
     fn files_and_connections_together_stay_below_the_limit() {
         for (limit, shards) in [(256, 1), (1_024, 1), (1_024, 15), (1_024, 31), (65_536, 63)] {
-            let Descriptors { files, connections } = Descriptors::divide(limit, shards, 1).unwrap();
+            let Descriptors { files, connections } =
+                Descriptors::divide(limit, shards, 1, 0).unwrap();
             let own = PER_PROCESS + shards * (PER_SHARD + 1);
             assert_eq!(own + files + connections as usize, limit);
-            assert!(files >= shards * FILES_PER_SHARD_MIN && connections >= 64, "{limit} {shards}");
+            assert!(
+                files >= shards * FILES_PER_SHARD_SAFE && connections >= 64,
+                "{limit} {shards}"
+            );
         }
-        let unlimited = Descriptors::divide(usize::MAX, 2, 1).unwrap();
+        let unlimited = Descriptors::divide(usize::MAX, 2, 1, 0).unwrap();
         assert_eq!(
             (unlimited.files, unlimited.connections),
             (2 * DescriptorBudget::FULL, u32::MAX)
         );
-        let error = Descriptors::divide(1_024, 63, 1).unwrap_err().to_string();
+        let error = Descriptors::divide(512, 63, 1, 0).unwrap_err().to_string();
         assert!(error.contains("RLIMIT_NOFILE") && error.contains("millrace.shards"), "{error}");
+    }
+
+    #[test]
+    fn every_number_of_shards_starts_with_1024_descriptors() {
+        for shards in 1..=64 {
+            for outgoing in [0, PER_SHARD_IN_CLUSTER] {
+                let divided = Descriptors::divide(1_024, shards, 2, outgoing).unwrap();
+                assert!(divided.connections >= 40, "{shards} {divided:?}");
+            }
+        }
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub const DECOMPRESSED_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
 /// Capacity of the queue from one shard to another. If it is full, the sender waits.
 pub const SHARD_QUEUE_MESSAGES_MAX: usize = bound(4096, 128);
+/// Capacity of all queues to one shard. Their memory is resident, and there is one for each pair of shards.
+pub const SHARD_INCOMING_MESSAGES_MAX: usize = 2 * SHARD_QUEUE_MESSAGES_MAX;
 
 /// Calls that a shard accepts in one event-loop iteration.
 pub const ITERATION_CALLS_MAX: usize = bound(1024, 32);

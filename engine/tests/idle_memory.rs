@@ -1,4 +1,4 @@
-//! The memory of an idle partition. This test is in a file of its own, because it counts all allocations of
+//! The memory of idle partitions and shards. These tests are in a file of their own, because they count all allocations of
 //! the process.
 
 use std::path::Path;
@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use allocation_counter::measure;
 use bytes::Bytes;
-use millrace_engine::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MAX};
+use millrace_engine::boot::connect_shards;
+use millrace_engine::io::Wake;
+use millrace_engine::limits::{BLOCK_BYTES, DIRECT_APPEND_BYTES_MAX, SHARD_QUEUE_MESSAGES_MAX};
 use millrace_engine::memory::Pool;
 use millrace_engine::partition::append::Clock;
 use millrace_engine::partition::commit::CommitPlan;
 use millrace_engine::partition::{Partition, RecoveredLog};
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+use millrace_engine::rpc::Message;
 use millrace_engine::shard::PendingAppend;
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{Nanos, TopicPartition, Uuid};
@@ -69,5 +72,19 @@ fn idle_partition_uses_little_memory() {
         let bound = IDLE_PARTITION_BYTES_MAX + BLOCK_BYTES as u64;
         assert!(bytes <= bound, "{bytes} bytes after {} batches, more than {bound}", batches.len());
         drop(idle);
+    }
+}
+
+#[test]
+fn cross_shard_queues_take_the_same_memory_per_shard_with_many_shards() {
+    struct Asleep;
+    impl Wake for Asleep {
+        fn wake(&self) {}
+    }
+    for shards in [2, 15, 64] {
+        let wakes = vec![Arc::new(Asleep) as Arc<dyn Wake>; shards];
+        let bytes = measure(|| drop(connect_shards(&wakes))).bytes_max / shards as u64;
+        let bound = 3 * SHARD_QUEUE_MESSAGES_MAX * size_of::<Message>();
+        assert!(bytes <= bound as u64 + 65_536, "{bytes} bytes for each of {shards} shards");
     }
 }

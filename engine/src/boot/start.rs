@@ -28,7 +28,9 @@ use crate::io::ring::RingEnv;
 use crate::io::runtime::{Runtime, ShardSpec};
 use crate::io::shard_queue::{ShardQueueReceiver, ShardQueueSender, shard_queue};
 use crate::io::{Env, Wake};
-use crate::limits::{METADATA_RESERVED_BYTES, SHARD_QUEUE_MESSAGES_MAX};
+use crate::limits::{
+    METADATA_RESERVED_BYTES, SHARD_INCOMING_MESSAGES_MAX, SHARD_QUEUE_MESSAGES_MAX,
+};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::metadata::MetadataImage;
 use crate::metadata::bootstrap::{self, NewEpoch};
@@ -79,14 +81,14 @@ pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
             receivers: Vec::new(),
         })
         .collect();
+    let share = SHARD_INCOMING_MESSAGES_MAX / count.saturating_sub(1).max(1);
+    let capacity = share.clamp(1, SHARD_QUEUE_MESSAGES_MAX);
     for from in 0..count {
         for (to, wake) in wakes.iter().enumerate() {
-            let (sender, receiver) = shard_queue(SHARD_QUEUE_MESSAGES_MAX, Arc::clone(wake));
-            let is_other = from != to;
-            queues[from].senders.push(is_other.then_some(sender));
-            if is_other {
-                queues[to].receivers.push(receiver);
-            }
+            let (sender, receiver) =
+                (from != to).then(|| shard_queue(capacity, Arc::clone(wake))).unzip();
+            queues[from].senders.push(sender);
+            queues[to].receivers.extend(receiver);
         }
     }
     queues

@@ -40,20 +40,32 @@ pub(super) async fn check_metadata_log<E: Env>(
     log_dirs: &[LogDirContents],
 ) -> Result<(), BootError> {
     let path = settings.metadata_dir();
-    let proves_use = |entry: &DirEntry| {
-        let name = PartitionDirectoryName::parse(&entry.name).filter(|_| entry.is_dir);
-        entry.name == CLEAN_SHUTDOWN_RECOVERY_POINTS
-            || (name.is_some_and(|name| name.kind == DirectoryKind::Current) && entry.path != path)
+    // Until its first segment is written, the write-ahead log has the records of a log.
+    let has_log = |files: Vec<DirEntry>| {
+        files.iter().any(|file| is_segment(file) || file.name == PARTITION_METADATA)
     };
-    if !log_dirs.iter().flat_map(|log_dir| &log_dir.entries).any(proves_use) {
+    if has_log(list_if_present(env, &path).await?) {
         return Ok(());
     }
-    // Until its first segment is written, the write-ahead log has its records.
-    let is_of_log = |entry: &DirEntry| is_segment(entry) || entry.name == PARTITION_METADATA;
-    match list_if_present(env, &path).await?.iter().any(is_of_log) {
-        true => Ok(()),
-        false => Err(BootError::MetadataLogMissing { path }),
+    for entry in log_dirs.iter().flat_map(|log_dir| &log_dir.entries) {
+        let name = PartitionDirectoryName::parse(&entry.name).filter(|_| entry.is_dir);
+        let proves_use = match name.filter(|name| name.kind == DirectoryKind::Current) {
+            // The name proves nothing: `backup-2024` looks like that of a partition, and may belong to another user.
+            Some(_) if entry.path != path => match list_if_present(env, &entry.path).await {
+                Err(BootError::Io { source, .. })
+                    if source.kind() == ErrorKind::PermissionDenied =>
+                {
+                    false
+                }
+                files => has_log(files?),
+            },
+            _ => entry.name == CLEAN_SHUTDOWN_RECOVERY_POINTS,
+        };
+        if proves_use {
+            return Err(BootError::MetadataLogMissing { path });
+        }
     }
+    Ok(())
 }
 
 /// A replica of this broker, and what earlier runs have left about it outside its directory.

@@ -219,3 +219,18 @@ fn a_single_node_does_not_start_without_its_metadata_log() {
         });
     }
 }
+
+#[test]
+fn an_unrelated_folder_with_the_name_of_a_partition_does_not_prevent_the_first_start() {
+    let sim = Sim::new(7);
+    let env = sim.env(0);
+    let create = async move {
+        env.create_dir(&path("backup-2024")).await.unwrap();
+        env.write_file_atomically(&path("backup-2024/app.log"), Bytes::from("x")).await.unwrap();
+    };
+    sim.run(create).unwrap();
+    run(&sim, (true, true), async |client: SimClient| {
+        create_topic(&client, "orders").await;
+        assert_eq!(append(&client, "orders", 10).await, Ok(0));
+    });
+}

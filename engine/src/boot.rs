@@ -5,6 +5,7 @@
 //! and the broker accepts connections.
 
 pub mod cluster;
+mod downgrade;
 mod error;
 mod identity;
 mod load_metadata;

@@ -10,6 +10,7 @@ use crate::coordinator::SendError;
 use crate::disk_health::DiskMonitor;
 use crate::io::Env;
 use crate::io::shard_queue::ShardQueueReceiver;
+use crate::io::shortage::remedy_for;
 use crate::limits::{EARLY_SUBMISSION_ACKS_MIN, FULL_DISK_RETRY_MS, ITERATION_CALLS_MAX};
 use crate::log_dir_move;
 use crate::metadata::controller::call::ReportOfflineLogDirs;
@@ -218,8 +219,9 @@ impl<E: Env> Driver<E> {
             }
             Effect::LogDirOffline(failure) => {
                 let log_dir = self.storage.log_dir().display();
+                let remedy = remedy_for(&failure.reason);
                 tracing::error!(%failure, %log_dir, "THE LOG DIRECTORY IS OFFLINE: writes to its partitions \
-                    fail, and to all partitions if it holds the metadata log; repair the disk, then restart \
+                    fail, and to all partitions if it holds the metadata log; {remedy}, then restart \
                     the broker");
                 self.disks.report_failure();
             }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::EngineSettings;
 use super::error::BootError;
 use super::old_wal::{WalFileFound, find_wal_files, index_wal_files};
+use crate::io::shortage::remedy_for;
 use crate::io::{DirEntry, Env};
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
 use crate::log::meta_properties::MetaProperties;
@@ -32,7 +33,7 @@ use crate::storage::write::checkpoint_files::merge_offsets;
 use crate::storage::write::checkpoint_files::offsets_file_name;
 use crate::storage::write::checkpoint_files::read_offsets;
 use crate::storage::write::checkpoint_files::read_offsets_by_name;
-use crate::storage::write::wal_file::is_old_wal_file_name;
+use crate::storage::write::wal_file::{NO_DOWNGRADE, is_old_wal_file_name};
 use crate::types::{LogId, ShardId, TopicPartition, Uuid};
 use crate::wal::replay::{self, RedoByPartition};
 
@@ -84,7 +85,9 @@ impl LogDirContents {
 
     /// Whether any release of this broker has used the directory.
     fn has_own_files(&self) -> bool {
-        self.entries.iter().any(|entry| !entry.is_dir && entry.name.starts_with("millrace-"))
+        // A start that is refused leaves the marker too.
+        let is_own = |name: &str| name.starts_with("millrace-") && !name.starts_with(NO_DOWNGRADE);
+        self.entries.iter().any(|entry| !entry.is_dir && is_own(&entry.name))
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
@@ -184,8 +187,9 @@ fn take_offline(
         return Err(error);
     }
     let log_dir = settings.log_dir(index).display();
+    let remedy = remedy_for(&error.to_string());
     tracing::error!(%log_dir, %error,
-        "THE LOG DIRECTORY IS OFFLINE, and with it its partitions: repair the disk, then restart the broker");
+        "THE LOG DIRECTORY IS OFFLINE, and with it its partitions: {remedy}, then restart the broker");
     Ok(index)
 }
 
@@ -236,6 +240,7 @@ async fn recover_log_dir<E: Env>(
     let io_error = |source| BootError::Io { path: dir.to_owned(), source };
     let cluster_id = &inherited.identity.cluster_id;
     let id = super::identity::write_meta_properties(env, settings, directory, cluster_id).await?;
+    super::downgrade::distrust_indexes_after_downgrade(env, dir, directory).await?;
     if directory.contains(CLEAN_SHUTDOWN) {
         // Kafka may have changed the segments since.
         remove_segment_checkpoints(env, dir).await?;

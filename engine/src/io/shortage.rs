@@ -55,6 +55,17 @@ impl Shortage {
     }
 }
 
+/// What the operator has to do about a log directory that went offline with this error message.
+///
+/// A flush that fails for lack of memory takes it offline too: the kernel may have dropped the pages that it could not write, so a
+/// second flush would prove nothing.
+pub(crate) fn remedy_for(message: &str) -> String {
+    match message.contains(&io::Error::from_raw_os_error(libc::ENOMEM).to_string()) {
+        true => format!("the disk need not be faulty, but {}", Shortage::Memory),
+        false => "repair the disk".to_owned(),
+    }
+}
+
 /// The operations of one shard that wait for a resource.
 #[derive(Default)]
 pub struct Shortages {
@@ -149,5 +160,18 @@ impl Drop for Backoff<'_> {
         if self.waited_ms >= STALLED_MS {
             self.shortages.stalled.update(|stalled| stalled - 1);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_without_memory_names_the_limit_instead_of_the_disk() {
+        let remedy =
+            |code| remedy_for(&format!("flush /a: {}", io::Error::from_raw_os_error(code)));
+        assert_eq!(remedy(libc::EIO), "repair the disk");
+        assert!(remedy(libc::ENOMEM).contains("millrace.memory.bytes"));
     }
 }

@@ -23,6 +23,9 @@ use crate::wal::extents::WAL_FILE_BYTES_MAX;
 
 const WAL_FILE_PREFIX: &str = "millrace-wal-";
 const RESERVE_FILE_PREFIX: &str = "millrace-reserve-";
+/// Shows that no release without transaction indexes has used a log directory since the file was written. Those releases take it for
+/// the reserved space of a shard, and remove it.
+pub(crate) const NO_DOWNGRADE: &str = "millrace-reserve-65535";
 /// Prefix of the files that builds before the first release wrote, in a format that is not supported any more.
 const OLD_WAL_FILE_PREFIX: &str = "millrace-journal-";
 
@@ -114,7 +117,10 @@ fn reserve_file_name(shard: ShardId) -> String {
 /// Whether this is the name of a file that only reserves space.
 #[must_use]
 pub fn is_reserve_file_name(name: &str) -> bool {
-    name.strip_prefix(RESERVE_FILE_PREFIX).is_some_and(|shard| shard.parse::<ShardId>().is_ok())
+    name != NO_DOWNGRADE
+        && name
+            .strip_prefix(RESERVE_FILE_PREFIX)
+            .is_some_and(|shard| shard.parse::<ShardId>().is_ok())
 }
 
 /// Reserves `more` bytes for recovery. Returns how much was reserved before.

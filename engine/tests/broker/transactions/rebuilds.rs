@@ -126,6 +126,27 @@ fn the_indexes_of_an_early_release_are_rebuilt_once() {
 }
 
 #[test]
+fn the_indexes_are_rebuilt_once_after_a_downgrade() {
+    let (sim, history) = written_log();
+    let intact = indexes(&sim);
+    for is_downgraded in [true, false] {
+        for (path, index) in &intact {
+            set_file(&sim, path, Some(without_last_entry(index)));
+        }
+        if is_downgraded {
+            // An early release removes these files when it starts, and leaves `partition.metadata` as it is.
+            for path in files(&sim, LOG_DIR.into(), "millrace-reserve-").keys() {
+                set_file(&sim, path, None);
+            }
+            check(&sim, &history, End::Shutdown);
+        } else {
+            run(&sim, (with_config(small_segments()), End::Shutdown), async |_| {});
+        }
+        assert_eq!(indexes(&sim) == intact, is_downgraded);
+    }
+}
+
+#[test]
 fn the_indexes_of_kafka_are_trusted_if_it_has_flushed_them() {
     for was_clean in [true, false] {
         let (sim, history) = written_log();

@@ -62,8 +62,7 @@ STEPS = {
     "clippy": [
         # In the same profile, C libraries and procedural macros are not built again.
         ["cargo", "clippy", *CHECKED, *LIBRDKAFKA, "--all-targets", "--", "-D", "warnings"],
-        ["cargo", "clippy", "--locked", "--profile", "checked", "-p", "millrace-tools", "--features", "small,injected_faults",
-         "--all-targets", "--", "-D", "warnings"],
+        ["cargo", "clippy", *CHECKED, *LIBRDKAFKA, *SIMULATED, "--lib", "--bins", "--", "-D", "warnings"],
     ],
     "lint": [[sys.executable, str(HERE / "lint.py")]],
 }
@@ -222,6 +221,7 @@ def main():
     installation = None
     if not shutil.which("cargo"):
         os.environ["PATH"] += os.pathsep + str(Path.home() / ".cargo/bin")
+    os.environ.setdefault("RUSTC_WRAPPER", str(HERE / "rustc-for-tests"))
     thread = threading.Thread(target=run_beside, args=[steps], daemon=True)
     thread.start()
     try:

@@ -60,7 +60,7 @@ def expect_cordoned(context, path):
 
 
 @check("cluster: replicas are spread over the log directories, move between them, and survive the failure of one",
-       needs=("venv", "jars", "loop"), stage=FRESH, seconds=360, targets=("millrace",), quick=False)
+       needs=("venv", "jars", "loop"), stage=FRESH, seconds=360, targets=("millrace",), quick=False, long=True)
 def several(context):
     cluster = Cluster(context.work, context.target.name, controllers=1, overrides=SETTINGS)
     with LoopDisk(context.work, "ext4", 512) as disk:

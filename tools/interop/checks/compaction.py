@@ -144,7 +144,7 @@ def expect_values(context, topic, expected):
 
 
 @check("compaction: a log directory moves from Apache Kafka to millrace and back", needs=("venv", "jars"), stage=FRESH,
-       seconds=240, targets=("millrace",), quick=False)
+       seconds=240, targets=("millrace",), quick=False, long=True)
 def moving(context):
     topic, expected, offsets = "compaction.moving", {}, []
     kafka = Kafka(context.work, "data", MOVING_SETTINGS)

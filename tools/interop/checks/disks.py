@@ -233,7 +233,7 @@ def overwrite_xfs(context):
 
 
 @check("full disk, 1,000 partitions: all accept appends again after space is freed",
-       needs=("venv", "loop"), stage=FRESH, seconds=300, targets=("millrace",), quick=False)
+       needs=("venv", "loop"), stage=FRESH, seconds=300, targets=("millrace",), quick=False, long=True)
 def full_many(context):
     """The space is freed by deleting a file that does not belong to the broker."""
     with LoopDisk(context.work, "ext4", 700) as disk:

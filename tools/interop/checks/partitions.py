@@ -110,7 +110,7 @@ def expect_end_offsets(port, topic, count, end):
 
 
 @check(f"partitions: {COUNT} created with kafka-topics, idle, and recovered after SIGKILL", needs=("jars",), stage=FRESH,
-       seconds=900 if "INTEROP_GIB" in os.environ else 150, targets=("millrace",), quick=False)
+       seconds=900 if "INTEROP_GIB" in os.environ else 150, targets=("millrace",), quick=False, long=True)
 def thousand(context):
     total = int(float(os.environ.get("INTEROP_GIB", "0.25")) * (1 << 30))
     with context.fresh(TEST_SETTINGS) as broker:

@@ -12,6 +12,7 @@ use crate::client::setup::{self, SetupError, Target, TopicSpec};
 use crate::exit_status::CommandError;
 use crate::measure::broker_process;
 use crate::measure::complete_writes::{CompleteWrites, await_postponed_writes};
+use crate::measure::other_writers;
 use crate::measure::process::ProcessSample;
 use crate::measure::second_stats::SecondStats;
 use crate::result::{DiskLimitSummary, RunContext, RunResult, TargetSummary};
@@ -19,6 +20,7 @@ use crate::stages::poller::StagePoller;
 use crate::sys;
 use crate::target::durability;
 use crate::terminal;
+use crate::wire::end_offsets::EndOffsets;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
@@ -47,6 +49,8 @@ pub struct Session<'s> {
     pub load: &'s LoadArgs,
     /// `None` finds the processes by the ports that they listen on.
     pub broker_pid: Option<u32>,
+    /// Whether other clients may use the target, because this program has not started it.
+    pub is_shared: bool,
     /// Limit of what the broker writes.
     pub disk_limit: Option<DiskLimitSummary>,
     /// The core that the load generator is pinned to.
@@ -122,11 +126,15 @@ impl Session<'_> {
         } else {
             ProcessSample::read_all(writing_pids).map(|sample| sample.written_bytes)
         };
+        let offsets = self.is_shared.then(|| EndOffsets::read(&target.bootstrap).ok()).flatten();
         let run = PreparedRun::new(self.load.client, &workload, target, &broker_pids)?;
         let (clock, window_ns) = run.window();
-        let stage_poller = StagePoller::start(target, clock, window_ns);
+        let stage_poller = StagePoller::start(target, clock, window_ns, workload.warmup_ns);
         let mut outcome = run.run(on_second);
         outcome.stages = stage_poller.and_then(StagePoller::finish);
+        outcome.other_clients_records = offsets.and_then(|before| {
+            other_writers::count_records(&target.bootstrap, &before, &spec.name, &outcome)
+        });
         let written_after = await_postponed_writes(writing_pids);
         outcome.complete_writes =
             written_before.zip(written_after).map(|(before, after)| CompleteWrites {
@@ -145,7 +153,7 @@ impl Session<'_> {
                 brokers: target.partitions_by_leader.len(),
                 produce_version: target.produce_version,
                 fetch_version: target.fetch_version,
-                durability: durability::read(target, workload.acks),
+                durability: durability::read(target, workload.acks, &broker_pids),
                 disk_limit: self.disk_limit,
             },
             broker_pids,

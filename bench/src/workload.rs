@@ -19,6 +19,16 @@ pub enum ReadFrom {
     Window(u64),
 }
 
+impl ReadFrom {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Latest => "latest",
+            Self::Earliest => "earliest",
+            Self::Window(_) => "window",
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 pub enum LoadModel {
     /// Producers send the next request as soon as a response arrives.
@@ -98,7 +108,11 @@ pub struct WorkloadSummary {
     pub consumers: usize,
     pub groups: usize,
     pub consume_rate: Option<f64>,
+    /// `latest`, `earliest` or `window`. Null in results that do not state it.
+    pub read_from: Option<String>,
     pub fetch_bytes: i32,
+    #[serde(default)]
+    pub busy_poll: bool,
     pub warmup_s: f64,
     pub duration_s: f64,
     pub seed: u64,

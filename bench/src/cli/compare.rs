@@ -199,7 +199,8 @@ impl CompareArgs {
         comparison: &Comparison,
         sides: (&Measurement, &Measurement),
     ) -> Result<(), SessionError> {
-        for line in comparison.lines() {
+        for line in report::text::format_comparison(comparison, [&sides.0.result, &sides.1.result])
+        {
             terminal::print_line(&line);
         }
         if let Some(path) = &self.out {

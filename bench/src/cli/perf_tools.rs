@@ -236,7 +236,7 @@ impl PerfToolsArgs {
             metrics.insert(RSS_METRIC.into(), sample.rss_bytes as f64);
         }
         prepared.connect()?.delete_topic(&topic)?;
-        Ok((metrics, durability::read(&prepared, ACKS_ALL).description))
+        Ok((metrics, durability::read(&prepared, ACKS_ALL, &tools.broker_pids).description))
     }
 }
 

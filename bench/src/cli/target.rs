@@ -129,6 +129,7 @@ impl RunningTarget {
             bootstrap: &self.address,
             load,
             broker_pid: None,
+            is_shared: self.broker.is_none(),
             disk_limit: self.disk_limit(),
             core,
         }

@@ -135,6 +135,7 @@ impl<'w> Driver<'w> {
         RunOutcome {
             resource_usage: finished.resource_usage,
             complete_writes: None,
+            other_clients_records: None,
             abort_reason: finished.abort_reason,
             unsent: producers.iter().map(|producer| producer.unsent(finished.end_ns)).sum(),
             unacknowledged: producers.iter().map(Producer::in_flight_records).sum(),

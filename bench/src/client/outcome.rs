@@ -11,6 +11,8 @@ pub struct RunOutcome {
     pub resource_usage: ResourceUsage,
     /// Of the whole load including its warm-up. `None` without `--await-writes`.
     pub complete_writes: Option<CompleteWrites>,
+    /// What other clients wrote during the load. `None` if it was not counted.
+    pub other_clients_records: Option<u64>,
     /// Why the run ended early. `None` for a complete run.
     pub abort_reason: Option<String>,
     /// Scheduled records that were never sent.
@@ -28,6 +30,7 @@ pub struct RunOutcome {
 impl RunOutcome {
     /// Appends another run of the same workload, as if both had been one run.
     pub fn merge(&mut self, other: &Self) {
+        let offset_s = self.recorder.seconds.last().map_or(0.0, |second| second.at_s);
         self.recorder.merge(&other.recorder);
         self.resource_usage.add(&other.resource_usage);
         self.complete_writes =
@@ -35,6 +38,8 @@ impl RunOutcome {
                 sum.add(&more);
                 sum
             });
+        let counts = [self.other_clients_records, other.other_clients_records];
+        self.other_clients_records = counts.into_iter().flatten().reduce(u64::saturating_add);
         if self.abort_reason.is_none() {
             self.abort_reason.clone_from(&other.abort_reason);
         }
@@ -42,7 +47,7 @@ impl RunOutcome {
         self.unacknowledged += other.unacknowledged;
         self.reconnects += other.reconnects;
         match (&mut self.stages, &other.stages) {
-            (Ok(stages), Ok(more)) => stages.merge(more),
+            (Ok(stages), Ok(more)) => stages.merge(more, offset_s),
             (Ok(_), Err(missing)) => self.stages = Err(missing.clone()),
             (Err(_), _) => {}
         }

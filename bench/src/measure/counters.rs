@@ -17,6 +17,8 @@ pub struct Counters {
     pub late_sends: u64,
     /// The late sends that the load generator caused, see [`Lateness`](super::lateness::Lateness).
     pub late_sends_by_client: u64,
+    /// Those of them that were late by more than `STALL_THRESHOLD_NS`.
+    pub stalled_sends: u64,
 }
 
 impl Counters {
@@ -31,5 +33,6 @@ impl Counters {
         self.fetch_requests += other.fetch_requests;
         self.late_sends += other.late_sends;
         self.late_sends_by_client += other.late_sends_by_client;
+        self.stalled_sends += other.stalled_sends;
     }
 }

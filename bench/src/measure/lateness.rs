@@ -5,6 +5,8 @@ use std::ops::Range;
 
 /// Sends are late if they happen more than this after the record was ready.
 pub const LATE_THRESHOLD_NS: u64 = 1_000_000;
+/// A longer delay exceeds the time slices of a busy machine, so the load generator has fallen behind its schedule.
+pub const STALL_THRESHOLD_NS: u64 = 50_000_000;
 
 /// When a producer could send, and when it could but did not run.
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ pub mod device;
 pub mod histogram_log;
 pub mod latency;
 pub mod lateness;
+pub mod other_writers;
 pub mod process;
 pub mod recorder;
 pub mod resource_usage;

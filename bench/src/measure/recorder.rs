@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use super::counters::Counters;
 use super::histogram_log::HistogramLog;
 use super::latency::{LatencySummary, heatmap, new_histogram};
-use super::lateness::{LATE_THRESHOLD_NS, Lateness};
+use super::lateness::{LATE_THRESHOLD_NS, Lateness, STALL_THRESHOLD_NS};
 use super::second_stats::SecondStats;
 
 /// A part of the run with its own rate.
@@ -166,6 +166,9 @@ impl Recorder {
         self.counters.late_sends += records;
         if is_caused_by_client {
             self.counters.late_sends_by_client += records;
+            if sent_ns > ready_ns + STALL_THRESHOLD_NS {
+                self.counters.stalled_sends += records;
+            }
         }
     }
 

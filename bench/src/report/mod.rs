@@ -6,6 +6,8 @@ pub mod disk_limits;
 pub mod html;
 pub mod live;
 pub mod save;
+mod stage_text;
 pub mod table;
 pub mod text;
 pub mod workload_row;
+mod workload_text;

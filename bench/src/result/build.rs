@@ -1,5 +1,6 @@
 //! Computes the result of a run from what was recorded.
 
+use super::client_limit::is_client_limited;
 use super::notes::notes;
 use super::{
     BrokerStats, ClientStats, DiskStats, EndToEndStats, LatencyQuantiles, PhaseSummary,
@@ -11,11 +12,6 @@ use crate::measure::latency::{LatencySummary, quantiles};
 use crate::measure::recorder::{Phase, Recorder};
 use crate::stages::fetch_breakdown::FetchBreakdown;
 use crate::stages::produce_breakdown::ProduceBreakdown;
-
-/// CPU usage from which on a closed loop is limited by the load generator. It has one thread.
-const SATURATED_CORES_MIN: f64 = 0.95;
-/// An open loop is limited by the load generator if it causes a larger share of the records to be sent late.
-const LATE_SENDS_SHARE_MAX: f64 = 0.05;
 
 fn ratio(amount: f64, units: f64) -> Option<f64> {
     (units > 0.0).then(|| amount / units)
@@ -63,7 +59,7 @@ impl RunResult {
             )
         });
         let client = client_stats(workload.client, outcome, measured_s, (gb, requests));
-        let cores = client.cores;
+        let cores = (!workload.busy_poll).then_some(client.cores);
         let (device, written) = (&resource_usage.device, resource_usage.device.written_bytes);
         let stages = outcome.stages.as_ref().ok();
         let mut result = Self {
@@ -88,7 +84,7 @@ impl RunResult {
                 writes_per_s: round(rate(device.writes)),
                 flushes_per_s: round(rate(device.flushes)),
             },
-            client_limited: is_client_limited(cores, recorder),
+            client_limited: is_client_limited(cores, counters),
             errors: recorder.error_count(),
             errors_by_name: recorder.errors.clone(),
             late_sends: counters.late_sends,
@@ -96,6 +92,7 @@ impl RunResult {
             unsent: outcome.unsent,
             unacknowledged: outcome.unacknowledged,
             reconnects: outcome.reconnects,
+            other_clients_records: outcome.other_clients_records,
             phases: phase_summaries(recorder),
             produce_stages: stages.and_then(ProduceBreakdown::of),
             fetch_stages: stages
@@ -135,12 +132,6 @@ fn client_stats(
         context_switches: resource_usage.client.context_switches,
         wakeup_latency_us: LatencySummary::of(&recorder.wakeup_latency),
     }
-}
-
-fn is_client_limited(cores: f64, recorder: &Recorder) -> bool {
-    let counters = &recorder.counters;
-    let late_max = LATE_SENDS_SHARE_MAX * counters.acked_records.max(1) as f64;
-    cores >= SATURATED_CORES_MIN || counters.late_sends_by_client as f64 > late_max
 }
 
 fn broker_stats(

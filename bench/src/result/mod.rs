@@ -3,6 +3,7 @@
 //! Unknown values are null, never zero. GB are 10^9 bytes.
 
 mod build;
+mod client_limit;
 pub mod notes;
 
 use std::collections::BTreeMap;
@@ -51,6 +52,8 @@ pub struct RunResult {
     /// Records that were sent but not acknowledged.
     pub unacknowledged: u64,
     pub reconnects: u64,
+    /// Records that other clients wrote to the target during the load. Null if they were not counted.
+    pub other_clients_records: Option<u64>,
     /// Caveats about the measurement.
     pub notes: Vec<String>,
     /// Empty for a constant rate.
@@ -191,6 +194,11 @@ pub struct RunContext {
 }
 
 impl RunResult {
+    /// Whether this is one side of a comparison, whose runs follow each other in `seconds`.
+    pub fn is_merged(&self) -> bool {
+        self.measured_s > 1.5 * self.workload.duration_s + 0.1
+    }
+
     /// Whether producers got errors only.
     pub fn acknowledged_nothing(&self) -> bool {
         self.errors > 0 && self.produce.as_ref().is_some_and(|produce| produce.traffic.records == 0)

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fetch_window::FetchWindow;
 use super::interval_histogram::IntervalHistogram;
-use super::percentiles::{LatencyPercentiles, format_percentiles};
+use super::percentiles::LatencyPercentiles;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FetchBreakdown {
@@ -45,19 +45,6 @@ impl FetchBreakdown {
             by_stage: window.stages.iter().zip(&window.by_stage).filter_map(stage).collect(),
             waited: FetchStageLatency::of("waited", &window.waited),
         })
-    }
-
-    pub fn lines(&self) -> Vec<String> {
-        let line = |stage: &FetchStageLatency, name: &str| {
-            let times = format_percentiles(name, &stage.us);
-            let share = 100.0 * stage.requests as f64 / self.requests as f64;
-            if stage.requests < self.requests { format!("{times} ({share:.0} %)") } else { times }
-        };
-        let mut lines = vec![format!("broker time of {} fetch requests by stage:", self.requests)];
-        lines.extend(self.by_stage.iter().map(|stage| line(stage, &stage.stage)));
-        lines.push(format_percentiles("total", &self.total_us));
-        lines.extend(self.waited.iter().map(|waited| line(waited, "waited for data")));
-        lines
     }
 }
 
@@ -102,9 +89,6 @@ mod tests {
         assert_eq!((breakdown.by_stage[2].us.p50, breakdown.total_us.p50), (900.0, 20.0));
         let waited = breakdown.waited.as_ref().expect("some waited");
         assert_eq!((waited.requests, waited.us.p99), (40, 500_000.0));
-        let lines = breakdown.lines().join("\n");
-        assert!(lines.contains("read_cold") && lines.contains("(10 %)"), "{lines}");
-        assert!(lines.contains("waited for data") && lines.contains("(40 %)"), "{lines}");
 
         window.merge(&FetchWindow::between(&response(0, 0, 0), &response(100, 0, 0)));
         let both = FetchBreakdown::of(&window).expect("requests in the window");

@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use super::interval_histogram::IntervalHistogram;
-use crate::units::format;
 
 /// In microseconds. The broker's buckets limit the relative error to 1/32.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -25,12 +24,4 @@ impl LatencyPercentiles {
         let mean = histogram.sum_ns() as f64 / histogram.count().max(1) as f64;
         Self { mean: to_micros(mean as u64), p50: at(0.5), p99: at(0.99), p999: at(0.999) }
     }
-}
-
-/// One line of a table.
-pub fn format_percentiles(name: &str, percentiles: &LatencyPercentiles) -> String {
-    let LatencyPercentiles { p50, p99, p999, mean } = *percentiles;
-    let (p50, p99, p999, mean) =
-        (format::micros(p50), format::micros(p99), format::micros(p999), format::micros(mean));
-    format!("  {name:<20} p50 {p50:<10} p99 {p99:<10} p99.9 {p999:<10} mean {mean}")
 }

@@ -26,6 +26,7 @@ struct PollTask {
     cluster: Option<String>,
     clock: Clock,
     window_ns: Range<u64>,
+    warmup_ns: u64,
     stopped: Receiver<()>,
 }
 
@@ -35,6 +36,7 @@ impl StagePoller {
         target: &Target,
         clock: Clock,
         window_ns: Range<u64>,
+        warmup_ns: u64,
     ) -> Result<Self, UnavailableReason> {
         let Some(setting) = target.broker_configs.get(ADMIN_LISTENER_SETTING) else {
             return Err(None);
@@ -47,7 +49,7 @@ impl StagePoller {
         let address = admin_address(setting, bootstrap).map_err(Some)?;
         let (stop, stopped) = channel();
         let cluster = target.cluster_id.clone();
-        let task = PollTask { address, cluster, clock, window_ns, stopped };
+        let task = PollTask { address, cluster, clock, window_ns, warmup_ns, stopped };
         let thread = Builder::new().name("stages".to_owned()).spawn(move || task.run());
         let thread = thread
             .map_err(|error| Some(format!("no stage times: cannot start a thread: {error}")))?;
@@ -90,6 +92,7 @@ impl PollTask {
         if !self.sleep_until(self.window_ns.start) {
             return Err("the run ended during the warm-up".into());
         }
+        let from_ns = self.warmup_ns + self.clock.now_ns().saturating_sub(self.window_ns.start);
         let from = self.get_stages(u64::MAX)?;
         let mut slowest: Vec<SlowRequestEntry> = Vec::new();
         let mut last_ns = from.now_ns;
@@ -101,7 +104,7 @@ impl PollTask {
             last_ns = to.now_ns;
             slowest.append(&mut to.slowest);
             if is_last {
-                return StageWindow::between(&from, &to, slowest);
+                return StageWindow::between((&from, from_ns as f64 / 1e9), &to, slowest);
             }
         }
     }

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::interval_histogram::IntervalHistogram;
-use super::percentiles::{LatencyPercentiles, format_percentiles, to_micros};
+use super::percentiles::{LatencyPercentiles, to_micros};
 use super::response::SlowRequestEntry;
 use super::window::StageWindow;
 use crate::units::format;
 
 const SLOW_REQUESTS_REPORTED: usize = 32;
 /// Stages with a smaller share are left out of the text.
-const REPORTED_SHARE_MIN: f64 = 0.01;
+pub const REPORTED_SHARE_MIN: f64 = 0.01;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProduceBreakdown {
@@ -46,6 +46,8 @@ pub struct SlowRequest {
     /// Time of the response, counted from the start of the measured window. For merged runs, from the start of the
     /// first.
     pub at_s: f64,
+    /// The same on the time axis of `seconds`. Null in results that do not state it.
+    pub series_at_s: Option<f64>,
     pub total_us: f64,
     pub by_stage_us: BTreeMap<String, f64>,
     pub shard: u16,
@@ -90,6 +92,7 @@ impl SlowRequest {
     fn of(slow: &SlowRequestEntry, begin_ns: u64) -> Self {
         Self {
             at_s: (slow.responded_ns.saturating_sub(begin_ns) as f64 / 1e5).round() / 1e4,
+            series_at_s: Some((slow.series_at_s * 1e4).round() / 1e4),
             total_us: to_micros(slow.total_ns),
             by_stage_us: slow
                 .by_stage
@@ -125,32 +128,6 @@ impl ProduceBreakdown {
                 .collect(),
         })
     }
-
-    pub fn lines(&self) -> Vec<String> {
-        let mut lines =
-            vec![format!("broker time of {} produce requests by stage:", self.requests)];
-        lines.extend(self.by_stage.iter().map(|stage| format_percentiles(&stage.stage, &stage.us)));
-        lines.push(format_percentiles("total", &self.total_us));
-        lines.push(self.p999_attribution.text.clone());
-        if let Some(slow) = self.slowest.first() {
-            let parts: Vec<String> = self
-                .by_stage
-                .iter()
-                .filter_map(|stage| Some((&stage.stage, slow.by_stage_us.get(&stage.stage)?)))
-                .map(|(stage, us)| format!("{stage} {}", format::micros(*us)))
-                .collect();
-            lines.push(format!(
-                "slowest request, at {:.1} s: {} = {} ({}, {} bytes, {} partitions)",
-                slow.at_s,
-                format::micros(slow.total_us),
-                parts.join(" + "),
-                slow.client_id,
-                slow.bytes,
-                slow.partitions
-            ));
-        }
-        lines
-    }
 }
 
 #[cfg(test)]
@@ -181,6 +158,7 @@ mod tests {
         SlowRequestEntry {
             shard: 0,
             responded_ns,
+            series_at_s: 0.0,
             correlation_id: 1,
             client_id: "p".into(),
             bytes: 10,
@@ -201,7 +179,7 @@ mod tests {
             slow(3_000_000_001, 50_000, 10_000),
             slow(500, 9_000_000, 0),
         ];
-        let window = StageWindow::between(&from, &to, slowest).expect("no restart");
+        let mut window = StageWindow::between((&from, 2.0), &to, slowest).expect("no restart");
         let breakdown = ProduceBreakdown::of(&window).expect("requests in the window");
         assert_eq!((breakdown.requests, breakdown.p999_attribution.requests), (1_000, 2));
         assert_eq!(
@@ -214,9 +192,12 @@ mod tests {
         );
         assert_eq!(breakdown.slowest.len(), 3);
         assert_eq!((breakdown.slowest[0].total_us, breakdown.slowest[0].at_s), (8500.0, 3.0));
-        let lines = breakdown.lines().join("\n");
-        assert!(lines.contains("queued") && lines.contains("8.50 ms ="), "{lines}");
-        assert!(StageWindow::between(&to, &from, Vec::new()).is_err());
+        // The time series starts with a warm-up of 2 s, and that of a merged run follows it.
+        window.merge(&window.clone(), 7.0);
+        let merged = ProduceBreakdown::of(&window).expect("requests in the window");
+        let times: Vec<_> = merged.slowest[..2].iter().map(|slow| slow.series_at_s).collect();
+        assert_eq!(times, [Some(5.0), Some(12.0)]);
+        assert!(StageWindow::between((&to, 0.0), &from, Vec::new()).is_err());
         assert!(ProduceBreakdown::of(&StageWindow::default()).is_none());
     }
 }

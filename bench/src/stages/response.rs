@@ -55,6 +55,9 @@ pub struct SlowRequestEntry {
     pub shard: u16,
     /// Time of the response, by the broker's clock.
     pub responded_ns: u64,
+    /// The same on the time axis of the run, which starts with its warm-up.
+    #[serde(skip)]
+    pub series_at_s: f64,
     pub correlation_id: i32,
     pub client_id: String,
     pub bytes: u64,

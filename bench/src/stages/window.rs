@@ -19,9 +19,10 @@ pub struct StageWindow {
 }
 
 impl StageWindow {
-    /// `slowest` may contain requests outside the window. Fails if the broker restarted in between.
+    /// `slowest` may contain requests outside the window. Fails if the broker restarted in between. `from` was
+    /// read `from_s` after the start of the load.
     pub fn between(
-        from: &StagesResponse,
+        (from, from_s): (&StagesResponse, f64),
         to: &StagesResponse,
         slowest: Vec<SlowRequestEntry>,
     ) -> Result<Self, String> {
@@ -48,6 +49,9 @@ impl StageWindow {
         window
             .slowest
             .retain(|slow| slow.responded_ns > from.now_ns && slow.responded_ns <= to.now_ns);
+        for slow in &mut window.slowest {
+            slow.series_at_s = from_s + (slow.responded_ns - from.now_ns) as f64 / 1e9;
+        }
         window.sort_slowest();
         Ok(window)
     }
@@ -57,8 +61,8 @@ impl StageWindow {
         self.slowest.truncate(SLOW_REQUESTS_MAX);
     }
 
-    /// Adds the window of another run of the same workload.
-    pub fn merge(&mut self, other: &Self) {
+    /// Adds the window of another run of the same workload, whose time series starts at `offset_s`.
+    pub fn merge(&mut self, other: &Self, offset_s: f64) {
         for (histogram, more) in self.by_stage.iter_mut().zip(&other.by_stage) {
             histogram.merge(more);
         }
@@ -66,7 +70,10 @@ impl StageWindow {
         if let (Some(fetch), Some(more)) = (&mut self.fetch, &other.fetch) {
             fetch.merge(more);
         }
-        self.slowest.extend(other.slowest.iter().cloned());
+        self.slowest.extend(other.slowest.iter().map(|slow| SlowRequestEntry {
+            series_at_s: slow.series_at_s + offset_s,
+            ..slow.clone()
+        }));
         self.sort_slowest();
     }
 }

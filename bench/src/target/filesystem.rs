@@ -4,6 +4,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+/// From `linux/magic.h`.
+const RAMFS_MAGIC: rustix::fs::FsWord = 0x8584_58f6;
+
 struct Mount {
     mount_point: PathBuf,
     kind: String,
@@ -32,8 +35,24 @@ pub fn filesystem_type(directory: &Path) -> Option<String> {
     mount_of(directory).map(|mount| mount.kind)
 }
 
+/// If `directory` does not exist, the answer is for its closest existing ancestor.
 pub fn is_in_memory(directory: &Path) -> bool {
-    filesystem_type(directory).is_some_and(|kind| kind == "tmpfs" || kind == "ramfs")
+    let absolute = std::path::absolute(directory).unwrap_or_default();
+    absolute.ancestors().find_map(is_memory_file_system).unwrap_or(false)
+}
+
+/// Whether `directory`, as process `pid` sees it, is in memory. `None` if this user may not look.
+pub fn is_in_memory_for(pid: u32, directory: &Path) -> Option<bool> {
+    let path = match directory.strip_prefix("/") {
+        Ok(below_root) => Path::new(&format!("/proc/{pid}/root")).join(below_root),
+        Err(_) => Path::new(&format!("/proc/{pid}/cwd")).join(directory),
+    };
+    is_memory_file_system(&path)
+}
+
+fn is_memory_file_system(path: &Path) -> Option<bool> {
+    let kind = rustix::fs::statfs(path).ok()?.f_type;
+    Some(kind == libc::TMPFS_MAGIC || kind == RAMFS_MAGIC)
 }
 
 /// The device number `major:minor` of the whole disk that `directory` is on, not of its partition.

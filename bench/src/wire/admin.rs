@@ -25,11 +25,11 @@ use super::request_error::{RequestError, check_error_code};
 
 const API_VERSIONS_VERSION: i16 = 0;
 const FIND_COORDINATOR_VERSION: i16 = 1;
-const METADATA_VERSION: i16 = 4;
+pub(super) const METADATA_VERSION: i16 = 4;
 const CREATE_TOPICS_VERSION: i16 = 4;
 const DELETE_TOPICS_VERSION: i16 = 3;
 const INIT_PRODUCER_ID_VERSION: i16 = 1;
-const LIST_OFFSETS_VERSION: i16 = 3;
+pub(super) const LIST_OFFSETS_VERSION: i16 = 3;
 const DESCRIBE_CONFIGS_VERSION: i16 = 1;
 
 const CONTROLLER_TIMEOUT_MS: i32 = 30_000;

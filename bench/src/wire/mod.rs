@@ -7,6 +7,7 @@
 
 pub mod admin;
 pub mod blocking_client;
+pub mod end_offsets;
 pub mod fetch;
 pub mod produce;
 pub mod reader;

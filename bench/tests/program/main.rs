@@ -8,6 +8,7 @@ mod command_line;
 mod compare;
 mod interrupt;
 mod output;
+mod report;
 #[path = "../support/running.rs"]
 mod running;
 mod signal;

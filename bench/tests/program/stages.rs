@@ -66,6 +66,8 @@ fn assert_stages_add_up(result: &Value, text: &str) {
         let parts: f64 = STAGES.iter().map(|name| as_float(&slow["by_stage_us"][name])).sum();
         assert!((parts - as_float(&slow["total_us"])).abs() <= 0.5, "{slow}");
         assert!((0.0..=2.5).contains(&as_float(&slow["at_s"])), "{slow}");
+        // The charts start with the warm-up.
+        assert!(as_float(&slow["series_at_s"]) - as_float(&slow["at_s"]) >= 0.499, "{slow}");
     }
     let at_p999 = as_float(&slowest[0]["total_us"]);
     assert!(at_p999 >= total("p999") * (1.0 - BUCKET_RELATIVE_WIDTH), "{at_p999} is the slowest");
@@ -79,7 +81,7 @@ fn assert_stages_add_up(result: &Value, text: &str) {
     assert!(text.contains("broker p99.9") && text.contains("by stage: "), "{text}");
     assert!(text.contains("broker time of"), "{text}");
     assert_fetch_stages_add_up(result);
-    assert!(text.contains("fetch requests by stage") && text.contains("read_tail"), "{text}");
+    assert!(text.contains("fetch requests by stage") && text.contains("from memory"), "{text}");
 }
 
 /// A tailing consumer reads from memory, and the time that it waits for data is not part of any stage.

@@ -4,6 +4,7 @@ import csv
 import json
 import re
 
+import kafka_node
 import provision
 import target as targets
 from browser import Browser
@@ -47,6 +48,33 @@ WIDE = """
 """
 
 
+# What a reader needs to interpret the charts of a run.
+LEGIBILITY = """({
+  bands: document.querySelectorAll("svg rect.warmup").length,
+  labels: document.querySelectorAll("svg text.warmup-label").length,
+  colours: [...document.querySelectorAll("section")].filter((card) => card.firstChild.textContent === "Latency by percentile")
+    .flatMap((card) => [...card.querySelectorAll("path.series")]).map((curve) => getComputedStyle(curve).stroke),
+  bars: [...document.querySelectorAll(".bar")].map((bar) =>
+    [...bar.children].reduce((sum, part) => sum + part.getBoundingClientRect().width, 0) / bar.getBoundingClientRect().width),
+  times: [...document.querySelectorAll("td.bars")].map((cell) => parseFloat(cell.parentNode.firstChild.textContent)),
+  text: document.getElementById("page").textContent,
+})"""
+
+
+def expect_legible(browser, result):
+    """The open page shows `result`, a run with a warm-up of 1 s against millrace."""
+    found = browser.value(LEGIBILITY)
+    expect(found["labels"] == found["bands"] > 0, f"{found['labels']} labels for {found['bands']} warm-up bands")
+    expect(len(set(found["colours"])) == 2, f"colours of the latency curves: {found['colours']}")
+    expect(len(found["bars"]) == 13 and all(0.95 < full < 1.05 for full in found["bars"]), f"bars: {found['bars']}")
+    for shown, slow in zip(found["times"], result["produce_stages"]["slowest"]):
+        expect(shown >= slow["at_s"] + 0.99, f"a request {slow['at_s']} s after the warm-up is shown at {shown} s")
+    for words in ("1 producer writing records of 1 KiB to 4 partitions in 2 phases", "waiting for the previous write"):
+        expect(words in found["text"], f"the page does not say {words!r}")
+    for name in ("wal_write_started", "read_tail"):
+        expect(name not in found["text"], f"the page shows the internal name {name}")
+
+
 def cards(context, browser, page, scheme):
     """Returns the cards of a report by title. No report may have errors, load other files or contain an empty chart."""
     errors, requests = browser.open(page, scheme)
@@ -74,7 +102,8 @@ def brightness(browser):
 @check("bench: report.html of a run and of a comparison, in Chromium", needs=("chromium",), stage=FRESH, seconds=150,
        targets=MILLRACE)
 def page(context):
-    with context.fresh(name="a") as one, context.fresh(name="b") as other:
+    admin = {**targets.TEST_SETTINGS, "millrace.admin.listener": f"127.0.0.1:{kafka_node.free_port()}"}
+    with context.fresh(admin, name="a") as one, context.fresh(name="b") as other:
         single, compared = context.work / "run", context.work / "compare"
         bench("run", "--bootstrap", one.bootstrap, *LOAD, "--step", "1k:2s", "--step", "3k:2s", "--out", single)
         bench("compare", one.bootstrap, other.bootstrap, *LOAD, "--rate", "1k", "--duration", "2s", "--pairs", "2",
@@ -84,7 +113,7 @@ def page(context):
             found = cards(context, browser, single / "report.html", scheme)
             expect(list(found)[0] == "Summary", f"the report does not open with a summary: {list(found)}")
             for name in ("produced", "consumed", "latency p50", "latency p99", "latency p99.9", "errors", "durability",
-                         "warnings"):
+                         "warnings", "workload"):
                 expect(f"\n{name}\n" in found["Summary"]["text"], f"no {name}: {found['Summary']['text']}")
             # One curve for the acknowledgements, and one for the consumer.
             for title, shapes_min in [("Latency by percentile", 2),
@@ -94,6 +123,7 @@ def page(context):
                 drawn = found[title]["drawn"]
                 expect(drawn >= shapes_min, f"{title}: {drawn} shapes, expected {shapes_min}")
             expect(found["Phases"]["rows"] == 2, f"phases: {found['Phases']['text']}")
+            expect_legible(browser, json.loads((single / "result.json").read_text()))
             background, text = brightness(browser)
             expect((background > 200 and text < 80) if scheme == "light" else (background < 60 and text > 180),
                    f"{scheme} mode: brightness of background {background:.0f}, of text {text:.0f}")
@@ -105,9 +135,9 @@ def page(context):
             maps = [title for title in found if title.startswith("Acknowledgement latency over time: ")]
             expect(len(maps) == 2, f"heat maps: {maps}")
         for page in (single, compared):
-            errors, _ = browser.open(page / "report.html", "light", width=500)
+            errors, _ = browser.open(page / "report.html", "light", width=390)
             wide = browser.value(WIDE)
-            expect(not errors and not wide, f"{page.name} does not fit into 500 px: {wide} {errors}")
+            expect(not errors and not wide, f"{page.name} does not fit into 390 px: {wide} {errors}")
 
 
 def distribution(log, tag, out):

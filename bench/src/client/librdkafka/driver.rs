@@ -259,6 +259,7 @@ impl<'w> Driver<'w> {
         RunOutcome {
             resource_usage: finished.resource_usage,
             complete_writes: None,
+            other_clients_records: None,
             abort_reason: finished.abort_reason,
             unsent,
             unacknowledged,

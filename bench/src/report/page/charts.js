@@ -4,12 +4,12 @@ function legend(entries) {
     make("span", {}, make("i", { class: dashed ? "dashed" : "", style: `border-color:${stroke}` }), name)));
 }
 
-// The percentile distribution, as HdrHistogram plots it: the x axis is 1 / (1 - quantile) on a logarithmic scale. A dashed curve is
-// the end-to-end latency.
+// The percentile distribution, as HdrHistogram plots it: the x axis is 1 / (1 - quantile) on a logarithmic scale. Each curve has its
+// own colour, and the end-to-end latency is dashed, because it often covers the other curve.
 function percentiles(runs) {
   const curves = runs.flatMap((run, index) => [["produce", "acknowledgement"], ["end_to_end", "end-to-end"]].map(([kind, name]) => ({
     name: runs.length > 1 ? `${run.label}: ${name}` : name,
-    stroke: colour(index), dashed: kind === "end_to_end",
+    stroke: colour(kind === "produce" ? index : runs.length + index), dashed: kind === "end_to_end",
     points: run.result.latency_quantiles[kind].filter(([quantile]) => quantile < 1),
     max: (kind === "produce" ? run.result.produce : run.result.end_to_end)?.latency_us.max,
   }))).filter((curve) => curve.points.length > 0);
@@ -31,8 +31,10 @@ function percentiles(runs) {
   return make("div", {}, legend(curves.map(({ name, stroke, dashed }) => [name, stroke, dashed])), plot.svg);
 }
 
+const TIME_AXIS = "seconds since the start of the load";
+
 function heatmapLegend() {
-  return make("div", { class: "legend" }, make("span", {}, "few of the records in a second ", make("i", { class: "scale" }), " most of them"));
+  return make("div", { class: "legend" }, make("span", {}, "records per second: few ", make("i", { class: "scale" }), " most"));
 }
 
 // Latency over time: the distribution of the records in each second.
@@ -43,8 +45,9 @@ function heatmap(run, field) {
   const from = Math.floor(Math.min(...buckets) / 10) * 10, to = Math.ceil((Math.max(...buckets) + 1) / 10) * 10;
   const end = run.result.seconds[run.result.seconds.length - 1].at_s;
   const latency = (bucket) => Math.pow(10, bucket / 10);
-  const plot = new Plot(plotWidth(), 250, { from: 0, to: end }, { log: true, from: latency(from), to: latency(to) });
-  const strongest = Math.max(...seconds.map((second) => {
+  const plot = new Plot(plotWidth(), 260, { from: 0, to: end, isTime: true }, { log: true, from: latency(from), to: latency(to) });
+  const isFull = (second, at) => at === 0 || second.at_s - seconds[at - 1].at_s > SECOND_LENGTH_MIN;
+  const strongest = Math.max(...seconds.filter(isFull).map((second) => {
     const records = second[field].map(([, records]) => records);
     return Math.max(...records) / records.reduce((total, some) => total + some, 0);
   }));
@@ -63,7 +66,7 @@ function heatmap(run, field) {
     }
     previous = second.at_s;
   }
-  plot.axes(linear(end, (value) => trim(value)), decades(latency(from), latency(to), time), "seconds");
+  plot.axes(linear(end, (value) => trim(value)), decades(latency(from), latency(to), time), TIME_AXIS);
   return make("div", {}, heatmapLegend(), plot.svg);
 }
 
@@ -76,8 +79,8 @@ function overTime(runs, series, name, log, wide) {
     for (const second of run.result.seconds) {
       const length = second.at_s - previous;
       previous = second.at_s;
-      const read = length > 0.2 ? value(second, length) : null;
-      if (read !== null && read !== undefined && !(log && read <= 0)) points.push([second.at_s, read]);
+      const read = length > SECOND_LENGTH_MIN ? value(second, length, run.result) : null;
+      if (read !== null && read !== undefined && !(log && read <= 0)) points.push([second.at_s - length / 2, read]);
     }
     const stroke = runs.length === 1 ? colour(at) : colour(index);
     const title = runs.length === 1 ? label : series.length === 1 ? run.label : `${run.label}: ${label}`;
@@ -85,16 +88,30 @@ function overTime(runs, series, name, log, wide) {
   }));
   if (lines.length === 0) return null;
   const all = lines.flatMap((line) => line.points);
-  const end = Math.max(...all.map(([x]) => x)), high = Math.max(...all.map(([, y]) => y), 1e-9);
+  const end = Math.max(...runs.map(({ result }) => result.seconds.at(-1)?.at_s ?? 0)), high = Math.max(...all.map(([, y]) => y), 1e-9);
   const low = Math.min(...all.map(([, y]) => y));
   const scale = log
     ? { log: true, from: Math.pow(10, Math.floor(Math.log10(low))), to: Math.pow(10, Math.ceil(Math.log10(high * 1.001))) }
     : { from: 0, to: high * 1.08 };
-  const plot = new Plot(plotWidth(wide), 250, { from: 0, to: end }, scale);
-  plot.axes(linear(end, (value) => trim(value)), log ? decades(scale.from, scale.to, name) : linear(high, name), "seconds");
+  const plot = new Plot(plotWidth(wide), 260, { from: 0, to: end, isTime: true }, scale);
+  plot.axes(linear(end, (value) => trim(value)), log ? decades(scale.from, scale.to, name) : linear(high, name), TIME_AXIS);
   plot.shadeWarmup(runs[0].result.seconds);
   lines.forEach((line) => plot.line(line.points, line.stroke, line.dashed));
   return make("div", {}, legend(lines.map((line) => [line.title, line.stroke, line.dashed])), plot.svg);
+}
+
+// One bar whose parts are [name, value, colour, text]. It takes `share` of the available width.
+function stackedBar(parts, share = 1) {
+  const total = parts.reduce((sum, [, value]) => sum + value, 0);
+  return make("div", { class: "bar", role: "img", "aria-label": parts.map(([name, , , text]) => `${name} ${text}`).join(", "), style: `width:${100 * share}%` },
+    ...parts.filter(([, value]) => value > 0).map(([name, value, fill, text]) =>
+      make("span", { style: `width:${100 * value / total}%;background:${fill}`, title: `${name}: ${text}` },
+        share * value / total >= (small.matches ? 0.25 : 0.1) ? text : "")));
+}
+
+function barLegend(parts) {
+  return make("div", { class: "legend" }, ...parts.map(([name, , fill]) =>
+    make("span", {}, make("i", { class: "box", style: `background:${fill}` }), name)));
 }
 
 // The compared metrics in the order of the report.

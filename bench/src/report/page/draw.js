@@ -1,6 +1,6 @@
 // Helpers: DOM elements, number formatting, and the plot area.
 const SVG = "http://www.w3.org/2000/svg";
-const COLOURS = ["var(--a)", "var(--b)", "var(--c)", "var(--d)"];
+const COLOURS = ["var(--a)", "var(--b)", "var(--c)", "var(--d)", "var(--e)", "var(--f)"];
 const colour = (index) => COLOURS[index % COLOURS.length];
 
 function make(name, attributes, ...children) {
@@ -31,7 +31,7 @@ function bytes(value) {
 }
 function count(value) {
   if (value === null || value === undefined) return "–";
-  return value >= 1000 ? Math.round(value).toLocaleString("en") : trim(value);
+  return value >= 999.5 ? Math.round(value).toLocaleString("en") : trim(value);
 }
 // Uses the same number of decimals in every row.
 function ratio(value) {
@@ -51,17 +51,22 @@ const METRICS = {
   "end_to_end.latency_us.p999": "end-to-end latency p99.9", "broker.cpu_s_per_gb": "broker CPU per GB",
   "broker.cpu_us_per_request": "broker CPU per request", "broker.rss_bytes": "broker memory",
   "broker.write_amplification": "bytes written per produced byte",
+  "disk.written_per_produced_byte": "machine's writes per produced byte",
 };
 
 // Charts are drawn for the width that they get, so that their text stays readable on a small screen.
 const small = window.matchMedia("(max-width: 700px)");
-const plotWidth = (wide) => (small.matches ? 440 : wide ? 1100 : 540);
+const plotWidth = (wide) => (small.matches ? Math.max(340, Math.min(window.innerWidth - 46, 640)) : wide ? 1100 : 540);
+
+const WARMUP_LABEL_WIDTH = 56;
+// A shorter entry of the time series is the rest of a run after its last full second.
+const SECOND_LENGTH_MIN = 0.2;
 
 // A plot area with linear or logarithmic axes.
 class Plot {
   constructor(width, height, x, y) {
     this.width = width; this.height = height;
-    this.box = { left: 62, right: width - 12, top: 8, bottom: height - 34 };
+    this.box = { left: 62, right: width - 12, top: x.isTime ? 22 : 8, bottom: height - 34 };
     this.x = x; this.y = y;
     this.svg = make("svg", { viewBox: `0 0 ${width} ${height}`, role: "img" });
   }
@@ -91,11 +96,18 @@ class Plot {
     this.svg.append(make("line", { class: "axis", x1: left, x2: right, y1: bottom, y2: bottom }));
     this.svg.append(make("text", { x: right, y: this.height - 4, "text-anchor": "end" }, xName));
   }
-  // Shades the warm-up.
+  // Shades the warm-up and labels it above the plot area. In a comparison, each run has one.
   shadeWarmup(seconds) {
     const { top, bottom } = this.box;
     let previous = 0, from = null;
-    const shade = (to) => this.svg.append(make("rect", { class: "warmup", x: this.px(from), y: top, width: this.px(to) - this.px(from), height: bottom - top }, make("title", {}, "warm-up")));
+    let free = 0;
+    const shade = (to) => {
+      const x = this.px(from);
+      this.svg.append(make("rect", { class: "warmup", x, y: top, width: this.px(to) - x, height: bottom - top }, make("title", {}, "warm-up, not measured")));
+      if (x < free || x + WARMUP_LABEL_WIDTH > this.width) return;
+      this.svg.append(make("text", { class: "warmup-label", x, y: top - 6 }, "warm-up"));
+      free = x + WARMUP_LABEL_WIDTH;
+    };
     for (const second of seconds) {
       if (second.warmup && from === null) from = previous;
       if (!second.warmup && from !== null) { shade(previous); from = null; }

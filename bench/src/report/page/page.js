@@ -14,9 +14,20 @@ function table(heads, rows) {
       cell instanceof Node ? cell : make("td", {}, cell))))));
 }
 
+const GUARANTEES = {
+  flushed: "on disk when acknowledged", "page-cache": "not on disk when acknowledged", memory: "not on a disk at all", none: "not acknowledged",
+};
+
+// What was measured. Runs with the same workload share one description.
+function workloads() {
+  const texts = data.workloads.map((lines) => lines.map((line) => line.replace(/^(?!acks)./, (first) => first.toUpperCase()) + ".").join(" "));
+  const isShared = comparison || texts.every((text) => text === texts[0]);
+  return (isShared ? [texts[0]] : texts.map((text, index) => `${runs[index].label}: ${text}`)).map((text) => make("p", { class: "workload" }, text));
+}
+
 // The figures that most readers look for, one tile each, with a line for each run.
 function summary() {
-  const latency = (field) => ({ produce }) => (produce && produce.latency_us.count > 0 ? [time(produce.latency_us[field])] : null);
+  const latency = (field) => ({ produce }) => (produce && produce.latency_us.count > 0 ? [time(produce.latency_us[field]), runs.length > 1 ? "" : "to acknowledgement"] : null);
   const rate = (side) => (side ? [`${bytes(side.bytes_per_s)}/s`, `${count(side.records_per_s)} records/s`] : null);
   const tiles = [
     ["produced", ({ produce }) => rate(produce)],
@@ -25,7 +36,7 @@ function summary() {
     ["latency p99", latency("p99")],
     ["latency p99.9", latency("p999")],
     ["errors", (result) => [count(result.errors), Object.keys(result.errors_by_name).join(", ")]],
-    ["durability", ({ target }) => [target.durability.guarantee]],
+    ["durability", ({ target }) => [target.durability.guarantee, GUARANTEES[target.durability.guarantee]]],
   ].map(([name, read]) => [name, runs.flatMap((run, index) => {
     const values = read(run.result);
     if (!values) return [];
@@ -34,6 +45,7 @@ function summary() {
     return [make("p", mark, make("b", {}, value), ...(detail ? [make("span", { class: "soft" }, detail)] : []))];
   })]).filter(([, lines]) => lines.length > 0);
   return make("div", {},
+    make("h3", {}, "workload"), ...workloads(),
     ...(runs.length > 1 ? [legend(runs.map((run, index) => [run.label, colour(index)]))] : []),
     make("div", { class: runs.length > 1 ? "tiles several" : "tiles" },
       ...tiles.map(([name, lines]) => make("div", {}, make("h3", {}, name), ...lines))),
@@ -57,8 +69,8 @@ function metrics() {
   const consume = (read) => (result) => (result.consume ? read(result.consume) : "–");
   const rows = [
     ["produced records/s", ...value(produce((p) => count(p.records_per_s)))],
-    ["produced bytes/s", ...value(produce((p) => bytes(p.bytes_per_s)))],
-    ["consumed bytes/s", ...value(consume((c) => bytes(c.bytes_per_s)))],
+    ["produced", ...value(produce((p) => `${bytes(p.bytes_per_s)}/s`))],
+    ["consumed", ...value(consume((c) => `${bytes(c.bytes_per_s)}/s`))],
   ];
   const latency = (name, read) => {
     const known = runs.some((run) => read(run.result) && read(run.result).count > 0);
@@ -75,13 +87,14 @@ function metrics() {
     ["broker CPU per request", ...value((result) => plain(result.broker.cpu_us_per_request, "µs"))],
     ["broker cores", ...value((result) => plain(result.broker.cores))],
     ["broker memory", ...value((result) => bytes(result.broker.rss_bytes))],
-    ["client CPU per GB", ...value((result) => plain(result.client.cpu_s_per_gb, "s"))],
-    ["client cores", ...value((result) => plain(result.client.cores))],
-    ["client wake-up latency p99", ...value((result) => time(result.client.wakeup_latency_us.p99))],
+    ["load generator CPU per GB", ...value((result) => plain(result.client.cpu_s_per_gb, "s"))],
+    ["load generator cores", ...value((result) => plain(result.client.cores))],
+    ["load generator wake-up latency p99", ...value((result) => time(result.client.wakeup_latency_us.p99))],
     ["bytes written per produced byte", ...value((result) => plain(result.broker.write_amplification))],
-    ["flushes/s", ...value((result) => count(result.disk.flushes_per_s))],
+    ["flushes/s of the whole machine", ...value((result) => count(result.disk.flushes_per_s))],
     ["errors", ...value((result) => count(result.errors))],
-    ["late sends (caused by the client)", ...value((result) => `${count(result.late_sends)} (${count(result.late_sends_by_client)})`)],
+    ["records sent late (waited for the target)", ...value((result) => `${count(result.late_sends)} (${count(result.late_sends - result.late_sends_by_client)})`)],
+    ["records of other clients", ...value((result) => count(result.other_clients_records))],
     ["records not sent", ...value((result) => count(result.unsent))],
   );
   return table(["", ...runs.map((run) => run.label)], rows);
@@ -90,7 +103,7 @@ function metrics() {
 function configuration() {
   const size = (value) => (value % 1024 === 0 ? `${value / 1024} KiB` : bytes(value));
   const rows = [
-    ["load", (work) => (work.load_model === "closed" ? "closed loop" : `open loop, ${count(work.rate)} records/s`)],
+    ["load", (work, result) => (work.load_model === "closed" ? "closed loop" : `open loop, ${result.phases.length > 1 ? "see the phases" : `${count(work.rate)} records/s`}`)],
     ["producers", (work) => `${work.producers}, ${work.in_flight} requests in flight each`],
     ["consumers", (work) => (work.groups ? `${work.consumers} in each of ${work.groups} groups` : String(work.consumers))],
     ["partitions", (work) => String(work.partitions)],
@@ -139,49 +152,74 @@ function baseline() {
   ]);
 }
 
-function phases() {
-  const run = runs.find(({ result }) => result.phases.length > 0);
-  if (!run) return null;
-  return table(["phase", "records", "p50", "p99", "p99.9", "max"], run.result.phases.map((phase) => [
-    `${trim(phase.from_s)} – ${trim(phase.to_s)} s`, count(phase.acked_records),
+// Times are those of the charts, which start with the warm-up.
+function phases({ result }) {
+  if (result.phases.length === 0) return null;
+  const at = (seconds) => trim(result.workload.warmup_s + seconds);
+  return table(["phase", "records", "p50", "p99", "p99.9", "max"], result.phases.map((phase) => [
+    `${at(phase.from_s)} – ${at(phase.to_s)} s`, count(phase.acked_records),
     time(phase.latency_us.p50), time(phase.latency_us.p99), time(phase.latency_us.p999), time(phase.latency_us.max)]));
 }
 
-function produceStages({ result }) {
-  const known = result.produce_stages;
-  if (!known) return null;
-  const names = known.by_stage.map((stage) => stage.stage);
-  const row = (name, us) => [name, time(us.p50), time(us.p99), time(us.p999), time(us.mean)];
-  const longest = (slow) => names.reduce((a, b) => (slow.by_stage_us[a] >= slow.by_stage_us[b] ? a : b));
+const stageLabel = (stage) => (Object.hasOwn(data.stage_labels, stage) ? data.stage_labels[stage] : stage);
+const percent = (share) => `${(100 * share).toFixed(0)} %`;
+const stageTimes = (us) => [time(us.p50), time(us.p99), time(us.p999), time(us.mean)];
+
+// The parts of a stacked bar, one for each stage.
+function stageParts(stages, read, show) {
+  return stages.map((stage, index) => [stageLabel(stage.stage), read(stage) || 0, colour(index), show(read(stage) || 0)]);
+}
+
+// A bar below a sentence that names its largest part.
+function stageBar(subject, parts) {
+  const total = parts.reduce((sum, [, value]) => sum + value, 0);
+  if (total === 0) return "";
+  const [name, value] = parts.reduce((a, b) => (a[1] >= b[1] ? a : b));
+  return make("div", {}, make("p", {}, `${subject}: `, make("b", {}, `${percent(value / total)} ${name}`)), stackedBar(parts));
+}
+
+function stageTable(rows) {
+  return make("details", {}, make("summary", {}, "Percentiles of each stage"), table(["stage", "p50", "p99", "p99.9", "mean"], rows));
+}
+
+function slowestRequests(known, times) {
+  if (known.slowest.length === 0) return [];
   const columns = [
-    ["at", (slow) => `${trim(slow.at_s)} s`],
+    ["at", (_, index) => plain(times[index], "s")],
     ["total", (slow) => time(slow.total_us)],
-    ...(small.matches
-      ? [["longest stage", (slow) => `${longest(slow)} ${time(slow.by_stage_us[longest(slow)])}`]]
-      : names.map((name) => [name, (slow) => time(slow.by_stage_us[name])])),
-    ["client", (slow) => slow.client_id],
+    [make("th", { class: "words" }, "by stage"), (slow) => make("td", { class: "bars" },
+      stackedBar(stageParts(known.by_stage, ({ stage }) => slow.by_stage_us[stage], time), slow.total_us / known.slowest[0].total_us))],
     ...(small.matches ? [] : [
+      ["client", (slow) => make("td", { class: "client", title: slow.client_id }, slow.client_id)],
       ["bytes", (slow) => count(slow.bytes)],
       ["partitions", (slow) => count(slow.partitions)],
       ["shard", (slow) => String(slow.shard)]]),
   ];
-  return make("div", {},
-    make("p", {}, make("b", {}, known.p999_attribution.text[0].toUpperCase() + known.p999_attribution.text.slice(1) + ".")),
-    table([`${count(known.requests)} requests`, "p50", "p99", "p99.9", "mean"], [
-      ...known.by_stage.map((stage) => row(stage.stage, stage.us)), row("total", known.total_us)]),
-    make("h2", { class: "below" }, "Slowest requests"),
-    table(columns.map(([head]) => head), known.slowest.slice(0, 10).map((slow) => columns.map(([, read]) => read(slow)))));
+  return [make("h3", { class: "below" }, "slowest requests, at the times of the charts"),
+    table(columns.map(([head]) => head), known.slowest.slice(0, 10).map((slow, index) => columns.map(([, read]) => read(slow, index))))];
+}
+
+function produceStages({ result }, times) {
+  const known = result.produce_stages;
+  if (!known) return null;
+  const mean = stageParts(known.by_stage, ({ us }) => us.mean, time);
+  return make("div", {}, barLegend(mean),
+    stageBar(`Mean of ${count(known.requests)} requests, ${time(known.total_us.mean)}`, mean),
+    stageBar(`Slowest 0.1 %, from ${time(known.total_us.p999)}`, stageParts(known.by_stage, ({ stage }) => known.p999_attribution.shares[stage], percent)),
+    ...slowestRequests(known, times),
+    stageTable([...known.by_stage.map(({ stage, us }) => [stageLabel(stage), ...stageTimes(us)]), ["total", ...stageTimes(known.total_us)]]));
 }
 
 function fetchStages({ result }) {
   const known = result.fetch_stages;
   if (!known) return null;
-  const row = (name, requests, us) => [name, count(requests), time(us.p50), time(us.p99), time(us.p999), time(us.mean)];
-  const of = (stage, name) => row(name, stage.requests, stage.us);
-  return table(["stage", "requests", "p50", "p99", "p99.9", "mean"], [
-    ...known.by_stage.map((stage) => of(stage, stage.stage)),
-    row("total", known.requests, known.total_us),
-    ...(known.waited ? [of(known.waited, "waited for data")] : [])]);
+  // A request reads either from memory or from the disk, so the mean of a stage counts for its share of the requests.
+  const mean = stageParts(known.by_stage, ({ us, requests }) => us.mean * requests / known.requests, time);
+  const row = (name, { requests, us }) => [requests < known.requests ? `${name} (${percent(requests / known.requests)} of the requests)` : name, ...stageTimes(us)];
+  return make("div", {}, barLegend(mean),
+    stageBar(`Mean of ${count(known.requests)} requests, ${time(known.total_us.mean)}`, mean),
+    stageTable([...known.by_stage.map((stage) => row(stageLabel(stage.stage), stage)), ["total", ...stageTimes(known.total_us)],
+      ...(known.waited ? [row("waiting for new records", known.waited)] : [])]));
 }
 
 function cards() {
@@ -197,31 +235,30 @@ function cards() {
       : "Latencies start at the scheduled send time. ")
       + "They end with the acknowledgement, or when a consumer has the record (end-to-end). Each curve ends at its maximum."),
   );
-  for (const run of runs) {
+  for (const [index, run] of runs.entries()) {
     const name = runs.length > 1 ? `: ${run.label}` : "";
     add(card(`Acknowledgement latency over time${name}`, heatmap(run, "produce_heatmap")),
       card(`End-to-end latency over time${name}`, heatmap(run, "end_to_end_heatmap")),
-      card(`Broker time of Produce requests by stage${name}`, produceStages(run), true,
-        "Each stage is named after the event that ends it: the shard accepted the request, the batch is validated and in memory, its write has started, it is on the disk, the response is written to the socket."),
+      card(`Broker time of Produce requests by stage${name}`, produceStages(run, data.slowest_at_s[index]), true,
+        "From the arrival of a request to its response, for all clients of the broker. The latency also includes the network and the socket buffers."),
       card(`Broker time of Fetch requests by stage${name}`, fetchStages(run), true,
-        "The total does not include the time that requests waited for data."));
+        "Without the time that requests waited for new records, because consumers ask for that."),
+      card(`Phases${name}`, phases(run), true));
   }
-  const phaseTable = phases();
   add(
     card("Throughput", overTime(runs, [
-      ["produced", (second, length) => (second.produced_bytes > 0 ? second.produced_bytes / length : null)],
-      ["consumed", (second, length) => (second.consumed_bytes > 0 ? second.consumed_bytes / length : null), true],
+      ["produced", (second, length, result) => (result.produce ? second.produced_bytes / length : null)],
+      ["consumed", (second, length, result) => (result.consume ? second.consumed_bytes / length : null), true],
     ], (value) => bytes(value) + "/s")),
     card("CPU cores", overTime(runs, [
       ["broker", (second, length) => (second.broker_cpu_s === null ? null : second.broker_cpu_s / length)],
-      ["client", (second, length) => second.client_cpu_s / length, true],
+      ["load generator", (second, length) => second.client_cpu_s / length, true],
     ], (value) => trim(value))),
     card("Maximum latency and p50 per second", overTime(runs, [
       ["maximum", (second) => second.produce_latency_us.max || second.end_to_end_latency_us.max],
       ["p50", (second) => second.produce_latency_us.p50 || second.end_to_end_latency_us.p50, true],
-    ], time, true, !phaseTable), !phaseTable),
-    card("Phases", phaseTable),
-    card("Metrics", metrics(), true),
+    ], time, true, true), true),
+    card("Metrics", metrics(), true, "The service time counts from the actual send instead of the scheduled one. GB are produced and consumed bytes together."),
     card("Machine baseline", baseline(), true, "What this machine can do without a broker."),
     card("Configuration", configuration(), true),
   );

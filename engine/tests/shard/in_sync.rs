@@ -240,6 +240,23 @@ fn an_idle_follower_joins_when_it_is_unfenced() {
 }
 
 #[test]
+fn idle_followers_join_one_right_after_the_other() {
+    for metadata_come_first in [false, true] {
+        let mut shard = leader(&ALONE, 1);
+        fetch(&mut shard, S, 2, 0);
+        fetch(&mut shard, S, 3, 0);
+        assert_eq!(proposals(&mut shard, S), change(0, &[(1, 101), (2, 102)]));
+        assert_eq!(proposals(&mut shard, S), None);
+        if metadata_come_first {
+            apply(&mut shard, &Metadata { partition_epoch: 1, in_sync: &[1, 2], ..ALONE });
+        } else {
+            decide(&mut shard, S, 0, committed(1, &[1, 2]));
+        }
+        assert_eq!(taken_proposals(&mut shard), change(1, &[(1, 101), (2, 102), (3, 103)]));
+    }
+}
+
+#[test]
 fn a_replica_in_a_failed_log_directory_does_not_join() {
     let mut shard = leader(&ALL_IN_SYNC, 1);
     for broker in [2, 3] {

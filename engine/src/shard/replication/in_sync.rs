@@ -295,6 +295,7 @@ impl Shard {
                     tracing::info!(topic = %partition.topic, partition = id.partition,
                         in_sync = ?partition.followers().map(|followers| followers.in_sync().to_vec()),
                         "the in-sync replicas have changed");
+                    self.propose_to_add_idle(id);
                 }
                 InSyncOutcome::Refused => followers.withdraw(),
                 InSyncOutcome::Outdated => {}
@@ -427,7 +428,14 @@ impl Shard {
         self.send_in_sync_changes(effects);
     }
 
-    /// Proposes to add the followers that the metadata allow to become in sync only now, and that have all records.
+    /// Lets the next follower join, after the metadata have ended a proposal.
+    pub(super) fn continue_joining(&mut self, id: TopicPartition, effects: &mut Vec<Effect>) {
+        self.propose_to_add_idle(id);
+        self.send_in_sync_changes(effects);
+    }
+
+    /// Proposes to add a follower that has all records, and could not join when it fetched the last one: the metadata did not allow
+    /// it, or another proposal was open. It does not name the partition again before the next append.
     fn propose_to_add_idle(&mut self, id: TopicPartition) {
         let image = Arc::clone(&self.image);
         let is_eligible = |follower: &Follower| {

@@ -89,6 +89,7 @@ impl Shard {
             }
             // Without a follower that was behind, the high watermark may have advanced.
             RoleChange::None | RoleChange::NewEpoch => {
+                self.continue_joining(id, effects);
                 self.apply_in_sync_replicas(now, id, earlier, effects);
             }
         }

@@ -1,12 +1,17 @@
-//! Output to standard output and standard error.
+//! Output to standard output and standard error. Unprintable characters are escaped, because the text can come from a
+//! broker or from its other clients.
 
 use std::io::{self, Write};
 
-/// Ignores a closed pipe: the result files contain everything.
+use millrace_engine::text::escape::escape;
+
+/// Prints exactly one line. Ignores a closed pipe: the result files contain everything.
 pub fn print_line(text: &str) {
-    writeln!(io::stdout().lock(), "{text}").ok();
+    writeln!(io::stdout().lock(), "{}", escape(text)).ok();
 }
 
+/// Further lines of the text are indented, so that they cannot pass for messages of their own.
 pub fn print_error(text: &str) {
-    writeln!(io::stderr().lock(), "{text}").ok();
+    let lines: Vec<_> = text.lines().map(escape).collect();
+    writeln!(io::stderr().lock(), "{}", lines.join("\n    ")).ok();
 }

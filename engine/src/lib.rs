@@ -24,6 +24,7 @@ pub mod rpc;
 pub mod shard;
 mod signals;
 pub mod storage;
+pub mod text;
 pub mod topic_config;
 pub mod typed_call;
 pub mod types;

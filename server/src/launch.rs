@@ -3,6 +3,7 @@
 mod engine_settings;
 mod listeners;
 mod log_dir_location;
+mod log_fields;
 mod open_files;
 #[cfg(test)]
 mod settings_tests;
@@ -28,6 +29,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 pub use self::listeners::Addresses;
 use self::listeners::reserve_addresses;
+use self::log_fields::EscapedFields;
 use self::open_files::{Descriptors, TooFewDescriptors};
 pub use self::shard_server::ServerTemplate;
 use self::termination::TerminationSignals;
@@ -105,7 +107,7 @@ pub fn run(cli: &Cli) -> ExitCode {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     // Lines that cannot be written, for example to a full disk, are dropped. Reporting that on stderr would panic.
     let log = tracing_subscriber::fmt().log_internal_errors(false);
-    let log = log.with_env_filter(filter).with_writer(io::stderr);
+    let log = log.fmt_fields(EscapedFields).with_env_filter(filter).with_writer(io::stderr);
     let repeated = RepeatedWarnings::default();
     log.with_ansi(io::stderr().is_terminal()).finish().with(repeated.clone()).init();
     let loaded = match cli.load(&HostEnvironment::detect()) {

@@ -1,5 +1,7 @@
 //! The command line tool `millrace-tools`.
 
+mod terminal;
+
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,6 +11,8 @@ use millrace_tools::inspect::{self, Detail};
 #[cfg(feature = "simulate")]
 use millrace_tools::simulate;
 use millrace_tools::{compare, repair, verify};
+
+use crate::terminal::EscapedLines;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -82,14 +86,14 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let mut out = io::stdout().lock();
+    let mut out = EscapedLines(io::stdout().lock());
     match run(&Cli::parse().command, &mut out) {
         Ok(code) => code,
         // The reader of our output has closed the pipe, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             // There is no other place to report an error of standard error.
-            drop(writeln!(io::stderr(), "millrace-tools: {error}"));
+            drop(writeln!(EscapedLines(io::stderr()), "millrace-tools: {error}"));
             ExitCode::from(2)
         }
     }
@@ -119,6 +123,7 @@ fn run(command: &Command, out: &mut dyn Write) -> io::Result<ExitCode> {
             Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         #[cfg(feature = "simulate")]
-        Command::Simulate(args) => simulate::run_command(args, out),
+        // Its reports have several lines, and contain only its own text.
+        Command::Simulate(args) => simulate::run_command(args, &mut io::stdout().lock()),
     }
 }

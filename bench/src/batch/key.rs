@@ -62,7 +62,7 @@ impl FromStr for KeyDistribution {
         let exponent = parts.next().map(str::parse).transpose();
         let exponent: f64 = exponent.map_err(|error| format!("{error}"))?.unwrap_or(1.0);
         let is_valid = count > 0 && exponent > 0.0 && exponent < 10.0 && parts.next().is_none();
-        match kind {
+        match kind.to_ascii_lowercase().as_str() {
             "none" => Ok(Self::None),
             "uniform" if is_valid => Ok(Self::Uniform(count)),
             "zipf" if is_valid => Ok(Self::Zipf(count, exponent)),

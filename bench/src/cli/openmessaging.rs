@@ -61,12 +61,31 @@ impl Default for WorkloadFile {
     }
 }
 
+/// Converts numbers and booleans that are quoted, or in the notation of YAML 1.1: `10_000`, `yes`.
+fn unquote(value: &mut Value) {
+    let Some(text) = value.as_str().map(|text| text.trim().to_ascii_lowercase()) else { return };
+    match text.as_str() {
+        "true" | "yes" | "on" => *value = Value::Bool(true),
+        "false" | "no" | "off" => *value = Value::Bool(false),
+        _ => {
+            if let Ok(number) = text.replace('_', "").parse() {
+                *value = Value::Number(number);
+            }
+        }
+    }
+}
+
 pub fn to_flags(text: &str) -> Result<Vec<String>, String> {
     let read: Result<Option<Mapping>, _> = serde_yaml_ng::from_str(text);
     let mut settings = read.map_err(|error| error.to_string())?.unwrap_or_default();
     settings.retain(|name, _| name.as_str().is_none_or(|name| !IGNORED_SETTINGS.contains(&name)));
-    let file: WorkloadFile =
-        serde_yaml_ng::from_value(Value::Mapping(settings)).map_err(|error| error.to_string())?;
+    settings.values_mut().for_each(unquote);
+    // Errors name the setting only if they come from a text.
+    let plain = serde_yaml_ng::to_string(&settings).map_err(|error| error.to_string())?;
+    let file: WorkloadFile = serde_yaml_ng::from_str(&plain).map_err(|error| {
+        let error = error.to_string();
+        error.split(" at line ").next().unwrap_or_default().to_owned()
+    })?;
     if file.topics == 0 || file.partitions_per_topic == 0 {
         return Err("topics and partitionsPerTopic must be at least 1".into());
     }
@@ -75,19 +94,19 @@ pub fn to_flags(text: &str) -> Result<Vec<String>, String> {
     } else {
         "max".to_owned() // With 0, the OpenMessaging Benchmark searches for the maximum rate.
     };
-    let keys = match file.key_distributor.as_str() {
+    let keys = match file.key_distributor.to_ascii_uppercase().as_str() {
         "NO_KEY" => "none",
         "KEY_ROUND_ROBIN" | "RANDOM_NANO" => "uniform:1M",
         other => return Err(format!("unknown keyDistributor {other}")),
     };
     let groups = file.subscriptions_per_topic;
-    let consumers = file.consumer_per_subscription * file.topics;
+    let consumers = file.consumer_per_subscription.saturating_mul(file.topics);
     let payload = if file.use_randomized_payloads { "random" } else { "json" };
     let mut flags = vec![
         format!("--rate={rate}"),
-        format!("--partitions={}", file.topics * file.partitions_per_topic),
+        format!("--partitions={}", file.topics.saturating_mul(file.partitions_per_topic)),
         format!("--record-size={}", file.message_size),
-        format!("--producers={}", file.topics * file.producers_per_topic),
+        format!("--producers={}", file.topics.saturating_mul(file.producers_per_topic)),
         format!("--consumers={consumers}"),
         format!("--groups={}", if consumers > 0 { groups } else { 0 }),
         format!("--keys={keys}"),
@@ -126,5 +145,15 @@ mod tests {
         let error =
             super::to_flags("topics: 1\npartitionsPerTopc: 2\n").expect_err("an unknown setting");
         assert!(error.contains("partitionsPerTopc") && error.contains("partitionsPerTopic"));
+    }
+
+    #[test]
+    fn quotes_and_letter_case_do_not_matter() {
+        let plain = "messageSize: 10000\nuseRandomizedPayloads: true\nkeyDistributor: RANDOM_NANO";
+        let typed =
+            "messageSize: '10_000'\nuseRandomizedPayloads: Yes\nkeyDistributor: random_nano";
+        assert_eq!(to_flags(typed), Ok(to_flags(plain).expect("a valid file")));
+        let error = to_flags("topics: 1\nmessageSize: 1 KB").expect_err("not a number");
+        assert!(error.starts_with("messageSize: "), "{error}");
     }
 }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use millrace::config::user_file::{self, FileFormat};
 
 use crate::compare::comparison::Comparison;
 use crate::report::html::{NamedRun, Page};
@@ -30,8 +31,9 @@ fn read_error(path: &Path, reason: impl std::fmt::Display) -> SessionError {
 }
 
 fn load_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, SessionError> {
-    let bytes = std::fs::read(path).map_err(|error| read_error(path, error))?;
-    serde_json::from_slice(&bytes).map_err(|error| read_error(path, error))
+    let text =
+        user_file::read(path, FileFormat::SavedResult).map_err(|error| read_error(path, error))?;
+    serde_json::from_str(&text).map_err(|error| read_error(path, error))
 }
 
 impl ReportArgs {

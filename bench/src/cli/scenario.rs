@@ -1,10 +1,12 @@
 //! `millrace-bench scenario`: predefined workloads.
 
 use std::ffi::OsString;
+use std::path::Path;
 
-use clap::Args;
+use clap::{Args, CommandFactory};
 
-use super::workload_file;
+use super::Cli;
+use super::workload_file::{self, Invocation};
 use crate::scenario::SCENARIOS;
 use crate::terminal;
 
@@ -14,7 +16,7 @@ pub struct ScenarioArgs {
     /// List all scenarios.
     #[arg(long)]
     list: bool,
-    /// Name of the scenario.
+    /// Name of the scenario, or the path of a scenario or workload file.
     #[arg(required_unless_present = "list")]
     name: Option<String>,
     /// Further flags of `run` or `verify`, whichever the scenario uses: the target (--bootstrap HOST:PORT, --millrace
@@ -34,21 +36,33 @@ impl ScenarioArgs {
             }
             return Ok(None);
         }
-        let name = self.name.unwrap_or_default();
-        let Some(scenario) = SCENARIOS.iter().find(|scenario| scenario.name == name) else {
-            let names: Vec<&str> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
-            return Err(format!("unknown scenario `{name}` (expected {})", names.join(", ")));
-        };
-        let (command, scenario_flags) = scenario.command()?;
+        let Invocation { command, flags } = find(&self.name.unwrap_or_default())?;
         let mut args: Vec<OsString> = vec!["millrace-bench".into(), command.into()];
-        let mut flags = Vec::new();
-        for (name, value) in &scenario_flags {
-            workload_file::push_flag(name, value, &mut flags)?;
-        }
         args.extend(flags.into_iter().map(OsString::from));
         args.extend(self.flags);
         let shown: Vec<_> = args.iter().map(|arg| arg.to_string_lossy()).collect();
         terminal::print_line(&shown.join(" "));
         Ok(Some(args))
     }
+}
+
+/// A predefined scenario takes precedence over a file with the same name.
+fn find(name: &str) -> Result<Invocation, String> {
+    let Some(scenario) = SCENARIOS.iter().find(|known| known.name.eq_ignore_ascii_case(name))
+    else {
+        if name.contains(['/', '.']) || Path::new(name).is_file() {
+            return workload_file::read(Path::new(name), None, &Cli::command());
+        }
+        let names: Vec<&str> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
+        return Err(format!(
+            "unknown scenario `{name}` (expected {}, or a file)",
+            names.join(", ")
+        ));
+    };
+    let (command, scenario_flags) = scenario.command()?;
+    let mut flags = Vec::new();
+    for (name, value) in &scenario_flags {
+        workload_file::push_flag(name, value, &mut flags)?;
+    }
+    Ok(Invocation { command, flags })
 }

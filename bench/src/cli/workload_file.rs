@@ -1,25 +1,61 @@
-//! `--workload FILE`: the settings of the file are inserted before the flags of the command line, which override them.
+//! Workload and scenario files. Their settings are inserted before the flags of the command line, which override them.
 
 use std::ffi::{OsStr, OsString};
-use std::fs;
 use std::path::Path;
 
+use millrace::config::user_file::{self, FileFormat};
+
 use super::openmessaging;
+use crate::terminal;
 
 const WORKLOAD_FLAG: &str = "--workload";
+
+/// The commands that a scenario can name. The first is the default.
+const SCENARIO_COMMANDS: [&str; 2] = ["run", "verify"];
+
+/// The command line that a file describes.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Invocation {
+    pub command: String,
+    pub flags: Vec<String>,
+}
 
 /// Replaces `--workload FILE` by the flags in the file. `cli` defines which flags each command has.
 pub fn expand(args: Vec<OsString>, cli: &clap::Command) -> Result<Vec<OsString>, String> {
     let Some(path) = find_workload_path(&args) else { return Ok(args) };
-    let path = Path::new(&path);
-    let describe = |error: String| format!("workload {}: {error}", path.display());
-    let text = fs::read_to_string(path).map_err(|error| describe(error.to_string()))?;
-    let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");
-    let flags =
-        if is_yaml { openmessaging::to_flags(&text) } else { toml_flags(&text, &args[1], cli) };
+    let invocation = read(Path::new(&path), Some(&args[1]), cli)?;
     let mut expanded = args;
-    expanded.splice(2..2, flags.map_err(describe)?.into_iter().map(OsString::from));
+    expanded.splice(2..2, invocation.flags.into_iter().map(OsString::from));
     Ok(expanded)
+}
+
+/// Reads a file for `command`, or for the command that the file names.
+pub fn read(
+    path: &Path,
+    command: Option<&OsStr>,
+    cli: &clap::Command,
+) -> Result<Invocation, String> {
+    let describe = |error: String| format!("workload {}: {error}", path.display());
+    let text =
+        user_file::read(path, FileFormat::Workload).map_err(|error| describe(error.to_string()))?;
+    if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
+        terminal::print_error(&format!("warning: {} contains no settings", path.display()));
+    }
+    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    let visible = user_file::visible_text(&text);
+    let from_yaml = || {
+        let command = SCENARIO_COMMANDS[0].to_owned();
+        openmessaging::to_flags(&visible).map(|flags| Invocation { command, flags })
+    };
+    if extension == "yaml" || extension == "yml" {
+        return from_yaml().map_err(describe);
+    }
+    // The exact text comes first, because a quoted path may contain any character.
+    match text.parse().or_else(|_: toml::de::Error| visible.parse()) {
+        Ok(table) => from_toml(table, command, cli).map_err(describe),
+        // A pipe has no extension, and Notepad appends `.txt`.
+        Err(error) => from_yaml().map_err(|_| describe(error.to_string())),
+    }
 }
 
 fn find_workload_path(args: &[OsString]) -> Option<OsString> {
@@ -37,41 +73,72 @@ fn find_workload_path(args: &[OsString]) -> Option<OsString> {
     None
 }
 
-/// TOML files use the names of the flags, with `-` or `_`.
-fn toml_flags(text: &str, command: &OsStr, cli: &clap::Command) -> Result<Vec<String>, String> {
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| error.to_string())?;
-    let mut flags = Vec::new();
-    for (name, value) in &table {
-        check_flag(name, value, command, cli)?;
-        push_flag(name, value, &mut flags)?;
+/// TOML files use the names of the flags, with `-` or `_`. A scenario has them in the table `flags`.
+fn from_toml(
+    mut table: toml::Table,
+    command: Option<&OsStr>,
+    cli: &clap::Command,
+) -> Result<Invocation, String> {
+    let named = match table.remove("command") {
+        None => SCENARIO_COMMANDS[0],
+        Some(value) => SCENARIO_COMMANDS
+            .into_iter()
+            .find(|known| value.as_str().is_some_and(|name| name.eq_ignore_ascii_case(known)))
+            .ok_or_else(|| format!("`command` must be {}", SCENARIO_COMMANDS.join(" or ")))?,
+    };
+    if command.is_some() && named != SCENARIO_COMMANDS[0] {
+        return Err(format!("it is a scenario for {named}: use `millrace-bench scenario FILE`"));
     }
-    Ok(flags)
+    table.retain(|name, _| !matches!(name, "description" | "exposes"));
+    let nested = match table.remove("flags") {
+        None => toml::Table::new(),
+        Some(toml::Value::Table(nested)) => nested,
+        Some(_) => return Err("`flags` must be a table: write [flags] above the flags".into()),
+    };
+    let mut flags = Vec::new();
+    // clap reports unknown commands.
+    if let Some(command) = cli.find_subcommand(command.unwrap_or(OsStr::new(named))) {
+        for (name, value) in table.iter().chain(&nested) {
+            let long = name.to_ascii_lowercase().replace('_', "-");
+            let Some(flag) = find_flag(command, &long) else {
+                return Err(format!("`{name}` is not a flag of {}", command.get_name()));
+            };
+            let value = flag_value(flag, value).map_err(|why| format!("`{name}` {why}"))?;
+            push_flag(&long, &value, &mut flags)?;
+        }
+    }
+    Ok(Invocation { command: named.to_owned(), flags })
 }
 
-/// Fails if the command has no such flag, or if the file has several values for a flag that takes only one.
-fn check_flag(
-    name: &str,
-    value: &toml::Value,
-    command: &OsStr,
-    cli: &clap::Command,
-) -> Result<(), String> {
-    // clap reports unknown commands.
-    let Some(command) = cli.find_subcommand(command) else { return Ok(()) };
-    let long = name.replace('_', "-");
-    let has_name = |arg: &&clap::Arg| {
-        arg.get_long()
-            .into_iter()
-            .chain(arg.get_visible_aliases().unwrap_or_default())
-            .any(|known_name| known_name == long)
-    };
-    let Some(flag) = command.get_arguments().find(has_name) else {
-        return Err(format!("`{name}` is not a flag of {}", command.get_name()));
-    };
-    let has_several = matches!(value, toml::Value::Array(_) | toml::Value::Table(_));
-    if has_several && !matches!(flag.get_action(), clap::ArgAction::Append) {
-        return Err(format!("`{name}` takes only one value"));
+fn find_flag<'c>(command: &'c clap::Command, long: &str) -> Option<&'c clap::Arg> {
+    command.get_arguments().find(|arg| {
+        arg.get_long() == Some(long) || arg.get_all_aliases().unwrap_or_default().contains(&long)
+    })
+}
+
+/// Returns the value as the flag expects it: a boolean for a switch, and one of several choices in its own letter case.
+fn flag_value(flag: &clap::Arg, value: &toml::Value) -> Result<toml::Value, &'static str> {
+    use toml::Value;
+
+    let is_switch = matches!(flag.get_action(), clap::ArgAction::SetTrue);
+    let is_repeatable = matches!(flag.get_action(), clap::ArgAction::Append);
+    match value {
+        Value::Array(_) | Value::Table(_) if !is_repeatable => Err("takes only one value"),
+        _ if is_switch => match setting_text(value).to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" | "1" => Ok(Value::Boolean(true)),
+            "false" | "no" | "off" | "0" => Ok(Value::Boolean(false)),
+            _ => Err("must be true or false"),
+        },
+        Value::Boolean(true) if flag.get_num_args().is_none_or(|count| count.min_values() > 0) => {
+            Err("takes a value, not true")
+        }
+        Value::String(text) => {
+            let choices = flag.get_possible_values();
+            let choice = choices.iter().find(|choice| choice.matches(text, true));
+            Ok(choice.map_or(text.as_str(), |choice| choice.get_name()).into())
+        }
+        _ => Ok(value.clone()),
     }
-    Ok(())
 }
 
 pub fn push_flag(name: &str, value: &toml::Value, flags: &mut Vec<String>) -> Result<(), String> {
@@ -79,24 +146,39 @@ pub fn push_flag(name: &str, value: &toml::Value, flags: &mut Vec<String>) -> Re
     match value {
         toml::Value::Boolean(true) => flags.push(flag),
         toml::Value::Boolean(false) => {}
-        toml::Value::String(text) => flags.push(format!("{flag}={text}")),
-        toml::Value::Integer(number) => flags.push(format!("{flag}={number}")),
-        toml::Value::Float(number) => flags.push(format!("{flag}={number}")),
+        toml::Value::String(_) | toml::Value::Integer(_) | toml::Value::Float(_) => {
+            flags.push(format!("{flag}={}", setting_text(value)));
+        }
         toml::Value::Array(values) => {
             for value in values {
                 push_flag(name, value, flags)?;
             }
         }
-        toml::Value::Table(table) => {
-            // For example [topic_config].
-            for (key, value) in table {
-                let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                flags.push(format!("{flag}={key}={text}"));
-            }
-        }
+        // For example [topic_config].
+        toml::Value::Table(table) => push_settings(&format!("{flag}="), table, flags),
         toml::Value::Datetime(_) => return Err(format!("`{name}` cannot be a date")),
     }
     Ok(())
+}
+
+/// Pushes `<prefix><name>=<value>` for each setting. TOML turns a name with dots and without quotes into nested tables.
+fn push_settings(prefix: &str, table: &toml::Table, flags: &mut Vec<String>) {
+    for (name, value) in table {
+        match value {
+            toml::Value::Table(nested) => push_settings(&format!("{prefix}{name}."), nested, flags),
+            _ => flags.push(format!("{prefix}{name}={}", setting_text(value))),
+        }
+    }
+}
+
+/// A value in the notation of Kafka's settings.
+fn setting_text(value: &toml::Value) -> String {
+    match value {
+        toml::Value::String(text) => text.clone(),
+        toml::Value::Float(number) => number.to_string(),
+        toml::Value::Array(items) => items.iter().map(setting_text).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -104,6 +186,19 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
     use clap::{CommandFactory, Parser};
+    use std::fs;
+
+    fn read_saved(name: &str, bytes: &[u8], command: Option<&str>) -> Result<Invocation, String> {
+        let path = std::env::temp_dir().join(format!("{}-{name}", std::process::id()));
+        fs::write(&path, bytes).expect("written");
+        let invocation = read(&path, command.map(OsStr::new), &Cli::command());
+        fs::remove_file(&path).expect("removed");
+        invocation
+    }
+
+    fn flags_of(name: &str, bytes: &[u8]) -> Result<Vec<String>, String> {
+        read_saved(name, bytes, Some("run")).map(|invocation| invocation.flags)
+    }
 
     #[test]
     fn command_line_overrides_workload_file() {
@@ -128,18 +223,54 @@ mod tests {
 
     #[test]
     fn unknown_settings_are_rejected_by_name() {
-        let flags = |text: &str| toml_flags(text, OsStr::new("run"), &Cli::command());
+        let flags = |text: &str| flags_of("rejected.toml", text.as_bytes());
         for (text, reason) in [
             ("colour = \"red\"", "`colour` is not a flag of run"),
             ("record_size = [1, 2]", "`record_size` takes only one value"),
             ("[rate]\nfast = 1", "`rate` takes only one value"),
             ("rate = \"20k", "basic string"),
             ("rate = 2026-01-01", "cannot be a date"),
+            ("rate = 20k", "must be quoted"),
+            ("topic = true", "`topic` takes a value"),
+            ("idempotent = 2", "`idempotent` must be true or false"),
+            ("command = \"verify\"", "millrace-bench scenario FILE"),
+            ("command = \"scenario\"", "run or verify"),
         ] {
             let error = flags(text).expect_err(text);
             assert!(error.contains(reason), "{text}: {error}");
         }
         let repeated = "step = [\"1k:1s\", \"2k:1s\"]\nconnections = 3";
         assert_eq!(flags(repeated).map(|flags| flags.len()), Ok(3));
+    }
+
+    #[test]
+    fn spellings_of_a_setting_give_the_same_flag() {
+        for (bytes, flag) in [
+            (&b"# Gr\xf6\xdfe\rrate = 5\r"[..], "--rate=5"),
+            (b"Record_Size\xc2\xa0= 1e3", "--record-size=1000"),
+            (b"topic = 'a\xc2\xa0b'", "--topic=a\u{a0}b"),
+            (b"compression = 'LZ4'", "--compression=lz4"),
+            (b"idempotent = 'True'\nreconnect = 'no'", "--idempotent"),
+            (b"[topic_config]\nretention.bytes = 1", "--topic-config=retention.bytes=1"),
+            (b"topic_config.a.b.c = true", "--topic-config=a.b.c=true"),
+            (b"topic_config.a = ['compact', 'delete']", "--topic-config=a=compact,delete"),
+        ] {
+            assert_eq!(flags_of("spelling.toml", bytes), Ok(vec![flag.to_owned()]));
+        }
+    }
+
+    #[test]
+    fn openmessaging_files_are_recognized() {
+        let expected = openmessaging::to_flags("topics: 2");
+        for name in ["a.YAML", "a.Yml", "a.yaml.txt", "a"] {
+            assert_eq!(flags_of(name, "\u{feff}topics:\u{a0}2\r\n".as_bytes()), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn scenario_names_its_command() {
+        let copy = read_saved("kill.toml", include_bytes!("../../scenarios/kill.toml"), None);
+        let flags = ["--duration=30s", "--kill-every=6s", "--rate=20k"].map(str::to_owned).to_vec();
+        assert_eq!(copy, Ok(Invocation { command: "verify".into(), flags }));
     }
 }

@@ -43,10 +43,10 @@ pub fn bytes_i32(text: &str) -> Result<i32, String> {
 /// A duration: `20s`, `500ms`, `50us`, `2m`, `1h`; without a unit, seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = split(text)?;
-    let seconds = match unit {
+    let seconds = match unit.to_lowercase().as_str() {
         "" | "s" => 1.0,
         "ms" => 1e-3,
-        "us" | "µs" => 1e-6,
+        "us" | "µs" | "μs" => 1e-6,
         "ns" => 1e-9,
         "m" | "min" => 60.0,
         "h" => 3600.0,
@@ -75,6 +75,8 @@ pub fn rate(text: &str) -> Result<Rate, String> {
     let rate = match unit {
         "" => Rate::Records(number),
         "k" => Rate::Records(number * 1e3),
+        // `50K/s` is a rate in bytes.
+        "K" if !per_second => Rate::Records(number * 1e3),
         "M" => Rate::Records(number * 1e6),
         _ if per_second => Rate::Bytes(bytes(text)? as f64),
         _ => {
@@ -96,7 +98,7 @@ pub fn count(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text)?;
     let factor = match unit {
         "" => 1.0,
-        "k" => 1e3,
+        "k" | "K" => 1e3,
         "M" => 1e6,
         "G" => 1e9,
         _ => return Err(format!("unknown unit `{unit}` (expected k, M or G)")),
@@ -145,6 +147,7 @@ mod tests {
         assert!(bytes("KiB").is_err());
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
+        assert_eq!(duration("5 MS"), Ok(Duration::from_millis(5)));
         assert!(duration("-1s").is_err());
         assert_eq!(rate("50k"), Ok(Rate::Records(50_000.0)));
         assert_eq!(rate("max"), Ok(Rate::Max));

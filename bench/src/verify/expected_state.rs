@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use millrace::config::user_file::{self, FileFormat};
 use serde::{Deserialize, Serialize};
 
 use super::ranges::RangeSet;
@@ -73,7 +74,8 @@ impl ExpectedState {
     }
 
     pub fn load(path: &Path) -> io::Result<Self> {
-        let expected: Self = serde_json::from_slice(&fs::read(path)?).map_err(io::Error::other)?;
+        let text = user_file::read(path, FileFormat::SavedResult).map_err(io::Error::other)?;
+        let expected: Self = serde_json::from_str(&text).map_err(io::Error::other)?;
         if expected.format != FORMAT {
             let text = format!("unsupported format {} (expected {FORMAT})", expected.format);
             return Err(io::Error::other(text));

@@ -3,6 +3,7 @@
 use std::io;
 
 use millrace_engine::codec::{DecodeError, EncodeError};
+use millrace_engine::text::escape::escape;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
@@ -34,6 +35,6 @@ pub fn check_error_code(what: &str, code: i16, message: Option<&str>) -> Result<
     if code == 0 {
         return Ok(());
     }
-    let detail = message.map(|text| format!(": {text}")).unwrap_or_default();
+    let detail = message.map(|text| format!(": {}", escape(text))).unwrap_or_default();
     Err(RequestError::ErrorResponse { what: what.into(), code, detail })
 }

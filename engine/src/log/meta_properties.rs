@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::text_file::TextFileError;
+use crate::text::properties;
 use crate::types::{NodeId, Uuid};
 
 /// Name of the file, in each log directory.
@@ -30,7 +31,7 @@ impl MetaProperties {
             writeln!(text, "{key}={value}").unwrap_or_default();
         };
         if let Some(id) = &self.cluster_id {
-            line("cluster.id", id);
+            line("cluster.id", &properties::escape_value(id));
         }
         if let Some(id) = &self.directory_id {
             line("directory.id", id);
@@ -47,9 +48,22 @@ impl MetaProperties {
     /// # Errors
     /// If the version is unknown, or a property is missing or invalid.
     pub fn from_text(text: &str) -> Result<Self, TextFileError> {
-        let properties = parse_properties(text);
-        let get = |key| properties.iter().rev().find(|(k, _)| k == key).map(|(_, v)| v);
-        let version = match get("version").map(String::as_str) {
+        Self::from_bytes(text.as_bytes())
+    }
+
+    /// Parses the file as Kafka does, so a comment may be in any encoding that extends ASCII.
+    ///
+    /// # Errors
+    /// If the version is unknown, or a property is missing or invalid.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, TextFileError> {
+        let properties = properties::parse(bytes)
+            .map_err(|error| TextFileError::MalformedLine(error.line as usize))?;
+        let get = |key| properties.iter().rfind(|p| p.key == key).map(|p| p.value.trim());
+        let version = match get("version") {
+            // Version 0 requires no property, but this is a corrupt file, or one in UTF-16.
+            None if !properties.is_empty() && get("broker.id").or(get("cluster.id")).is_none() => {
+                return Err(TextFileError::MissingProperty("version"));
+            }
             None | Some("0") => 0,
             Some("1") => 1,
             Some(other) => {
@@ -61,7 +75,7 @@ impl MetaProperties {
         let node_id = get(node_key).map(|value| parse_value(node_key, value)).transpose()?;
         let directory_id =
             get("directory.id").map(|value| parse_value("directory.id", value)).transpose()?;
-        let cluster_id = get("cluster.id").cloned();
+        let cluster_id = get("cluster.id").map(str::to_owned);
         if version > 0 && node_id.is_none() {
             return Err(TextFileError::MissingProperty("node.id"));
         }
@@ -74,20 +88,6 @@ impl MetaProperties {
 
 fn parse_value<T: std::str::FromStr>(key: &'static str, value: &str) -> Result<T, TextFileError> {
     value.parse().map_err(|_| TextFileError::InvalidProperty { key, value: value.to_owned() })
-}
-
-/// Parses Java's properties format as far as Kafka uses it: without continuation lines and `\u` escapes.
-fn parse_properties(text: &str) -> Vec<(String, String)> {
-    let mut properties = Vec::new();
-    for line in text.lines().map(str::trim_start) {
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let (key, value) = line.split_once(['=', ':']).unwrap_or((line, ""));
-        let unescape = |s: &str| s.trim().replace('\\', "");
-        properties.push((unescape(key), unescape(value)));
-    }
-    properties
 }
 
 #[cfg(test)]
@@ -117,5 +117,17 @@ mod tests {
         ] {
             assert!(MetaProperties::from_text(bad).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn edited_files_are_parsed_as_by_java() {
+        let edited = b"# Gr\xf6\xdfe\rversion 1\rcluster.id = a\\\r\n  \\u0062\nnode.id:7\r\n";
+        let meta = MetaProperties::from_bytes(edited).unwrap();
+        assert_eq!((meta.version, meta.node_id), (1, Some(7)));
+        assert_eq!(meta.cluster_id.as_deref(), Some("ab"));
+        let utf16: Vec<u8> = meta.to_text().encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert!(MetaProperties::from_bytes(&utf16).is_err());
+        let unusual = MetaProperties { cluster_id: Some("a\\b\nc".to_owned()), ..meta };
+        assert_eq!(MetaProperties::from_text(&unusual.to_text()), Ok(unusual));
     }
 }

@@ -68,10 +68,11 @@ pub(super) fn read(
         }
         return None;
     }
-    let remote_access = match settings.text(ADMIN_REMOTE_ACCESS) {
-        Some("all") => RemoteAccess::All,
-        _ => RemoteAccess::Probes,
-    };
+    let remote_access =
+        match settings.text(ADMIN_REMOTE_ACCESS).map(str::to_ascii_lowercase).as_deref() {
+            Some("all") => RemoteAccess::All,
+            _ => RemoteAccess::Probes,
+        };
     if !bind.is_loopback() && remote_access == RemoteAccess::All {
         match settings.boolean_or_null(ALLOW_PLAINTEXT) {
             Some(true) => {}

@@ -482,11 +482,15 @@ fn millrace(
         pin_cores,
         memory_bytes: s.count("millrace.memory.bytes"),
         wal_bytes: s.count("millrace.wal.bytes"),
-        durability: match s.text("millrace.durability") {
+        durability: match s.text("millrace.durability").map(str::to_ascii_lowercase).as_deref() {
             Some("written") => Durability::Written,
             _ => Durability::Fsync,
         },
-        validation: match s.text("millrace.validate.records") {
+        validation: match s
+            .text("millrace.validate.records")
+            .map(str::to_ascii_lowercase)
+            .as_deref()
+        {
             Some("headers") => RecordValidation::Headers,
             _ => RecordValidation::Deep,
         },
@@ -495,7 +499,11 @@ fn millrace(
         metrics_partitions_max: usize::try_from(s.count("millrace.metrics.partitions.max"))
             .unwrap_or(usize::MAX),
         watchdog_ms: s.count("millrace.watchdog.ms"),
-        watchdog_action: match s.text("millrace.watchdog.action") {
+        watchdog_action: match s
+            .text("millrace.watchdog.action")
+            .map(str::to_ascii_lowercase)
+            .as_deref()
+        {
             Some("abort") => WatchdogAction::Abort,
             _ => WatchdogAction::Log,
         },

@@ -165,10 +165,11 @@ pub(super) fn protocol_map(
     let mut protocols = BTreeMap::new();
     let text = settings.text(KEY).unwrap_or_default();
     for pair in text.split(',').map(str::trim_ascii).filter(|pair| !pair.is_empty()) {
-        let parts = pair.split_once(':').map(|(n, p)| (n.trim_ascii(), p.trim_ascii()));
+        let parts =
+            pair.split_once(':').map(|(n, p)| (n.trim_ascii(), p.trim_ascii().to_uppercase()));
         match parts {
-            Some((name, protocol)) if PROTOCOLS.contains(&protocol) => {
-                protocols.insert(name.to_uppercase(), protocol.to_owned());
+            Some((name, protocol)) if PROTOCOLS.contains(&protocol.as_str()) => {
+                protocols.insert(name.to_uppercase(), protocol);
             }
             _ => {
                 let message = format!(

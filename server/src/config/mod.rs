@@ -13,13 +13,17 @@ pub mod definitions;
 pub mod describe;
 pub mod document;
 pub mod dynamic;
+mod file;
 pub mod listeners;
 pub mod log_cleaner;
-pub mod properties;
 pub mod settings;
 mod suggest;
+pub mod user_file;
 
 pub use broker_config::BrokerConfig;
+pub use millrace_engine::text::properties;
+
+use self::user_file::FileFormat;
 
 /// The severity of a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,6 +97,12 @@ pub struct ConfigErrors {
     pub notices: Vec<Notice>,
 }
 
+impl ConfigErrors {
+    fn of_file(name: &str, message: String) -> Self {
+        Self { problems: vec![Problem::new(name, "", message)], notices: Vec::new() }
+    }
+}
+
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "invalid configuration:")?;
@@ -139,7 +149,7 @@ const DEVELOPMENT_PROPERTIES: &str = "group.initial.rebalance.delay.ms=0\n";
 /// precedence.
 ///
 /// # Errors
-/// The file cannot be read, or [`load`] fails.
+/// The file cannot be read or is not a configuration, or [`load`] fails.
 pub fn load_file(
     path: Option<&Path>,
     overrides: &[String],
@@ -148,13 +158,13 @@ pub fn load_file(
     let Some(path) = path else {
         return load(DEVELOPMENT_PROPERTIES.as_bytes(), overrides, environment);
     };
-    match std::fs::read(path) {
-        Ok(bytes) => load(&bytes, overrides, environment),
-        Err(error) => {
-            let message = format!("cannot read the configuration file: {error}");
-            let problem = Problem::new(&path.display().to_string(), "", message);
-            Err(ConfigErrors { problems: vec![problem], notices: Vec::new() })
-        }
+    let name = path.display().to_string();
+    match user_file::read(path, FileFormat::Properties) {
+        Ok(text) => load_text(Some(&name), &text, overrides, environment),
+        Err(error) => Err(ConfigErrors::of_file(
+            &name,
+            format!("cannot read the configuration file: {error}"),
+        )),
     }
 }
 
@@ -168,8 +178,20 @@ pub fn load(
     overrides: &[String],
     environment: &HostEnvironment,
 ) -> Result<LoadedConfig, ConfigErrors> {
+    let text = user_file::decode(text, FileFormat::Properties)
+        .map_err(|error| ConfigErrors::of_file("server.properties", error.to_string()))?;
+    load_text(None, &text, overrides, environment)
+}
+
+/// `file_name` is the name of the file that the text is from, if there is one.
+fn load_text(
+    file_name: Option<&str>,
+    text: &str,
+    overrides: &[String],
+    environment: &HostEnvironment,
+) -> Result<LoadedConfig, ConfigErrors> {
     let mut problems = Vec::new();
-    let properties = properties::parse(text).unwrap_or_else(|error| {
+    let properties = file::parse(text).unwrap_or_else(|error| {
         problems.push(Problem::new("server.properties", "", error.to_string()));
         Vec::new()
     });
@@ -186,10 +208,20 @@ pub fn load(
         }
     }
     let mut read = settings::read(&properties, &pairs);
+    let mut about_file = None;
+    if let Some(name) = file_name.filter(|_| problems.is_empty()) {
+        match file::check_understood(name, &properties, &read.settings) {
+            Ok(warning) => about_file = warning,
+            Err(problem) => problems.push(problem),
+        }
+    }
+    read.notices.extend(properties.iter().filter_map(file::check_value));
     problems.append(&mut read.problems);
     let mut notices = read.notices;
     let config = BrokerConfig::build(read.settings, environment, &mut notices, &mut problems);
     notices.sort_by(|a, b| b.level.cmp(&a.level).then_with(|| a.key.cmp(&b.key)));
+    // It comes first, because the log limits the number of warnings.
+    notices.splice(0..0, about_file);
     match config {
         Some(config) if problems.is_empty() => Ok(LoadedConfig { config, notices }),
         _ => Err(ConfigErrors { problems, notices }),

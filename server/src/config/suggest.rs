@@ -2,6 +2,8 @@
 
 /// Returns the name in `known` that is most similar to `name`, if it is similar enough.
 pub(super) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    // Container images take settings from variables such as `KAFKA_LOG_DIRS`.
+    let name = name.trim_start_matches("KAFKA_").to_ascii_lowercase().replace(['_', '-'], ".");
     let limit = (name.len() / 3).clamp(1, 4);
     known
         .filter(|known| known.len().abs_diff(name.len()) <= limit)

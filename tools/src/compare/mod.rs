@@ -134,8 +134,8 @@ fn check_cluster_ids(sources: &[Source]) -> io::Result<()> {
     let mut first: Option<(&Path, String)> = None;
     for source in sources {
         let path = source.dir.path.as_path();
-        let text = fs::read_to_string(path.join(META_PROPERTIES)).unwrap_or_default();
-        let Some(id) = MetaProperties::from_text(&text).ok().and_then(|found| found.cluster_id)
+        let bytes = fs::read(path.join(META_PROPERTIES)).unwrap_or_default();
+        let Some(id) = MetaProperties::from_bytes(&bytes).ok().and_then(|found| found.cluster_id)
         else {
             continue;
         };

@@ -324,3 +324,13 @@ fn inspect_prints_all_kinds_of_files() {
         }
     }
 }
+
+#[test]
+fn names_and_contents_of_files_stay_text() {
+    let test_log_dir = TestLogDir::new();
+    test_log_dir.write_file("a\nforged\x1b[2J", "b\rc\u{202e}\n".as_bytes());
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_millrace-tools"));
+    let output = command.arg("inspect").arg(&test_log_dir.path).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("a\\nforged\\u{1b}[2J:\n  b\\rc\\u{202e}\n"), "{text}");
+}

@@ -5,6 +5,8 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
+use super::escape::escape_utf16;
+
 /// A key with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Property {
@@ -39,6 +41,12 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, PropertiesError> {
         properties.push(split(&content, line)?);
     }
     Ok(properties)
+}
+
+/// Formats a value for a file: on one line, and without unprintable characters.
+#[must_use]
+pub fn escape_value(value: &str) -> String {
+    escape_utf16(&value.replace('\\', "\\\\")).into_owned()
 }
 
 /// Iterates over logical lines: without comments and blank lines, with continued lines joined. Escapes are not resolved yet.

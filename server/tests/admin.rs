@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use broker::{Broker, pause};
 use bytes::Bytes;
+use millrace::deprecated::{self, Place};
 use millrace::limits::{ADMIN_CONNECTIONS_MAX, ADMIN_HEADER_BYTES_MAX, SLOW_REQUESTS_PER_SECOND};
 use millrace::protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsRequestTopic};
 use millrace::protocol::messages::fetch::{
@@ -342,6 +343,34 @@ fn metrics_and_probes() {
         + sample(&metrics, "millrace_segment_written_bytes_total{shard=\"0\"}");
     let appended = sample(&metrics, "kafka_server_brokertopicmetrics_bytesin_total{topic=\"t\"}");
     assert!(appended > 0.0 && written >= appended, "{written} bytes for {appended}");
+}
+
+#[test]
+fn deprecated_names_work_like_their_replacements() {
+    let settings = ["millrace.wal.bytes=1", "millrace.journal.bytes=16777216"];
+    let broker = Broker::start("admin-deprecated", &settings);
+    let address = address(&broker);
+    create(&broker, 1);
+    broker.connect().call(&produce(-1, 1, 100), 9);
+    for _ in 0..2 {
+        let health = get(&address, "/healthz");
+        assert_eq!((health.status, health.body.as_str()), (200, "ok\n"));
+    }
+    for warning in ["use /livez or /readyz", "use millrace.wal.bytes"] {
+        assert_eq!(broker.log().matches(warning).count(), 1, "{}", broker.log());
+    }
+    let metrics = get(&address, "/metrics").body;
+    for (old, new) in deprecated::aliases(Place::Metric) {
+        let value = |name| sample(&metrics, &format!("{name}{{shard=\"0\"}}"));
+        assert_eq!(value(old), value(new), "{old}");
+    }
+    let renamed = get(&address, "/metrics?stage_names=deprecated").body;
+    for (old, new) in deprecated::aliases(Place::StageLabel) {
+        let count =
+            |stage| format!("_produce_stage_seconds_count{{shard=\"0\",stage=\"{stage}\"}} 1");
+        assert!(metrics.contains(&count(new)) && !metrics.contains(&count(old)), "{old}");
+        assert!(renamed.contains(&count(old)) && !renamed.contains(&count(new)), "{old}");
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use millrace::api::SERVED;
 use millrace::document::compatibility::{self, KAFKA};
+use millrace::document::deprecated;
 use millrace::protocol::ApiKey;
 
 #[path = "compatibility/kafka_data.rs"]
@@ -25,6 +26,7 @@ fn check_page(name: &str, written: &str) {
 #[test]
 fn documentation_is_up_to_date() {
     check_page("COMPATIBILITY.md", &compatibility::markdown());
+    check_page("DEPRECATED.md", &deprecated::markdown());
 }
 
 #[test]

@@ -62,6 +62,11 @@ impl Health {
         matches!(self, Self::Running { .. })
     }
 
+    /// The answer of the deprecated probe. Orchestrators restart the broker if it fails, so it ignores problems of single partitions.
+    pub(super) const fn is_serving(&self) -> bool {
+        !matches!(self, Self::Starting | Self::Stopping | Self::Offline)
+    }
+
     /// What the broker is doing, in words. Anybody may read this, so it contains no names and no paths.
     pub(super) fn message(&self) -> String {
         match self {
@@ -122,6 +127,7 @@ mod tests {
         expect(Health::Running { offline_log_dirs: 0 }, true, true, "ok");
         signals.readiness.set(0, 2, false);
         expect(Health::Incomplete { unserved_partitions: 2 }, true, false, "(2)");
+        assert!(Health::current(&broker).is_serving());
         signals.readiness.set(0, 0, true);
         expect(Health::LacksResources, true, false, "descriptors");
         signals.readiness.set(0, 0, false);
@@ -135,6 +141,7 @@ mod tests {
         broker.set_stuck_shard(None);
         signals.shutdown.start();
         expect(Health::Stopping, true, false, "shutting down");
+        assert!(!Health::current(&broker).is_serving());
         signals.disks.mark_failed(0);
         expect(Health::Offline, false, false, "metadata log");
     }

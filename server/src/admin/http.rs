@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -27,6 +27,9 @@ use super::queue::{ReportContent, ShardReport, ShardUnresponsive};
 use super::stages::{StagesResponse, parse_since};
 use super::{AdminListener, AdminState, RunningBroker};
 use crate::config::admin::{ADMIN_REMOTE_ACCESS, RemoteAccess};
+use crate::deprecated::json::{Document, WithDeprecated};
+use crate::deprecated::table::HEALTH_ROUTE;
+use crate::deprecated::{self, Place};
 use crate::limits::{
     ACCEPT_PAUSE_MS, ADMIN_CONNECTION_TIMEOUT_MS, ADMIN_CONNECTIONS_MAX, ADMIN_HEADER_BYTES_MAX,
     ADMIN_HEADER_TIMEOUT_MS,
@@ -35,6 +38,8 @@ use crate::limits::{
 const TEXT_PLAIN: &str = "text/plain; charset=utf-8";
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const JSON: &str = "application/json";
+/// The query parameter of `/metrics` that selects the deprecated values of the label `stage`.
+const DEPRECATED_STAGES: &str = "stage_names=deprecated";
 
 /// Serves requests until `ended` completes.
 pub(super) async fn serve(
@@ -52,8 +57,11 @@ pub(super) async fn serve(
     if !is_public {
         router = router.layer(from_fn(allow_local_only));
     }
-    let router =
-        router.route("/livez", get(livez)).route("/readyz", get(readyz)).with_state(broker);
+    let router = router
+        .route("/livez", get(livez))
+        .route("/readyz", get(readyz))
+        .route(HEALTH_ROUTE.0, get(deprecated_probe))
+        .with_state(broker);
     let served = async {
         let infallible: Infallible = accept(&listener, &router).await;
         match infallible {}
@@ -166,12 +174,23 @@ async fn readyz(State(broker): State<Arc<AdminState>>) -> Response {
     probe_response(health.is_ready(), &health)
 }
 
+async fn deprecated_probe(State(broker): State<Arc<AdminState>>) -> Response {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| tracing::warn!("{}", deprecated::warning(HEALTH_ROUTE)));
+    let health = Health::current(&broker);
+    if health.is_serving() && !health.is_ready() {
+        // Every body with the status 200 starts with "ok".
+        return plain_text(StatusCode::OK, &format!("ok, but {}", health.message()));
+    }
+    probe_response(health.is_serving(), &health)
+}
+
 fn probe_response(is_good: bool, health: &Health) -> Response {
     let status = if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     plain_text(status, &health.message())
 }
 
-async fn metrics(State(broker): State<Arc<AdminState>>) -> Response {
+async fn metrics(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
     let groups_max = broker.config.millrace.metrics_partitions_max;
     let content = ReportContent::Inventory { groups_max };
     let (running, reports) = match shard_reports(&broker, content).await {
@@ -184,7 +203,13 @@ async fn metrics(State(broker): State<Arc<AdminState>>) -> Response {
         Err(silent) => return plain_text(StatusCode::SERVICE_UNAVAILABLE, &silent.to_string()),
     }
     broker.note_truncation(view.is_truncated());
-    let text = exposition(&broker, &reports, &view);
+    let mut text = exposition(&broker, &reports, &view);
+    // Series under both names would count twice in sums over the stages, so the scraper has to choose.
+    if uri.query().is_some_and(|query| query.split('&').any(|part| part == DEPRECATED_STAGES)) {
+        for (old, new) in deprecated::aliases(Place::StageLabel) {
+            text = text.replace(&format!(",stage=\"{new}\""), &format!(",stage=\"{old}\""));
+        }
+    }
     ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], text).into_response()
 }
 
@@ -199,7 +224,7 @@ async fn stages(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
         Err(refusal) => return refusal,
     };
     let answer = StagesResponse::new(broker.config.node_id, &serving.cluster_id, reports);
-    match serde_json::to_vec(&answer) {
+    match serde_json::to_vec(&WithDeprecated(Document::Stages, &answer)) {
         Ok(bytes) => ([(header::CONTENT_TYPE, JSON)], bytes).into_response(),
         Err(error) => plain_text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }

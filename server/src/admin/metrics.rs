@@ -11,6 +11,7 @@ use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
 use super::queue::ShardReport;
 use crate::api::disk_space;
+use crate::deprecated::{self, Place};
 use crate::metrics::Counters;
 use crate::protocol::ApiKey;
 use crate::stages::{FETCH_STAGES, Histogram, PRODUCE_STAGES};
@@ -31,6 +32,9 @@ pub(super) fn exposition(
     put_stages(&mut out, reports);
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);
+    for (old, new) in deprecated::aliases(Place::Metric) {
+        out.copy_family(new, old, &deprecated::warning((old, new)));
+    }
     out.finish()
 }
 

@@ -44,6 +44,15 @@ impl Exposition {
         MetricFamily { text, name }
     }
 
+    /// Repeats a family that has been written, under another name.
+    pub(super) fn copy_family(&mut self, name: &str, copy: &str, help: &str) {
+        let Some(start) = self.0.find(&format!("\n# TYPE {name} ")) else { return };
+        let lines = self.0[start + 1..].split_inclusive('\n');
+        let lines = lines.take_while(|line| !line.starts_with("# HELP "));
+        let family: String = lines.map(|line| line.replacen(name, copy, 1)).collect();
+        self.0.push_str(&format!("# HELP {copy} {help}\n{family}"));
+    }
+
     pub(super) fn finish(self) -> String {
         self.0
     }

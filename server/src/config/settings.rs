@@ -14,6 +14,7 @@ use super::dynamic;
 use super::properties::Property;
 use super::suggest::nearest;
 use super::{Notice, Problem};
+use crate::deprecated::{self, Place};
 
 #[derive(Debug, Clone, PartialEq)]
 struct Setting {
@@ -52,7 +53,7 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
     let mut written: BTreeMap<&str, (&str, u32)> = BTreeMap::new();
     for property in properties {
         let new = (property.value.as_str(), property.line);
-        if let Some((_, line)) = written.insert(&property.key, new) {
+        if let Some((_, line)) = written.insert(read.current_name(&property.key), new) {
             let message = format!(
                 "set on line {line} and again on line {}; the last value is used",
                 property.line
@@ -62,7 +63,7 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
     }
     let mut values: BTreeMap<&str, &str> =
         written.into_iter().map(|(key, (value, _))| (key, value)).collect();
-    values.extend(overrides.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    values.extend(overrides.iter().map(|(key, value)| (read.current_name(key), value.as_str())));
 
     let roles = values.get("process.roles").map(|text| text.split(',').map(str::trim_ascii));
     let in_cluster = roles.is_some_and(|roles| roles.eq(["broker"]));
@@ -77,6 +78,16 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
 }
 
 impl ParsedSettings {
+    /// Returns the replacement of a deprecated name, with one warning however often it is used, and any other name as it is.
+    fn current_name<'k>(&mut self, key: &'k str) -> &'k str {
+        let Some(name) = deprecated::replacement(Place::Setting, key) else { return key };
+        let notice = Notice::warning(key, deprecated::warning(("this setting", name)));
+        if !self.notices.contains(&notice) {
+            self.notices.push(notice);
+        }
+        name
+    }
+
     fn apply(&mut self, definition: &'static Definition, key: &str, text: &str, in_cluster: bool) {
         let Ok(value) = definition.parse(text) else { return self.reject(definition, key, text) };
         let is_default = value == definition.default_value()

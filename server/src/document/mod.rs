@@ -1,4 +1,5 @@
 //! Documentation that is generated from the code.
 
 pub mod compatibility;
+pub mod deprecated;
 pub mod kafka_data;

@@ -182,7 +182,12 @@ pub const SERVER: &[Layer] = &[
     layer("repeated_warnings", &["limits"], &[]),
     layer("event", &[], &[]),
     layer("protocol", &[], &["codec", "types"]),
-    layer("config", &["limits"], &["boot", "group", "limits", "metadata", "topic_config", "types"]),
+    layer("deprecated", &[], &[]),
+    layer(
+        "config",
+        &["deprecated", "limits"],
+        &["boot", "group", "limits", "metadata", "topic_config", "types"],
+    ),
     // Speaks Kafka's protocol to other nodes.
     layer(
         "cluster",
@@ -242,11 +247,24 @@ pub const SERVER: &[Layer] = &[
     // HTTP on its own thread. It reads counters, and calls the shards for everything else.
     layer(
         "admin",
-        &["api", "config", "limits", "metrics", "protocol", "repeated_warnings", "stages"],
+        &[
+            "api",
+            "config",
+            "deprecated",
+            "limits",
+            "metrics",
+            "protocol",
+            "repeated_warnings",
+            "stages",
+        ],
         &["boot", "group", "io", "shard", "types"],
     ),
     // Generates documents from tables in the code.
-    layer("document", &["api", "config", "protocol"], &["codec", "metadata", "types"]),
+    layer(
+        "document",
+        &["api", "config", "deprecated", "protocol"],
+        &["codec", "metadata", "types"],
+    ),
     layer("cli", &["config"], &[]),
     layer("supervisor", &["config", "limits"], &["types"]),
     layer(
@@ -301,7 +319,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
     DependentCrate {
         crate_dir: "bench",
         engine: &["codec", "record", "types"],
-        server: &["protocol"],
+        server: &["deprecated", "protocol"],
     },
     // The tools read the broker's files and simulate a whole broker.
     DependentCrate {
@@ -328,8 +346,8 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "typed_call",
             "types",
         ],
-        // Only the simulator, which runs the server and speaks its protocol.
-        server: &["cluster", "config", "launch", "protocol"],
+        // Except for `deprecated`, only the simulator, which runs the server and speaks its protocol.
+        server: &["cluster", "config", "deprecated", "launch", "protocol"],
     },
     // The fuzz targets cover every decoder of untrusted input.
     DependentCrate {

@@ -73,6 +73,9 @@ const TERMS: &[Retired] = &[
 /// Files in which the terms may appear, with the reason.
 const EXEMPT: &[(&str, &str)] = &[
     ("tools/tests/tidy/vocabulary.rs", "lists the terms"),
+    ("server/src/deprecated/table.rs", "lists released names"),
+    ("docs/DEPRECATED.md", "lists released names"),
+    ("tools/releases/426322f/names.txt", "lists released names"),
     ("LICENSE", "is a legal text"),
     ("docs/quickstart/package-lock.json", "is generated"),
 ];

@@ -31,6 +31,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
+use millrace::deprecated::command_line;
+use millrace::deprecated::table::BENCH;
 
 use cli::{Cli, Command, workload_file};
 use exit_status::{CommandError, EXIT_FAILURE, EXIT_INCOMPLETE, EXIT_USAGE};
@@ -79,8 +81,8 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
     fn to_exit_code<E: std::fmt::Display>(outcome: Result<(), E>) -> Result<ExitCode, CliFailure> {
         to_failure(outcome).map(|()| ExitCode::SUCCESS)
     }
-    let cli =
-        Cli::parse_from(workload_file::expand(args, &Cli::command()).map_err(CliFailure::usage)?);
+    let args = workload_file::expand(args, &Cli::command()).map_err(CliFailure::usage)?;
+    let cli = Cli::parse_from(command_line::translate(BENCH, args, &mut std::io::stderr()));
     match cli.command {
         Command::Run(args) => Ok(args.execute()?),
         Command::Compare(args) => Ok(args.execute()?),

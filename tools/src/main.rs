@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use millrace::deprecated::command_line;
+use millrace::deprecated::table::TOOLS;
 use millrace_tools::inspect::{self, Detail};
 #[cfg(feature = "simulate")]
 use millrace_tools::simulate;
@@ -25,6 +27,9 @@ Examples:
     millrace-tools compare broker-1/data broker-2/data broker-3/data
   Print the records of a partition:
     millrace-tools inspect millrace-data/orders-0 --records";
+
+#[cfg(not(feature = "simulate"))]
+const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, run: cargo build --release -p millrace-tools --features simulate";
 
 /// Inspects, verifies and repairs log directories of millrace and Apache Kafka while no broker uses
 /// them. Only `repair --accept-loss` changes files.
@@ -83,11 +88,18 @@ enum Command {
     /// keeps every promise to its clients. Exits with 1 if a check fails.
     #[cfg(feature = "simulate")]
     Simulate(simulate::Args),
+    #[cfg(not(feature = "simulate"))]
+    #[command(about = NO_SIMULATOR)]
+    Simulate {
+        #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<std::ffi::OsString>,
+    },
 }
 
 fn main() -> ExitCode {
     let mut out = EscapedLines(io::stdout().lock());
-    match run(&Cli::parse().command, &mut out) {
+    let args = command_line::translate(TOOLS, std::env::args_os().collect(), &mut io::stderr());
+    match run(&Cli::parse_from(args).command, &mut out) {
         Ok(code) => code,
         // The reader of our output has closed the pipe, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
@@ -125,5 +137,7 @@ fn run(command: &Command, out: &mut dyn Write) -> io::Result<ExitCode> {
         #[cfg(feature = "simulate")]
         // Its reports have several lines, and contain only its own text.
         Command::Simulate(args) => simulate::run_command(args, &mut io::stdout().lock()),
+        #[cfg(not(feature = "simulate"))]
+        Command::Simulate { .. } => Err(io::Error::other(NO_SIMULATOR)),
     }
 }

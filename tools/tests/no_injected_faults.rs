@@ -10,7 +10,7 @@ fn faults_cannot_be_injected_without_the_feature() {
     let expected = if cfg!(feature = "simulate") {
         "unexpected argument '--inject"
     } else {
-        "unrecognized subcommand 'simulate'"
+        "--features simulate"
     };
     for argument in ["--inject-all", "--inject=skip-crc"] {
         let output = Command::new(TOOLS).args(["simulate", argument]).output().unwrap();

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use millrace::deprecated::json::{Document, WithDeprecated};
 
 use crate::baseline::flushed_writes::all_patterns;
 use crate::exit_status::{CommandError, EXIT_INCOMPLETE};
@@ -61,7 +62,8 @@ impl BaselineArgs {
             terminal::print_line(&line);
         }
         if let Some(path) = &self.json {
-            std::fs::write(path, serde_json::to_vec_pretty(&baseline).map_err(io::Error::other)?)?;
+            let fields = WithDeprecated(Document::Baseline, &baseline);
+            std::fs::write(path, serde_json::to_vec_pretty(&fields).map_err(io::Error::other)?)?;
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use millrace::deprecated::json::{Document, WithDeprecated};
 use serde::Serialize;
 
 use super::load::LoadArgs;
@@ -174,7 +175,10 @@ impl KneeArgs {
                 Some((_, measured)) => report::save::write_run(path, measured)?,
                 None => report::save::remove_old_results(path)?,
             }
-            report::save::write_json(&path.join("knee.json"), &result)?;
+            report::save::write_json(
+                &path.join("knee.json"),
+                &WithDeprecated(Document::Knee, &result),
+            )?;
         }
         if sys::is_interrupted() {
             terminal::print_line("interrupted: no rate was confirmed");

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use millrace::deprecated::json::{Document, WithDeprecated};
 
 use super::target::{
     RunningTarget, StartArgs, TargetSpec, parse_flush_policy, switch_to, target_pair,
@@ -185,7 +186,10 @@ impl PerfToolsArgs {
         }
         if let Some(path) = &self.out {
             report::save::remove_old_results(path)?;
-            report::save::write_json(&path.join("result.json"), &comparison)?;
+            report::save::write_json(
+                &path.join("result.json"),
+                &WithDeprecated(Document::Result, &comparison),
+            )?;
             report::save::write_file(&path.join("pairs.csv"), comparison.csv().as_bytes())?;
             terminal::print_line(&format!("wrote {}", path.join("result.json").display()));
         }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millrace::config::user_file::{self, FileFormat};
+use millrace::deprecated::json::{self, Document};
 
 use crate::compare::comparison::Comparison;
 use crate::report::html::{NamedRun, Page};
@@ -33,7 +34,7 @@ fn read_error(path: &Path, reason: impl std::fmt::Display) -> SessionError {
 fn load_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, SessionError> {
     let text =
         user_file::read(path, FileFormat::SavedResult).map_err(|error| read_error(path, error))?;
-    serde_json::from_str(&text).map_err(|error| read_error(path, error))
+    json::from_slice(Document::Result, text.as_bytes()).map_err(|error| read_error(path, error))
 }
 
 impl ReportArgs {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use millrace::deprecated::json::{Document, WithDeprecated};
 
 use super::target::{RunningTarget, TargetArgs};
 use crate::batch::compression::CompressionType;
@@ -146,7 +147,7 @@ impl VerifyArgs {
         print_report(&expected, &cluster, &report, &stats);
         if let Some(path) = &self.json {
             let write_error = |source| VerifyCommandError::Write { path: path.clone(), source };
-            let text = serde_json::to_vec_pretty(&report)
+            let text = serde_json::to_vec_pretty(&WithDeprecated(Document::VerifyReport, &report))
                 .map_err(|error| write_error(std::io::Error::other(error)))?;
             std::fs::write(path, text).map_err(write_error)?;
         }

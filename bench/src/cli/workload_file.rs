@@ -4,6 +4,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use millrace::config::user_file::{self, FileFormat};
+use millrace::deprecated::table::BENCH;
+use millrace::deprecated::{self, Place, command_line};
 
 use super::openmessaging;
 use crate::terminal;
@@ -79,6 +81,7 @@ fn from_toml(
     command: Option<&OsStr>,
     cli: &clap::Command,
 ) -> Result<Invocation, String> {
+    rename_deprecated_keys(&mut table)?;
     let named = match table.remove("command") {
         None => SCENARIO_COMMANDS[0],
         Some(value) => SCENARIO_COMMANDS
@@ -110,7 +113,19 @@ fn from_toml(
     Ok(Invocation { command: named.to_owned(), flags })
 }
 
+fn rename_deprecated_keys(table: &mut toml::Table) -> Result<(), String> {
+    for (old, new) in deprecated::aliases(Place::ScenarioKey) {
+        let Some(value) = table.remove(old) else { continue };
+        if table.insert(new.to_owned(), value).is_some() {
+            return Err(format!("`{old}` is the deprecated name of `{new}`: use only `{new}`"));
+        }
+        terminal::print_error(&format!("warning: {}", deprecated::warning((old, new))));
+    }
+    Ok(())
+}
+
 fn find_flag<'c>(command: &'c clap::Command, long: &str) -> Option<&'c clap::Arg> {
+    let long = command_line::current_flag(BENCH, command.get_name(), long);
     command.get_arguments().find(|arg| {
         arg.get_long() == Some(long) || arg.get_all_aliases().unwrap_or_default().contains(&long)
     })
@@ -219,6 +234,23 @@ mod tests {
         let shown = format!("{run:?}");
         assert!(shown.contains("rate: Records(5.0)"), "{shown}");
         assert!(shown.contains("idempotent: true") && shown.contains("reconnect: false"));
+    }
+
+    #[test]
+    fn deprecated_keys_mean_the_same_as_their_replacements() {
+        let flags = |text: &str| {
+            let flags = flags_of("deprecated.toml", text.as_bytes())?;
+            let args = [BENCH.to_owned(), "run".to_owned()].into_iter().chain(flags);
+            let args = args.map(OsString::from).collect();
+            Ok::<_, String>(command_line::translate(BENCH, args, &mut std::io::sink()))
+        };
+        let old = "about = 'a'\n[set]\nclient = 'own'\nread = 'earliest'\nspin = true";
+        let new = "client = 'builtin'\nread_from = 'earliest'\nbusy_poll = true";
+        let [mut old, mut new] = [old, new].map(|text| flags(text).expect(text));
+        old.sort();
+        new.sort();
+        assert_eq!(old, new);
+        assert!(flags("[set]\n[flags]").is_err_and(|error| error.contains("use only `flags`")));
     }
 
     #[test]

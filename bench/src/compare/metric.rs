@@ -72,4 +72,8 @@ pub const RUN_METRICS: &[RunMetric] = &[
     run_metric!("broker.write_amplification", "bytes/byte", false, |run| run
         .broker
         .write_amplification),
+    run_metric!("disk.written_per_produced_byte", "bytes/byte", false, |run| {
+        // A broker that acknowledges from the page cache does most of its writing after the run.
+        run.disk.written_per_produced_byte.filter(|_| run.target.durability.guarantee == "flushed")
+    }),
 ];

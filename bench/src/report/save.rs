@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use millrace::deprecated::json::{Document, WithDeprecated};
 use serde::Serialize;
 
 use super::csv;
@@ -85,7 +86,7 @@ pub fn write_html(path: &Path, content: &Page<'_>) -> Result<(), SessionError> {
 pub fn write_data(directory: &Path, measured: &Measurement) -> Result<(), SessionError> {
     create_directory(directory)?;
     let Measurement { result, outcome, .. } = measured;
-    write_json(&directory.join("result.json"), result)?;
+    write_json(&directory.join("result.json"), &WithDeprecated(Document::Result, result))?;
     write_file(&directory.join("seconds.csv"), csv::format_seconds(result).as_bytes())?;
     let path = directory.join("latency.hlog");
     let mut log = Vec::new();
@@ -116,7 +117,7 @@ pub fn write_comparison(
     remove_old_results(directory)?;
     write_data(&directory.join("a"), a)?;
     write_data(&directory.join("b"), b)?;
-    write_json(&directory.join("result.json"), comparison)?;
+    write_json(&directory.join("result.json"), &WithDeprecated(Document::Result, comparison))?;
     write_file(&directory.join("pairs.csv"), comparison.csv().as_bytes())?;
     let content = Page {
         title: format!("millrace-bench: {} and {}", comparison.a.label, comparison.b.label),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace::deprecated::json::{self, Document};
 use serde::Deserialize;
 
 use super::http;
@@ -71,7 +72,7 @@ pub struct SlowRequestEntry {
 /// Reads the stage times. The slowest requests are limited to those completed after `since_ns` of the broker's clock.
 pub fn get_stages(address: &str, since_ns: u64) -> Result<StagesResponse, String> {
     let body = http::get(address, &format!("/v1/stages?since_ns={since_ns}"))?;
-    let response: StagesResponse = serde_json::from_slice(&body)
+    let response: StagesResponse = json::from_slice(Document::Stages, &body)
         .map_err(|error| format!("http://{address}/v1/stages is malformed: {error}"))?;
     if response.version != VERSION {
         return Err(format!(

@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use millrace::config::user_file::{self, FileFormat};
+use millrace::deprecated::json::{self, Document};
 use serde::{Deserialize, Serialize};
 
 use super::ranges::RangeSet;
@@ -75,7 +76,8 @@ impl ExpectedState {
 
     pub fn load(path: &Path) -> io::Result<Self> {
         let text = user_file::read(path, FileFormat::SavedResult).map_err(io::Error::other)?;
-        let expected: Self = serde_json::from_str(&text).map_err(io::Error::other)?;
+        let expected: Self =
+            json::from_slice(Document::VerifyState, text.as_bytes()).map_err(io::Error::other)?;
         if expected.format != FORMAT {
             let text = format!("unsupported format {} (expected {FORMAT})", expected.format);
             return Err(io::Error::other(text));

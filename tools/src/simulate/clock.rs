@@ -2,6 +2,9 @@
 
 use std::time::Instant;
 
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
+
 /// Returns the current time. Simulations have their own clocks.
 #[expect(
     clippy::disallowed_methods,
@@ -9,4 +12,11 @@ use std::time::Instant;
 )]
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// Returns the date in UTC, as in `2026-11-25`.
+pub fn today() -> String {
+    let mut time = String::new();
+    SystemTime.format_time(&mut Writer::new(&mut time)).expect("writing to a string cannot fail");
+    time.split('T').next().unwrap_or_default().to_owned()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::num::NonZero;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use millrace_engine::io::sim::Fault;
@@ -13,6 +14,7 @@ use super::cluster;
 use super::cluster::coverage::{COMPLETE_CLUSTERS_MIN, Coverage};
 use super::incarnation::RunStats;
 use super::io_faults::{self, IoFaultPoint};
+use super::ledger;
 use super::parallel::{self, run_parallel};
 use super::shrink::{self, Feature, Workload};
 use super::soak;
@@ -29,9 +31,9 @@ const DERIVED_SEED_MIN: u64 = 1_000_000;
 /// Arguments of the command.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Args {
-    /// Seed of the first run. Further runs use the following seeds.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    /// Seed of the first run. Further runs use the following seeds [default: 1].
+    #[arg(long)]
+    seed: Option<u64>,
     /// Derive the first seed from this text, such as the hash of a commit, and print the command that repeats the runs.
     #[arg(long, value_name = "TEXT", conflicts_with = "seed")]
     seed_from: Option<String>,
@@ -81,6 +83,9 @@ pub struct Args {
     /// Run all kinds of simulations with successive seeds for this many minutes.
     #[arg(long, conflicts_with_all = ["runs", "power_cuts", "io_faults", "io_fault", "shrink"])]
     minutes: Option<u64>,
+    /// Deprecated. Add the run to this table, and start after its last seed.
+    #[arg(long, hide = true, requires = "minutes")]
+    ledger: Option<PathBuf>,
     /// Inject this fault into the broker.
     #[cfg(feature = "injected_faults")]
     #[arg(long, value_parser = super::injected_faults::injected_fault_parser())]
@@ -92,6 +97,13 @@ pub struct Args {
 }
 
 impl Args {
+    fn first_seed(&self) -> io::Result<u64> {
+        match (self.seed_from.as_deref().map(derive_seed).or(self.seed), &self.ledger) {
+            (None, Some(path)) => ledger::next_seed(path),
+            (seed, _) => Ok(seed.unwrap_or(1)),
+        }
+    }
+
     /// Returns the number of parallel runs. Verbose runs are not parallel.
     fn threads(&self) -> NonZero<usize> {
         let one = (self.verbose || self.shrink).then_some(NonZero::<usize>::MIN);
@@ -115,6 +127,10 @@ pub struct Totals {
     pub io_faults: u64,
     pub acked_batches: u64,
     pub failed_runs: u64,
+    /// Failed runs that lost acknowledged records.
+    pub runs_with_loss: u64,
+    /// Seeds that a run with `--minutes` has completed.
+    pub seeds: u64,
 }
 
 impl Totals {
@@ -125,6 +141,7 @@ impl Totals {
         self.disk_states.extend(&outcome.disk_states);
         self.acked_batches += outcome.acked_batches;
         self.failed_runs += u64::from(outcome.failure.is_some());
+        self.runs_with_loss += u64::from(outcome.failure.iter().any(|text| text.contains("LOST")));
     }
 }
 
@@ -147,15 +164,17 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
         millrace_engine::fault_injection::set_active_fault(args.inject);
     }
     let mut totals = Totals::default();
-    let seed = args.seed_from.as_deref().map_or(args.seed, derive_seed);
+    let seed = args.first_seed()?;
     if let Some(text) = &args.seed_from {
         let repeat = with_fixed_seed(std::env::args().skip(1), seed);
         writeln!(out, "the seeds of {text:?} start at {seed}; repeat: millrace-tools {repeat}")?;
     }
-    let args = &Args { seed, ..args.clone() };
     match (args.minutes, args.io_faults, args.io_fault) {
         (Some(minutes), ..) => {
             soak::run_for(minutes, seed, args.threads(), &mut totals, out)?;
+            if let Some(path) = &args.ledger {
+                ledger::add_run(path, minutes, seed, &totals)?;
+            }
         }
         (None, Some(wanted), _) => run_io_fault_tests(args, wanted, &mut totals, out)?,
         (None, None, Some(number)) => {
@@ -181,6 +200,7 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
         io_faults,
         acked_batches,
         failed_runs,
+        ..
     } = totals;
     let disks = disks.len();
     writeln!(
@@ -227,7 +247,7 @@ fn run_crash_tests(args: &Args, totals: &mut Totals, out: &mut dyn Write) -> io:
     if is_enough(totals) {
         return Ok(());
     }
-    let configs = (args.seed..).map(config);
+    let configs = (args.first_seed()?..).map(config);
     run_parallel(
         args.threads(),
         configs,
@@ -255,7 +275,8 @@ fn run_clusters(
     totals: &mut Totals,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let seeds = args.seed..args.seed.saturating_add(clusters);
+    let first = args.first_seed()?;
+    let seeds = first..first.saturating_add(clusters);
     let mut all = Coverage::default();
     run_parallel(
         args.threads(),
@@ -299,7 +320,7 @@ fn run_io_fault_tests(
     totals: &mut Totals,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let (first, threads) = (args.seed, args.threads());
+    let (first, threads) = (args.first_seed()?, args.threads());
     let mut chosen = Vec::new();
     let scripts = first..first.saturating_add(IO_FAULT_SEEDS);
     run_parallel(
@@ -377,7 +398,7 @@ fn injected_fault_argument() -> String {
 }
 
 /// Returns the checked-out commit, with `-dirty` if there are uncommitted changes.
-fn git_commit() -> String {
+pub fn git_commit() -> String {
     let output = Command::new("git").args(["describe", "--always", "--dirty"]).output();
     let output = output.ok().filter(|output| output.status.success());
     let commit = output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
@@ -386,7 +407,34 @@ fn git_commit() -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::error::ErrorKind;
+    use millrace::deprecated::command_line;
+    use millrace::deprecated::table::TOOLS;
+
     use super::*;
+
+    /// `tools/releases/names.py` checks all other names, on programs without the simulator.
+    #[test]
+    fn released_flags_and_values_are_accepted() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/releases")).unwrap();
+        let read = |entry: io::Result<std::fs::DirEntry>| {
+            std::fs::read_to_string(entry.unwrap().path().join("names.txt")).ok()
+        };
+        let names: String = releases.filter_map(read).collect();
+        let lines = names.lines().filter_map(|line| line.split_once(" millrace-tools simulate "));
+        let lines: Vec<_> = lines.collect();
+        assert!(lines.len() > 20, "{lines:?}");
+        for (kind, name) in lines {
+            let value =
+                (kind == "option").then_some(if name == "--without" { "reads" } else { "1" });
+            let words = [TOOLS, "simulate"].into_iter().chain(name.split(' ')).chain(value);
+            let args = words.chain(["--help"]).map(Into::into).collect();
+            let args = command_line::translate(TOOLS, args, &mut io::sink());
+            let command = <Args as clap::Args>::augment_args(clap::Command::new("simulate"));
+            let error = command.try_get_matches_from(&args[1..]).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{name}: {error}");
+        }
+    }
 
     #[test]
     fn derived_seeds_are_repeated_by_the_printed_command() {

@@ -10,7 +10,7 @@
 //! * [`crash_explorer`]: cuts the power at every change of the disk; [`io_faults`]: makes every
 //!   disk operation fail once.
 //! * `injected_faults`: injects known bugs into the broker to prove that the simulation finds them.
-//! * [`shrink`]: reduces a failing run; [`soak`]: runs everything for a given time.
+//! * [`shrink`]: reduces a failing run; [`soak`]: runs everything for a given time; [`ledger`]: lists such runs.
 //! * [`cluster`]: simulates several brokers that replicate partitions.
 //! * [`parallel`]: executes several runs at once.
 //! * [`command`]: the command line.
@@ -36,6 +36,7 @@ mod incarnation;
 #[cfg(feature = "injected_faults")]
 mod injected_faults;
 mod io_faults;
+mod ledger;
 mod model;
 mod moves;
 mod parallel;

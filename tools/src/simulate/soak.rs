@@ -62,6 +62,7 @@ pub fn run_for(
         for (point, outcome) in &io_fault_runs {
             record_io_fault_run(*point, outcome, totals, out)?;
         }
+        totals.seeds += 1;
         Ok(true)
     })
 }

@@ -5,12 +5,15 @@
 //! and the broker accepts connections.
 
 pub mod cluster;
+pub mod directory_format;
 mod downgrade;
 mod error;
+pub mod first_release;
 mod identity;
 mod load_metadata;
 pub mod lock;
 mod lost_replicas;
+mod migration;
 mod missing_logs;
 mod old_wal;
 mod partition_dirs;

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use millrace_engine::boot::directory_format::{check_text_version, is_versioned_text_file};
+use millrace_engine::boot::first_release::{
+    converted_journal_name, has_outdated_wal_files, parse_first_release_offsets,
+};
 use millrace_engine::boot::lock::{LockError, shared_lock_hint};
+use millrace_engine::limits::BLOCK_BYTES;
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::file_names::{
     DirectoryKind, FileKind, FileState, LogFileName, METADATA_TOPIC, PartitionDirectoryName,
@@ -18,13 +23,15 @@ use millrace_engine::log::offset_checkpoint::{
     LogOffsets, PartitionOffset, RECOVERY_POINTS, parse_offsets,
 };
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
+use millrace_engine::log::text_file::TextFileError;
 use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
 use millrace_engine::storage::write::checkpoint_files::{
     is_offsets_file_name, merge_offsets, parse_checkpoint,
 };
 use millrace_engine::storage::write::wal_file::parse_wal_file_name;
-use millrace_engine::types::{LogId, Offset, TopicId, TopicPartition};
+use millrace_engine::types::{Generation, LogId, Offset, TopicId, TopicPartition};
+use millrace_engine::wal::format::{FormatError, read_superblock};
 
 /// The files of a log directory.
 #[derive(Debug)]
@@ -38,7 +45,7 @@ pub struct LogDirectory {
     pub partitions: Vec<PartitionFiles>,
     /// Partition directories that are being deleted or moved, or are quarantined.
     pub inactive_partitions: Vec<String>,
-    /// Paths of the WAL files.
+    /// Paths of the WAL files that recovery would read, including the journal files of the first release.
     pub wal_files: Vec<PathBuf>,
     /// Names of all other files.
     pub other_files: Vec<String>,
@@ -141,7 +148,7 @@ impl LogDirectory {
     /// Lists the files in a log directory.
     ///
     /// # Errors
-    /// If the directory cannot be read, or is not a log directory.
+    /// If the directory cannot be read, is not a log directory, or has the format of a newer release.
     pub fn read(path: &Path) -> io::Result<Self> {
         let mut dir = Self {
             path: path.to_owned(),
@@ -151,14 +158,26 @@ impl LogDirectory {
             wal_files: Vec::new(),
             other_files: Vec::new(),
         };
-        for (name, path) in list_entries(path)? {
+        let entries = list_entries(path)?;
+        check_format(&entries)?;
+        let names = entries.iter().map(|(name, _)| name.as_str());
+        let is_outdated = has_outdated_wal_files(names.clone());
+        // An interrupted migration leaves a journal file beside the WAL file that it has become.
+        let converted: Vec<_> = names.filter_map(converted_journal_name).collect();
+        let is_wal_file = |name: &String| {
+            converted_journal_name(name).is_some()
+                || (parse_wal_file_name(name).is_some()
+                    && !is_outdated
+                    && !converted.contains(name))
+        };
+        for (name, path) in entries {
             match PartitionDirectoryName::parse(&name) {
                 Some(parsed) if path.is_dir() && parsed.kind == DirectoryKind::Current => {
                     let files = PartitionFiles::read(&path, parsed.topic, parsed.partition)?;
                     dir.partitions.push(files);
                 }
                 _ if path.is_dir() => dir.inactive_partitions.push(name),
-                _ if parse_wal_file_name(&name).is_some() => dir.wal_files.push(path),
+                _ if is_wal_file(&name) => dir.wal_files.push(path),
                 _ => dir.other_files.push(name),
             }
         }
@@ -213,9 +232,56 @@ impl LogDirectory {
         }
         let mut points = LogOffsets::new();
         for name in ours {
-            merge_offsets(&mut points, parse_checkpoint(&read(name)).unwrap_or_default());
+            merge_offsets(&mut points, self.parse_checkpoint(&read(name)).unwrap_or_default());
         }
         RecoveryPoints::ByLog(points)
+    }
+
+    /// Parses one of the broker's own checkpoint files, in the format of any release.
+    ///
+    /// # Errors
+    /// If it is malformed, or its checksum is wrong.
+    pub fn parse_checkpoint(&self, text: &str) -> Result<LogOffsets, TextFileError> {
+        parse_checkpoint(text).or_else(|error| {
+            let generations = self.generations();
+            let generation_of = |id| generations.get(&id).copied().unwrap_or_default();
+            parse_first_release_offsets(text, generation_of).ok_or(error)
+        })
+    }
+
+    /// Returns the generations of the logs, to which the files of the first release refer without naming them.
+    #[must_use]
+    pub fn generations(&self) -> BTreeMap<TopicPartition, Generation> {
+        let of = |files: &PartitionFiles| {
+            Some((files.id()?, files.metadata().ok()?.recorded_generation()))
+        };
+        self.partitions.iter().filter_map(of).collect()
+    }
+}
+
+/// Refuses a log directory that a newer release has written.
+fn check_format(entries: &[(String, PathBuf)]) -> io::Result<()> {
+    for (name, path) in entries {
+        // Commands report the files that they cannot read.
+        let checked = if is_versioned_text_file(name) {
+            let text = fs::read_to_string(path);
+            text.map_or(Ok(()), |text| check_text_version(name, &text)).map_err(io::Error::other)
+        } else if parse_wal_file_name(name).is_some() {
+            check_wal_version(path).map_err(io::Error::other)
+        } else {
+            Ok(())
+        };
+        checked.map_err(|error| with_path(path, &error))?;
+    }
+    Ok(())
+}
+
+fn check_wal_version(path: &Path) -> Result<(), FormatError> {
+    let mut block = [0; BLOCK_BYTES];
+    let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut block));
+    match read.map(|()| read_superblock(&block)) {
+        Ok(Err(error @ FormatError::UnsupportedVersion { .. })) => Err(error),
+        _ => Ok(()),
     }
 }
 

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use abort_markers::AbortMarkers;
 use blocking_file::{BlockingFile, block_on};
+use millrace_engine::boot::first_release::is_first_release_checkpoints_name;
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::metadata::image::MetadataImage;
@@ -110,7 +111,10 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
 /// Removes the segment checkpoints. They describe the old content of segments, and the broker would
 /// trust them instead of reading the changed files.
 fn remove_segment_checkpoints(dir: &LogDirectory) -> io::Result<()> {
-    for name in dir.other_files.iter().filter(|name| is_segment_checkpoints_file_name(name)) {
+    let is_checkpoints = |name: &&String| {
+        is_segment_checkpoints_file_name(name) || is_first_release_checkpoints_name(name)
+    };
+    for name in dir.other_files.iter().filter(is_checkpoints) {
         remove_if_present(&dir.path.join(name))?;
     }
     fs::File::open(&dir.path)?.sync_all()

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use super::directory_format::UnknownFormat;
 use crate::metadata::support::Refusal;
 use crate::shard::event::StorageError;
 use crate::types::NodeId;
@@ -134,14 +135,13 @@ pub enum BootError {
         /// The version that it has.
         source: FormatError,
     },
-    /// The log directory was last used by a build before the first release.
-    #[error(
-        "{} was written by a development build of millrace, whose write-ahead log this version cannot read: stop that \
-         build cleanly, remove the files named millrace-* from the directory, and start again", path.display()
-    )]
-    OldLayout {
-        /// The directory.
+    /// A text file has a format that this release does not know.
+    #[error("{}: {source}", path.display())]
+    UnknownFormat {
+        /// The file.
         path: PathBuf,
+        /// The format that it has.
+        source: UnknownFormat,
     },
     /// The cluster has finalized features that this version does not support.
     #[error(

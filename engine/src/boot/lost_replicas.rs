@@ -23,7 +23,7 @@ use crate::storage::write::checkpoint_files::{format_checkpoint, parse_checkpoin
 use crate::types::{LogId, TopicPartition, Uuid};
 
 /// The file in the first log directory. It has the format of the checkpoint files, with 0 as each generation and offset.
-const LOST_REPLICAS: &str = "millrace-lost-replicas";
+pub(super) const LOST_REPLICAS: &str = "millrace-lost-replicas";
 /// Maximum size of that file. Bytes.
 const FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 

@@ -22,6 +22,7 @@ const CONCURRENT_FILES_MAX: usize = 8;
 const MEMORY_DIVISOR: usize = 3;
 
 /// A WAL file of the previous run.
+#[derive(Clone)]
 pub(super) struct WalFileFound {
     /// Index of its log directory.
     pub directory: usize,
@@ -84,7 +85,7 @@ async fn read_sequence<E: Env>(
     }
 }
 
-fn read_failure(path: &Path, source: io::Error) -> BootError {
+pub(super) fn read_failure(path: &Path, source: io::Error) -> BootError {
     match path.parent().filter(|_| DirectIo::is_unsupported(&source)) {
         Some(log_dir) => BootError::DirectIoUnsupported { path: log_dir.to_owned() },
         None => BootError::Io { path: path.to_owned(), source },

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::EngineSettings;
+use super::directory_format::{check_format, is_format_marker, record_format};
 use super::error::BootError;
+use super::migration::{Generations, migrate};
 use super::old_wal::{WalFileFound, find_wal_files, index_wal_files};
 use crate::io::shortage::remedy_for;
 use crate::io::{DirEntry, Env};
@@ -33,7 +35,7 @@ use crate::storage::write::checkpoint_files::merge_offsets;
 use crate::storage::write::checkpoint_files::offsets_file_name;
 use crate::storage::write::checkpoint_files::read_offsets;
 use crate::storage::write::checkpoint_files::read_offsets_by_name;
-use crate::storage::write::wal_file::{NO_DOWNGRADE, is_old_wal_file_name};
+use crate::storage::write::wal_file::NO_DOWNGRADE;
 use crate::types::{LogId, ShardId, TopicPartition, Uuid};
 use crate::wal::replay::{self, RedoByPartition};
 
@@ -75,6 +77,9 @@ pub(super) struct LogDirContents {
     pub(super) meta: Option<MetaProperties>,
     /// The id in `meta.properties`, or a new one.
     pub(super) id: Uuid,
+    wal_files: Vec<WalFileFound>,
+    /// Whether it has files of the first release.
+    needs_migration: bool,
 }
 
 impl LogDirContents {
@@ -85,9 +90,17 @@ impl LogDirContents {
 
     /// Whether any release of this broker has used the directory.
     fn has_own_files(&self) -> bool {
-        // A start that is refused leaves the marker too.
-        let is_own = |name: &str| name.starts_with("millrace-") && !name.starts_with(NO_DOWNGRADE);
+        // A start that is refused leaves the markers too.
+        let is_own = |name: &str| {
+            name.starts_with("millrace-")
+                && !name.starts_with(NO_DOWNGRADE)
+                && !is_format_marker(name)
+        };
         self.entries.iter().any(|entry| !entry.is_dir && is_own(&entry.name))
+    }
+
+    fn is_clean(&self) -> bool {
+        self.contains(CLEAN_SHUTDOWN) || self.is_new()
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
@@ -98,7 +111,7 @@ impl LogDirContents {
 /// Reads the log directories. An I/O error takes a directory offline, except for the first. Any other error prevents the start.
 ///
 /// `identify` gets the cluster id of the directories, if they are not new, and what they contain. It returns the cluster id to use.
-/// If it fails, the directories are still as the last run has left them.
+/// If it fails, the logs are still as the last run has left them.
 pub(super) async fn recover_state<E: Env>(
     env: &E,
     settings: &EngineSettings,
@@ -120,13 +133,15 @@ pub(super) async fn recover_state<E: Env>(
     if !in_cluster {
         super::missing_logs::check_metadata_log(env, settings, &seen).await?;
     }
+    // Up to here nothing has been changed, and no directory has a newer format.
+    let seen = prepare_log_dirs(env, settings, seen, &mut failed).await?;
     let cluster_id = identify(known, &seen).await?;
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),
         is_first_start: seen.iter().all(|directory| directory.meta.is_none()),
         common: RecoveredState {
-            was_clean: seen.iter().all(|d| d.contains(CLEAN_SHUTDOWN) || d.is_new()),
+            was_clean: seen.iter().all(LogDirContents::is_clean),
             is_from_kafka: !seen.iter().any(LogDirContents::has_own_files),
             ..RecoveredState::default()
         },
@@ -172,6 +187,45 @@ pub(super) async fn recover_state<E: Env>(
     Ok(inherited)
 }
 
+/// Releases the reserved space, and migrates the directories of the first release. Returns the directories that have not failed.
+async fn prepare_log_dirs<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+    seen: Vec<LogDirContents>,
+    failed: &mut Vec<usize>,
+) -> Result<Vec<LogDirContents>, BootError> {
+    let was_clean = seen.iter().all(LogDirContents::is_clean);
+    let mut generations = Generations::default();
+    if seen.iter().any(|directory| directory.needs_migration) {
+        // An operator may have moved a partition away from the directory with its journal files.
+        for directory in &seen {
+            if let Err(error) = generations.read(env, &directory.entries).await {
+                failed.push(take_offline(settings, directory.index, error)?);
+            }
+        }
+    }
+    let mut prepared = Vec::new();
+    for directory in seen {
+        let (index, dir) = (directory.index, settings.log_dir(directory.index));
+        if failed.contains(&index) {
+            continue;
+        }
+        let prepare = async {
+            super::reserved_space::release_reserved_space(env, dir, &directory.entries).await?;
+            if !directory.needs_migration {
+                return Ok(directory);
+            }
+            migrate(env, (dir, &directory.entries), &generations, was_clean).await?;
+            read_log_dir(env, settings, index).await
+        };
+        match prepare.await {
+            Ok(directory) => prepared.push(directory),
+            Err(error) => failed.push(take_offline(settings, index, error)?),
+        }
+    }
+    Ok(prepared)
+}
+
 /// Takes a log directory offline after an I/O error. Returns the error if the broker cannot start without the directory.
 fn take_offline(
     settings: &EngineSettings,
@@ -193,7 +247,8 @@ fn take_offline(
     Ok(index)
 }
 
-/// Lists a log directory and reads `meta.properties`. Creates the directory if it does not exist.
+/// Lists a log directory, checks the versions of its files, and reads `meta.properties`. Creates the directory if it does not exist, and
+/// changes nothing else.
 async fn read_log_dir<E: Env>(
     env: &E,
     settings: &EngineSettings,
@@ -211,10 +266,8 @@ async fn read_log_dir<E: Env>(
         tracing::debug!(path = %parent.display(), %error, "cannot flush the parent directory");
     }
     let entries = env.list_dir(dir).await.map_err(io_error)?;
-    if entries.iter().any(|entry| is_old_wal_file_name(&entry.name)) {
-        return Err(BootError::OldLayout { path: dir.to_owned() });
-    }
-    super::reserved_space::release_reserved_space(env, dir, &entries).await?;
+    let needs_migration = check_format(env, &entries).await?;
+    let wal_files = find_wal_files(env, index, &entries).await?;
     let mut meta = None;
     if entries.iter().any(|entry| entry.name == META_PROPERTIES) {
         let path = dir.join(META_PROPERTIES);
@@ -226,7 +279,7 @@ async fn read_log_dir<E: Env>(
     }
     let known = meta.as_ref().and_then(|meta| meta.directory_id);
     let id = known.unwrap_or_else(|| super::identity::new_id(env));
-    Ok(LogDirContents { index, entries, meta, id })
+    Ok(LogDirContents { index, entries, meta, id, wal_files, needs_migration })
 }
 
 /// Recovers the state in a log directory. Returns the directory's id.
@@ -241,6 +294,7 @@ async fn recover_log_dir<E: Env>(
     let cluster_id = &inherited.identity.cluster_id;
     let id = super::identity::write_meta_properties(env, settings, directory, cluster_id).await?;
     super::downgrade::distrust_indexes_after_downgrade(env, dir, directory).await?;
+    record_format(env, dir, &directory.entries).await?;
     if directory.contains(CLEAN_SHUTDOWN) {
         // Kafka may have changed the segments since.
         remove_segment_checkpoints(env, dir).await?;
@@ -275,14 +329,13 @@ async fn recover_log_dir<E: Env>(
             .segment_checkpoints
             .extend(found.map(|(id, checkpoint)| (directory.index, id, checkpoint)));
     }
-    let files = find_wal_files(env, directory.index, &directory.entries).await?;
     let common = &mut inherited.common;
     merge_offsets(&mut common.log_starts, log_starts.unwrap_or_default());
     merge_offsets(&mut common.clean_offsets, clean_offsets.unwrap_or_default());
     merge_offsets(Arc::make_mut(&mut common.recovery_points), recovery_points.unwrap_or_default());
     merge_offsets(Arc::make_mut(&mut common.high_watermarks), high_watermarks.unwrap_or_default());
     inherited.kafka_checkpoints.push((directory.index, named.map(Option::unwrap_or_default)));
-    inherited.wal_files.extend(files);
+    inherited.wal_files.extend_from_slice(&directory.wal_files);
     Ok(id)
 }
 

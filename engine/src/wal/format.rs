@@ -126,7 +126,7 @@ fn write_frame(magic: u64, archive: &[u8], target: &mut [u8]) {
 }
 
 /// Returns the archive of a frame, copied to aligned memory, if magic, length and checksum match.
-fn read_frame(magic: u64, source: &[u8]) -> Option<AlignedVec> {
+pub(super) fn read_frame(magic: u64, source: &[u8]) -> Option<AlignedVec> {
     let (found, rest) = source.split_first_chunk::<8>()?;
     let (length, rest) = rest.split_first_chunk::<4>()?;
     let (crc, rest) = rest.split_first_chunk::<4>()?;

@@ -8,6 +8,7 @@ pub mod allocator;
 pub mod entry;
 pub mod extents;
 pub mod format;
+pub mod journal;
 pub mod replay;
 
 #[cfg(test)]

@@ -78,8 +78,22 @@ where
 pub fn start_member<T: 'static, F>(
     sim: &Sim,
     settings: EngineSettings,
+    member: Option<ClusterMember<SimEnv>>,
+    work: impl FnOnce(SimClient) -> F + 'static,
+) -> Result<(T, BrokerSignals, Rc<Ended>), String>
+where
+    F: Future<Output = T> + 'static,
+{
+    start_observed(sim, settings, member, work, (100, || {}))
+}
+
+/// The same, and calls `observe` whenever the simulation has made this many steps.
+pub fn start_observed<T: 'static, F>(
+    sim: &Sim,
+    settings: EngineSettings,
     mut member: Option<ClusterMember<SimEnv>>,
     work: impl FnOnce(SimClient) -> F + 'static,
+    (steps, mut observe): (u64, impl FnMut()),
 ) -> Result<(T, BrokerSignals, Rc<Ended>), String>
 where
     F: Future<Output = T> + 'static,
@@ -115,7 +129,8 @@ where
         });
     }
     loop {
-        assert!(sim.run_steps(100) > 0, "the broker is stuck");
+        assert!(sim.run_steps(steps) > 0, "the broker is stuck");
+        observe();
         if let Some(error) = failed.borrow().as_ref() {
             return Err(error.clone());
         }
@@ -234,7 +249,15 @@ pub async fn read_part(
     topic: &str,
     offset: i64,
 ) -> Result<ReadPart, ReadError> {
-    let partition = partition(client, topic);
+    read_partition(client, partition(client, topic), offset).await
+}
+
+/// As [`read_part`], for any partition.
+pub async fn read_partition(
+    client: &SimClient,
+    partition: TopicPartition,
+    offset: i64,
+) -> Result<ReadPart, ReadError> {
     let (leader_epoch, last_fetched_epoch, bytes_max) = (-1, -1, 1);
     let item = ReadItem {
         partition,

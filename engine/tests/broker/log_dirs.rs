@@ -366,31 +366,6 @@ fn incompletely_created_partition_directory_is_ignored() {
 }
 
 #[test]
-fn broker_does_not_start_on_the_old_layout() {
-    let sim = Sim::new(61);
-    let count = run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        populate(&client).await
-    });
-    sim.kill();
-    let old = format!("{SECOND_LOG_DIR}/millrace-journal-0-1");
-    write_text(&sim, old.clone(), "records".to_owned());
-    let error = startup_error(&sim, settings_with_two_log_dirs(2));
-    assert!(
-        error.contains(&format!("{SECOND_LOG_DIR} was written by a development build")),
-        "{error}"
-    );
-    sim.kill();
-    // The refusal has changed nothing.
-    assert_eq!(read_text(&sim, &old), "records");
-    let env = sim.env(0);
-    sim.run(async move { env.remove_file(Path::new(&old)).await.unwrap() }).expect("ends");
-    sim.kill();
-    run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {
-        read_all(&client, "second", count).await
-    });
-}
-
-#[test]
 fn broker_does_not_start_with_log_dirs_of_different_brokers() {
     let sim = Sim::new(60);
     let count = run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {

@@ -13,6 +13,7 @@ mod log_dirs;
 mod memory_at_start;
 mod missing_logs;
 mod old_formats;
+mod releases;
 mod replication;
 mod segment_checkpoints;
 mod transaction_markers;

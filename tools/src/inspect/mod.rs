@@ -7,6 +7,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
+use millrace_engine::boot::first_release::converted_journal_name;
 use millrace_engine::log::file_names::{FileKind, LogFileName, PartitionDirectoryName};
 use millrace_engine::log::index::{OffsetIndex, TimeIndex};
 use millrace_engine::log::meta_properties::META_PROPERTIES;
@@ -134,7 +135,7 @@ fn print_file(path: &Path, detail: Detail, out: &mut dyn Write) -> io::Result<()
             FileKind::TransactionIndex => print_transaction_index(&name, &fs::read(path)?, out),
         };
     }
-    if parse_wal_file_name(&name).is_some() {
+    if parse_wal_file_name(&name).is_some() || converted_journal_name(&name).is_some() {
         return print_wal_file(path, Detail { batches: true, ..detail }, out);
     }
     if SnapshotId::from_file_name(&name).is_some() {

@@ -16,7 +16,7 @@ use millrace_engine::log::offset_checkpoint::{
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::metadata::topics::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 use millrace_engine::shard::event::CheckpointFile;
-use millrace_engine::storage::write::checkpoint_files::{is_offsets_file_name, parse_checkpoint};
+use millrace_engine::storage::write::checkpoint_files::is_offsets_file_name;
 
 use crate::directory::{LogDirectory, is_recovery_points_file, lock_error};
 use crate::metadata;
@@ -108,7 +108,7 @@ fn check_files(dir: &LogDirectory, report: &mut Report<'_>) -> io::Result<()> {
     let ours = dir.other_files.iter().map(String::as_str);
     for name in ours.filter(|name| is_recovery_points_file(name) || is_starts(name)) {
         let Ok(text) = fs::read_to_string(dir.path.join(name)) else { continue };
-        if let Err(error) = parse_checkpoint(&text) {
+        if let Err(error) = dir.parse_checkpoint(&text) {
             report.problem(name, &error.to_string())?;
         }
     }

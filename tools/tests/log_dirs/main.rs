@@ -4,6 +4,7 @@
 
 mod compare;
 mod kafka_logs;
+mod releases;
 mod repair;
 mod test_log_dir;
 mod transactions;

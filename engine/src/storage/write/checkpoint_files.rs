@@ -31,6 +31,9 @@ use crate::types::{Offset, ShardId};
 /// The file of recovery points that a clean shutdown writes.
 pub const CLEAN_SHUTDOWN_RECOVERY_POINTS: &str = "millrace-recovery-points";
 
+/// A shard id that no broker has. Its files contain no offsets of logs.
+pub const NO_SHARD: ShardId = ShardId::MAX;
+
 /// Offsets by topic name and partition, as in Kafka's files.
 pub type OffsetsByName = BTreeMap<(Arc<str>, i32), Offset>;
 
@@ -120,7 +123,8 @@ pub fn offsets_file_name(file: CheckpointFile, shard: ShardId) -> String {
 /// Whether this is the name of a shard's file of offsets.
 #[must_use]
 pub fn is_offsets_file_name(file: CheckpointFile, name: &str) -> bool {
-    name.strip_prefix(file_name_prefix(file)).is_some_and(|shard| shard.parse::<ShardId>().is_ok())
+    let shard = name.strip_prefix(file_name_prefix(file)).and_then(|shard| shard.parse().ok());
+    shard.is_some_and(|shard: ShardId| shard != NO_SHARD)
 }
 
 /// Reads the offsets that all shards wrote to their files. A partition may appear in several of them if the number of

@@ -26,8 +26,6 @@ const RESERVE_FILE_PREFIX: &str = "millrace-reserve-";
 /// Shows that no release without transaction indexes has used a log directory since the file was written. Those releases take it for
 /// the reserved space of a shard, and remove it.
 pub(crate) const NO_DOWNGRADE: &str = "millrace-reserve-65535";
-/// Prefix of the files that builds before the first release wrote, in a format that is not supported any more.
-const OLD_WAL_FILE_PREFIX: &str = "millrace-journal-";
 
 const _: () = assert!(WAL_FILE_BYTES <= WAL_FILE_BYTES_MAX);
 const _: () = assert!(WAL_FILE_BYTES.is_multiple_of(READ_BYTES_MAX as u64));
@@ -46,12 +44,6 @@ pub fn parse_wal_file_name(name: &str) -> Option<(ShardId, WalFileId)> {
     let parsed = (shard.parse().ok()?, file.parse().ok()?);
     // `parse` also accepts "+1" and "01".
     (wal_file_name(parsed.0, parsed.1) == name).then_some(parsed)
-}
-
-/// Whether this is a WAL file of a build before the first release.
-#[must_use]
-pub fn is_old_wal_file_name(name: &str) -> bool {
-    name.starts_with(OLD_WAL_FILE_PREFIX)
 }
 
 /// Whether this is a WAL file that was being created or copied.
@@ -266,6 +258,5 @@ mod tests {
         ] {
             assert_eq!(parse_wal_file_name(bad), None, "{bad}");
         }
-        assert!(is_old_wal_file_name("millrace-journal-3-17"));
     }
 }

@@ -1,0 +1,122 @@
+//! The format version of a log directory, and of the text files that this broker keeps in it.
+//!
+//! A release that writes anything which an earlier one would misread has to raise [`DIRECTORY_VERSION`], and record it first.
+
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::BootError;
+use super::first_release::{
+    downgrade_guard_name, downgrade_guard_text, is_first_release_file_name,
+    parse_first_release_offsets,
+};
+use super::lost_replicas::LOST_REPLICAS;
+use crate::io::{DirEntry, Env};
+use crate::log::missing_partitions::MISSING_PARTITIONS;
+use crate::log::text_file::verify_checksum;
+use crate::shard::event::CheckpointFile;
+use crate::storage::is_full;
+use crate::storage::limits::SMALL_FILE_BYTES_MAX;
+use crate::storage::write::checkpoint_files::{
+    CLEAN_SHUTDOWN_RECOVERY_POINTS, is_offsets_file_name,
+};
+
+/// The file whose first line is the format version of its log directory.
+pub const FORMAT_FILE: &str = "millrace-format";
+/// The version that this release writes, and the newest that it reads. Directories without the file have this one, or are older.
+pub const DIRECTORY_VERSION: u32 = 1;
+/// The same for the other text files.
+const TEXT_FILE_VERSION: u32 = 0;
+
+/// A file of a log directory has a format that this release does not know.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UnknownFormat {
+    /// A newer release has written it.
+    #[error(
+        "a newer release of millrace wrote this file in format version {found}, and this release reads up to version {known}: use the \
+         newer release, or restore a backup from before the upgrade"
+    )]
+    Newer {
+        /// The file's version.
+        found: u32,
+        /// The newest version that this release reads.
+        known: u32,
+    },
+    /// [`FORMAT_FILE`] does not begin with a version.
+    #[error(
+        "the first line is not a format version: if no newer release of millrace has used the log directory, remove the file"
+    )]
+    Unreadable,
+}
+
+/// Whether this is the name of one of this broker's text files, whose first line is its format version.
+#[must_use]
+pub fn is_versioned_text_file(name: &str) -> bool {
+    use CheckpointFile::{CleanOffsets, HighWatermarks, LogStarts, RecoveryPoints};
+    [FORMAT_FILE, MISSING_PARTITIONS, LOST_REPLICAS, CLEAN_SHUTDOWN_RECOVERY_POINTS].contains(&name)
+        || [CleanOffsets, HighWatermarks, LogStarts, RecoveryPoints]
+            .into_iter()
+            .any(|file| is_offsets_file_name(file, name))
+}
+
+/// Checks the version of such a file. One with a wrong checksum passes, because it is corrupt rather than new.
+///
+/// # Errors
+/// If this release must not use the log directory.
+pub fn check_text_version(name: &str, text: &str) -> Result<(), UnknownFormat> {
+    let found = text.lines().next().and_then(|line| line.trim().parse::<u32>().ok());
+    let (found, known) = match name {
+        FORMAT_FILE => (found.ok_or(UnknownFormat::Unreadable)?, DIRECTORY_VERSION),
+        _ => (found.filter(|_| verify_checksum(text).is_ok()).unwrap_or(0), TEXT_FILE_VERSION),
+    };
+    if found > known { Err(UnknownFormat::Newer { found, known }) } else { Ok(()) }
+}
+
+/// Refuses a log directory with a text file of a newer release. Returns whether it has files of the first release.
+pub(super) async fn check_format<E: Env>(env: &E, entries: &[DirEntry]) -> Result<bool, BootError> {
+    let files = || entries.iter().filter(|entry| !entry.is_dir);
+    let mut is_old = files().any(|entry| is_first_release_file_name(&entry.name));
+    for entry in files().filter(|entry| is_versioned_text_file(&entry.name)) {
+        let text = read_text(env, &entry.path).await?;
+        check_text_version(&entry.name, &text)
+            .map_err(|source| BootError::UnknownFormat { path: entry.path.clone(), source })?;
+        is_old |= parse_first_release_offsets(&text, |_| 0).is_some();
+    }
+    Ok(is_old)
+}
+
+pub(super) async fn read_text<E: Env>(env: &E, path: &Path) -> Result<String, BootError> {
+    let read = env.read_file(path, SMALL_FILE_BYTES_MAX).await;
+    let bytes = read.map_err(|source| BootError::Io { path: path.to_owned(), source })?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Whether this is one of the files that [`record_format`] writes.
+pub(super) fn is_format_marker(name: &str) -> bool {
+    let name = name.strip_suffix(".tmp").unwrap_or(name);
+    name == FORMAT_FILE || name == downgrade_guard_name()
+}
+
+/// Writes the format version and the downgrade guard into a log directory with these entries, unless it has them.
+pub(super) async fn record_format<E: Env>(
+    env: &E,
+    log_dir: &Path,
+    entries: &[DirEntry],
+) -> Result<(), BootError> {
+    let version = (FORMAT_FILE.to_owned(), format!("{DIRECTORY_VERSION}\n"));
+    for (name, text) in [(downgrade_guard_name(), downgrade_guard_text()), version] {
+        if entries.iter().any(|entry| entry.name == name) {
+            continue;
+        }
+        let path = log_dir.join(name);
+        match env.write_file_atomically(&path, Bytes::from(text)).await {
+            // The broker has to start on a full disk. The next start tries again.
+            Err(error) if is_full(&error) => {
+                tracing::warn!(path = %path.display(), %error, "cannot record the format of the log directory");
+            }
+            written => written.map_err(|source| BootError::Io { path, source })?,
+        }
+    }
+    Ok(())
+}

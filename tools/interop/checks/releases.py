@@ -1,0 +1,164 @@
+"""Upgrades from the releases in `tools/releases`, and the way back."""
+
+import contextlib
+import os
+import subprocess
+import zlib
+from pathlib import Path
+
+import provision
+import target as targets
+from check import FRESH, check, expect
+from client import run
+from cluster import Cluster
+
+from . import release_data
+from .cluster import NEEDS, SETTINGS, Keys, Load, compare_replicas, elect_preferred, wait_in_sync
+from .release_data import Client, broker_on, describe
+
+RELEASES = provision.ROOT / "tools/releases"
+FIRST_RELEASE, FIRST_WITH_CLUSTERS = "426322f", "dc4b4bf"
+OURS = {"stage": FRESH, "targets": ("millrace",)}
+BUILD_SECONDS = 1500
+
+
+def unpack(context, release, state):
+    """Returns the directory with the log directories of a release, and the lines that describe what they must serve."""
+    directory = context.work / f"{release}-{state}"
+    directory.mkdir(parents=True)
+    run(["tar", "--extract", "--file", RELEASES / release / f"{state}.tar.gz", "--directory", directory])
+    return directory, (RELEASES / release / "served.txt").read_text().splitlines()
+
+
+def expect_served(broker, expected, what):
+    served = describe(broker)
+    expect(served == expected, f"{what}: missing {sorted({*expected} - {*served})}, unexpected {sorted({*served} - {*expected})}")
+    errors = [line for line in broker.log.read_bytes()[broker.log_start:].decode().splitlines() if "ERROR" in line]
+    expect(not errors, f"{what}: {errors}")
+
+
+def continue_and_kill(broker):
+    """Appends to old partitions and to a new one, and kills the broker. Returns what it has served."""
+    with Client(broker) as client:
+        new = f"new-{len(client.metadata()[1])}"
+        client.create(new)
+        client.append_idempotently(new)
+        for partition in range(4):
+            client.append("orders", [b"after the upgrade"], partition)
+        client.commit("late", new, 0, 1)
+    served = describe(broker)
+    broker.kill()
+    producers = [line.split()[2] for line in served if line.startswith("producer ")]
+    expect(len(producers) == len(set(producers)), f"a producer id was assigned twice: {producers}")
+    return served
+
+
+@check("releases: the log directories of each release are served whole, after a clean shutdown and after SIGKILL", seconds=120, **OURS)
+def released_data(context):
+    releases = sorted(file.parent.name for file in RELEASES.glob("*/served.txt"))
+    expect({FIRST_RELEASE, FIRST_WITH_CLUSTERS} <= {*releases}, f"only these releases have data: {releases}")
+    for release in releases:
+        for state, shards in (("clean", 2), ("killed", 3)):
+            directory, served = unpack(context, release, state)
+            with broker_on(context, directory, shards) as broker:
+                expect_served(broker, served, directory.name)
+                served = continue_and_kill(broker)
+                expect_served(broker.start(), served, f"{directory.name}, second start")
+            migrations = broker.log.read_text().count("migrated the log directory")
+            expect(migrations == (2 if release == FIRST_RELEASE else 0), f"{directory.name}: the log reports {migrations} migrations")
+
+
+def contents(directory):
+    return {path: path.is_file() and (path.stat().st_mtime_ns, zlib.crc32(path.read_bytes())) for path in directory.rglob("*")}
+
+
+def refusal(broker):
+    """Starts a broker that has to exit. Returns the end of its log."""
+    broker.launch()
+    try:
+        code = broker.process.wait(60)
+    except subprocess.TimeoutExpired:
+        code = 0
+    broker.kill()
+    expect(code > 0, f"the broker does not refuse to start:\n{broker.log_tail()}")
+    return broker.log_tail(3)
+
+
+@check("releases: a log directory of a newer release is refused, and no file changes", **OURS)
+def newer_release(context):
+    # The first directory would be migrated, if the second one did not prevent the start.
+    directory, _ = unpack(context, FIRST_RELEASE, "killed")
+    (directory / "second/millrace-format").write_text("2\n")
+    before = contents(directory)
+    message = refusal(broker_on(context, directory, 2))
+    expect("second/millrace-format: a newer release of millrace" in message, message)
+    expect(contents(directory) == before, "files have changed")
+
+
+@check("releases: the data of a release can be recorded", seconds=180, long=True, **OURS)
+def recording(context):
+    """`tools/releases/add` runs this with the program of the release."""
+    release_data.record(context, Path(os.environ.get("INTEROP_RECORD_INTO", context.work)))
+
+
+@contextlib.contextmanager
+def program_of(release):
+    """Makes brokers start with the program of a release."""
+    given, current = os.environ.get(f"INTEROP_RELEASE_{release}"), targets.Millrace.binary
+    targets.Millrace.binary = Path(given or run([RELEASES / "build", release], seconds=BUILD_SECONDS)[0].strip() + "/millrace")
+    try:
+        yield
+    finally:
+        targets.Millrace.binary = current
+
+
+@check("releases: on migrated log directories, 426322f refuses to start and dc4b4bf serves everything", seconds=2 * BUILD_SECONDS,
+       long=True, **OURS)
+def going_back(context):
+    directory, _ = unpack(context, FIRST_RELEASE, "killed")
+    broker = broker_on(context, directory, 2)
+    with broker:
+        served = continue_and_kill(broker)
+    for state in ("killed", "clean"):
+        with program_of(FIRST_RELEASE):
+            message = refusal(broker)
+        expect("millrace-log-start-offsets-65535" in message, message)
+        if state == "killed":
+            with program_of(FIRST_WITH_CLUSTERS), broker:
+                expect_served(broker, served, FIRST_WITH_CLUSTERS)
+                served = continue_and_kill(broker)
+        with broker:
+            expect_served(broker, served, f"after the refusal of a {state} directory")
+
+
+@check("releases: a cluster of dc4b4bf is upgraded one broker at a time under load, and one broker goes back", needs=NEEDS,
+       seconds=BUILD_SECONDS + 600, long=True, **OURS)
+def rolling_upgrade(context):
+    cluster = context.broker = Cluster(context.work, controllers=1, overrides=SETTINGS)
+    with contextlib.ExitStack() as running:
+        with program_of(FIRST_WITH_CLUSTERS):
+            running.enter_context(cluster)
+        keys, load = Keys(context), Load(context, 1)
+        keys.start()
+        load.expect_progress("start")
+        first, second, third = cluster.brokers.values()
+        expect(not (first.data / "millrace-format").exists(), "the cluster has not started with the old release")
+        steps = ((first, False), (second, False), (first, True), (third, False), (first, False))
+        for broker, goes_back in steps:
+            what = f"broker {broker.id} {'goes back' if goes_back else 'is upgraded'}"
+            if broker is second:
+                # The new release reads the write-ahead log of the old one, and leaders change between the two releases.
+                broker.kill()
+                load.expect_progress(what, 60)
+            else:
+                context.note(f"{what}: {load.shut_down(broker):.1f} s without acknowledgements")
+            with program_of(FIRST_WITH_CLUSTERS) if goes_back else contextlib.nullcontext():
+                broker.start()
+            wait_in_sync(context, what, 120)
+            elect_preferred(context)
+            load.expect_progress(what, 60)
+        load.finish()
+        keys.finish()
+        wait_in_sync(context, "end")
+        cluster.stop()
+        compare_replicas(context, cluster)

@@ -52,7 +52,7 @@ fn inline_code(text: &str) -> Vec<(usize, &str)> {
 }
 
 /// Returns the lines outside of fenced blocks, numbered from 1.
-fn prose_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub fn prose_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut is_fenced = false;
     text.lines().enumerate().filter_map(move |(index, line)| {
         let is_fence = line.trim_start().starts_with("```");
@@ -68,31 +68,6 @@ pub fn check_titles(tree: &SourceTree) -> Vec<String> {
         titles != 1 || !file.text.starts_with("# ")
     };
     tree.files_ending_with(".md").filter(wrong).map(|file| file.path.clone()).collect()
-}
-
-/// Finds links to files that do not exist.
-pub fn check_links(tree: &SourceTree) -> Vec<String> {
-    let mut violations = Vec::new();
-    for file in tree.files_ending_with(".md") {
-        let folder = file.path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        for (line, content) in prose_lines(&file.text) {
-            for link in content.split("](").skip(1) {
-                let target = link.split([')', '#', ' ']).next().unwrap_or_default();
-                if target.is_empty() || target.contains("://") || target.starts_with("mailto:") {
-                    continue;
-                }
-                let path = if folder.is_empty() {
-                    target.to_owned()
-                } else {
-                    format!("{folder}/{target}")
-                };
-                if !tree.exists(&path) {
-                    violations.push(format!("{}:{line}: {target} does not exist", file.path));
-                }
-            }
-        }
-    }
-    violations
 }
 
 /// Finds notes about unfinished work that do not name an issue.

@@ -8,6 +8,7 @@ mod cycles;
 mod docs;
 mod imports;
 mod layers;
+mod manual;
 mod modules;
 mod tokens;
 mod tree;
@@ -314,7 +315,17 @@ fn documents_have_one_title_and_valid_links() {
         &docs::check_titles(&TREE),
         "documents have exactly one `# Title`, in the first line",
     );
-    assert_no_violations(&docs::check_links(&TREE), "links in documents point to existing files");
+    assert_no_violations(&manual::check_links(&TREE), "links point to existing files and headings");
+}
+
+#[test]
+fn readme_leads_to_every_page() {
+    assert_no_violations(&manual::check_index(&TREE), "add these pages to the table in README.md");
+}
+
+#[test]
+fn quoted_log_messages_exist() {
+    assert_no_violations(&manual::check_quoted_messages(&TREE), "the broker has no such message");
 }
 
 #[test]

@@ -248,7 +248,7 @@ macro_rules! topic_settings {
 }
 
 const NO_TIERED_STORAGE: &str = "tiered storage is not supported";
-const NO_REPLICATION: &str = "outside of a cluster, there is only one replica";
+const CONTROLLERS: &str = "only the controllers of a cluster use it";
 const ALLOCATED_IN_STEPS: &str = "segment files are always allocated in large steps";
 const FLUSHED_BEFORE_ACK: &str =
     "records are flushed before they are acknowledged, see `millrace.durability`";
@@ -284,30 +284,30 @@ topic_settings! {
         "The time after which Kafka forces a flush.";
     follower_replication_throttled_replicas: Vec<String> =
         "follower.replication.throttled.replicas" List ""
-        [Validator::ThrottledReplicas] [] (NO_REPLICATION)
+        [Validator::ThrottledReplicas] []
         "The replicas with throttled replication on the follower side, as `partition:broker` pairs or `*`.";
     index_interval_bytes: i32 = "index.interval.bytes" Int "4096"
         [Validator::AtLeast(0)] ["log.index.interval.bytes" Same]
-        "The size of the batches between two entries of the offset index.";
+        "The size of the batches between two entries of the offset index. Values below 32 KiB count as 32 KiB.";
     internal_segment_bytes: Option<i32> = "internal.segment.bytes" Int null
         [Validator::AtLeast(1)] [] internal
         "A segment size below the minimum of `segment.bytes`, for tests.";
     leader_replication_throttled_replicas: Vec<String> =
         "leader.replication.throttled.replicas" List ""
-        [Validator::ThrottledReplicas] [] (NO_REPLICATION)
+        [Validator::ThrottledReplicas] []
         "The replicas with throttled replication on the leader side, as `partition:broker` pairs or `*`.";
     local_retention_bytes: i64 = "local.retention.bytes" Long "-2"
         [Validator::AtLeast(-2)] ["log.local.retention.bytes" Same] (NO_TIERED_STORAGE)
-        "The local size limit of a partition with tiered storage; -2 stands for `retention.bytes`.";
+        "The local size limit of a partition with tiered storage; -2 means `retention.bytes`.";
     local_retention_ms: i64 = "local.retention.ms" Long "-2"
         [Validator::AtLeast(-2)] ["log.local.retention.ms" Same] (NO_TIERED_STORAGE)
-        "The local retention time with tiered storage; -2 stands for `retention.ms`.";
+        "The local retention time with tiered storage; -2 means `retention.ms`.";
     max_compaction_lag_ms: i64 = "max.compaction.lag.ms" Long "9223372036854775807"
         [Validator::AtLeast(1)] ["log.cleaner.max.compaction.lag.ms" Same]
         "The maximum time before a record becomes eligible for compaction.";
     max_message_bytes: i32 = "max.message.bytes" Int "1048588"
         [Validator::AtLeast(0)] ["message.max.bytes" Same]
-        "The maximum size of a record batch after compression.";
+        "The maximum size of a record batch after compression. Values above 100 MiB count as 100 MiB.";
     message_timestamp_after_max_ms: i64 = "message.timestamp.after.max.ms" Long "3600000"
         [Validator::AtLeast(0)] ["log.message.timestamp.after.max.ms" Same]
         "How far the timestamp of a record can be ahead of the broker's clock. Not used with `LogAppendTime`.";
@@ -324,8 +324,8 @@ topic_settings! {
         [Validator::AtLeast(0)] ["log.cleaner.min.compaction.lag.ms" Same]
         "The minimum time before a record can be compacted.";
     min_insync_replicas: i32 = "min.insync.replicas" Int "1"
-        [Validator::AtLeast(1)] ["min.insync.replicas" Same] (NO_REPLICATION)
-        "The number of in-sync replicas that a write with `acks=all` needs.";
+        [Validator::AtLeast(1)] ["min.insync.replicas" Same]
+        "The number of in-sync replicas that a write with `acks=all` needs, or all replicas if the partition has fewer.";
     preallocate: bool = "preallocate" Boolean "false"
         [Validator::Any] ["log.preallocate" Same] (ALLOCATED_IN_STEPS)
         "Whether new segment files are allocated at their full size.";
@@ -358,7 +358,7 @@ topic_settings! {
         [Validator::AtLeast(1)] ["log.roll.ms" Same, "log.roll.hours" Hours]
         "The age at which a segment is closed even if it is not full.";
     unclean_leader_election_enable: bool = "unclean.leader.election.enable" Boolean "false"
-        [Validator::Any] ["unclean.leader.election.enable" Same] (NO_REPLICATION)
+        [Validator::Any] ["unclean.leader.election.enable" Same] (CONTROLLERS)
         "Whether an out-of-sync replica can become the leader if no in-sync replica is left.";
 }
 

@@ -157,14 +157,14 @@ mod throttles;
 mod transactions;
 
 const ACL: &str = "authorization is not implemented yet";
-const SINGLE_BROKER: &str = "there are no other brokers";
+const SINGLE_BROKER: &str = "a single node has no other brokers";
 const CONTROLLERS: &str = "only the controllers of a cluster use it";
 const SOCKETS: &str = "the operating system sizes these buffers";
 const SETUP: &str = "all attempts have the same timeout";
 const FETCHERS: &str = "each shard replicates with one connection to each other broker";
 const REPLICATION_QUOTAS: &str = "the size of each transfer decides when the next one may begin";
 const CLASSES: &str = "millrace cannot load Java classes";
-const CORDONED: &str = "there is no other broker for new partitions";
+const CORDONED: &str = "a single node has no other broker for new partitions";
 const CLEANER_THREADS: &str = "each shard cleans one log at a time";
 const CLEANER_BUFFERS: &str = "the log cleaner reads and writes in large blocks of a fixed size";
 const FLUSH: &str = "records are flushed before they are acknowledged, see `millrace.durability`";

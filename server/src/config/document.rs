@@ -1,5 +1,6 @@
 //! Generates `docs/CONFIGURATION.md` and the output of `--print-config` from the definitions.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use millrace_engine::topic_config;
@@ -31,13 +32,14 @@ millrace server.properties --override num.partitions=3 --override log.dirs=/data
 - If a time can be set in several units, the smallest unit takes precedence.
 - **Invalid values prevent the start.** The error message lists all of them, with the valid values.
 - **Unknown settings cause a warning**, which suggests the most similar name.
-- **Unsupported Kafka settings cause a warning**, unless they have their default value.
+- **Settings of missing features cause a warning or prevent the start**, unless they have their default value. They are
+  [listed at the end](#settings-without-effect).
 - Settings of a single listener (`listener.name.<listener>.<setting>`) are not implemented yet.
 
 ## Changing settings at run time
 
-Settings that Kafka can change while it runs can be changed here too, for one broker or for all (in a cluster of one, both mean
-the same). Changes take effect at once, survive restarts, and take precedence over `server.properties`:
+Settings that Kafka can change while it runs can be changed here too, for one broker or for all.
+Changes take effect at once, survive restarts, and take precedence over `server.properties`:
 
 ```sh
 kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --entity-name 1 --add-config log.retention.ms=3600000
@@ -61,7 +63,7 @@ The broker does not start with an `SSL`, `SASL_PLAINTEXT` or `SASL_SSL` listener
 By default the controller is embedded in the broker, so the listeners in `controller.listener.names` are accepted but not opened.
 With `process.roles=broker`, the broker joins the cluster of the Apache Kafka controllers in `controller.quorum.bootstrap.servers` or
 `controller.quorum.voters`. Each node of a cluster needs its own `node.id`. Brokers connect to each other on the listener
-`inter.broker.listener.name`.
+`inter.broker.listener.name`. [CLUSTER.md](CLUSTER.md) has complete examples.
 
 ## Differences from Kafka
 
@@ -69,24 +71,23 @@ With `process.roles=broker`, the broker joins the cluster of the Apache Kafka co
 |--|--|--|--|
 ";
 
-const STATUS_LEGEND: &str = "
-The status of a setting is one of the following:
+const BROKER_INTRODUCTION: &str = "
+## Broker settings
 
-- **yes**: the setting is supported.
-- **in a cluster**: the setting is supported if `process.roles=broker`. A single node accepts it, but has nothing that it could change.
-- **no effect**: the setting is accepted, but there is nothing that it could change.
-- **missing**: the feature is not implemented. Values other than the default cause a warning.
-- **rejected**: the feature is not implemented, and values other than the default prevent the start.
+The tables have the settings that take effect. A single node accepts those marked *in a cluster*, but has nothing that they could change.
+";
+
+const WITHOUT_EFFECT_INTRODUCTION: &str = "
+## Settings without effect
+
+These settings of Kafka are validated, but change nothing in this broker. Most tune a feature that is not implemented, or a mechanism
+that millrace does not need. `millrace --print-config` shows the defaults of the broker settings.
 ";
 
 /// The content of `docs/CONFIGURATION.md`.
 #[must_use]
 pub fn markdown() -> String {
     let mut text = INTRODUCTION.to_owned();
-    let mut line = |content: &str| {
-        text.push_str(content);
-        text.push('\n');
-    };
     for difference in DIFFERENCES {
         let ours = definitions::find(difference.name).and_then(|definition| definition.default);
         let (ours, kafkas) = match difference.kafka_default {
@@ -94,59 +95,102 @@ pub fn markdown() -> String {
             Some(None) => (code(ours), "required".to_owned()),
             Some(default) => (code(ours), code(default)),
         };
-        line(&format!("| `{}` | {ours} | {kafkas} | {} |", difference.name, difference.why));
-    }
-    line("\n## Topic settings\n");
-    line("Topics can override these defaults of the broker.\n");
-    line("| setting | type | default | valid values | broker setting | description |");
-    line("|--|--|--|--|--|--|");
-    for def in topic_config::DEFINITIONS.iter().filter(|def| !def.internal) {
-        let synonyms: Vec<String> = def.synonyms.iter().map(|(n, _)| format!("`{n}`")).collect();
-        let note = def.no_effect.map(|why| format!(" *No effect: {why}.*")).unwrap_or_default();
-        line(&format!(
-            "| `{}` | {} | {} | {} | {} | {}{note} |",
-            def.name,
-            def.config_type,
-            code(def.default),
-            allowed(def.validator),
-            synonyms.join(", "),
-            def.doc,
+        text.push_str(&format!(
+            "| `{}` | {ours} | {kafkas} | {} |\n",
+            difference.name, difference.why
         ));
     }
-    line("\n## Broker settings");
-    line(STATUS_LEGEND.trim_end());
-    for (title, rows) in SECTIONS {
-        line(&format!("\n### {title}\n"));
-        line("| setting | type | default | valid values | change | status | description |");
-        line("|--|--|--|--|--|--|--|");
-        for definition in rows.iter().filter(|definition| !definition.internal) {
-            line(&broker_row(definition));
+    text + &topic_settings() + &broker_settings() + &settings_without_effect()
+}
+
+fn topic_settings() -> String {
+    let mut text = "\n## Topic settings\n\nTopics can override these defaults of the broker.\n\n\
+        | setting | type | default | valid values | broker setting | description |\n|--|--|--|--|--|--|\n"
+        .to_owned();
+    for def in topic_config::DEFINITIONS.iter().filter(|def| !def.internal) {
+        if def.no_effect.is_none() {
+            text.push_str(&format!(
+                "| `{}` | {} | {} | {} | {} | {} |\n",
+                def.name,
+                def.config_type,
+                code(def.default),
+                allowed(def.validator),
+                names(def.synonyms.iter().map(|(name, _)| *name)),
+                def.doc,
+            ));
         }
     }
     text
 }
 
-fn broker_row(definition: &Definition) -> String {
-    let (status, why) = match definition.status {
-        Status::Supported => ("yes", None),
-        Status::Cluster(why) => ("in a cluster", Some(why)),
-        Status::Ignored(why) => ("no effect", Some(why)),
-        Status::Unsupported(why) => ("missing", Some(why)),
-        Status::Refused(why) => ("rejected", Some(why)),
+fn broker_settings() -> String {
+    let mut text = BROKER_INTRODUCTION.to_owned();
+    for (title, definitions) in SECTIONS {
+        let rows: String = definitions.iter().filter_map(broker_row).collect();
+        if !rows.is_empty() {
+            text.push_str(&format!(
+                "\n### {title}\n\n| setting | type | default | valid values | change | description |\n|--|--|--|--|--|--|\n{rows}"
+            ));
+        }
+    }
+    text
+}
+
+/// The row of a setting, if it is public and takes effect.
+fn broker_row(definition: &Definition) -> Option<String> {
+    let scope = match definition.status {
+        Status::Supported if !definition.internal => "",
+        Status::Cluster(_) => "*In a cluster.* ",
+        _ => return None,
     };
-    let note = why.map(|why| format!(" *{}.*", capitalized(why))).unwrap_or_default();
     let change = match dynamic::update_mode(definition.name) {
         UpdateMode::ReadOnly => "restart".to_owned(),
         mode => mode.to_string(),
     };
-    format!(
-        "| `{}` | {} | {} | {} | {change} | {status} | {}{note} |",
+    Some(format!(
+        "| `{}` | {} | {} | {} | {change} | {scope}{} |\n",
         definition.name,
         definition.config_type,
         code(definition.default),
         allowed(definition.validator),
         definition.doc,
-    )
+    ))
+}
+
+/// Lists only the names, because these settings outnumber the others.
+fn settings_without_effect() -> String {
+    let (mut refused, mut unsupported, mut ignored) = (Vec::new(), Vec::new(), Vec::new());
+    for definition in definitions::all().filter(|definition| !definition.internal) {
+        match definition.status {
+            Status::Supported | Status::Cluster(_) => {}
+            Status::Refused(why) => refused.push((why, definition.name)),
+            Status::Unsupported(why) => unsupported.push((why, definition.name)),
+            Status::Ignored(why) => ignored.push((why, definition.name)),
+        }
+    }
+    let of_topics = topic_config::DEFINITIONS.iter().filter(|def| !def.internal);
+    let of_topics = of_topics.filter_map(|def| Some((def.no_effect?, def.name))).collect();
+    let mut text = WITHOUT_EFFECT_INTRODUCTION.to_owned();
+    for (consequence, settings) in [
+        ("**Refused.** A value other than the default prevents the start.", refused),
+        ("**Warning.** A value other than the default causes a warning.", unsupported),
+        ("**Accepted** with any valid value.", ignored),
+        ("**Topic settings** are accepted too, except `remote.storage.enable=true`.", of_topics),
+    ] {
+        let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (why, name) in settings {
+            by_reason.entry(why).or_default().push(name);
+        }
+        text.push_str(&format!("\n{consequence}\n\n| reason | settings |\n|--|--|\n"));
+        for (why, settings) in by_reason {
+            text.push_str(&format!("| {why} | {} |\n", names(settings)));
+        }
+    }
+    text
+}
+
+fn names<'a>(settings: impl IntoIterator<Item = &'a str>) -> String {
+    settings.into_iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
 fn code(value: Option<&str>) -> String {
@@ -159,11 +203,6 @@ fn code(value: Option<&str>) -> String {
 
 fn allowed(validator: Validator) -> String {
     validator.to_string().replace('|', "\\|")
-}
-
-fn capitalized(text: &str) -> String {
-    let mut chars = text.chars();
-    chars.next().map_or_else(String::new, |first| first.to_uppercase().chain(chars).collect())
 }
 
 /// All settings with their effective values in the format of `server.properties`, without secrets.

@@ -78,7 +78,7 @@ kafka_apis! {
     34 AlterReplicaLogDirs 1 2 "";
     35 DescribeLogDirs 1 5 "";
     36 SaslAuthenticate 0 2 SASL;
-    37 CreatePartitions 0 3 "";
+    37 CreatePartitions 0 3 "not for `__consumer_offsets` in a cluster";
     38 CreateDelegationToken 1 3 NO_TOKENS;
     39 RenewDelegationToken 1 2 NO_TOKENS;
     40 ExpireDelegationToken 1 2 NO_TOKENS;
@@ -170,6 +170,13 @@ const BEHAVIOUR: &str = "
 - **Brokers of a cluster** differ in a few more ways, which [CLUSTER.md](CLUSTER.md) lists.
 - **Batches that no consumer could read are rejected.** Kafka stores compressed batches whose records have wrong lengths. Where
   Kafka answers an invalid batch with `UNKNOWN_SERVER_ERROR`, the error code and the message say what is wrong.
+- **A batch has at most 100 MiB**, whatever `max.message.bytes` says, and at most 128 MiB after decompression. Larger ones are
+  rejected. Followers do not copy a batch of more than 100 MiB from a Kafka leader, and a partition that contains one may not open:
+  leave it on Kafka until the batch is deleted.
+- **Groups stay in their partitions when `__consumer_offsets` grows**, so the new partitions stay unused. A Kafka broker that restarts
+  spreads groups over all partitions, and loses their offsets. In a cluster, millrace therefore rejects requests to add partitions to it.
+- **Idempotent producers can repeat any of their last five batches**, also after a restart of the broker. After a restart, Kafka may
+  remember only the last one, and answer `OUT_OF_ORDER_SEQUENCE_NUMBER` to the others.
 - **Committed offsets are deleted with their topic**, as in Kafka 4.x.
 - **Idempotent producers are forgotten when they are idle**: when neither their newest timestamp nor their last write is younger
   than `producer.id.expiration.ms`. Kafka looks only at timestamps, and so forgets producers that copy old records.
@@ -192,7 +199,7 @@ const RESPONSES: &str = "
 
 A check sends requests of every API to clusters of Kafka and of millrace in several states, and compares whole responses
 ([how](../tools/interop/README.md)). It accepts exactly the differences in this table. The requests have the names that the check gives them, and
-`*` stands for any text. Records are compared up to the end of their leader epoch, because a read from disk ends there.
+`*` matches any text. Records are compared up to the end of their leader epoch, because a read from disk ends there.
 
 | APIs | requests | fields | difference and reason |
 |--|--|--|--|

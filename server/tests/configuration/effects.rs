@@ -268,8 +268,25 @@ const CLUSTER: &[(&[&str], &[Test])] = &[
     ),
 ];
 
-/// Topic settings, in alphabetical order.
+/// Topic settings.
 const TOPIC: &[(&[&str], &[Test])] = &[
+    (
+        &["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"],
+        &[
+            (
+                "server/src/cluster/throttle.rs",
+                "throttles_hold_back_named_replicas_that_are_not_in_sync",
+            ),
+            ("tools/interop/checks/cluster_tools.py", "move_throttled"),
+        ],
+    ),
+    (
+        &["min.insync.replicas"],
+        &[(
+            "engine/tests/shard/in_sync.rs",
+            "lower_minimum_of_in_sync_replicas_completes_waiting_appends",
+        )],
+    ),
     (
         &["cleanup.policy", "min.cleanable.dirty.ratio"],
         &[(LOG_CLEANER, "compacted_topics_are_cleaned_as_configured")],

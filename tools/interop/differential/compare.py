@@ -30,7 +30,7 @@ class Difference(NamedTuple):
 
 
 class Accepted(NamedTuple):
-    """A row of the manual's table. Each column has alternative patterns, in which `*` stands for any text."""
+    """A row of the manual's table. Each column has alternative patterns, in which `*` matches any text."""
 
     apis: tuple[str, ...]
     cases: tuple[str, ...]

@@ -36,7 +36,7 @@ pub enum Handling {
     Reported(&'static str),
 }
 
-/// Names with the same handling. A `*` stands for any text.
+/// Names with the same handling. A `*` matches any text.
 pub type Row = (&'static [&'static str], Handling);
 
 /// The name of the row for whatever no other row of its kind names.

@@ -20,7 +20,7 @@ use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::write_producer_snapshot;
 use crate::types::{Offset, TopicId};
 
-/// Who has maintained the transaction indexes of a log.
+/// The program that last wrote the transaction indexes of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IndexOrigin {
     /// This broker, according to `partition.metadata`.
@@ -89,7 +89,7 @@ impl<E: Env> Storage<E> {
         write_metadata(self, dir, metadata).await
     }
 
-    /// Determines who has maintained the indexes of a log with this metadata.
+    /// Determines the origin of the indexes of a log with this metadata.
     pub(crate) fn index_origin(
         &self,
         metadata: &PartitionMetadata,

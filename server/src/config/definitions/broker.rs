@@ -20,7 +20,7 @@ definitions! {
     "delete.topic.enable" Boolean "true" [Any] High supported
         "Whether clients may delete topics.";
     "message.max.bytes" Int "1048588" [AtLeast(0)] High supported
-        "Maximum size of a record batch after compression. Topics can override it with `max.message.bytes`.";
+        "Maximum size of a record batch after compression. Values above 100 MiB count as 100 MiB. Topics can override it with `max.message.bytes`.";
     "min.insync.replicas" Int "1" [AtLeast(1)] High cluster SINGLE_BROKER
         "Minimum number of in-sync replicas for a write with `acks=all`. Topics can override it.";
     "compression.type" String "producer" [OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])] High supported

@@ -26,7 +26,7 @@ definitions! {
     "offsets.topic.num.partitions" Int "50" [AtLeast(1)] High supported
         "Number of partitions of `__consumer_offsets`. It applies when the topic is created. Partitions that are added later stay unused.";
     "offsets.topic.replication.factor" Short "3" [AtLeast(1)] High cluster SINGLE_BROKER
-        "Replication factor of `__consumer_offsets`. If there are fewer brokers, the topic is created with as many replicas as there are brokers.";
+        "Replication factor of `__consumer_offsets`. A cluster creates the topic only when it has that many brokers, and groups do not work before.";
     "offsets.topic.segment.bytes" Int "104857600" [AtLeast(1)] High supported
         "Segment size of `__consumer_offsets`.";
     "group.coordinator.append.linger.ms" Int "-1" [AtLeast(-1)] Medium ignored GROUP_COMMIT

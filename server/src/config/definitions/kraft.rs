@@ -34,7 +34,7 @@ definitions! {
     "broker.heartbeat.interval.ms" Int "2000" [Any] Medium cluster QUORUM
         "Interval between a broker's heartbeats to the controller.";
     "broker.session.timeout.ms" Int "9000" [Any] Medium cluster QUORUM
-        "How long the controller waits for heartbeats before it fences a broker.";
+        "How long the controllers wait for heartbeats before they fence a broker. They use their own value; give the broker the same one.";
     "initial.broker.registration.timeout.ms" Int "60000" [Any] Medium cluster QUORUM
         "How long a broker tries to register with the controller at start-up.";
     "server.max.startup.time.ms" Long "9223372036854775807" [AtLeast(0)] Medium ignored TESTS internal

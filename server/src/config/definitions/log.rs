@@ -34,7 +34,7 @@ definitions! {
     "log.roll.jitter.hours" Int "0" [AtLeast(0)] High supported
         "Maximum random jitter subtracted from the roll time, in hours, if `log.roll.jitter.ms` is not set.";
     "log.index.interval.bytes" Int "4096" [AtLeast(0)] Medium supported
-        "Maximum number of bytes between two entries of the offset index.";
+        "Size of the batches between two entries of the offset index. Values below 32 KiB count as 32 KiB.";
     "log.index.size.max.bytes" Int "10485760" [AtLeast(4)] Medium supported
         "Maximum size of an offset index.";
     "log.preallocate" Boolean "false" [Any] Medium ignored PREALLOCATION

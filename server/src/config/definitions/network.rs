@@ -20,7 +20,7 @@ definitions! {
     "socket.receive.buffer.bytes" Int "102400" [Any] High supported
         "Size of the socket receive buffer (SO_RCVBUF). -1 uses the operating system's default.";
     "socket.listen.backlog.size" Int "50" [AtLeast(1)] Medium supported
-        "Maximum number of connections that wait to be accepted.";
+        "Maximum number of connections that wait to be accepted. Unless this is set, the broker allows 4,096.";
     "socket.connection.setup.timeout.ms" Long "10000" [Any] Medium cluster SINGLE_BROKER
         "Timeout for connecting to another broker or a controller. Unless this is set, a broker tries the next controller after 2 seconds.";
     "socket.connection.setup.timeout.max.ms" Long "30000" [Any] Medium ignored SETUP

@@ -21,3 +21,4 @@ pub mod protocol;
 mod repeated_warnings;
 mod stages;
 mod supervisor;
+pub mod user_file;

@@ -15,10 +15,13 @@ use broker::{Broker, pause};
 use bytes::Bytes;
 use millrace::deprecated::{self, Place};
 use millrace::limits::{ADMIN_CONNECTIONS_MAX, ADMIN_HEADER_BYTES_MAX, SLOW_REQUESTS_PER_SECOND};
+use millrace::protocol::frame::request_frame;
 use millrace::protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsRequestTopic};
 use millrace::protocol::messages::fetch::{
     FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponse,
 };
+use millrace::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use millrace::protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use millrace::protocol::messages::produce::{
     ProduceRequest, ProduceRequestPartition, ProduceRequestTopic,
 };
@@ -436,4 +439,45 @@ fn port_is_opened_as_configured_or_the_start_fails() {
     let broker = Broker::start("admin-none", &["millrace.admin.listener="]);
     pause(50);
     assert!(!broker.log().contains("admin port"), "{}", broker.log());
+}
+
+#[test]
+fn names_from_clients_stay_text_in_the_log_and_on_the_admin_port() {
+    const NAME: &str = "a\nforged\r\x1b[2J\u{9b}\u{202e}";
+    let unknown_setting = format!("{NAME}=1");
+    let settings =
+        ["offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0", &unknown_setting];
+    let broker = Broker::start("admin-names", &settings);
+    let address = address(&broker);
+    create(&broker, 1);
+    let mut client = broker.connect();
+    client.send_bytes(&request_frame(&produce(-1, 1, 10), 9, 0, Some(NAME)).unwrap().into_bytes());
+    client.receive_frame().unwrap();
+    for group in [NAME, "\x1b", r"\u{1b}"] {
+        let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
+        let join = JoinGroupRequest {
+            group_id: group.into(),
+            session_timeout_ms: 60_000,
+            rebalance_timeout_ms: 60_000,
+            protocol_type: NAME.into(),
+            protocols: vec![JoinGroupRequestProtocol { name: NAME.into(), ..Default::default() }],
+            ..JoinGroupRequest::default()
+        };
+        let has_joined = (0..3000).any(|_| {
+            pause(10);
+            client.call(&find, 2).error_code == 0 && client.call(&join, 3).error_code == 0
+        });
+        assert!(has_joined, "{}", broker.log());
+    }
+    broker.wait_for_log(r"a\nforged\r");
+    let metrics = get(&address, "/metrics").body;
+    for label in [r"\\u{1b}", r"\\u{5c}u{1b}"] {
+        let name = format!("kafka_consumergroup_members{{consumergroup=\"{label}\"}}");
+        assert_eq!(sample(&metrics, &name), 1.0);
+    }
+    for text in [broker.log(), metrics, get(&address, "/v1/stages").body] {
+        assert!(text.contains(r"a\nforged"), "{text}");
+        assert!(!text.contains(['\r', '\x1b', '\u{9b}', '\u{202e}']), "{text:?}");
+        assert!(!text.contains("\nforged"), "{text}");
+    }
 }

@@ -4,6 +4,8 @@
 mod cluster;
 #[path = "configuration/effects.rs"]
 mod effects;
+#[path = "configuration/files.rs"]
+mod files;
 #[path = "configuration/topic_defaults.rs"]
 mod topic_defaults;
 
@@ -193,7 +195,10 @@ const REFUSED: &[(&str, &str)] = &[
         "compression.type=ZSTD: it must be one of uncompressed, zstd, lz4, snappy, gzip, producer",
     ),
     ("auto.create.topics.enable=1", "auto.create.topics.enable=1: it must be true or false"),
-    ("millrace.durability=never", "millrace.durability=never: it must be one of fsync, written"),
+    (
+        "millrace.durability=never",
+        "millrace.durability=never: it must be one of fsync, written (case-insensitive)",
+    ),
     (
         "process.roles=broker\nnode.id=4",
         "process.roles=broker: a broker needs the addresses of its controllers: set controller.quorum.bootstrap.servers, or set process.roles=broker,controller for a single node",

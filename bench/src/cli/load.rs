@@ -144,13 +144,14 @@ pub struct LoadArgs {
     /// Seed for the sizes, keys and payloads.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Read flags from a TOML file (with the names of these flags), or from a workload of the OpenMessaging Benchmark
+    /// Read flags from a TOML file (with the names of these flags) or a scenario file, or from a workload of the OpenMessaging Benchmark
     /// (.yaml). Flags on the command line take precedence.
     #[arg(long, value_name = "FILE")]
     pub workload: Option<PathBuf>,
 }
 
 fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
+    let text = text.to_ascii_lowercase();
     match text.split_once(':') {
         None if text == "latest" => Ok(ReadFrom::Latest),
         None if text == "earliest" => Ok(ReadFrom::Earliest),

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use millrace::config::user_file::{self, FileFormat};
 use millrace::deprecated::json::{self, Document};
+use millrace::user_file::{self, FileFormat};
 
 use crate::compare::comparison::Comparison;
 use crate::report::html::{NamedRun, Page};

@@ -3,9 +3,9 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use millrace::config::user_file::{self, FileFormat};
 use millrace::deprecated::table::BENCH;
 use millrace::deprecated::{self, Place, command_line};
+use millrace::user_file::{self, FileFormat};
 
 use super::openmessaging;
 use crate::terminal;
@@ -44,7 +44,10 @@ pub fn read(
         terminal::print_error(&format!("warning: {} contains no settings", path.display()));
     }
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    // A workload that is copied from a README or a chat may still have its code fence.
     let visible = user_file::visible_text(&text);
+    let lines = visible.lines().map(|line| if line.starts_with("```") { "" } else { line });
+    let visible = lines.collect::<Vec<_>>().join("\n");
     let from_yaml = || {
         let command = SCENARIO_COMMANDS[0].to_owned();
         openmessaging::to_flags(&visible).map(|flags| Invocation { command, flags })
@@ -281,6 +284,7 @@ mod tests {
             (&b"# Gr\xf6\xdfe\rrate = 5\r"[..], "--rate=5"),
             (b"Record_Size\xc2\xa0= 1e3", "--record-size=1000"),
             (b"topic = 'a\xc2\xa0b'", "--topic=a\u{a0}b"),
+            (b"```toml\nrate = 5\n```\n", "--rate=5"),
             (b"compression = 'LZ4'", "--compression=lz4"),
             (b"idempotent = 'True'\nreconnect = 'no'", "--idempotent"),
             (b"[topic_config]\nretention.bytes = 1", "--topic-config=retention.bytes=1"),

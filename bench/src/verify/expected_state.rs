@@ -6,8 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use millrace::config::user_file::{self, FileFormat};
 use millrace::deprecated::json::{self, Document};
+use millrace::user_file::{self, FileFormat};
 use serde::{Deserialize, Serialize};
 
 use super::ranges::RangeSet;

@@ -6,6 +6,7 @@
 mod broker;
 mod command_line;
 mod compare;
+mod files;
 mod interrupt;
 mod output;
 mod report;

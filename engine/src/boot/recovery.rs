@@ -273,8 +273,7 @@ async fn read_log_dir<E: Env>(
         let path = dir.join(META_PROPERTIES);
         let malformed = |reason: String| BootError::Malformed { path: path.clone(), reason };
         let bytes = read_small(env, &path).await?;
-        let text = String::from_utf8(bytes).map_err(|error| malformed(error.to_string()))?;
-        let parsed = MetaProperties::from_text(&text);
+        let parsed = MetaProperties::from_bytes(&bytes);
         meta = Some(parsed.map_err(|error| malformed(error.to_string()))?);
     }
     let known = meta.as_ref().and_then(|meta| meta.directory_id);

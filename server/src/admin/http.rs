@@ -16,6 +16,7 @@ use futures_lite::future;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use millrace_engine::text::escape::escape_utf16;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
@@ -224,8 +225,11 @@ async fn stages(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
         Err(refusal) => return refusal,
     };
     let answer = StagesResponse::new(broker.config.node_id, &serving.cluster_id, reports);
-    match serde_json::to_vec(&WithDeprecated(Document::Stages, &answer)) {
-        Ok(bytes) => ([(header::CONTENT_TYPE, JSON)], bytes).into_response(),
+    match serde_json::to_string(&WithDeprecated(Document::Stages, &answer)) {
+        // JSON requires escapes only for characters below U+0020.
+        Ok(json) => {
+            ([(header::CONTENT_TYPE, JSON)], escape_utf16(&json).into_owned()).into_response()
+        }
         Err(error) => plain_text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }

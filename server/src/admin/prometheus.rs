@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Display};
 
+use millrace_engine::text::escape::is_unprintable;
+
 /// The text of a response, built family by family.
 #[derive(Debug, Default)]
 pub(super) struct Exposition(String);
@@ -85,16 +87,20 @@ impl MetricFamily<'_> {
     }
 }
 
-/// Escapes the characters that end a label.
+/// Escapes the characters that end a label. The format has no notation for other unprintable characters, so the label's value
+/// has them as `\u{1b}`.
 struct Escaped<'t>(&'t mut String);
 
 impl fmt::Write for Escaped<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        for c in text.chars() {
+        for (at, c) in text.char_indices() {
             match c {
+                // Prometheus rejects duplicate series, so a name that looks like an escaped one needs a label of its own.
+                '\\' if text[at..].starts_with(r"\u{") => self.0.push_str(r"\\u{5c}"),
                 '\\' => self.0.push_str(r"\\"),
                 '"' => self.0.push_str("\\\""),
                 '\n' => self.0.push_str(r"\n"),
+                _ if is_unprintable(c) => write!(self.0, "\\{}", c.escape_unicode())?,
                 _ => self.0.push(c),
             }
         }

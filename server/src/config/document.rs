@@ -9,6 +9,7 @@ use millrace_engine::topic_config::value::{ConfigType, Validator};
 use super::BrokerConfig;
 use super::definitions::{self, DIFFERENCES, Definition, SECTIONS, Status};
 use super::dynamic::{self, UpdateMode};
+use super::properties::escape_value;
 
 const INTRODUCTION: &str = "\
 # Configuration
@@ -28,7 +29,14 @@ millrace server.properties --override num.partitions=3 --override log.dirs=/data
   working directory. `group.initial.rebalance.delay.ms` is then 0, so that the first consumer of a group starts at once, as with
   Kafka's configuration files for development.
 - `--override` takes precedence over the file. If a setting occurs several times, the last value is used.
-- The file has Java's `.properties` format. It is read as UTF-8, or as ISO 8859-1 if it is not valid UTF-8.
+- The file has Java's `.properties` format. Quotation marks and a `#` after a value are part of the value, and cause a warning.
+- It may be UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and have any line ends. Other text is read as ISO 8859-1, as
+  Kafka reads it. Binary files and files above 1 MiB are refused.
+- No-break spaces count as spaces, and invisible characters are ignored. In paths and `broker.rack` both are kept, with a warning.
+- Names are case-sensitive. Booleans, listener names, the protocols in `listener.security.protocol.map` and the choices of
+  `millrace.*` settings may have any letter case.
+- **A file with only unknown settings prevents the start**, unless `--override` sets the log directories. In that case, and for an
+  empty file, the broker starts with a warning.
 - If a time can be set in several units, the smallest unit takes precedence.
 - **Invalid values prevent the start.** The error message lists all of them, with the valid values.
 - **Unknown settings cause a warning**, which suggests the most similar name.
@@ -217,7 +225,7 @@ pub fn properties(config: &BrokerConfig) -> String {
             {
                 (ConfigType::Password, _) => Ok(()),
                 (_, Some(value)) => {
-                    writeln!(text, "{mark}{}={}", definition.name, value.replace('\\', "\\\\"))
+                    writeln!(text, "{mark}{}={}", definition.name, escape_value(&value))
                 }
                 (_, None) => writeln!(text, "#{}=", definition.name),
             };

@@ -6,8 +6,8 @@ use millrace_engine::text::escape::is_unprintable;
 
 use super::properties::{self, PropertiesError, Property};
 use super::settings::Settings;
-use super::user_file::visible_text;
 use super::{Notice, Problem, definitions};
+use crate::user_file::visible_text;
 
 /// Settings whose values may contain any character. Without an invisible one, a path would name another directory.
 const VERBATIM_SETTINGS: [&str; 5] =

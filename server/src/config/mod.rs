@@ -18,12 +18,11 @@ pub mod listeners;
 pub mod log_cleaner;
 pub mod settings;
 mod suggest;
-pub mod user_file;
 
 pub use broker_config::BrokerConfig;
 pub use millrace_engine::text::properties;
 
-use self::user_file::FileFormat;
+use crate::user_file::{self, FileFormat};
 
 /// The severity of a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -112,9 +112,9 @@ fn check_files(dir: &LogDirectory, report: &mut Report<'_>) -> io::Result<()> {
             report.problem(name, &error.to_string())?;
         }
     }
-    match fs::read_to_string(dir.path.join(META_PROPERTIES)) {
-        Ok(text) => {
-            if let Err(error) = MetaProperties::from_text(&text) {
+    match fs::read(dir.path.join(META_PROPERTIES)) {
+        Ok(bytes) => {
+            if let Err(error) = MetaProperties::from_bytes(&bytes) {
                 report.problem(META_PROPERTIES, &error.to_string())?;
             }
         }
@@ -151,9 +151,9 @@ fn check_missing_partitions(
     image: &MetadataImage,
     report: &mut Report<'_>,
 ) -> io::Result<()> {
-    let text = fs::read_to_string(dir.path.join(META_PROPERTIES)).unwrap_or_default();
+    let bytes = fs::read(dir.path.join(META_PROPERTIES)).unwrap_or_default();
     let own =
-        MetaProperties::from_text(&text).ok().and_then(|m| Some((m.node_id?, m.directory_id?)));
+        MetaProperties::from_bytes(&bytes).ok().and_then(|m| Some((m.node_id?, m.directory_id?)));
     for topic in image.topics.iter() {
         for index in 0.. {
             if topic.partition(index).is_none() {

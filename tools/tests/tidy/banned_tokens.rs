@@ -20,6 +20,8 @@ const LOCK: (&str, &str) =
     ("engine/src/boot/lock.rs", "runs before the shards start, with blocking I/O");
 const CONFIG: (&str, &str) =
     ("server/src/config/", "the configuration is read before the shards start");
+const USER_FILE: (&str, &str) =
+    ("server/src/user_file.rs", "reads the configuration before the shards start");
 const LAUNCH: (&str, &str) = (
     "server/src/launch/",
     "reads the allowed cores and waits for addresses before the shards start",
@@ -109,7 +111,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["std", "::", "fs"],
         scope: BROKER,
-        except: &[IO, LOCK, STOP, CONFIG, LAUNCH, PROCESS],
+        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS],
         instead: FILES,
     },
 ];

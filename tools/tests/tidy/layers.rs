@@ -25,12 +25,13 @@ pub const ENGINE: &[Layer] = &[
     layer("typed_call", &[], &[]),
     layer("types", &[], &[]),
     layer("limits", &[], &[]),
+    layer("text", &[], &[]),
     layer("memory", &["limits"], &[]),
     layer("codec", &["types"], &[]),
     layer("record", &["types"], &[]),
     layer("topic_config", &["record"], &[]),
     layer("coordinator", &["limits", "record", "types"], &[]),
-    layer("log", &["limits", "memory", "record", "types"], &[]),
+    layer("log", &["limits", "memory", "record", "text", "types"], &[]),
     layer("wal", &["limits", "memory", "record", "types"], &[]),
     layer("compaction", &["limits", "log", "record", "types"], &[]),
     // Coordinators know no partitions, logs or shards. Their records are batches of the metadata
@@ -158,6 +159,7 @@ pub const ENGINE: &[Layer] = &[
 /// and `job`.
 pub const PURE: &[&str] = &[
     "typed_call",
+    "text",
     "types",
     "limits",
     "memory",
@@ -181,12 +183,13 @@ pub const SERVER: &[Layer] = &[
     layer("memory_budget", &["limits"], &[]),
     layer("repeated_warnings", &["limits"], &[]),
     layer("event", &[], &[]),
+    layer("user_file", &[], &["text"]),
     layer("protocol", &[], &["codec", "types"]),
     layer("deprecated", &[], &[]),
     layer(
         "config",
-        &["deprecated", "limits"],
-        &["boot", "group", "limits", "metadata", "topic_config", "types"],
+        &["deprecated", "limits", "user_file"],
+        &["boot", "group", "limits", "metadata", "text", "topic_config", "types"],
     ),
     // Speaks Kafka's protocol to other nodes.
     layer(
@@ -257,7 +260,7 @@ pub const SERVER: &[Layer] = &[
             "repeated_warnings",
             "stages",
         ],
-        &["boot", "group", "io", "shard", "types"],
+        &["boot", "group", "io", "shard", "text", "types"],
     ),
     // Generates documents from tables in the code.
     layer(
@@ -296,6 +299,7 @@ pub const SERVER: &[Layer] = &[
             "io",
             "limits",
             "metadata",
+            "text",
             "topic_config",
             "types",
         ],
@@ -318,8 +322,8 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
     // the broker.
     DependentCrate {
         crate_dir: "bench",
-        engine: &["codec", "record", "types"],
-        server: &["deprecated", "protocol"],
+        engine: &["codec", "record", "text", "types"],
+        server: &["deprecated", "protocol", "user_file"],
     },
     // The tools read the broker's files and simulate a whole broker.
     DependentCrate {
@@ -342,6 +346,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "fault_injection",
             "record",
             "shard",
+            "text",
             "topic_config",
             "typed_call",
             "types",

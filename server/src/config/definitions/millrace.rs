@@ -11,17 +11,17 @@ definitions! {
         "Memory for all shards together: recent records, index caches, requests in flight and responses that are being sent.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported
         "Size of each shard's write-ahead log on disk. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
-    "millrace.durability" String "fsync" [OneOf(&["fsync", "written"])] High supported
+    "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported
         "When records are acknowledged: after they have been flushed to disk (`fsync`), or as soon as the operating system has them (`written`). With `written`, a power failure can lose acknowledged records.";
-    "millrace.validate.records" String "deep" [OneOf(&["headers", "deep"])] Medium supported
+    "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported
         "How thoroughly produced batches are checked: only the batch header and the checksum (`headers`), or also every record after decompression, as Kafka does (`deep`).";
     "millrace.watchdog.ms" Long "10000" [AtLeast(0)] Medium supported
         "How long a shard may be unresponsive before the broker reports it as stuck, rounded up to whole seconds. 0 turns the watchdog off.";
-    "millrace.watchdog.action" String "log" [OneOf(&["log", "abort"])] Medium supported
+    "millrace.watchdog.action" String "log" [OneOfIgnoreCase(&["log", "abort"])] Medium supported
         "What to do when a shard is stuck: only log an error (`log`), or abort the process so that its supervisor restarts it (`abort`).";
     "millrace.admin.listener" String null [Any] Low supported
         "Address (`host:port`) of the HTTP port for probes, metrics and latency by stage. The default is `127.0.0.1:9644`, or `0.0.0.0:9644` if `listeners` accept connections from other machines. These can request what `millrace.admin.remote.access` allows. An empty value turns the port off. If the default address is in use, the broker starts without the port; if a configured address is in use, the broker does not start.";
-    "millrace.admin.remote.access" String "probes" [OneOf(&["probes", "all"])] Low supported
+    "millrace.admin.remote.access" String "probes" [OneOfIgnoreCase(&["probes", "all"])] Low supported
         "What other machines can request from the admin port, which has no authentication: only `/livez` and `/readyz` (`probes`), or also metrics, which name topics, groups and clients (`all`).";
     "millrace.metrics.partitions.max" Int "10000" [AtLeast(1)] Low supported
         "How many partitions, groups and committed offsets have metrics of their own. If there are more, the rest is left out, the broker logs a warning, and `millrace_metrics_truncated` is 1.";

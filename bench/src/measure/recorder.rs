@@ -101,7 +101,9 @@ impl Recorder {
             }
             if !self.phases.is_empty() {
                 let at = self.phases.partition_point(|phase| phase.span.end <= scheduled_ns);
-                if let Some(phase) = self.phases.get_mut(at) {
+                if let Some(phase) = self.phases.get_mut(at)
+                    && phase.span.contains(&scheduled_ns)
+                {
                     phase.produce.saturating_record_n(latency, records);
                     phase.acked_records += records;
                 }
@@ -247,5 +249,29 @@ impl Recorder {
             second
         }));
         self.histogram_log.append(&other.histogram_log);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_phase_does_not_include_the_warmup() {
+        let mut recorder = Recorder::new(100..300, &[100..200, 200..300]);
+        let acked = AckedBatch { records: 7, bytes: 7, batch_bytes: 7, sent_ns: 0, acked_ns: 250 };
+        recorder.record_ack(&acked, [(99, 1), (100, 2), (200, 4)].into_iter());
+        let records: Vec<u64> = recorder.phases.iter().map(|phase| phase.acked_records).collect();
+        assert_eq!(records, [2, 4]);
+    }
+
+    #[test]
+    fn only_long_delays_count_as_stalls() {
+        let mut recorder = Recorder::new(0..u64::MAX, &[]);
+        for (records, delay_ns) in [(1, LATE_THRESHOLD_NS), (2, STALL_THRESHOLD_NS), (4, 1 << 30)] {
+            recorder.record_send(records, 0, &mut Lateness::default(), delay_ns);
+        }
+        let counters = recorder.counters;
+        assert_eq!((counters.late_sends_by_client, counters.stalled_sends), (6, 4));
     }
 }

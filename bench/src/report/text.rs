@@ -91,7 +91,7 @@ pub fn format_summary(result: &RunResult) -> Vec<String> {
     ] {
         if !section.is_empty() {
             lines.push(String::new());
-            lines.extend(section);
+            lines.extend(section.iter().map(|line| line.trim_end().to_owned()));
         }
     }
     lines
@@ -122,8 +122,8 @@ fn traffic_lines(result: &RunResult) -> Vec<String> {
     for phase in &result.phases {
         let [from_s, to_s] = [phase.from_s, phase.to_s].map(|at_s| at_s + result.workload.warmup_s);
         let name = format!("latency {from_s:.1}-{to_s:.1} s");
-        let rate = format::rate(phase.acked_records as f64 / (to_s - from_s).max(1e-9));
-        lines.push(format!("{} ({rate} records/s)", format_percentiles(&name, &phase.latency_us)));
+        let records = format::count(phase.acked_records, "record");
+        lines.push(format!("{} ({records})", format_percentiles(&name, &phase.latency_us)));
     }
     lines
 }

@@ -1,5 +1,6 @@
 //! What the summary of a run tells its reader.
 
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -38,8 +39,9 @@ impl SharedBroker {
         }
         command.current_dir("/dev/shm").env_remove("RUST_LOG").stderr(Stdio::piped());
         let mut child = command.spawn().expect("the broker starts");
-        let log = std::io::BufReader::new(child.stderr.as_mut().expect("piped"));
-        let address = std::io::BufRead::lines(log)
+        let log = BufReader::new(child.stderr.as_mut().expect("piped"));
+        let address = log
+            .lines()
             .map_while(Result::ok)
             .find_map(|line| Some(line.split_once("listening on ")?.1.trim().to_owned()))
             .expect("the broker logs its address");
@@ -117,6 +119,7 @@ fn stages_have_plain_names_and_the_times_of_the_charts() {
     let stub = StubBroker::start(&[]);
     let mut result = run_benchmark("report-stages", &stub.address, &SHORT);
     let us = |mean: f64| json!({"mean": mean, "p50": mean, "p99": mean, "p999": mean});
+    result["measured_s"] = json!(0.3);
     result["workload"]["warmup_s"] = json!(2.0);
     result["produce_stages"] = json!({
         "requests": 6, "total_us": us(400.0),

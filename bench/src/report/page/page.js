@@ -15,7 +15,7 @@ function table(heads, rows) {
 }
 
 const GUARANTEES = {
-  flushed: "on disk when acknowledged", "page-cache": "not on disk when acknowledged", memory: "not on a disk at all", none: "not acknowledged",
+  flushed: "to disk, by its settings", "page-cache": "not on disk when acknowledged", memory: "not on a disk at all", none: "not acknowledged",
 };
 
 // What was measured. Runs with the same workload share one description.
@@ -24,6 +24,8 @@ function workloads() {
   const isShared = comparison || texts.every((text) => text === texts[0]);
   return (isShared ? [texts[0]] : texts.map((text, index) => `${runs[index].label}: ${text}`)).map((text) => make("p", { class: "workload" }, text));
 }
+
+const labelHead = ({ label }) => make("th", { class: "label" }, label);
 
 // The figures that most readers look for, one tile each, with a line for each run.
 function summary() {
@@ -94,10 +96,9 @@ function metrics() {
     ["flushes/s of the whole machine", ...value((result) => count(result.disk.flushes_per_s))],
     ["errors", ...value((result) => count(result.errors))],
     ["records sent late (waited for the target)", ...value((result) => `${count(result.late_sends)} (${count(result.late_sends - result.late_sends_by_client)})`)],
-    ["records of other clients", ...value((result) => count(result.other_clients_records))],
     ["records not sent", ...value((result) => count(result.unsent))],
   );
-  return table(["", ...runs.map((run) => run.label)], rows);
+  return table(["", ...runs.map(labelHead)], rows);
 }
 
 function configuration() {
@@ -117,7 +118,7 @@ function configuration() {
   ];
   const words = (text) => make("td", { class: "words" }, text);
   return make("div", {},
-    table(["", ...runs.map((run) => make("th", { class: "words" }, run.label))], rows.map(([name, read]) => [name, ...runs.map(({ result }) => words(read(result.workload, result)))])),
+    table(["", ...runs.map((run) => make("th", { class: "words label" }, run.label))], rows.map(([name, read]) => [name, ...runs.map(({ result }) => words(read(result.workload, result)))])),
     ...(comparison ? [comparison] : runs.map((run) => run.result)).map(({ command }) => make("p", {}, make("code", {}, command.join(" ")))),
     make("p", { class: "soft" }, runs[0].result.tool));
 }
@@ -133,7 +134,7 @@ function comparisonTable() {
     const words = make("td", { class: "words " + (v.better === "a" ? "good" : v.better === "b" ? "bad" : "soft") }, v.text);
     return [name, show(v.median_a), show(v.median_b), ratio(v.ratio), `${ratio(v.ci_low)} – ${ratio(v.ci_high)}`, words];
   });
-  return make("div", { class: "comparison" }, table(["median of pairs", a.label, b.label, "ratio", "95 % CI", make("th", { class: "words" }, "result")], rows));
+  return make("div", { class: "comparison" }, table(["median of pairs", labelHead(a), labelHead(b), "ratio", "95 % CI", make("th", { class: "words" }, "result")], rows));
 }
 
 function baseline() {
@@ -156,18 +157,22 @@ function baseline() {
 function phases({ result }) {
   if (result.phases.length === 0) return null;
   const at = (seconds) => trim(result.workload.warmup_s + seconds);
-  return table(["phase", "records", "p50", "p99", "p99.9", "max"], result.phases.map((phase) => [
+  const fit = (cells) => (small.matches ? [cells[0], ...cells.slice(2, 4), cells[5]] : cells);
+  return table(fit(["phase", "records", "p50", "p99", "p99.9", "max"]), result.phases.map((phase) => fit([
     `${at(phase.from_s)} – ${at(phase.to_s)} s`, count(phase.acked_records),
-    time(phase.latency_us.p50), time(phase.latency_us.p99), time(phase.latency_us.p999), time(phase.latency_us.max)]));
+    time(phase.latency_us.p50), time(phase.latency_us.p99), time(phase.latency_us.p999), time(phase.latency_us.max)])));
 }
 
 const stageLabel = (stage) => (Object.hasOwn(data.stage_labels, stage) ? data.stage_labels[stage] : stage);
 const percent = (share) => `${(100 * share).toFixed(0)} %`;
 const stageTimes = (us) => [time(us.p50), time(us.p99), time(us.p999), time(us.mean)];
 
+// A stage has the same colour in Produce and Fetch requests.
+const STAGE_COLOURS = { queued: 0, admitted: 1, wal_write_started: 2, flushed: 3, responded: 4, read_tail: 5, read_cold: 3 };
+
 // The parts of a stacked bar, one for each stage.
 function stageParts(stages, read, show) {
-  return stages.map((stage, index) => [stageLabel(stage.stage), read(stage) || 0, colour(index), show(read(stage) || 0)]);
+  return stages.map((stage, index) => [stageLabel(stage.stage), read(stage) || 0, colour(STAGE_COLOURS[stage.stage] ?? index), show(read(stage) || 0)]);
 }
 
 // A bar below a sentence that names its largest part.
@@ -205,7 +210,7 @@ function produceStages({ result }, times) {
   const mean = stageParts(known.by_stage, ({ us }) => us.mean, time);
   return make("div", {}, barLegend(mean),
     stageBar(`Mean of ${count(known.requests)} requests, ${time(known.total_us.mean)}`, mean),
-    stageBar(`Slowest 0.1 %, from ${time(known.total_us.p999)}`, stageParts(known.by_stage, ({ stage }) => known.p999_attribution.shares[stage], percent)),
+    stageBar(`Slowest 0.1 %, from about ${time(known.total_us.p999)}`, stageParts(known.by_stage, ({ stage }) => known.p999_attribution.shares[stage], percent)),
     ...slowestRequests(known, times),
     stageTable([...known.by_stage.map(({ stage, us }) => [stageLabel(stage), ...stageTimes(us)]), ["total", ...stageTimes(known.total_us)]]));
 }
@@ -240,7 +245,7 @@ function cards() {
     add(card(`Acknowledgement latency over time${name}`, heatmap(run, "produce_heatmap")),
       card(`End-to-end latency over time${name}`, heatmap(run, "end_to_end_heatmap")),
       card(`Broker time of Produce requests by stage${name}`, produceStages(run, data.slowest_at_s[index]), true,
-        "From the arrival of a request to its response, for all clients of the broker. The latency also includes the network and the socket buffers."),
+        "From the arrival of a request to its response, for all clients of the broker. With replicas, the times for writes include the wait for the followers."),
       card(`Broker time of Fetch requests by stage${name}`, fetchStages(run), true,
         "Without the time that requests waited for new records, because consumers ask for that."),
       card(`Phases${name}`, phases(run), true));

@@ -91,7 +91,7 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
         Command::PerfTools(args) => Ok(args.execute()?),
         Command::Knee(args) => Ok(args.execute()?),
         Command::Verify(args) => Ok(args.execute()?),
-        Command::Scenario(args) => match args.expand().map_err(CliFailure::usage)? {
+        Command::Scenario(args) => match args.expand(&Cli::command()).map_err(CliFailure::usage)? {
             Some(args) => execute(args),
             None => Ok(ExitCode::SUCCESS),
         },

@@ -3,9 +3,8 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::{Args, CommandFactory};
+use clap::Args;
 
-use super::Cli;
 use super::workload_file::{self, Invocation};
 use crate::scenario::SCENARIOS;
 use crate::terminal;
@@ -27,7 +26,7 @@ pub struct ScenarioArgs {
 
 impl ScenarioArgs {
     /// Returns the command line of the scenario, or `None` after `--list`.
-    pub fn expand(self) -> Result<Option<Vec<OsString>>, String> {
+    pub fn expand(self, cli: &clap::Command) -> Result<Option<Vec<OsString>>, String> {
         if self.list {
             for scenario in SCENARIOS {
                 let (description, exposes) = scenario.description()?;
@@ -36,7 +35,7 @@ impl ScenarioArgs {
             }
             return Ok(None);
         }
-        let Invocation { command, flags } = find(&self.name.unwrap_or_default())?;
+        let Invocation { command, flags } = find(&self.name.unwrap_or_default(), cli)?;
         let mut args: Vec<OsString> = vec!["millrace-bench".into(), command.into()];
         args.extend(flags.into_iter().map(OsString::from));
         args.extend(self.flags);
@@ -47,11 +46,11 @@ impl ScenarioArgs {
 }
 
 /// A predefined scenario takes precedence over a file with the same name.
-fn find(name: &str) -> Result<Invocation, String> {
+fn find(name: &str, cli: &clap::Command) -> Result<Invocation, String> {
     let Some(scenario) = SCENARIOS.iter().find(|known| known.name.eq_ignore_ascii_case(name))
     else {
         if name.contains(['/', '.']) || Path::new(name).is_file() {
-            return workload_file::read(Path::new(name), None, &Cli::command());
+            return workload_file::read(Path::new(name), None, cli);
         }
         let names: Vec<&str> = SCENARIOS.iter().map(|scenario| scenario.name).collect();
         return Err(format!(

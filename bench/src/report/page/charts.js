@@ -130,7 +130,7 @@ function forestPlot(comparison) {
   const plot = new Plot(plotWidth(true), height, { log: true, from: low * 0.95, to: high * 1.05 }, { from: 0, to: 1 });
   plot.box.left = small.matches ? 175 : 260;
   const ticks = [0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100].filter((value) => value >= low && value <= high);
-  plot.axes(ticks.map((value) => [value, "×" + value]), [], `${comparison.a.label} / ${comparison.b.label}`);
+  plot.axes(ticks.map((value) => [value, "×" + value]), [], small.matches ? "first target / second target" : `${comparison.a.label} / ${comparison.b.label}`);
   rows.forEach(([name, verdict], index) => {
     const y = plot.box.top + 14 + index * 24;
     const stroke = verdict.better === "a" ? "var(--a)" : verdict.better === "b" ? "var(--b)" : "var(--soft)";

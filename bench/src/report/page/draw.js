@@ -50,8 +50,8 @@ const METRICS = {
   "end_to_end.latency_us.p50": "end-to-end latency p50", "end_to_end.latency_us.p99": "end-to-end latency p99",
   "end_to_end.latency_us.p999": "end-to-end latency p99.9", "broker.cpu_s_per_gb": "broker CPU per GB",
   "broker.cpu_us_per_request": "broker CPU per request", "broker.rss_bytes": "broker memory",
-  "broker.write_amplification": "bytes written per produced byte",
-  "disk.written_per_produced_byte": "machine's writes per produced byte",
+  "broker.write_amplification": "bytes written per byte",
+  "disk.written_per_produced_byte": "machine's writes per byte",
 };
 
 // Charts are drawn for the width that they get, so that their text stays readable on a small screen.

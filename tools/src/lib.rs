@@ -4,6 +4,8 @@
 //! of them parse files with the engine's own code, so they interpret a directory exactly as the
 //! broker does.
 
+pub mod backup;
+mod chunks;
 pub mod compare;
 pub mod directory;
 pub mod inspect;

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use millrace::deprecated::command_line;
 use millrace::deprecated::table::TOOLS;
+use millrace_tools::backup::command::{BackupArgs, RestoreArgs};
 use millrace_tools::inspect::{self, Detail};
 #[cfg(feature = "simulate")]
 use millrace_tools::simulate;
@@ -26,13 +27,16 @@ Examples:
   Compare the replicas of three stopped brokers:
     millrace-tools compare broker-1/data broker-2/data broker-3/data
   Print the records of a partition:
-    millrace-tools inspect millrace-data/orders-0 --records";
+    millrace-tools inspect millrace-data/orders-0 --records
+  Back up a broker while it runs, and restore it:
+    millrace-tools backup millrace-data --to backups/monday
+    millrace-tools restore backups/monday --to restored-data";
 
 #[cfg(not(feature = "simulate"))]
 const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, run: cargo build --release -p millrace-tools --features simulate";
 
 /// Inspects, verifies and repairs log directories of millrace and Apache Kafka while no broker uses
-/// them. Only `repair --accept-loss` changes files.
+/// them, and backs them up at any time. Only `repair --accept-loss` changes existing files.
 #[derive(Parser)]
 #[command(name = "millrace-tools", version, after_help = EXAMPLES)]
 struct Cli {
@@ -84,6 +88,12 @@ enum Command {
         #[arg(long)]
         accept_loss: bool,
     },
+    /// Makes a consistent copy of a broker's log directories, while it runs or not. The copy has every record that
+    /// was acknowledged before. Exits with 1 if records are corrupt or missing, and with 2 if there is no backup.
+    Backup(BackupArgs),
+    /// Verifies a backup and copies it into empty log directories. Exits with 1 if `backup` did, and with 2 if the
+    /// backup is incomplete or corrupt.
+    Restore(RestoreArgs),
     /// Runs a whole broker in a deterministic simulation, crashes it repeatedly, and checks that it
     /// keeps every promise to its clients. Exits with 1 if a check fails.
     #[cfg(feature = "simulate")]
@@ -129,6 +139,8 @@ fn run(command: &Command, out: &mut dyn Write) -> io::Result<ExitCode> {
             let summary = compare::compare(dirs, *complete, out)?;
             Ok(if summary.differences == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
+        Command::Backup(args) => args.run(out),
+        Command::Restore(args) => args.run(out),
         Command::Repair { dir, accept_loss } => {
             let summary = repair::repair(dir, *accept_loss, out)?;
             let is_whole = summary.corrupt_ranges == summary.repaired_ranges;

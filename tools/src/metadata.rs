@@ -23,9 +23,15 @@ use crate::segment::{SegmentReader, segment_base_offsets};
 /// # Errors
 /// If a file cannot be read, or its records are invalid.
 pub fn load(dir: &LogDirectory, redo: &RedoByPartition) -> io::Result<Option<LoadedMetadata>> {
-    let Some(files) = dir.partitions.iter().find(|files| files.topic == METADATA_TOPIC) else {
-        return Ok(None);
-    };
+    let files = dir.partitions.iter().find(|files| files.topic == METADATA_TOPIC);
+    files.map(|files| load_log(files, redo)).transpose()
+}
+
+/// Like [`load`], for the directory of the metadata log.
+pub(crate) fn load_log(
+    files: &PartitionFiles,
+    redo: &RedoByPartition,
+) -> io::Result<LoadedMetadata> {
     let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
     let mut loader = newest_snapshot(files)?.unwrap_or_default();
     let id = TopicPartition { topic_id: TopicId::METADATA_TOPIC, partition: 0 };
@@ -42,7 +48,7 @@ pub fn load(dir: &LogDirectory, redo: &RedoByPartition) -> io::Result<Option<Loa
     }
     match failure {
         Some(error) => Err(invalid(error.to_string())),
-        None => Ok(Some(loader.finish())),
+        None => Ok(loader.finish()),
     }
 }
 

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use millrace_engine::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 use millrace_engine::log::scan::{
@@ -17,9 +18,8 @@ use millrace_engine::storage::limits::UNFLUSHED_BYTES_MAX;
 use millrace_engine::types::Offset;
 use millrace_engine::wal::replay::RedoRecord;
 
+use crate::chunks::read_chunks;
 use crate::directory::PartitionFiles;
-
-const READ_BYTES: usize = 1024 * 1024;
 
 /// The end of a segment's valid content, and what follows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,14 @@ pub struct SegmentEnd {
 /// has deleted these segments.
 #[must_use]
 pub fn segment_base_offsets(files: &PartitionFiles, redo: &[RedoRecord]) -> BTreeSet<Offset> {
-    let mut bases: BTreeSet<_> = files.segments.keys().copied().collect();
+    with_redo_segments(files.segments.keys().copied().collect(), redo)
+}
+
+/// Like [`segment_base_offsets`], for the base offsets of the files.
+pub(crate) fn with_redo_segments<'a>(
+    mut bases: BTreeSet<Offset>,
+    redo: impl IntoIterator<Item = &'a RedoRecord>,
+) -> BTreeSet<Offset> {
     let first = bases.first().copied();
     // Without any file, segments that do not start in the write-ahead log have been deleted.
     let mut is_begun = first.is_some();
@@ -80,16 +87,35 @@ impl SegmentReader {
     /// # Errors
     /// If the file cannot be opened.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let file = match File::open(path) {
-            Ok(file) => Some(file),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(error),
-        };
-        let file_bytes = match &file {
-            Some(file) => file.metadata()?.len(),
-            None => 0,
-        };
-        Ok(Self { file, path: path.to_owned(), file_bytes })
+        match File::open(path) {
+            Ok(file) => Self::from_file(file, path),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::without_file()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads an open file, up to the size that it has now.
+    pub(crate) fn from_file(file: File, path: &Path) -> io::Result<Self> {
+        let file_bytes = file.metadata()?.len();
+        Ok(Self { file: Some(file), path: path.to_owned(), file_bytes })
+    }
+
+    pub(crate) const fn without_file() -> Self {
+        Self { file: None, path: PathBuf::new(), file_bytes: 0 }
+    }
+
+    pub(crate) const fn file_bytes(&self) -> u64 {
+        self.file_bytes
+    }
+
+    pub(crate) fn modified(&self) -> io::Result<Option<SystemTime>> {
+        self.file.as_ref().map(|file| file.metadata()?.modified()).transpose()
+    }
+
+    /// Whether the file has lost its name, and has been truncated since it was opened.
+    pub(crate) fn is_being_removed(&self) -> io::Result<bool> {
+        let now = self.file.as_ref().map(File::metadata).transpose()?;
+        Ok(now.is_some_and(|now| now.nlink() == 0 && now.len() < self.file_bytes))
     }
 
     /// Passes every valid batch to `each`: first those of the file, then those of `redo`.
@@ -100,6 +126,16 @@ impl SegmentReader {
         &self,
         base_offset: Offset,
         redo: &[&RedoRecord],
+        each: impl FnMut(ScannedBatch<'_>),
+    ) -> io::Result<SegmentEnd> {
+        self.scan_from((0, base_offset), redo, each)
+    }
+
+    /// Like [`SegmentReader::scan`], from the position and offset at which an earlier scan has ended.
+    pub(crate) fn scan_from(
+        &self,
+        (mut position, mut next_offset): (u64, Offset),
+        redo: &[&RedoRecord],
         mut each: impl FnMut(ScannedBatch<'_>),
     ) -> io::Result<SegmentEnd> {
         let rules = |first_offset, position| ScanRules {
@@ -108,7 +144,6 @@ impl SegmentReader {
             batch_bytes_max: BATCH_BYTES_MAX,
             has_offset_gaps: true,
         };
-        let (mut position, mut next_offset) = (0, base_offset);
         let mut wal_bytes = 0;
         loop {
             let mut scanner = SegmentScanner::new(rules(next_offset, position));
@@ -197,24 +232,13 @@ impl SegmentReader {
     }
 
     /// Reads from `position` until `each` returns false or the file ends.
-    fn read_chunks(
+    pub(crate) fn read_chunks(
         &self,
-        mut position: u64,
-        mut each: impl FnMut(&[u8]) -> bool,
+        position: u64,
+        each: impl FnMut(&[u8]) -> bool,
     ) -> io::Result<()> {
         let Some(file) = &self.file else { return Ok(()) };
-        let mut buffer = vec![0; READ_BYTES];
-        while position < self.file_bytes {
-            let read = file.read_at(&mut buffer, position).map_err(|error| {
-                let text = format!("{} at {position}: {error}", self.path.display());
-                io::Error::new(error.kind(), text)
-            })?;
-            if read == 0 || !each(buffer.get(..read).unwrap_or_default()) {
-                break;
-            }
-            position += read as u64;
-        }
-        Ok(())
+        read_chunks(file, &self.path, position..self.file_bytes, each)
     }
 }
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 use crate::io::ring::file_lock::{LockAttempt, try_lock};
 
 const LOCK_FILE: &str = ".lock";
+/// This file is in the directories of a backup, and in log directories until their restore is complete.
+pub const RESTORE_MARKER: &str = "millrace-restore-required";
 /// How long to wait for the disk operations of a process that has ended. Linux gives up on a disk command after 30 s by default.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -83,6 +85,9 @@ fn remedy(error: &io::Error) -> &'static str {
             "set log.dirs to a directory on a writable file system"
         }
         io::ErrorKind::StorageFull => "free space on its file system",
+        io::ErrorKind::InvalidData => {
+            "restore the backup into empty log directories with millrace-tools restore"
+        }
         _ => "check log.dirs",
     }
 }
@@ -99,8 +104,14 @@ impl DirLocks {
     /// Locks every log directory. Skips and logs those that cannot be created or written, except for the first.
     ///
     /// # Errors
-    /// If another process uses one of the directories, two of them are the same, or the first cannot be created or written.
+    /// If another process uses one of the directories, two of them are the same, or the first cannot be created or written. Also if one
+    /// has [`RESTORE_MARKER`]; then nothing is changed.
     pub fn acquire(paths: &[PathBuf]) -> Result<Self, LockError> {
+        if let Some(path) = paths.iter().find(|path| path.join(RESTORE_MARKER).exists()) {
+            let reason = "it is part of a backup, or its restore has not finished";
+            let source = io::Error::new(io::ErrorKind::InvalidData, reason);
+            return Err(LockError::Io { path: path.clone(), source });
+        }
         let mut failed_log_dirs = Vec::new();
         let mut locks = Vec::new();
         let mut seen: Vec<((u64, u64), &PathBuf)> = Vec::new();

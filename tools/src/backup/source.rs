@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::boot::first_release::is_first_release_file_name;
 use millrace_engine::boot::lock::RESTORE_MARKER;
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::file_names::{
@@ -49,7 +50,7 @@ impl Source {
             if names.contains(RESTORE_MARKER) {
                 return refuse("is a backup or an unfinished restore, not a log directory");
             }
-            if names.iter().any(|name| name.starts_with("millrace-journal-")) {
+            if names.iter().any(|name| is_first_release_file_name(name)) {
                 return refuse(
                     "has the format of the first release: start this release on it first",
                 );

@@ -53,7 +53,10 @@ impl Broker {
         fs::create_dir(first.path.join(METADATA_DIR)).unwrap();
         fs::remove_dir_all(second.partition_dir()).unwrap();
         let meta = fs::read_to_string(first.path.join(META_PROPERTIES)).unwrap();
-        let meta = MetaProperties { directory_id: Some(Uuid(78)), ..MetaProperties::from_text(&meta).unwrap() };
+        let meta = MetaProperties {
+            directory_id: Some(Uuid(78)),
+            ..MetaProperties::from_text(&meta).unwrap()
+        };
         second.write_file(META_PROPERTIES, meta.to_text().as_bytes());
         Self { first, second, room }
     }
@@ -101,7 +104,10 @@ impl Broker {
         assert!(!dirs[1 - log_dir].exists());
         let mut found = files(&dirs[log_dir]);
         found.retain(|name, _| name.ends_with(".log"));
-        assert_eq!(found, segments.iter().map(|(base, bytes)| (log_name(*base), bytes.clone())).collect());
+        assert_eq!(
+            found,
+            segments.iter().map(|(base, bytes)| (log_name(*base), bytes.clone())).collect()
+        );
         DirLocks::acquire(&self.restored_dirs()).unwrap();
     }
 }
@@ -121,7 +127,9 @@ fn whole_log() -> [(i64, Vec<u8>); 2] {
 
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
-    let read = |entry: fs::DirEntry| (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap_or_default());
+    let read = |entry: fs::DirEntry| {
+        (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap_or_default())
+    };
     entries.map(read).collect()
 }
 
@@ -160,9 +168,12 @@ fn records_that_are_acknowledged_while_group_offsets_are_copied_are_included() {
     let broker = Broker::new();
     let offsets = broker.second.path.join("__consumer_offsets-0");
     fs::create_dir(&offsets).unwrap();
-    fs::write(offsets.join(PARTITION_METADATA), PartitionMetadata::new(Uuid(5), 0).to_text()).unwrap();
+    fs::write(offsets.join(PARTITION_METADATA), PartitionMetadata::new(Uuid(5), 0).to_text())
+        .unwrap();
     broker.first.write_log(SECOND, &[]);
-    broker.back_up_with("__consumer_offsets-0", || broker.first.write_wal_file(0, &batches(SECOND, 5)));
+    broker.back_up_with("__consumer_offsets-0", || {
+        broker.first.write_wal_file(0, &batches(SECOND, 5))
+    });
     broker.expect_restored(0, &whole_log());
 }
 
@@ -228,13 +239,15 @@ fn a_partition_that_moves_during_the_copy_is_followed() {
 fn corrupt_records_are_reported_and_those_after_them_are_kept() {
     for base in [0, SECOND] {
         let broker = Broker::new();
-        let log = LogId { partition: TopicPartition { topic_id: TOPIC_ID, partition: 0 }, generation: 0 };
+        let log =
+            LogId { partition: TopicPartition { topic_id: TOPIC_ID, partition: 0 }, generation: 0 };
         let points = format_checkpoint(&[(log, 2 * SECOND)].into());
         broker.first.write_file(CLEAN_SHUTDOWN_RECOVERY_POINTS, points.as_bytes());
         let mut bytes = batches(base, 5);
         bytes[batches(base, 2).len() - 1] ^= 1;
         broker.first.write_log(base, &bytes);
-        let problem = format!("orders-0: records from offset {} on are corrupt or missing", base + 4);
+        let problem =
+            format!("orders-0: records from offset {} on are corrupt or missing", base + 4);
         assert_eq!(broker.back_up().problems, [problem.clone()].into());
         assert_eq!(check(&broker.backup_dir()).unwrap().problems, [problem].into());
         broker.expect_restored(0, &[0, SECOND].map(|base| (base, broker.first.read_log(base))));
@@ -244,8 +257,11 @@ fn corrupt_records_are_reported_and_those_after_them_are_kept() {
 #[test]
 fn no_broker_starts_on_a_backup_or_an_unfinished_restore() {
     let broker = Broker::new();
-    broker.back_up_with(&log_name(SECOND), || assert_error(check(&broker.backup_dir()), "interrupted"));
-    let refused = |dirs: &[PathBuf]| assert_error(DirLocks::acquire(dirs), "millrace-tools restore");
+    broker.back_up_with(&log_name(SECOND), || {
+        assert_error(check(&broker.backup_dir()), "interrupted")
+    });
+    let refused =
+        |dirs: &[PathBuf]| assert_error(DirLocks::acquire(dirs), "millrace-tools restore");
     refused(&[broker.backup_dir()]);
     refused(&[broker.first.path.clone(), broker.backup_dir().join("log-dir-1")]);
     let dirs = broker.restored_dirs();

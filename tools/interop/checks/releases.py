@@ -1,16 +1,18 @@
 """Upgrades from the releases in `tools/releases`, and the way back."""
 
 import contextlib
+import fcntl
 import os
 import subprocess
 import zlib
 from pathlib import Path
 
 import provision
-import target as targets
 from check import FRESH, check, expect
 from client import run
 from cluster import Cluster
+
+import target as targets
 
 from . import release_data
 from .cluster import NEEDS, SETTINGS, Keys, Load, compare_replicas, elect_preferred, wait_in_sync
@@ -102,8 +104,12 @@ def recording(context):
 
 
 @contextlib.contextmanager
-def program_of(release):
-    """Makes brokers start with the program of a release."""
+def program_of(release, stopped=None):
+    """Makes brokers start with the program of a release. It does not wait for the last disk operations of the broker that has used the
+    directory `stopped`, so this does."""
+    for lock in stopped.rglob(".lock") if stopped else ():
+        with lock.open("a") as file:
+            fcntl.lockf(file, fcntl.LOCK_EX)
     given, current = os.environ.get(f"INTEROP_RELEASE_{release}"), targets.Millrace.binary
     targets.Millrace.binary = Path(given or run([RELEASES / "build", release], seconds=BUILD_SECONDS)[0].strip() + "/millrace")
     try:
@@ -120,15 +126,21 @@ def going_back(context):
     with broker:
         served = continue_and_kill(broker)
     for state in ("killed", "clean"):
-        with program_of(FIRST_RELEASE):
+        with program_of(FIRST_RELEASE, directory):
             message = refusal(broker)
-        expect("millrace-log-start-offsets-65535" in message, message)
+        expect("millrace-log-start-offsets-" in message, message)
         if state == "killed":
-            with program_of(FIRST_WITH_CLUSTERS), broker:
+            with program_of(FIRST_WITH_CLUSTERS, directory), broker:
                 expect_served(broker, served, FIRST_WITH_CLUSTERS)
                 served = continue_and_kill(broker)
         with broker:
             expect_served(broker, served, f"after the refusal of a {state} directory")
+    # Without any log start offsets, only the downgrade guard stops it.
+    with broker_on(context, context.work / "new", 2) as broker:
+        broker.kill()
+    with program_of(FIRST_RELEASE, context.work / "new"):
+        message = refusal(broker)
+    expect("millrace-log-start-offsets-65535" in message, message)
 
 
 @check("releases: a cluster of dc4b4bf is upgraded one broker at a time under load, and one broker goes back", needs=NEEDS,
@@ -152,7 +164,7 @@ def rolling_upgrade(context):
                 load.expect_progress(what, 60)
             else:
                 context.note(f"{what}: {load.shut_down(broker):.1f} s without acknowledgements")
-            with program_of(FIRST_WITH_CLUSTERS) if goes_back else contextlib.nullcontext():
+            with program_of(FIRST_WITH_CLUSTERS, broker.data) if goes_back else contextlib.nullcontext():
                 broker.start()
             wait_in_sync(context, what, 120)
             elect_preferred(context)

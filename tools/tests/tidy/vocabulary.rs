@@ -80,13 +80,16 @@ const EXEMPT: &[(&str, &str)] = &[
     ("docs/quickstart/package-lock.json", "is generated"),
 ];
 
+/// The first release gave this name to files that still have to be recognized.
+const RELEASED_FILE_PREFIX: &str = "millrace-waypoints-";
+
 /// Every use of a retired term.
 pub fn retired_terms(tree: &SourceTree) -> Vec<String> {
     let mut violations = Vec::new();
     let files = tree.files.iter().filter(|file| !file.path.ends_with(".lock"));
     for file in files.filter(|file| EXEMPT.iter().all(|(path, _)| *path != file.path)) {
         for (number, line) in file.text.lines().enumerate() {
-            let words = words(line);
+            let words = words(&line.replace(RELEASED_FILE_PREFIX, ""));
             for Retired { term, instead } in TERMS {
                 if words.contains(&format!(" {term} ")) {
                     violations.push(format!(

@@ -25,6 +25,7 @@ use millrace_engine::storage::integrity::offline_check::SegmentReport;
 use millrace_engine::storage::integrity::offline_check::check_segments;
 use millrace_engine::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
 use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_engine::wal::replay::RedoRecord;
 
 use crate::directory::{LogDirectory, PartitionFiles, lock_error};
 use crate::metadata::{self, gaps_end};
@@ -58,7 +59,11 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
     let points = dir.recovery_points();
     let mut summary = missing::repair_missing(&dir, is_accepted, out)?;
     for files in &dir.partitions {
-        let surveyed = find_corruption(files, image.as_deref(), points.get(files))?;
+        let redo = files.id().and_then(|id| redo.get(&id));
+        let mut surveyed = find_corruption(files, image.as_deref(), points.get(files))?;
+        for found in &mut surveyed {
+            ignore_tail_in_wal(found, files, redo.map(Vec::as_slice).unwrap_or_default());
+        }
         let corrupt: Vec<_> =
             surveyed.iter().filter(|found| !found.corrupt_ranges.is_empty()).collect();
         for found in &corrupt {
@@ -68,14 +73,13 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
             }
             summary.corrupt_ranges += found.corrupt_ranges.len();
         }
-        let in_journal = files.id().is_some_and(|id| redo.contains_key(&id));
         if corrupt.is_empty() || !is_accepted {
             continue;
         }
         if files.topic == METADATA_TOPIC {
             let text = "not repaired: every record of this log is needed. Restore it from a backup";
             writeln!(out, "{}: {text}", files.name())?;
-        } else if in_journal {
+        } else if redo.is_some() {
             let text = "not repaired: the write-ahead log may still have these records. Start the broker and stop it \
                         once, then run repair again";
             writeln!(out, "{}: {text}", files.name())?;
@@ -106,6 +110,18 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
         )?,
     }
     Ok(summary)
+}
+
+/// After a crash, it is normal that a segment ends before the recovery point and the write-ahead log continues it.
+fn ignore_tail_in_wal(found: &mut SegmentReport, files: &PartitionFiles, redo: &[RedoRecord]) {
+    let file_bytes = files.segments.get(&found.base_offset).copied().unwrap_or_default();
+    found.corrupt_ranges.retain(|range| {
+        let continues = |record: &RedoRecord| {
+            record.segment == found.base_offset
+                && (record.position..record.end()).contains(&range.position)
+        };
+        range.end_position < file_bytes || !redo.iter().any(continues)
+    });
 }
 
 /// Removes the segment checkpoints. They describe the old content of segments, and the broker would

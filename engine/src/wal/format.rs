@@ -103,7 +103,7 @@ pub enum FormatError {
     /// The file was written by a build with another format.
     #[error(
         "the write-ahead log has format version {found}, this build reads version {FORMAT_VERSION}: start the \
-         version of millrace that wrote it and stop it cleanly, then try again"
+         version of millrace that wrote it, or restore a backup from before the upgrade"
     )]
     UnsupportedVersion {
         /// The file's version.

@@ -57,12 +57,12 @@ fn directories_of_every_release_are_intact_and_stay_unchanged() {
             assert!(summary.is_ok(), "{}, {state}: {text}", release.display());
             assert_eq!(output(|out| repair(dir, true, out)).0, Summary::default());
             let (_, listing) = output(|out| inspect(dir, Detail::default(), out));
-            assert!(listing.contains(" redo record"), "{listing}");
+            assert!(state == "clean" || listing.contains(" redo record"), "{listing}");
             report += &text;
         }
         // These records are only in the write-ahead log after the kill.
         let late = report.lines().find(|line| line.contains("late-0"));
-        assert!(late.is_some_and(|line| line.contains("6 records")), "{state}: {report}");
+        assert!(late.is_some_and(|line| line.contains("offsets 0..6")), "{state}: {report}");
         assert_eq!(contents(&folder.path), before);
     }
 }

@@ -153,13 +153,14 @@ fn wal_completes_a_segment_after_a_crash() {
 }
 
 #[test]
-fn wal_file_of_another_version_is_reported() {
+fn wal_file_of_another_version_is_refused() {
     let log_dir = TestLogDir::new();
     let mut block = vec![0; BLOCK_BYTES];
     let superblock = Superblock { format_version: FORMAT_VERSION + 1, shard: 0, file_sequence: 1 };
     write_superblock(&superblock, &mut block);
     log_dir.write_file(&wal_file_name(0, 0), &block);
-    assert!(single_problem(&log_dir).contains("start the version of millrace that wrote it"));
+    let error = verify(&log_dir.path, true, &mut Vec::new()).unwrap_err();
+    assert!(error.to_string().contains("start the version of millrace that wrote it"), "{error}");
 }
 
 #[test]

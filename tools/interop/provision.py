@@ -23,6 +23,8 @@ VENV = CACHE / "venv"
 QUICKSTART = ROOT / "docs" / "quickstart"
 NODE_MODULES = CACHE / "quickstart"
 PROMETHEUS = CACHE / "prometheus"
+HELM = CACHE / "helm" / "bin" / "helm"
+KUBERNETES = CACHE / "kubernetes"
 RDKAFKA_BINARY = ROOT / "target" / "checked" / "rdkafka_application"
 
 
@@ -214,6 +216,19 @@ def prometheus_command(name):
     return shutil.which(name) or str(PROMETHEUS / "usr" / "bin" / name)
 
 
+def helm():
+    """Helm. Returns the path of the program."""
+    directory, version = HELM.parent.parent, "kubernetes-helm=4.2.0"
+    once(directory, version, lambda: conda(directory, version))
+    return HELM
+
+
+def kubernetes():
+    """The API server of Kubernetes with its database, and bubblewrap, which runs the containers of pods."""
+    packages = ["kubernetes-server=1.34.3", "etcd", "bubblewrap"]
+    once(KUBERNETES, " ".join(packages), lambda: conda(KUBERNETES, *packages))
+
+
 def compiler():
     """The build tools for librdkafka."""
     package("c++", "g++")
@@ -274,7 +289,8 @@ def cgroup(controller):
         raise Unsupported(f"the cgroup v1 controller {controller} is unavailable: {error}") from error
 
 
-PARTS = {"freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
+PARTS = {"helm": helm, "kubernetes": kubernetes,
+         "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus}
 
 

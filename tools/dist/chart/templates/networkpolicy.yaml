@@ -1,0 +1,34 @@
+{{- if .Values.networkPolicy.enabled }}
+{{- $roles := include "millrace.roles" . | splitList " " }}
+{{- range $role := $roles }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "millrace.metadata" (list $ $role) | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "millrace.selector" (list $ $role) | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: {{ eq $role "broker" | ternary 9092 9093 }}}]
+      from:
+        {{- range $roles }}
+        - podSelector:
+            matchLabels:
+              {{- include "millrace.selector" (list $ .) | nindent 14 }}
+        {{- end }}
+    {{- if eq $role "broker" }}
+    {{- /* A rule with an empty list of peers would admit everybody. */}}
+    {{- with $.Values.networkPolicy.clients }}
+    - ports: [{port: 9092}]
+      from: {{ toJson . }}
+    {{- end }}
+    {{- with and $.Values.metrics.enabled $.Values.networkPolicy.metrics }}
+    - ports: [{port: 9644}]
+      from: {{ toJson . }}
+    {{- end }}
+    {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,15 @@
+{{- if .Values.metrics.podMonitor.enabled }}
+{{- $metadata := include "millrace.metadata" (list . "broker") | fromYaml }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  {{- merge $metadata (dict "labels" (.Values.metrics.podMonitor.labels | default dict)) | toYaml | nindent 2 }}
+spec:
+  # The alerts of docs/monitoring expect the job name millrace.
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels:
+      {{- include "millrace.selector" (list . "broker") | nindent 6 }}
+  podMetricsEndpoints:
+    - port: admin
+{{- end }}

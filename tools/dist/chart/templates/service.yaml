@@ -1,0 +1,19 @@
+{{- range $role := include "millrace.roles" . | splitList " " }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "millrace.metadata" (list $ $role) | nindent 2 }}
+spec:
+  clusterIP: None
+  # Nodes have to find each other before they are ready, and a broker that lacks some partitions still serves the others.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "millrace.selector" (list $ $role) | nindent 4 }}
+  ports:
+    {{- if eq $role "broker" }}
+    - {name: kafka, port: 9092}
+    {{- else }}
+    - {name: controller, port: 9093}
+    {{- end }}
+{{- end }}

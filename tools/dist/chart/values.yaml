@@ -1,0 +1,83 @@
+# docs/KUBERNETES.md explains the choices.
+
+imagePullSecrets: []
+clusterDomain: cluster.local
+
+broker:
+  image:
+    # Required. The image is not published: build it, and push it to your registry or load it into your nodes.
+    repository: ""
+    # The default is the chart's appVersion.
+    tag: ""
+    pullPolicy: IfNotPresent
+  # More than one broker needs controllers.
+  replicas: 1
+  # Lines of server.properties (docs/CONFIGURATION.md).
+  settings:
+    # Raise it together with the requested cores. The broker's own default would follow the size of the node.
+    millrace.shards: 1
+    millrace.memory.bytes: 536870912
+  resources:
+    requests: {cpu: 1, memory: 1Gi}
+    limits: {memory: 1Gi}
+  storage:
+    size: 20Gi
+    # The default is the cluster's default class.
+    className: ""
+  # RuntimeDefault denies io_uring, so the broker uses epoll. A Localhost profile can allow it.
+  seccompProfile: {type: RuntimeDefault}
+  # With OnDelete, you restart each pod yourself.
+  updateStrategy: RollingUpdate
+  # The pause between two pods of a rolling update, in which replicas catch up. A single node does not wait.
+  minReadySeconds: 30
+  terminationGracePeriodSeconds: 120
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  # The default prefers a different node for each pod.
+  affinity: {}
+
+controller:
+  image:
+    # Apache Kafka 4.1 to 4.4, with `java` in its PATH and Kafka's libraries in /opt/kafka/libs.
+    repository: apache/kafka
+    tag: "4.3.1"
+    pullPolicy: IfNotPresent
+  # 0 for a single node, otherwise 1, 3 or 5. It cannot be changed after the installation.
+  replicas: 0
+  # The output of `kafka-storage random-uuid`. The default is derived from the namespace and the name of the release.
+  clusterId: ""
+  # Lines of controller.properties.
+  settings: {}
+  # Half of the memory limit is Java's heap.
+  resources:
+    requests: {cpu: 250m, memory: 1Gi}
+    limits: {memory: 1Gi}
+  storage:
+    size: 5Gi
+    className: ""
+  seccompProfile: {type: RuntimeDefault}
+  updateStrategy: RollingUpdate
+  minReadySeconds: 30
+  terminationGracePeriodSeconds: 60
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+metrics:
+  # Serves /metrics to other pods, and sets the prometheus.io annotations.
+  enabled: true
+  podMonitor:
+    # Needs the Prometheus Operator.
+    enabled: false
+    labels: {}
+
+# There is no encryption or authentication, so only the listed peers of a NetworkPolicy may connect. By default, these are the pods
+# of the release's namespace. An empty list admits nobody.
+networkPolicy:
+  enabled: true
+  clients:
+    - podSelector: {}
+  metrics:
+    - podSelector: {}

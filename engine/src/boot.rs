@@ -58,6 +58,8 @@ pub const METADATA_DIR: &str = "__cluster_metadata-0";
 pub struct EngineSettings {
     /// `node.id`.
     pub node_id: NodeId,
+    /// The cluster that the log directories have to belong to. `None` accepts any.
+    pub cluster_id: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// The log directories, at least one. The metadata log is in the first.
@@ -119,6 +121,7 @@ impl EngineSettings {
     pub fn single_node(node_id: NodeId, log_dir: PathBuf, topic_defaults: TopicConfig) -> Self {
         Self {
             node_id,
+            cluster_id: None,
             rack: None,
             log_dirs: vec![log_dir],
             failed_log_dirs: Vec::new(),

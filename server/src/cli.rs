@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
+use crate::config::container::Container;
 use crate::config::{self, ConfigErrors, HostEnvironment, LoadedConfig};
 
 const EXAMPLES: &str = "\
@@ -38,6 +39,12 @@ pub struct Cli {
     /// Validate the configuration, print it in the format of server.properties, and exit. Defaults are commented out.
     #[arg(long)]
     pub print_config: bool,
+
+    /// Start as the image apache/kafka does: read /mnt/shared/config/server.properties if no file is given, then the
+    /// variables KAFKA_* and CLUSTER_ID, and print Kafka's ready lines on standard output (docs/CONTAINER.md).
+    #[arg(long)]
+    #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
+    pub container: bool,
 }
 
 impl Cli {
@@ -46,7 +53,12 @@ impl Cli {
     /// # Errors
     /// If the file cannot be read, or settings are invalid.
     pub fn load(&self, environment: &HostEnvironment) -> Result<LoadedConfig, ConfigErrors> {
-        config::load_file(self.server_properties.as_deref(), &self.overrides, environment)
+        let path = self.server_properties.as_deref();
+        if self.container {
+            Container::detect().load(path, &self.overrides, environment)
+        } else {
+            config::load_file(path, &self.overrides, environment)
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod listeners;
 mod log_dir_location;
 mod log_fields;
 mod open_files;
+mod ready_lines;
 #[cfg(test)]
 mod settings_tests;
 mod shard_server;
@@ -135,7 +136,7 @@ pub fn run(cli: &Cli) -> ExitCode {
     }
     notices.iter().for_each(log_notice);
     let Ok(resources) = result else { return ExitCode::FAILURE };
-    match serve(config, resources, &repeated) {
+    match serve(cli, config, resources, &repeated) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error @ LaunchError::Stopped) => {
             tracing::error!("{error}");
@@ -199,6 +200,7 @@ fn engine_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> L
 }
 
 fn serve(
+    cli: &Cli,
     config: Arc<BrokerConfig>,
     resources: Resources,
     repeated: &RepeatedWarnings,
@@ -243,6 +245,9 @@ fn serve(
         admin_state.set_running(RunningBroker { cluster_id, signals: signals.clone() });
         announce(&config, &addresses, &identity, shards);
         supervisor::notify(&[NotifyState::Ready]);
+        if cli.container {
+            ready_lines::print(config.node_id);
+        }
         watch_until_signal(&termination, &config, &signals, &admin_state, repeated);
         has_failed = signals.shutdown.has_started();
         if !has_failed && config.cluster.as_ref().is_some_and(|cluster| cluster.controlled_shutdown)

@@ -2,6 +2,8 @@
 
 #[path = "configuration/cluster.rs"]
 mod cluster;
+#[path = "configuration/container.rs"]
+mod container;
 #[path = "configuration/effects.rs"]
 mod effects;
 #[path = "configuration/files.rs"]
@@ -205,16 +207,16 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "process.roles=controller",
-        "process.roles=controller: millrace is a broker: run the controllers of a cluster with Apache Kafka, and set process.roles=broker here",
+        "process.roles=controller: millrace is a broker: run the controllers of a cluster with Apache Kafka, and set process.roles=broker here (docs/CLUSTER.md)",
     ),
     ("node.id=2\nbroker.id=3", "broker.id=3: it must equal node.id, which is 2"),
     (
         "controller.quorum.bootstrap.servers=a:1,b:1",
-        "controller.quorum.bootstrap.servers=a:1,b:1: a single node has no other controllers: name this node only, or set process.roles=broker to join a cluster",
+        "controller.quorum.bootstrap.servers=a:1,b:1: a single node has no other controllers: name this node only, or set process.roles=broker to join a cluster whose controllers run Apache Kafka (docs/CLUSTER.md)",
     ),
     (
         "controller.quorum.voters=2@a:1",
-        "controller.quorum.voters=2@a:1: the only voter of a single node must be the node itself, 1; set process.roles=broker to join a cluster",
+        "controller.quorum.voters=2@a:1: the only voter of a single node must be the node itself, 1; set process.roles=broker to join a cluster (docs/CLUSTER.md)",
     ),
     (
         "controller.quorum.voters=a:1",
@@ -250,10 +252,6 @@ const REFUSED: &[(&str, &str)] = &[
     (
         "authorizer.class.name=a.B",
         "authorizer.class.name=a.B: this setting is not supported: authorization is not implemented yet",
-    ),
-    (
-        "config.providers=file",
-        "config.providers=file: this setting is not supported: configuration providers are not implemented, so `${...}` references would not be resolved",
     ),
     (
         "listeners=PLAINTEXT:/x",

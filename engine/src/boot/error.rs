@@ -45,6 +45,19 @@ pub enum BootError {
         /// `node.id` in the configuration.
         configured: NodeId,
     },
+    /// `meta.properties` belongs to another cluster than the configured one.
+    #[error(
+        "log directory {} belongs to the cluster {found}, but CLUSTER_ID or millrace.cluster.id is {configured}: \
+         correct or remove it, or use another log directory", path.display()
+    )]
+    OtherCluster {
+        /// The directory.
+        path: PathBuf,
+        /// `cluster.id` in `meta.properties`.
+        found: String,
+        /// The id in the configuration.
+        configured: String,
+    },
     /// Two log directories belong to different clusters.
     #[error(
         "log directory {} belongs to the cluster {found}, but {} to {expected}: remove one of them from \

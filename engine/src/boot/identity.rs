@@ -9,10 +9,10 @@ use crate::log::meta_properties::MetaProperties;
 use crate::metadata::bootstrap;
 use crate::types::Uuid;
 
-/// The cluster id of the log directories. Returns `None` if all directories are new.
+/// The cluster id of the log directories. If all directories are new, it is the configured one, if there is one.
 ///
 /// # Errors
-/// If a directory belongs to another node, or two belong to different clusters.
+/// If a directory belongs to another node or cluster than configured, or two belong to different clusters.
 pub(super) fn find_cluster_id(
     settings: &EngineSettings,
     seen: &[LogDirContents],
@@ -25,6 +25,11 @@ pub(super) fn find_cluster_id(
         if let Some(found) = meta.node_id.filter(|id| *id != settings.node_id) {
             let (path, configured) = (path(directory), settings.node_id);
             return Err(BootError::NodeIdMismatch { path, found, configured });
+        }
+        if let Some((found, configured)) = meta.cluster_id.clone().zip(settings.cluster_id.clone())
+            && found != configured
+        {
+            return Err(BootError::OtherCluster { path: path(directory), found, configured });
         }
     }
     if let Some(found) = seen.iter().find(|d| d.index > 0 && d.contains(METADATA_DIR)) {
@@ -59,7 +64,7 @@ pub(super) fn find_cluster_id(
             return Err(BootError::DuplicateDirectoryId { first, second });
         }
     }
-    Ok(expected)
+    Ok(expected.or_else(|| settings.cluster_id.clone()))
 }
 
 pub(super) fn new_id<E: Env>(env: &E) -> Uuid {

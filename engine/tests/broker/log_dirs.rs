@@ -366,6 +366,22 @@ fn incompletely_created_partition_directory_is_ignored() {
 }
 
 #[test]
+fn configured_cluster_id_is_given_to_new_log_dirs_and_required_of_used_ones() {
+    let sim = Sim::new(61);
+    let with_id = |id: Option<&str>| EngineSettings {
+        cluster_id: id.map(str::to_owned),
+        ..settings_with_two_log_dirs(2)
+    };
+    for id in [Some("mine"), None, Some("mine")] {
+        run_broker(&sim, with_id(id), async |_: SimClient| ());
+        sim.kill();
+        let error = startup_error(&sim, with_id(Some("other")));
+        assert!(error.contains("belongs to the cluster mine, but CLUSTER_ID"), "{error}");
+        sim.kill();
+    }
+}
+
+#[test]
 fn broker_does_not_start_with_log_dirs_of_different_brokers() {
     let sim = Sim::new(60);
     let count = run_broker(&sim, settings_with_two_log_dirs(2), async move |client: SimClient| {

@@ -5,6 +5,7 @@ use super::settings::Settings;
 use super::{Notice, Problem};
 use crate::limits::{CONTROLLER_CONNECT_TIMEOUT_MS, CONTROLLER_RESPONSE_TIMEOUT_MS};
 
+pub(crate) const CLUSTER_ID: &str = "millrace.cluster.id";
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const CONTROLLER_LISTENERS: &str = "controller.listener.names";
@@ -119,10 +120,11 @@ pub(super) fn read(
     notices: &mut Vec<Notice>,
     problems: &mut Vec<Problem>,
 ) -> Option<ClusterConfig> {
+    check_cluster_id(s, problems);
     let roles = s.list("process.roles");
     if roles == ["controller"] {
         let message = "millrace is a broker: run the controllers of a cluster with Apache Kafka, and set \
-                       process.roles=broker here";
+                       process.roles=broker here (docs/CLUSTER.md)";
         problems.push(Problem::new("process.roles", "controller", message));
         return None;
     }
@@ -167,10 +169,21 @@ pub(super) fn read(
     })
 }
 
+/// Like Kafka, accepts ids that are not UUIDs.
+fn check_cluster_id(s: &Settings, problems: &mut Vec<Problem>) {
+    let Some(id) = s.text(CLUSTER_ID) else { return };
+    let is_allowed = |c: char| c.is_ascii_graphic() && !"\"'\\".contains(c);
+    if !(1..=255).contains(&id.len()) || !id.chars().all(is_allowed) {
+        let message = "it must have 1 to 255 ASCII characters without spaces, quotation marks and backslashes, \
+                       such as 4L6g3nShT-eMCtK--X86sw";
+        problems.push(Problem::new(CLUSTER_ID, id, message));
+    }
+}
+
 /// Rejects configurations of a single node with other controllers, because its embedded controller would not join them.
 fn check_single_node(s: &Settings, problems: &mut Vec<Problem>) {
     let others = "a single node has no other controllers: name this node only, or set process.roles=broker \
-                  to join a cluster";
+                  to join a cluster whose controllers run Apache Kafka (docs/CLUSTER.md)";
     for key in [VOTERS, BOOTSTRAP] {
         if s.list(key).len() > 1 {
             problems.push(Problem::new(key, s.display_text(key), others));
@@ -182,7 +195,7 @@ fn check_single_node(s: &Settings, problems: &mut Vec<Problem>) {
             Some(_) => {
                 let message = format!(
                     "the only voter of a single node must be the node itself, {}; set process.roles=broker \
-                     to join a cluster",
+                     to join a cluster (docs/CLUSTER.md)",
                     s.integer("node.id")
                 );
                 problems.push(Problem::new(VOTERS, voter, message));

@@ -179,8 +179,6 @@ const OAUTH: &str = "OAUTHBEARER is not implemented yet";
 const OFFSETS_CODEC: &str = "the offsets topic is stored uncompressed";
 const REPLICA_MOVES: &str = "each shard moves one partition at a time";
 const PREALLOCATION: &str = "segment files are always allocated in large steps";
-const PROVIDERS: &str =
-    "configuration providers are not implemented, so `${...}` references would not be resolved";
 const PURGATORY: &str = "completed requests leave the purgatory immediately";
 const QUOTAS: &str = "client quotas are not implemented yet";
 const QUORUM: &str = "the embedded controller needs no quorum protocol";
@@ -271,7 +269,7 @@ pub const DIFFERENCES: &[Difference] = &[
     Difference {
         name: "config.providers",
         kafka_default: None,
-        why: "The broker does not start with providers, because it would not resolve references to them.",
+        why: "The broker does not start with a reference that its provider cannot resolve. Kafka uses the reference as the value.",
     },
 ];
 
@@ -316,7 +314,6 @@ const REMOVED: &str = "removed in Kafka 4.0";
 
 /// Prefixes of unsupported settings, with the reason.
 pub const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
-    ("config.providers.", PROVIDERS),
     ("confluent.", "it is specific to Confluent Platform"),
     ("rlmm.config.", TIERED),
     ("rsm.config.", TIERED),

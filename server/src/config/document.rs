@@ -57,7 +57,31 @@ kafka-configs --bootstrap-server localhost:9092 --describe --entity-type brokers
 
 The column *change* in the tables below says where a setting can be changed: *cluster-wide* (for one broker or for all),
 *per-broker* (for one broker only), or *restart* (only in `server.properties`). Settings of features that are not implemented
-are refused, and so are changes of `listeners`.
+are refused, and so are changes of `listeners` and `config.providers`.
+
+## Configuration providers
+
+A value can refer to an environment variable or a file. The broker resolves references once, when it starts:
+
+```properties
+config.providers=env,file
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider
+advertised.listeners=PLAINTEXT://${env:POD_NAME}.kafka:9092
+broker.rack=${file:/etc/site.properties:rack}
+```
+
+| class | reference | value |
+|--|--|--|
+| `EnvVarConfigProvider` | `${env:NAME}` | an environment variable |
+| `FileConfigProvider` | `${file:PATH:KEY}` | a key of a properties file |
+| `DirectoryConfigProvider` | `${directory:PATH:NAME}` | the content of a file in a directory |
+
+`config.providers.<name>.param.allowed.paths` limits the files. Other classes and an `allowlist.pattern` other than `.*` are refused.
+A reference to a name that is not in `config.providers` is ordinary text. Passwords and unknown settings stay hidden in the log, in
+`--print-config` and from clients. Clients can read the values of all other settings, as in Kafka.
+
+A container is also configured by [`KAFKA_*` variables](CONTAINER.md#configuration).
 
 ## Listeners
 

@@ -16,6 +16,7 @@ use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
 use super::BrokerConfig;
 use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
+use super::providers::PROVIDERS;
 use super::settings::listener_setting;
 
 /// Where Kafka allows a setting to change, apart from `server.properties`.
@@ -88,7 +89,7 @@ const CLUSTER_WIDE: &[&str] = &[
     "compression.lz4.level",
     "compression.type",
     "compression.zstd.level",
-    "config.providers",
+    PROVIDERS,
     "follower.fetch.last.tiered.offset.enable",
     "follower.replication.throttled.rate",
     "group.consumer.assignment.interval.ms",
@@ -205,6 +206,9 @@ pub(super) fn parse(
     if LISTENERS.contains(&name) {
         return unsupported("listeners are opened at start-up");
     }
+    if (name == PROVIDERS && !text.is_empty()) || text.contains("${") {
+        return unsupported("configuration providers are used once at start-up");
+    }
     let value = definition.parse(text).map_err(|error| error.to_string())?;
     match definition.status {
         Status::Unsupported(why) | Status::Refused(why) if value != definition.default_value() => {
@@ -278,8 +282,8 @@ impl DynamicBrokerConfig for ServerProperties {
             })
         });
         let values = || overrides.broker.iter().chain(overrides.default.iter());
-        let has_providers =
-            values().any(|(name, text)| name == "config.providers" && !text.is_empty());
+        let has_providers = !self.0.settings.list(PROVIDERS).is_empty()
+            || values().any(|(name, text)| name == PROVIDERS && !text.is_empty());
         let has_effect = |name: &str| {
             update_mode(name) == UpdateMode::ClusterWide
                 && find(name)
@@ -289,7 +293,7 @@ impl DynamicBrokerConfig for ServerProperties {
             values().find(|(name, text)| has_providers && text.contains("${") && has_effect(name));
         other_listeners.or(reference.map(|(name, _)| {
             format!(
-                "the dynamic value of {name} refers to a configuration provider, which millrace cannot load: replace the reference \
+                "the dynamic value of {name} refers to a configuration provider, but millrace resolves only those in server.properties: replace the reference \
                  with its value (`kafka-configs --alter`)"
             )
         }))

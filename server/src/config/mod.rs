@@ -1,6 +1,7 @@
 //! The broker's configuration: `server.properties` and `--override`, with Kafka's names and defaults.
 //!
-//! [`load`] parses and validates the settings without I/O. It reports all problems at once, and returns remarks about valid settings as
+//! [`load`] parses and validates the settings, without I/O except for that of configuration providers.
+//! It reports all problems at once, and returns remarks about valid settings as
 //! [`Notice`]s, which the caller logs.
 
 use std::fmt;
@@ -9,6 +10,7 @@ use std::path::Path;
 pub mod admin;
 pub mod broker_config;
 pub mod cluster;
+pub mod container;
 pub mod definitions;
 pub mod describe;
 pub mod document;
@@ -16,6 +18,7 @@ pub mod dynamic;
 mod file;
 pub mod listeners;
 pub mod log_cleaner;
+mod providers;
 pub mod settings;
 mod suggest;
 
@@ -157,14 +160,14 @@ pub fn load_file(
     let Some(path) = path else {
         return load(DEVELOPMENT_PROPERTIES.as_bytes(), overrides, environment);
     };
-    let name = path.display().to_string();
-    match user_file::read(path, FileFormat::Properties) {
-        Ok(text) => load_text(Some(&name), &text, overrides, environment),
-        Err(error) => Err(ConfigErrors::of_file(
-            &name,
-            format!("cannot read the configuration file: {error}"),
-        )),
-    }
+    load_text(Some(&path.display().to_string()), &read_file(path)?, overrides, environment)
+}
+
+fn read_file(path: &Path) -> Result<String, ConfigErrors> {
+    user_file::read(path, FileFormat::Properties).map_err(|error| {
+        let message = format!("cannot read the configuration file: {error}");
+        ConfigErrors::of_file(&path.display().to_string(), message)
+    })
 }
 
 /// Loads the configuration from the text of a `server.properties` and from overrides (`key=value`), which take precedence. The defaults
@@ -206,6 +209,7 @@ fn load_text(
             }
         }
     }
+    let resolution = providers::Resolution::resolve(&properties, &mut pairs);
     let mut read = settings::read(&properties, &pairs);
     let mut about_file = None;
     if let Some(name) = file_name.filter(|_| problems.is_empty()) {
@@ -218,6 +222,7 @@ fn load_text(
     problems.append(&mut read.problems);
     let mut notices = read.notices;
     let config = BrokerConfig::build(read.settings, environment, &mut notices, &mut problems);
+    resolution.report(&mut notices, &mut problems);
     notices.sort_by(|a, b| b.level.cmp(&a.level).then_with(|| a.key.cmp(&b.key)));
     // It comes first, because the log limits the number of warnings.
     notices.splice(0..0, about_file);

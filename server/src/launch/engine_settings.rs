@@ -11,6 +11,7 @@ use millrace_engine::metadata::record::Endpoint;
 use super::listeners::Addresses;
 use crate::config::BrokerConfig;
 use crate::config::broker_config::{Durability, RecordValidation};
+use crate::config::cluster::CLUSTER_ID;
 use crate::config::dynamic::ServerProperties;
 use crate::config::listeners::Listener;
 use crate::limits::{CACHE_MEMORY_DIVISOR, REQUEST_MEMORY_DIVISOR, RESPONSE_MEMORY_DIVISOR};
@@ -34,6 +35,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
     let cache_bytes = millrace.memory_bytes / CACHE_MEMORY_DIVISOR;
     EngineSettings {
         node_id: config.node_id,
+        cluster_id: config.settings.explicit(CLUSTER_ID).map(|id| id.trim_ascii().to_owned()),
         rack: config.rack.clone(),
         log_dirs: config.log_dirs.clone(),
         failed_log_dirs: Vec::new(),
@@ -154,6 +156,7 @@ mod tests {
         assert_eq!(engine.wal_bytes, 16_777_217);
         assert_eq!((engine.retention_check_ms, engine.checkpoint_interval_ms), (5, 6));
         assert_eq!((engine.scrub.interval_ms, engine.scrub.bytes_per_second), (7, 65_537));
+        assert_eq!(settings("millrace.cluster.id=a ").cluster_id.as_deref(), Some("a"));
         assert_eq!(settings("log.dir=/c").log_dirs, [std::path::PathBuf::from("/c")]);
     }
 

@@ -67,6 +67,23 @@ const BROKER: &[(&[&str], &[Test])] = &[
         &[(SIMULATED, "segments_are_scrubbed_as_often_and_as_fast_as_configured")],
     ),
     (
+        &["millrace.cluster.id"],
+        &[
+            (ENGINE_SETTINGS, "broker_settings_reach_the_engine"),
+            (
+                "engine/tests/broker/log_dirs.rs",
+                "configured_cluster_id_is_given_to_new_log_dirs_and_required_of_used_ones",
+            ),
+        ],
+    ),
+    (
+        &["config.providers"],
+        &[(
+            "server/tests/configuration/container.rs",
+            "providers_resolve_references_and_secrets_stay_hidden",
+        )],
+    ),
+    (
         &["millrace.allow.plaintext.non.loopback"],
         &[(CONFIGURATION, "sample_configuration_of_kafka_is_accepted")],
     ),

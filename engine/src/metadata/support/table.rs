@@ -134,7 +134,8 @@ const BROKER_SETTINGS: &[Row] = &[
                            `server.properties`, the broker stops, and does not start.")),
     (&["authorizer.class.name"], Refused("The broker does not start.")),
     (&["config.providers"],
-        Refused("The broker does not start. If a dynamic value of a supported setting refers to a provider, it stops, and does not start.")),
+        HonouredOrRefused("Kafka's own providers resolve references in `server.properties`. If a dynamic value of a supported setting \
+                           refers to a provider, the broker stops, and does not start.")),
     (&["metadata.log.dir"],
         Refused("A single node does not start if only this directory has a metadata log. A broker of a cluster needs none.")),
     (&["ssl.*", "sasl.*", "delegation.token.*", "security.providers", "principal.builder.class"],

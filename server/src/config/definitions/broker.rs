@@ -63,8 +63,8 @@ definitions! {
         "Java class that validates new topics.";
     "alter.config.policy.class.name" Class null [Any] Low unsupported CLASSES
         "Java class that validates configuration changes.";
-    "config.providers" List "" [Any] Low refused PROVIDERS
-        "Names of configuration providers, Java classes that resolve `${name:path:key}` references.";
+    "config.providers" List "" [Any] Low supported
+        "Names of the [configuration providers](#configuration-providers) that resolve `${name:path:key}` references at start-up.";
     "early.start.listeners" List null [Any] High ignored ACL
         "Listeners that accept connections before the authorizer has been initialized.";
     "metric.reporters" List "org.apache.kafka.common.metrics.JmxReporter" [Any] Low unsupported METRICS

@@ -29,6 +29,8 @@ definitions! {
         "Time between two scrubs, which read all sealed segments and verify their checksums, indexes and snapshots. 0 turns scrubbing off.";
     "millrace.scrub.bytes.per.second" Long "4194304" [AtLeast(65_536)] Low supported
         "Maximum read rate of each shard while scrubbing.";
+    "millrace.cluster.id" String null [Any] Low supported
+        "The id of the cluster. New log directories get it, and the broker does not start with those of another cluster. By default, a new single node chooses a random id, and a broker of a cluster uses that of its controllers.";
     "millrace.allow.plaintext.non.loopback" Boolean null [Any] High supported
         "Whether other machines may connect to listeners without encryption and authentication. `true` allows it, `false` refuses to start with such a listener, and by default the broker starts with a warning.";
 }

@@ -1,0 +1,190 @@
+//! The variables and defaults of a container, and configuration providers.
+
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use millrace::config::container::Container;
+use millrace::config::describe::describe_broker;
+use millrace::config::{BrokerConfig, ConfigErrors, Level, LoadedConfig, document};
+
+use super::{environment, notices, problems, start};
+
+/// An empty directory.
+fn new_root(name: &str) -> PathBuf {
+    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("container").join(name);
+    fs::remove_dir_all(&root).ok();
+    fs::create_dir_all(&root).expect("a new directory");
+    root
+}
+
+fn write(path: &Path, text: &str) {
+    fs::create_dir_all(path.parent().expect("below the root")).expect("a new directory");
+    fs::write(path, text).expect("a new file");
+}
+
+fn load(root: &Path, variables: &[&str], overrides: &[&str]) -> Result<LoadedConfig, ConfigErrors> {
+    let pairs = variables.iter().filter_map(|text| text.split_once('='));
+    let variables = pairs.map(|(name, value)| (name.into(), value.into())).collect();
+    let overrides: Vec<String> = overrides.iter().map(|&text| text.to_owned()).collect();
+    Container { root: root.to_owned(), variables }.load(None, &overrides, &environment())
+}
+
+fn config(root: &Path, variables: &[&str]) -> BrokerConfig {
+    load(root, variables, &[]).expect("starts").config
+}
+
+/// The bound and the advertised address of each listener.
+fn addresses(config: &BrokerConfig) -> Vec<String> {
+    let listeners = config.listeners.iter();
+    listeners.map(|it| format!("{} {}", it.bind, it.advertised.as_ref().expect("set"))).collect()
+}
+
+#[test]
+fn variables_have_apaches_names_and_precedence() {
+    let root = new_root("precedence");
+    let file = "num.partitions=2\nnode.id=2\nbroker.rack=file\nlisteners=PLAINTEXT://:1\n";
+    write(&root.join("mnt/shared/config/server.properties"), file);
+    let variables = [
+        "KAFKA_NODE_ID=3",
+        "KAFKA_BROKER_RACK=variable",
+        "KAFKA_A_B__C___D=secret",
+        "KAFKA_LOG_DIRS= /a\\u0062\n",
+        "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://[::1]:7",
+        "KAFKA_SSL_ENDPOINT_IDENTIFICATION_ALGORITHM=",
+        "KAFKA_SSL_CLIENT_AUTH=none",
+        "KAFKA_HEAP_OPTS=-Xmx1G",
+        "KAFKA_VERSION=4",
+        "NUM_PARTITIONS=9",
+    ];
+    let LoadedConfig { config, notices } =
+        load(&root, &variables, &["broker.rack=flag"]).expect("starts");
+    assert_eq!((config.topics.partitions, config.node_id), (2, 3));
+    assert_eq!((config.rack.as_deref(), &config.log_dirs[..]), (Some("flag"), &["/ab".into()][..]));
+    assert_eq!(addresses(&config), ["0.0.0.0:7 [::1]:7"]);
+    assert_eq!(config.settings.unknown().collect::<Vec<_>>(), [("a.b_c-d", "secret")]);
+    let level = |key| notices.iter().find(|notice| notice.key == key).map(|notice| notice.level);
+    assert_eq!(level("KAFKA_A_B__C___D"), Some(Level::Warning));
+    assert_eq!(level("KAFKA_HEAP_OPTS"), Some(Level::Info));
+    assert!(!format!("{notices:?}").contains("secret"));
+}
+
+#[test]
+fn defaults_suit_a_container_and_find_the_data_of_apaches_image() {
+    let root = new_root("defaults");
+    let roles = ["KAFKA_PROCESS_ROLES=broker,controller"];
+    assert_eq!(addresses(&config(&root, &[])), [":9092 localhost:9092"]);
+    assert_eq!(addresses(&config(&root, &roles)), [":9092 box:9092"]);
+    assert_eq!(config(&root, &[]).log_dirs, [root.join("var/lib/kafka/data")]);
+    assert_eq!(config(&root, &["KAFKA_LOG_DIR=/x"]).log_dirs, [Path::new("/x")]);
+    for dir in ["tmp/kafka-logs", "tmp/kraft-combined-logs"] {
+        fs::create_dir_all(root.join(dir)).expect("a new directory");
+        assert_eq!(config(&root, &[]).log_dirs, [root.join(dir)]);
+        assert_eq!(config(&root, &roles).log_dirs, [root.join("tmp/kafka-logs")]);
+    }
+}
+
+#[test]
+fn only_a_new_single_node_gets_apaches_cluster_id() {
+    let root = new_root("cluster-id");
+    let id = |variables: &[&str]| {
+        config(&root, variables).settings.explicit("millrace.cluster.id").map(str::to_owned)
+    };
+    assert_eq!(id(&["CLUSTER_ID="]).as_deref(), Some("5L6g3nShT-eMCtK--X86sw"));
+    let broker =
+        ["KAFKA_PROCESS_ROLES=broker", "KAFKA_NODE_ID=2", "KAFKA_CONTROLLER_QUORUM_VOTERS=1@c:1"];
+    assert_eq!(id(&broker), None);
+    write(&root.join("var/lib/kafka/data/meta.properties"), "");
+    assert_eq!(id(&[]), None);
+    assert_eq!(id(&["CLUSTER_ID=mine"]).as_deref(), Some("mine"));
+}
+
+#[test]
+fn invalid_variable_gives_one_message_that_names_it() {
+    let root = new_root("invalid");
+    for (variables, expected) in [
+        (&["KAFKA_NUM_PARTITIONS=many"][..], "KAFKA_NUM_PARTITIONS=many: it must be a 32-bit"),
+        (&["CLUSTER_ID=\"quoted\""], "CLUSTER_ID=\"quoted\": it must have"),
+        (&["KAFKA_ADVERTISED_LISTENERS=a:1"], "KAFKA_ADVERTISED_LISTENERS=a:1: it must have the"),
+        (&["KAFKA_BROKER_RACK=a\nlog.dirs=/b"], "KAFKA_BROKER_RACK: the value has several lines"),
+        (&["KAFKA_LOG_DIRS=C:\\users"], "KAFKA_LOG_DIRS: the value has a malformed \\u"),
+        (&["KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1,3@c:1"], "docs/CLUSTER.md"),
+        (&["KAFKA_AUTHORIZER_CLASS_NAME=a.B"], "KAFKA_AUTHORIZER_CLASS_NAME=a.B: this setting is"),
+        (
+            &[
+                "KAFKA_SSL_KEY_CREDENTIALS=secret",
+                "KAFKA_OPTS=-Djava.security.auth.login.config=/secret",
+                "KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG=secret",
+            ],
+            "KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG, KAFKA_OPTS, KAFKA_SSL_KEY_CREDENTIALS: TLS and SASL",
+        ),
+    ] {
+        let errors = load(&root, variables, &[]).expect_err("does not start");
+        let text = errors.to_string();
+        assert!(text.contains(expected) && !text.contains("secret"), "{text}");
+        assert_eq!((errors.problems.len(), &errors.notices[..]), (1, &[][..]), "{text}");
+    }
+    let variables = vec![("KAFKA_BROKER_RACK".into(), OsString::from_vec(vec![0xff]))];
+    let errors = Container { root, variables }.load(None, &[], &environment());
+    assert!(
+        errors.expect_err("invalid").to_string().contains("KAFKA_BROKER_RACK: the value is not")
+    );
+}
+
+const PROVIDERS: &str = "\
+config.providers=env,f,dir,vault
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.f.class=org.apache.kafka.common.config.provider.FileConfigProvider
+config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+config.providers.vault.class=com.example.Vault
+";
+
+#[test]
+fn providers_resolve_references_and_secrets_stay_hidden() {
+    let root = new_root("providers");
+    write(&root.join("values"), "count=1\ncount=4\npassword=hunter2\n");
+    write(&root.join("id"), "7\n");
+    let dir = root.display();
+    let text = format!(
+        "{PROVIDERS}config.providers.f.param.allowed.paths={dir}\nnum.partitions=${{f:{dir}/values:count}}\n\
+         node.id=${{dir:{dir}:id}}\nbroker.rack=<${{env:PATH}}|${{other:x}}|${{f:{dir}/values:count}}>\n\
+         ssl.key.password=${{f:{dir}/values:password}}\n"
+    );
+    let config = start(&text);
+    assert_eq!((config.topics.partitions, config.node_id), (4, 7));
+    let path = std::env::var("PATH").expect("set");
+    assert_eq!(config.rack, Some(format!("<{path}|${{other:x}}|4>")));
+    let warnings = notices(&text, Level::Warning);
+    assert!(warnings.iter().all(|text| text.starts_with("ssl.key.password: ")), "{warnings:?}");
+    let shown = (describe_broker(&config), document::properties(&config), warnings);
+    assert!(!format!("{shown:?}").contains("hunter2"));
+    let undeclared = notices("broker.rack=${env:PATH}", Level::Warning);
+    assert!(undeclared[0].contains("add env to config.providers"), "{undeclared:?}");
+}
+
+#[test]
+fn reference_that_cannot_be_resolved_prevents_the_start() {
+    let root = new_root("unresolved");
+    write(&root.join("values"), "password=hunter2\n");
+    write(&root.join("allowed/other"), "");
+    let allowed = format!("config.providers.f.param.allowed.paths={}/allowed", root.display());
+    for (reference, extra, expected) in [
+        ("${env:MILLRACE_NOT_SET}", "", "MILLRACE_NOT_SET is missing"),
+        ("${env:}", "", "is missing"),
+        ("${env:/a:PATH}", "", "takes no path"),
+        ("${env:PATH}", "config.providers.env.param.allowlist.pattern=A.*", "is not supported"),
+        ("${f:ROOT/missing:a}", "", "cannot read"),
+        ("${f:ROOT/values:a}", "", "has no key a"),
+        ("${f:a}", "", "it has no path"),
+        ("${f:ROOT/allowed/../values:password}", &allowed, "allowed.paths"),
+        ("${dir:ROOT/allowed:../values}", "", "directly in"),
+        ("${vault:a:b}", "", "only Kafka's own providers"),
+        ("${f:ROOT/values:password}", "", "values:password}: it must be a 32-bit integer"),
+    ] {
+        let reference = reference.replace("ROOT", &root.display().to_string());
+        let found = problems(&format!("{PROVIDERS}{extra}\nnum.partitions={reference}"));
+        let [problem] = &found[..] else { panic!("{found:?}") };
+        assert!(problem.contains(expected) && !problem.contains("hunter2"), "{problem}");
+    }
+}

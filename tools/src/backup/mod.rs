@@ -89,10 +89,10 @@ pub fn backup(
     let mut write = || {
         let dirs = (0..log_dirs.len()).map(|index| manifest::log_dir_path(path, index));
         let dirs: Vec<_> = dirs.collect();
-        for (dir, original) in dirs.iter().zip(log_dirs) {
-            target::create_like(dir, original)?;
-        }
         Targets::claim(&dirs, &[])?;
+        for (dir, original) in dirs.iter().zip(log_dirs) {
+            target::restrict_like(dir, original)?;
+        }
         let output = Output::new(dirs, options, out);
         let (copied, problems) = Default::default();
         let mut backup = Backup { source: &source, output, path, copied, problems };

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::manifest::{Checksum, FileName, Manifest, log_dir_path};
 use super::output::Output;
 use super::source::open_if_present;
-use super::target::Targets;
+use super::target::{Targets, restrict_like};
 use super::{Options, Summary};
 use crate::chunks::read_chunks;
 use crate::quantity::quantity;
@@ -46,10 +46,17 @@ pub fn restore(
         let text = format!("the backup has {count}: name as many, in the order of log.dirs");
         return Err(io::Error::new(ErrorKind::InvalidInput, text));
     }
+    let new: Vec<_> = log_dirs.iter().enumerate().filter(|(_, dir)| !dir.exists()).collect();
     let targets = Targets::claim(log_dirs, &[backup.to_owned()])?;
     let mut output = Output::new(log_dirs.to_vec(), options, out);
-    let copied = verify_files(backup, &manifest, |name, file| output.copy(name, file));
-    copied.and_then(|()| output.finish()).map_err(|error| targets.discard(&error))?;
+    let copy = || {
+        for (index, dir) in new {
+            restrict_like(dir, &log_dir_path(backup, index))?;
+        }
+        verify_files(backup, &manifest, |name, file| output.copy(name, file))?;
+        output.finish()
+    };
+    copy().map_err(|error| targets.discard(&error))?;
     targets.release()?;
     Ok(manifest.summary())
 }

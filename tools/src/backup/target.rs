@@ -1,8 +1,8 @@
 //! The empty directories into which a backup or a restore writes.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::lock::RESTORE_MARKER;
@@ -23,25 +23,10 @@ pub(super) struct Targets(Vec<PathBuf>);
 impl Targets {
     /// Creates the directories if necessary, and marks them. None of them may be within another one, or within one of `sources`.
     pub fn claim(paths: &[PathBuf], sources: &[PathBuf]) -> io::Result<Self> {
-        let refusal = |text: String| Err(io::Error::new(ErrorKind::InvalidInput, text));
-        for (index, path) in paths.iter().enumerate() {
-            let others = paths.iter().enumerate().filter(|(other, _)| *other != index);
-            for other in others.map(|(_, other)| other).chain(sources) {
-                if resolve(path)?.starts_with(resolve(other)?) {
-                    let (path, other) = (path.display(), other.display());
-                    return refusal(format!(
-                        "{path} is within {other}: choose a separate directory"
-                    ));
-                }
-            }
-            if let Some(entry) = entries(path)?.first() {
-                let (path, entry) =
-                    (path.display(), entry.file_name().unwrap_or_default().display());
-                return refusal(format!(
-                    "{path} is not empty (it has {entry}): choose a new or empty directory"
-                ));
-            }
-        }
+        check_unused(paths, sources)?;
+        paths.iter().try_for_each(|path| create_durably(path))?;
+        // A path such as `new/../data` leads to a directory only now. After a failure, `discard` would delete what that contains.
+        check_unused(paths, sources)?;
         let mut targets = Self(Vec::new());
         for path in paths {
             targets.mark(path).map_err(|error| targets.discard(&error))?;
@@ -50,10 +35,6 @@ impl Targets {
     }
 
     fn mark(&mut self, dir: &Path) -> io::Result<()> {
-        let absolute = resolve(dir)?;
-        let created: Vec<_> = absolute.ancestors().take_while(|dir| !dir.exists()).collect();
-        fs::create_dir_all(dir).map_err(|error| with_path(dir, &error))?;
-        created.iter().filter_map(|dir| dir.parent()).try_for_each(sync_dir)?;
         let path = dir.join(RESTORE_MARKER);
         // This fails if another command has claimed the directory just now.
         let mut file = File::create_new(&path).map_err(|error| with_path(&path, &error))?;
@@ -100,10 +81,47 @@ impl Targets {
     }
 }
 
-/// Creates a directory that only those can read who can read `original`.
-pub(super) fn create_like(dir: &Path, original: &Path) -> io::Result<()> {
-    let mode = fs::metadata(original).map_err(|error| with_path(original, &error))?.mode();
-    DirBuilder::new().mode(mode & 0o777 | 0o700).create(dir).map_err(|error| with_path(dir, &error))
+fn check_unused(paths: &[PathBuf], sources: &[PathBuf]) -> io::Result<()> {
+    let refusal = |text: String| Err(io::Error::new(ErrorKind::InvalidInput, text));
+    for (index, path) in paths.iter().enumerate() {
+        let others = paths.iter().enumerate().filter(|(other, _)| *other != index);
+        for other in others.map(|(_, other)| other).chain(sources) {
+            if resolve(path)?.starts_with(resolve(other)?) {
+                let (path, other) = (path.display(), other.display());
+                return refusal(format!("{path} is within {other}: choose a separate directory"));
+            }
+        }
+        if let Some(entry) = entries(path)?.first() {
+            let (path, entry) = (path.display(), entry.file_name().unwrap_or_default().display());
+            return refusal(format!(
+                "{path} is not empty (it has {entry}): choose a new or empty directory"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn create_durably(dir: &Path) -> io::Result<()> {
+    let absolute = resolve(dir)?;
+    let created: Vec<_> = absolute.ancestors().take_while(|dir| !dir.exists()).collect();
+    fs::create_dir_all(dir).map_err(|error| with_path(dir, &error))?;
+    created.iter().filter_map(|dir| dir.parent()).try_for_each(sync_dir)
+}
+
+/// Takes the permissions that `original` does not give to other users away from a new directory.
+pub(super) fn restrict_like(dir: &Path, original: &Path) -> io::Result<()> {
+    let mode =
+        |path| fs::metadata(path).map(|it| it.mode()).map_err(|error| with_path(path, &error));
+    let (own, forbidden) = (mode(dir)?, !mode(original)? & 0o077);
+    match fs::set_permissions(dir, Permissions::from_mode(own & !forbidden)) {
+        // Some file systems have no permissions.
+        Err(error)
+            if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) =>
+        {
+            Ok(())
+        }
+        set => set.map_err(|error| with_path(dir, &error)),
+    }
 }
 
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::METADATA_DIR;
@@ -329,4 +330,34 @@ fn wrong_directories_are_refused_untouched() {
         assert_error(restore(&broker.backup_dir(), &log_dirs, VERBOSE, &mut io::sink()), error);
     }
     assert!(!new.exists() && files(&first) == before.0);
+}
+
+#[test]
+fn a_path_that_reaches_a_used_directory_through_a_new_one_is_refused() {
+    let broker = Broker::new();
+    broker.back_up();
+    broker.restore().unwrap();
+    let [used, _] = broker.restored_dirs();
+    let before = (files(&used), files(&used.join("orders-0")));
+    let path = |name| broker.room.path.join(name);
+    std::os::unix::fs::symlink("later/../a", path("link")).unwrap();
+    for targets in [["new/../a", "c"], ["later", "link"]] {
+        let restored = restore(&broker.backup_dir(), &targets.map(path), VERBOSE, &mut io::sink());
+        assert_error(restored, "is not empty");
+    }
+    let target = path("other/../a");
+    assert_error(backup(&broker.log_dirs(), &target, VERBOSE, &mut io::sink()), "is not empty");
+    assert_eq!((files(&used), files(&used.join("orders-0"))), before);
+}
+
+#[test]
+fn a_private_log_directory_stays_private() {
+    let broker = Broker::new();
+    fs::set_permissions(&broker.first.path, fs::Permissions::from_mode(0o700)).unwrap();
+    broker.back_up();
+    broker.restore().unwrap();
+    let [restored, _] = broker.restored_dirs();
+    for dir in [broker.backup_dir().join("log-dir-0"), restored] {
+        assert_eq!(fs::metadata(dir).unwrap().permissions().mode() & 0o777, 0o700);
+    }
 }

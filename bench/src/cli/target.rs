@@ -12,10 +12,10 @@ use crate::result::DiskLimitSummary;
 use crate::session::Session;
 use crate::sys;
 use crate::target::broker::BrokerProcess;
-use crate::target::cluster::{self, Cluster};
+use crate::target::cluster::{BrokerKind, Cluster};
 use crate::target::disk_limit::DiskLimit;
 use crate::target::filesystem;
-use crate::target::kafka::{FlushPolicy, Kafka};
+use crate::target::kafka::{self, FlushPolicy, Kafka};
 use crate::target::millrace::{Millrace, default_program};
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
@@ -37,8 +37,8 @@ pub struct StartArgs {
     /// Pin started brokers to this core.
     #[arg(long, value_name = "CORE")]
     pub broker_core: Option<usize>,
-    /// Start clusters of this many brokers with a KRaft controller, instead of single brokers. Needs the source tree of
-    /// millrace and a JDK 17. Choose a --replication-factor, too.
+    /// Start clusters of this many brokers with a KRaft controller, instead of single brokers. Needs a JDK 17 and
+    /// Maven. Choose a --replication-factor, too.
     #[arg(long, value_name = "BROKERS", value_parser = clap::value_parser!(u16).range(1..=50))]
     pub cluster: Option<u16>,
     /// millrace program to start [default: the one in the directory of this program].
@@ -285,18 +285,19 @@ impl StartArgs {
                 let settings = flush_policy.settings().iter();
                 let settings = settings.map(|(name, value)| ((*name).into(), (*value).into()));
                 let overrides = self.kafka_override.iter().cloned().chain(settings).collect();
-                (flush_policy.label(), cluster::kafka_flags(), overrides)
+                (flush_policy.label(), BrokerKind::Kafka, overrides)
             }
             _ => {
                 let program = self.program(target).map(Path::to_owned);
                 let program = program.map_or_else(default_program, Ok)?;
-                let kind = cluster::millrace_flags(&program);
+                let kind = BrokerKind::Millrace(program);
                 ("millrace".to_owned(), kind, self.millrace_override.clone())
             }
         };
+        let libraries = &kafka::install(self.cache(), &terminal::print_line)?;
         terminal::print_line(&format!("starting {brokers} brokers of {label}"));
         let (overrides, core) = (&overrides, self.broker_core);
-        Cluster { label, brokers, kind, directory, overrides, core }.start()
+        Cluster { label, brokers, kind, libraries, directory, overrides, core }.start()
     }
 }
 

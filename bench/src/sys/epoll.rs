@@ -55,17 +55,20 @@ impl Poll {
             tv_nsec: (timeout_ns % 1_000_000_000) as i64,
         };
         let capacity = i32::try_from(self.events.len()).unwrap_or(i32::MAX);
+        // glibc has a function for this system call only since 2.35, and the packages need no more than 2.28.
         // SAFETY: `events` holds `capacity` entries and `timeout` lives for the call; no signal mask is given.
-        let count = check(unsafe {
-            libc::epoll_pwait2(
+        let count = unsafe {
+            libc::syscall(
+                libc::SYS_epoll_pwait2,
                 self.epoll.as_raw_fd(),
                 self.events.as_mut_ptr(),
                 capacity,
                 &raw const timeout,
-                std::ptr::null(),
+                std::ptr::null::<libc::sigset_t>(),
+                0_usize,
             )
-        });
-        let count = match count {
+        };
+        let count = match check(count as i32) {
             Ok(count) => count as usize,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
             Err(error) => return Err(error),

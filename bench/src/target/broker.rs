@@ -1,13 +1,13 @@
-//! The process of a broker that this program starts and stops.
+//! The processes of a broker or a cluster that this program starts and stops.
 
 use std::fs;
 use std::io;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::disk_limit::{DiskLimit, LimitedGroup};
+use super::node::{self, Node};
 use super::start_error::{StartError, io_error};
 use crate::clock::sleep;
 use crate::measure::process;
@@ -15,7 +15,6 @@ use crate::sys::{self, Signal};
 use crate::wire::blocking_client::BlockingClient;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const LOG_TAIL_LINES: usize = 15;
 
 /// Dropping it stops the broker and removes its data.
@@ -23,9 +22,9 @@ pub struct BrokerProcess {
     pub label: String,
     /// `host:port`.
     pub address: String,
-    child: Child,
-    command: Command,
-    core: Option<usize>,
+    /// The brokers, followed by the controller of a cluster.
+    nodes: Vec<Node>,
+    brokers: usize,
     directory: PathBuf,
     suspended: bool,
     keep_directory: bool,
@@ -35,11 +34,11 @@ pub struct BrokerProcess {
 
 pub struct StartOptions<'s> {
     pub label: String,
-    pub command: Command,
+    pub brokers: Vec<Command>,
+    /// `None` for a single node.
+    pub controller: Option<Command>,
     /// `127.0.0.1:port`.
     pub address: String,
-    /// How many brokers the process runs.
-    pub brokers: usize,
     pub directory: &'s Path,
     pub core: Option<usize>,
 }
@@ -56,40 +55,34 @@ pub fn free_port_pair() -> Result<(u16, u16), StartError> {
 impl BrokerProcess {
     /// Waits until the broker responds to requests.
     pub fn start(start: StartOptions<'_>) -> Result<Self, StartError> {
-        let StartOptions { label, mut command, address, brokers, directory, core } = start;
-        let log = directory.join("broker.log");
-        let out =
-            fs::File::create(&log).map_err(io_error(format!("cannot write {}", log.display())))?;
-        let errors = out.try_clone().map_err(io_error("cannot duplicate the log file"))?;
-        // With a process group of its own, the broker does not get the SIGINT of Ctrl-C. This program stops it instead.
-        command.stdin(Stdio::null()).stdout(out).stderr(errors).process_group(0);
-        let child = spawn(&label, &mut command, core)?;
-        let directory = directory.to_path_buf();
-        let mut broker = Self {
+        let StartOptions { label, brokers, controller, address, directory, core } = start;
+        let mut target = Self {
             label,
             address,
-            child,
-            command,
-            core,
-            directory,
+            nodes: Vec::new(),
+            brokers: brokers.len(),
+            directory: directory.to_path_buf(),
             suspended: false,
             keep_directory: false,
             limited_groups: Vec::new(),
         };
-        broker.wait_until_ready(brokers, &log)?;
-        Ok(broker)
+        let is_cluster = controller.is_some();
+        for (id, command) in (1..).zip(brokers) {
+            let log = if is_cluster { format!("broker-{id}.log") } else { "broker.log".into() };
+            target.nodes.push(Node::start(command, directory.join(log), core)?);
+        }
+        if let Some(command) = controller {
+            target.nodes.push(Node::start(command, directory.join("controller.log"), core)?);
+        }
+        target.wait_until_ready()?;
+        Ok(target)
     }
 
-    /// Sends SIGKILL and starts the broker again with the same data. Does not wait until it is ready.
+    /// Sends SIGKILL and starts each node again with the same data. Does not wait until they are ready.
     pub fn kill_and_restart(&mut self) -> Result<(), StartError> {
-        self.child.kill().map_err(io_error("cannot kill the broker"))?;
-        self.child.wait().map_err(io_error("cannot wait for the broker to end"))?;
-        let log = fs::File::options().append(true).open(self.directory.join("broker.log"));
-        let log = log.map_err(io_error("cannot open the log of the broker"))?;
-        let errors = log.try_clone().map_err(io_error("cannot duplicate the log file"))?;
-        self.command.stdout(log).stderr(errors);
-        self.child = spawn(&self.label, &mut self.command, self.core)?;
-        self.limited_group().map_or(Ok(()), |group| group.add(self.child.id()))
+        self.nodes.iter_mut().try_for_each(Node::kill_and_restart)?;
+        let mut limited = self.limited_groups.iter().zip(&self.nodes);
+        limited.try_for_each(|(group, node)| group.add(node.pid()))
     }
 
     /// Limits from now on what the broker may write to its disk. Each node of a cluster gets a limit of its own, as if it had its
@@ -108,10 +101,13 @@ impl BrokerProcess {
     }
 
     #[expect(clippy::disallowed_methods, reason = "a deadline while preparing, not a measurement")]
-    fn wait_until_ready(&mut self, brokers: usize, log: &Path) -> Result<(), StartError> {
+    fn wait_until_ready(&mut self) -> Result<(), StartError> {
         let deadline = Instant::now() + START_TIMEOUT;
+        let mut log = self.nodes.first().map(|node| node.log.clone()).unwrap_or_default();
         let problem = loop {
-            if let Ok(Some(status)) = self.child.try_wait() {
+            let exited = |node: &mut Node| Some((node.exit_status()?, node.log.clone()));
+            if let Some((status, its_log)) = self.nodes.iter_mut().find_map(exited) {
+                log = its_log;
                 break format!("exited during startup ({status})");
             }
             let metadata = BlockingClient::connect(&self.address, Duration::from_secs(2)).and_then(
@@ -120,7 +116,7 @@ impl BrokerProcess {
                     client.metadata("millrace-bench-probe")
                 },
             );
-            if metadata.is_ok_and(|metadata| metadata.nodes.len() >= brokers) {
+            if metadata.is_ok_and(|metadata| metadata.nodes.len() >= self.brokers) {
                 return Ok(());
             }
             if sys::is_interrupted() {
@@ -131,16 +127,12 @@ impl BrokerProcess {
             }
             sleep(Duration::from_millis(100));
         };
-        let text = fs::read_to_string(log).unwrap_or_default();
+        let text = fs::read_to_string(&log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
         // The log may explain the failure.
         self.keep_directory = true;
-        Err(StartError::NotReady { name: self.label.clone(), problem, log: log.into(), tail })
-    }
-
-    pub fn pid(&self) -> u32 {
-        self.child.id()
+        Err(StartError::NotReady { name: self.label.clone(), problem, log, tail })
     }
 
     /// Stops the process with SIGSTOP, so that it does not disturb the measurement of another broker.
@@ -154,11 +146,10 @@ impl BrokerProcess {
         self.signal_all(Signal::Continue)
     }
 
-    /// The process and those that it has started.
+    /// The nodes, and the processes that they have started.
     fn pids(&self) -> Vec<u32> {
-        let mut pids = process::children(self.pid());
-        pids.push(self.pid());
-        pids
+        let nodes = self.nodes.iter().map(Node::pid);
+        nodes.clone().chain(nodes.flat_map(process::children)).collect()
     }
 
     fn signal_all(&self, signal: Signal) -> io::Result<()> {
@@ -167,37 +158,19 @@ impl BrokerProcess {
 }
 
 impl Drop for BrokerProcess {
-    #[expect(clippy::disallowed_methods, reason = "a deadline while cleaning up")]
     fn drop(&mut self) {
         // Without the limit, the broker stops sooner.
         self.limited_groups.clear();
         if self.suspended {
             self.resume().ok();
         }
-        sys::send_signal(self.pid(), Signal::Terminate).ok();
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        while matches!(self.child.try_wait(), Ok(None)) {
-            if Instant::now() > deadline {
-                self.child.kill().ok();
-                self.child.wait().ok();
-                break;
-            }
-            sleep(Duration::from_millis(50));
-        }
+        // Brokers need the controller to shut down.
+        let brokers = self.brokers.min(self.nodes.len());
+        let (brokers, controller) = self.nodes.split_at_mut(brokers);
+        node::stop_all(brokers);
+        node::stop_all(controller);
         if !self.keep_directory {
             fs::remove_dir_all(&self.directory).ok();
         }
     }
-}
-
-fn spawn(label: &str, command: &mut Command, core: Option<usize>) -> Result<Child, StartError> {
-    // A child process inherits the CPU affinity of the thread that starts it.
-    let before = sys::thread_affinity().map_err(io_error("cannot read the CPU affinity"))?;
-    if let Some(core) = core {
-        sys::pin_to_core(core).map_err(io_error(format!("cannot pin {label} to core {core}")))?;
-    }
-    let child = command.spawn();
-    sys::set_thread_affinity(&before).map_err(io_error("cannot restore the CPU affinity"))?;
-    let program = command.get_program().to_string_lossy().into_owned();
-    child.map_err(io_error(format!("cannot start {program}")))
 }

@@ -1,84 +1,144 @@
-//! Starts a cluster with `tools/cluster` of the source tree: a KRaft controller, and brokers of millrace or Apache Kafka.
+//! Starts a cluster: a KRaft controller of Apache Kafka, and brokers of millrace or Apache Kafka.
 
-use std::env;
-use std::ffi::OsString;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::broker::{BrokerProcess, StartOptions};
+use super::kafka;
 use super::start_error::{StartError, io_error};
 
-const PROGRAM: &str = "tools/cluster";
-/// The options of Kafka's start script set this heap.
-const KAFKA_HEAP: &str = "1G";
 /// Where to look for free ports. They are not ephemeral, so no client takes them meanwhile.
 const PORTS: std::ops::Range<u16> = 20_000..30_000;
+const CONTROLLER_PORT_OFFSET: u16 = 100;
+/// The distance between the default ports, 9092 and 9644.
+const ADMIN_PORT_OFFSET: u16 = 552;
 /// Distances from the port of the first broker to those of the other brokers, the controller, and the admin ports.
-const PORT_OFFSETS: [u16; 3] = [0, 100, 552];
+const PORT_OFFSETS: [u16; 3] = [0, CONTROLLER_PORT_OFFSET, ADMIN_PORT_OFFSET];
+const CONTROLLER_ID: u16 = 101;
+/// The controller has little to do, and should leave the processors to the brokers.
+const CONTROLLER_JVM_OPTIONS: [&str; 3] =
+    ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"];
+/// A controller with these features refuses millrace brokers. Clusters of Kafka lack them too, so that both do the same work.
+const DISABLED_FEATURES: [&str; 5] = [
+    "eligible.leader.replicas.version",
+    "group.version",
+    "share.version",
+    "streams.version",
+    "transaction.version",
+];
+
+pub enum BrokerKind {
+    Kafka,
+    /// With the path of the program.
+    Millrace(PathBuf),
+}
 
 pub struct Cluster<'c> {
     pub label: String,
     pub brokers: u16,
-    /// The flags of `tools/cluster` that select the kind of the brokers.
-    pub kind: Vec<OsString>,
+    pub kind: BrokerKind,
+    /// The directory of Kafka's libraries.
+    pub libraries: &'c Path,
     /// Created at the start and removed at the end.
     pub directory: &'c Path,
+    /// Settings of all nodes.
     pub overrides: &'c [(String, String)],
     pub core: Option<usize>,
-}
-
-/// The flags for brokers of Apache Kafka.
-pub fn kafka_flags() -> Vec<OsString> {
-    ["--broker", "kafka", "--heap", KAFKA_HEAP].map(OsString::from).to_vec()
-}
-
-/// The flags for brokers of millrace.
-pub fn millrace_flags(program: &Path) -> Vec<OsString> {
-    vec!["--broker".into(), "millrace".into(), "--binary".into(), program.into()]
 }
 
 impl Cluster<'_> {
     /// Waits until all brokers have joined.
     pub fn start(&self) -> Result<BrokerProcess, StartError> {
-        let created = fs::create_dir_all(self.directory);
-        created.map_err(io_error(format!("cannot create {}", self.directory.display())))?;
         let port = free_ports(self.brokers)?;
-        let mut command = Command::new(find_program()?);
-        command
-            .args(["--controllers", "1", "--brokers", &self.brokers.to_string()])
-            .args(["--port", &port.to_string(), "--data"])
-            .arg(self.directory.join("cluster"))
-            .args(&self.kind);
-        // A suspended broker sends no heartbeats, and must not be fenced because of that.
-        let session_timeout = ("broker.session.timeout.ms".to_owned(), "3600000".to_owned());
-        for (name, value) in self.overrides.iter().chain([&session_timeout]) {
-            command.args(["--override", &format!("{name}={value}")]);
-        }
+        // Differs from that of the other target, and has the 22 characters of an identifier of Kafka.
+        let cluster_id = format!("millrace-{:07}{port}A", std::process::id());
+        let controller_address = format!("127.0.0.1:{}", port + CONTROLLER_PORT_OFFSET);
+        let role =
+            format!("process.roles=controller\nlisteners=CONTROLLER://{controller_address}\n");
+        let settings = self.write_settings(CONTROLLER_ID, &controller_address, &role)?;
+        kafka::format_storage(self.libraries, &settings, &cluster_id, &DISABLED_FEATURES)?;
+        let controller = kafka::server_command(self.libraries, &CONTROLLER_JVM_OPTIONS, &settings);
+        let broker = |id| self.broker_command(id, port + id - 1, &controller_address, &cluster_id);
         let overrides = self.overrides.iter().map(|(name, value)| format!(" {name}={value}"));
         BrokerProcess::start(StartOptions {
             label: format!("{} brokers of {}", self.brokers, self.label)
                 + &overrides.collect::<String>(),
-            command,
+            brokers: (1..=self.brokers).map(broker).collect::<Result<_, _>>()?,
+            controller: Some(controller),
             address: format!("127.0.0.1:{port}"),
-            brokers: usize::from(self.brokers),
             directory: self.directory,
             core: self.core,
         })
     }
+
+    /// Prepares the files of a broker.
+    fn broker_command(
+        &self,
+        id: u16,
+        port: u16,
+        controller_address: &str,
+        cluster_id: &str,
+    ) -> Result<Command, StartError> {
+        let mut role = format!(
+            "process.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:{port}\n\
+             inter.broker.listener.name=PLAINTEXT\nmillrace.admin.listener=127.0.0.1:{}\n",
+            port + ADMIN_PORT_OFFSET
+        );
+        for topic in ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"] {
+            role += &format!("{topic}.replication.factor={}\n", self.replicas());
+        }
+        let settings = self.write_settings(id, controller_address, &role)?;
+        match &self.kind {
+            BrokerKind::Millrace(program) => {
+                let mut command = Command::new(program);
+                command.arg(settings);
+                Ok(command)
+            }
+            BrokerKind::Kafka => {
+                // This is all that `kafka-storage format` does for a broker, but it takes seconds.
+                let identity = format!("version=1\ncluster.id={cluster_id}\nnode.id={id}\n");
+                write(&self.log_dir(id).join("meta.properties"), &identity)?;
+                Ok(kafka::server_command(self.libraries, &kafka::JVM_OPTIONS, &settings))
+            }
+        }
+    }
+
+    /// Creates the log directory and the configuration file of a node. Returns the path of the file.
+    fn write_settings(&self, id: u16, controller: &str, role: &str) -> Result<PathBuf, StartError> {
+        let log_dir = self.log_dir(id);
+        let created = fs::create_dir_all(&log_dir).and_then(|()| fs::canonicalize(&log_dir));
+        let log_dir = created.map_err(io_error(format!("cannot create {}", log_dir.display())))?;
+        let mut text = format!(
+            "{role}node.id={id}\nlog.dirs={}\ncontroller.listener.names=CONTROLLER\n\
+             controller.quorum.bootstrap.servers={controller}\n\
+             default.replication.factor={}\nmin.insync.replicas={}\n",
+            log_dir.display(),
+            self.replicas(),
+            (self.replicas() - 1).max(1)
+        );
+        for (name, value) in self.overrides {
+            text += &format!("{name}={value}\n");
+        }
+        // A suspended broker sends no heartbeats, and must not be fenced because of that.
+        text += "broker.session.timeout.ms=3600000\n";
+        let file = log_dir.with_extension("properties");
+        write(&file, &text)?;
+        Ok(file)
+    }
+
+    fn log_dir(&self, id: u16) -> PathBuf {
+        self.directory.join(format!("node-{id}"))
+    }
+
+    fn replicas(&self) -> u16 {
+        self.brokers.clamp(1, 3)
+    }
 }
 
-/// Looks in the current directory, and in the source tree that this program was built in.
-fn find_program() -> Result<PathBuf, StartError> {
-    let current = env::current_dir().map_err(io_error("cannot find the current directory"))?;
-    let own = env::current_exe().map_err(io_error("cannot find the directory of this program"))?;
-    let candidates = current.ancestors().chain(own.ancestors()).map(|path| path.join(PROGRAM));
-    candidates.into_iter().find(|path| path.is_file()).ok_or_else(|| {
-        StartError::MissingDependency(format!(
-            "cannot find {PROGRAM}, which starts clusters (run this command in the source tree of millrace)"
-        ))
-    })
+fn write(file: &Path, text: &str) -> Result<(), StartError> {
+    fs::write(file, text).map_err(io_error(format!("cannot write {}", file.display())))
 }
 
 /// The first of the ports that a cluster needs.

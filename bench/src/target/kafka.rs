@@ -23,7 +23,7 @@ const POM: &str = r#"<project xmlns="http://maven.apache.org/POM/4.0.0">
 "#;
 
 /// The options that `kafka-server-start.sh` sets.
-const JVM_OPTIONS: [&str; 8] = [
+pub const JVM_OPTIONS: [&str; 8] = [
     "-Xmx1G",
     "-Xms1G",
     "-server",
@@ -82,25 +82,8 @@ impl Kafka<'_> {
         let settings = directory.join("server.properties");
         let written = fs::write(&settings, self.server_properties(&directory, port, controller));
         written.map_err(io_error(format!("cannot write {}", settings.display())))?;
-        let path = format!("{}/*", libraries.display());
-        let format = Command::new("java")
-            .args(["-Xmx256M", "-cp", &path, "kafka.tools.StorageTool", "format"])
-            .args(["--standalone", "-t", "bWlsbHJhY2UtYmVuY2gtMQ", "-c"])
-            .arg(&settings)
-            .output()
-            .map_err(io_error("cannot start java"))?;
-        if !format.status.success() {
-            let text = String::from_utf8_lossy(&format.stderr).into_owned();
-            return Err(StartError::MissingDependency(format!(
-                "cannot format the storage of Kafka: {text}"
-            )));
-        }
-        let mut command = Command::new("java");
-        command
-            .args(JVM_OPTIONS)
-            .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
-            .args(["-cp", &path, "kafka.Kafka"])
-            .arg(&settings);
+        format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ", &[])?;
+        let command = server_command(&libraries, &JVM_OPTIONS, &settings);
         let mut label = self.flush_policy.label();
         for (name, value) in self.overrides {
             label += &format!(" {name}={value}");
@@ -108,9 +91,9 @@ impl Kafka<'_> {
         let address = format!("127.0.0.1:{port}");
         BrokerProcess::start(StartOptions {
             label,
-            command,
+            brokers: vec![command],
+            controller: None,
             address,
-            brokers: 1,
             directory: &directory,
             core: self.core,
         })
@@ -144,6 +127,43 @@ impl Kafka<'_> {
         }
         settings
     }
+}
+
+/// Formats the log directory of a node that is the only controller of its cluster.
+pub fn format_storage(
+    libraries: &Path,
+    settings: &Path,
+    cluster_id: &str,
+    disabled_features: &[&str],
+) -> Result<(), StartError> {
+    let format = java(libraries, &["-Xmx256M"], "kafka.tools.StorageTool")
+        .args(["format", "--standalone", "-t", cluster_id])
+        .args(disabled_features.iter().map(|name| format!("--feature={name}=0")))
+        .arg("-c")
+        .arg(settings)
+        .output()
+        .map_err(io_error("cannot start java"))?;
+    if !format.status.success() {
+        let text = String::from_utf8_lossy(&format.stderr).into_owned();
+        return Err(StartError::MissingDependency(format!(
+            "cannot format the storage of Kafka: {text}"
+        )));
+    }
+    Ok(())
+}
+
+/// The command of a broker or a controller.
+pub fn server_command(libraries: &Path, jvm_options: &[&str], settings: &Path) -> Command {
+    let mut command = java(libraries, jvm_options, "kafka.Kafka");
+    command.arg(settings);
+    command
+}
+
+fn java(libraries: &Path, jvm_options: &[&str], class: &str) -> Command {
+    let mut command = Command::new("java");
+    command.args(jvm_options).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+    command.arg("-cp").arg(libraries.join("*")).arg(class);
+    command
 }
 
 /// Downloads Kafka and its tools unless they are in the cache. Returns the directory of the libraries.

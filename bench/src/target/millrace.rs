@@ -39,7 +39,14 @@ impl Millrace<'_> {
             label += &format!(" {name}={value}");
         }
         let (directory, core) = (self.directory, self.core);
-        BrokerProcess::start(StartOptions { label, command, address, brokers: 1, directory, core })
+        BrokerProcess::start(StartOptions {
+            label,
+            brokers: vec![command],
+            controller: None,
+            address,
+            directory,
+            core,
+        })
     }
 }
 

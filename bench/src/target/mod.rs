@@ -8,4 +8,5 @@ pub mod filesystem;
 pub mod kafka;
 pub mod memory_warmer;
 pub mod millrace;
+mod node;
 pub mod start_error;

@@ -159,7 +159,7 @@ fn batch_seeds() -> Vec<Vec<u8>> {
         .collect();
     seeds.extend([0, 1].map(|magic| [&[0][..], &legacy_message(magic)].concat()));
     // Wrappers of v0 and v1 with every codec, which are converted when a log is read.
-    let old = include_bytes!("../../../engine/tests/fixtures/old-formats/written.segment");
+    let old = include_bytes!("../old-formats.segment");
     seeds.push([&[1][..], &old[..3_000]].concat());
     seeds
 }

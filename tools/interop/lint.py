@@ -18,7 +18,7 @@ SETTINGS = provision.HERE / "lint"
 PYTHON_TOOLS = CACHE / "lint-python"
 NODE_TOOLS = CACHE / "lint-node"
 CARGO_DENY_VERSION = "0.19.0"
-NOT_SOURCE = {".cache", ".git", "__pycache__", "dist", "node_modules", "target"}
+NOT_SOURCE = {".cache", ".git", "__pycache__", "node_modules", "target"}
 SUFFIXES = {".py": "python", ".sh": "shell", ".js": "javascript", ".mjs": "javascript", ".cjs": "javascript"}
 INTERPRETERS = {b"python3": "python", b"sh": "shell", b"bash": "shell", b"node": "javascript"}
 
@@ -39,7 +39,7 @@ def new_files() -> Iterator[Path]:
     """The files of the project that the linters apply to. A checkout needs no git history for this."""
     older = set((SETTINGS / "older-files.txt").read_text().splitlines())
     for directory, folders, names in os.walk(ROOT):
-        folders[:] = sorted(set(folders) - NOT_SOURCE)
+        folders[:] = sorted(name for name in set(folders) - NOT_SOURCE if Path(directory, name) != ROOT / "dist")
         for name in sorted(names):
             path = Path(directory, name)
             if path.is_file() and not path.is_symlink() and str(path.relative_to(ROOT)) not in older:

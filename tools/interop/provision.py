@@ -277,6 +277,19 @@ def network():
         raise Unsupported(f"network namespaces are unavailable: {error}") from error
 
 
+def overlay():
+    """An overlay of a Debian system, in which dpkg installs packages."""
+    network()
+    if not shutil.which("dpkg"):
+        raise Unsupported("this is not a Debian system")
+    try:
+        with tempfile.TemporaryDirectory() as empty:
+            run(["unshare", "--mount", "mount", "-t", "overlay", "overlay", "-o", "lowerdir=/etc:/usr", empty])
+    except Missing as error:
+        raise Unsupported(f"overlay file systems are unavailable: {error}") from error
+    package("deb-systemd-invoke", "init-system-helpers")
+
+
 def cgroup(controller):
     """Cgroups (version 1) with this controller."""
     if os.geteuid() != 0:
@@ -289,7 +302,7 @@ def cgroup(controller):
         raise Unsupported(f"the cgroup v1 controller {controller} is unavailable: {error}") from error
 
 
-PARTS = {"helm": helm, "kubernetes": kubernetes,
+PARTS = {"helm": helm, "kubernetes": kubernetes, "overlay": overlay,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus}
 

@@ -7,5 +7,5 @@ from . import sigkill, error_codes, bad_input, memory, partitions, files, disks 
 from . import log_dirs, corruption, kafka_log_dirs, supervision, daily_use, settings  # noqa: F401
 from . import compaction, compaction_oracle, monitoring, cluster, cluster_failures, cluster_members  # noqa: F401
 from . import backup, cluster_log_dirs, cluster_tools, same_answers  # noqa: F401
-from . import released_names, releases  # noqa: F401
+from . import packages, released_names, releases  # noqa: F401
 from . import chart, examples  # noqa: F401

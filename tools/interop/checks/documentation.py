@@ -8,6 +8,7 @@ import contextlib
 import io
 import json
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -23,9 +24,10 @@ from check import FRESH, Failed, check, expect
 from client import run
 
 ROOT = provision.ROOT
+BUILD = Path("tools/dist/build")
 OURS = ("millrace", "millrace-bench", "millrace-tools")
 # Programs whose arguments are not checked, like those of Kafka's tools. Other checks run the same commands.
-OTHERS = ("chown", "curl", "helm", "kubectl", "mkdir", "mkfs.ext4", "mount", "npm", "promtool", "systemctl", "truncate")
+OTHERS = ("chown", "curl", "docker", "helm", "kubectl", "mkdir", "mkfs.ext4", "mount", "npm", "promtool", "systemctl", "truncate")
 # Commands that execute their last arguments, with the number of their own.
 WRAPPERS = {"sudo": 0, "taskset": 2}
 KAFKA_TOOLS = """
@@ -38,7 +40,7 @@ printf '%s\\0' "$#" "$PWD" "$0" "$@" >> "$RECORD"
 """
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
 # Commands within a sentence. Names of programs alone are no commands.
-INLINE = re.compile(rf"`((?:[A-Z_]+=\S+ )?(?:(?:{'|'.join(OURS)}|cargo|python3) |tools/(?:test|cluster)\b)[^`]+)`")
+INLINE = re.compile(rf"`((?:[A-Z_]+=\S+ )?(?:(?:{'|'.join(OURS)}|cargo|python3) |tools/(?:test|cluster|dist/build)\b)[^`]+)`")
 
 
 def documents():
@@ -60,7 +62,7 @@ class Checkout:
         shutil.copytree(ROOT / "docs", self.path / "docs", ignore=shutil.ignore_patterns("node_modules"))
         shutil.copy(kafka_node.HERE / "kafka-4.3-server.properties", self.path / "server.properties")
         programs = [Path("bin") / name for name in (*OURS, *OTHERS, *WRAPPERS, "cargo", "node", "python3")]
-        programs += [Path("target/release") / name for name in OURS] + [Path("tools/test"), Path("tools/cluster")]
+        programs += [Path("target/release") / name for name in OURS] + [Path("tools/test"), Path("tools/cluster"), BUILD]
         for program in programs:
             file = self.path / program
             file.parent.mkdir(parents=True, exist_ok=True)
@@ -102,6 +104,9 @@ class Programs:
             accept_steps(arguments)
         elif program == "cluster":
             parse(cluster.options, ["tools/cluster", *arguments])
+        elif program == BUILD.name:
+            sys.path.append(str(ROOT / BUILD.parent))
+            parse(runpy.run_path(str(ROOT / BUILD))["options"], [str(BUILD), *arguments])
         elif program == "python3":
             expect((ROOT / arguments[0]).is_file(), f"{arguments[0]} does not exist")
             if arguments[0] == "tools/interop/run.py":

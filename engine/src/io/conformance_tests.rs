@@ -1,16 +1,16 @@
-//! Conformance tests: both implementations of `Env` must behave identically, so that results of simulations apply
-//! to real disks and networks.
+//! Conformance tests: the simulated `Env` and every backend must behave identically, so that results of simulations
+//! apply to real disks and networks.
 
 use std::fmt::Write;
 use std::io;
 use std::net::Shutdown;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
 
 use bytes::{Bytes, BytesMut};
 
 use super::network::{ListenSocket, SocketOptions, StreamSocket};
-use super::runtime::{Runtime, ShardSpec};
+use super::ring::RingOptions;
+use super::ring::tests::{in_directory, on_shard};
 use super::sim::Sim;
 use super::{Env, File, OpenMode};
 use crate::limits::BLOCK_BYTES;
@@ -135,15 +135,10 @@ fn simulated_and_real_disk_behave_identically() {
         })
         .unwrap()
     };
-    let root = std::env::temp_dir().join(format!("millrace-io-conformance-{}", std::process::id()));
-    std::fs::create_dir_all(&root).unwrap();
-    let (sender, result) = mpsc::channel();
-    let dir = root.clone();
-    let main = async move |env| sender.send(scenario(env, dir).await).unwrap();
-    Runtime::start(vec![(ShardSpec::new(0, None).unwrap(), main)]).unwrap().join();
-    std::fs::remove_dir_all(&root).unwrap();
-    assert_eq!(simulated, result.recv().unwrap());
     assert_eq!(simulated.lines().count(), 47);
+    in_directory("conformance", async move |env, dir| {
+        assert_eq!(simulated, scenario(env, dir).await)
+    });
 }
 
 /// Uses a connection on the loopback interface from both ends, and returns a log of the results.
@@ -176,8 +171,7 @@ fn simulated_and_real_sockets_behave_identically() {
     let expected = ["a", "bcde", "BrokenPipe", "fg", "", "hi", "ConnectionRefused", "done"];
     let sim = Sim::new(11);
     assert_eq!(sim.run(socket_scenario(sim.env(0))).unwrap(), expected);
-    let (sender, result) = mpsc::channel();
-    let main = async move |env| sender.send(socket_scenario(env).await).unwrap();
-    Runtime::start(vec![(ShardSpec::new(0, None).unwrap(), main)]).unwrap().join();
-    assert_eq!(result.recv().unwrap(), expected);
+    on_shard(RingOptions::default(), async move |env| {
+        assert_eq!(socket_scenario(env).await, expected)
+    });
 }

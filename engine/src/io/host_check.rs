@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use super::backend::Backend;
 use super::ring::{Ring, RingOptions, RingWaker, sys};
 use super::shortage::Shortage;
 use crate::types::ShardId;
@@ -36,6 +37,11 @@ pub enum StartError {
          permit it (docker run --security-opt seccomp=unconfined, or a profile with io_uring_setup)"
     )]
     IoUringForbidden,
+    /// An epoll instance or its file threads cannot be created.
+    #[error(
+        "epoll cannot be used: {0}; raise the limits of the process, or permit epoll_create1 and threads in its seccomp profile"
+    )]
+    EpollUnavailable(io::Error),
     /// The limit of locked memory is too low.
     #[error(
         "the limit of locked memory (RLIMIT_MEMLOCK) is {found} bytes, but {needed} are needed; \
@@ -80,15 +86,19 @@ pub enum StartError {
 }
 
 impl StartError {
+    pub(super) fn from_system(shard: ShardId, source: io::Error) -> Self {
+        match Shortage::of(&source) {
+            Some(shortage) => Self::Shortage { shard, shortage },
+            None => Self::System { shard, source },
+        }
+    }
+
     /// Finds the reason why creating an io_uring for `shard` failed with `source`.
     pub(super) fn from_ring_setup(shard: ShardId, source: io::Error) -> Self {
-        if let Some(shortage) = Shortage::of(&source) {
-            return Self::Shortage { shard, shortage };
-        }
         if source.kind() != io::ErrorKind::PermissionDenied
             && source.raw_os_error() != Some(libc::ENOSYS)
         {
-            return Self::System { shard, source };
+            return Self::from_system(shard, source);
         }
         let setting = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
         match setting.as_deref().map(str::trim) {
@@ -113,9 +123,17 @@ pub fn check_io_uring_support() -> Result<(), StartError> {
     if let Some(found) = memlock.filter(|&found| found < MEMLOCK_BYTES_MIN) {
         return Err(StartError::MemlockTooLow { found, needed: MEMLOCK_BYTES_MIN });
     }
+    probe(Backend::IoUring).map_err(|source| StartError::from_ring_setup(0, source))
+}
+
+/// Checks that an epoll instance and file threads can be created.
+pub(super) fn check_epoll_support() -> Result<(), StartError> {
+    probe(Backend::Epoll).map_err(StartError::EpollUnavailable)
+}
+
+fn probe(backend: Backend) -> io::Result<()> {
     let options = RingOptions { entries: 8, receive_buffers: 1, receive_buffer_bytes: 4096 };
-    let ring = RingWaker::new().and_then(|waker| Ring::new(options, Arc::new(waker)));
-    ring.map(drop).map_err(|source| StartError::from_ring_setup(0, source))
+    Ring::with_backend(backend, options, Arc::new(RingWaker::new()?)).map(drop)
 }
 
 fn kernel_version(release: &str) -> Option<(u32, u32)> {

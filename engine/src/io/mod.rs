@@ -1,9 +1,10 @@
 //! Everything nondeterministic that a shard uses, behind one trait with two implementations.
 //!
-//! [`Env`] provides files, sockets, clocks, random numbers and tasks. [`ring`] implements it with io_uring on the
+//! [`Env`] provides files, sockets, clocks, random numbers and tasks. [`ring`] implements it with io_uring or epoll on the
 //! threads that [`runtime`] starts; [`sim`] simulates it from a seed in a single thread. Types that do I/O
 //! have an `Env` type parameter; types without one cannot do I/O.
 
+pub mod backend;
 pub mod clock;
 #[cfg(test)]
 mod conformance_tests;
@@ -36,7 +37,7 @@ pub(crate) fn lacks_resources(error: &io::Error) -> bool {
     Shortage::of(error).is_some() || error.kind() == io::ErrorKind::Interrupted
 }
 
-/// How to open a file. All modes use direct I/O.
+/// How to open a file. All modes use direct I/O where the file system has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
     /// Opens an existing file for reading and writing.
@@ -159,6 +160,8 @@ pub trait File: Clone + 'static {
     }
     /// Makes completed writes durable, with the metadata that is needed to read them (size, extents).
     fn sync_data(&self) -> impl Future<Output = io::Result<()>>;
+    /// Keeps writes to this file from waiting for other operations of the shard. It is meant for one write at a time.
+    fn prioritize_writes(&self) {}
     /// Reserves disk space for bytes `0..len`, and extends the file with zeros if it is shorter.
     fn allocate(&self, len: u64) -> impl Future<Output = io::Result<()>>;
     /// Sets the file's length. This is not durable before [`File::sync_data`].

@@ -1,4 +1,4 @@
-//! Runs shards: one pinned thread each, with a glommio executor and an io_uring.
+//! Runs shards: one pinned thread each, with an executor and a backend.
 
 use std::future::Future;
 use std::io;
@@ -10,7 +10,9 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
+use rustix::thread::{CpuSet, sched_setaffinity};
 
+use super::backend::Backend;
 use super::host_check::{StartError, check_io_uring_support};
 use super::ring::reactor::{ShardTask, start_reactor};
 use super::ring::{Ring, RingEnv, RingOptions, RingWaker};
@@ -31,7 +33,9 @@ pub struct ShardSpec {
     pub shard: ShardId,
     /// The core to pin its thread to. `None` lets the kernel schedule it.
     pub core: Option<usize>,
-    /// Sizes of its io_uring.
+    /// How it waits for sockets and files.
+    pub backend: Backend,
+    /// Sizes of its queues and buffers.
     pub ring: RingOptions,
     /// Free memory that the shard's pool keeps for reuse, in bytes.
     pub pool_bytes_max: usize,
@@ -50,6 +54,7 @@ impl ShardSpec {
         Ok(Self {
             shard,
             core,
+            backend: Backend::default(),
             ring: RingOptions::default(),
             pool_bytes_max: 64 << 20,
             lock_files: Vec::new(),
@@ -82,7 +87,9 @@ impl Runtime {
         M: FnOnce(RingEnv) -> F + Send + 'static,
         F: Future<Output = ()> + 'static,
     {
-        check_io_uring_support()?;
+        if shards.iter().any(|(spec, _)| spec.backend == Backend::IoUring) {
+            check_io_uring_support()?;
+        }
         let mut threads = Vec::with_capacity(shards.len());
         for (spec, main) in shards {
             let (started, report) = mpsc::channel();
@@ -113,6 +120,26 @@ impl Runtime {
     }
 }
 
+/// Pins this thread, and returns glommio's executor if the backend uses it.
+fn prepare_thread(spec: &ShardSpec) -> Result<Option<LocalExecutor>, StartError> {
+    if spec.backend == Backend::IoUring {
+        return build_executor(spec).map(Some);
+    }
+    if let Some(core) = spec.core {
+        let mut cores = CpuSet::new();
+        // The kernel refuses an empty set.
+        if core < CpuSet::MAX_CPU {
+            cores.set(core);
+        }
+        sched_setaffinity(None, &cores).map_err(|error| StartError::CorePinning {
+            shard: spec.shard,
+            core: spec.core,
+            reason: error.to_string(),
+        })?;
+    }
+    Ok(None)
+}
+
 fn build_executor(spec: &ShardSpec) -> Result<LocalExecutor, StartError> {
     let placement = spec.core.map_or(Placement::Unbound, Placement::Fixed);
     let executor = LocalExecutorBuilder::new(placement)
@@ -131,8 +158,12 @@ fn build_executor(spec: &ShardSpec) -> Result<LocalExecutor, StartError> {
 }
 
 fn build_env(spec: &ShardSpec) -> Result<RingEnv, StartError> {
-    let ring = Ring::new(spec.ring, spec.waker())
-        .map_err(|source| StartError::from_ring_setup(spec.shard, source))?;
+    let ring = Ring::with_backend(spec.backend, spec.ring, spec.waker()).map_err(|source| {
+        match spec.backend {
+            Backend::IoUring => StartError::from_ring_setup(spec.shard, source),
+            Backend::Epoll => StartError::from_system(spec.shard, source),
+        }
+    })?;
     ring.hold_files(&spec.lock_files)
         .map_err(|source| StartError::System { shard: spec.shard, source })?;
     let pool = Pool::new(spec.pool_bytes_max);
@@ -145,9 +176,9 @@ where
     M: FnOnce(RingEnv) -> F + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let built = build_executor(&spec).and_then(|executor| Ok((executor, build_env(&spec)?)));
+    let built = prepare_thread(&spec).and_then(|executor| Ok((executor, build_env(&spec)?)));
     drop(spec);
-    let (executor, env) = match built {
+    let (glommio, env) = match built {
         Ok(built) => built,
         Err(error) => {
             drop(started.send(Err(error)));
@@ -155,16 +186,19 @@ where
         }
     };
     drop(started.send(Ok(())));
-    // Tasks catch their own panics. This catches those of the reactor, and of glommio itself.
-    let run = catch_unwind(AssertUnwindSafe(|| {
-        executor.run(async move {
-            let ring = env.ring().clone();
-            start_reactor(&ring);
-            ShardTask::new(ring.clone(), async move { main(env).await }).await;
-            if let Err(error) = ring.stop() {
-                tracing::error!(%error, "cannot wait for the operations of a stopped shard");
-            }
-        });
+    let own_executor = env.ring().executor().cloned();
+    let shard = async move {
+        let ring = env.ring().clone();
+        start_reactor(&ring);
+        ShardTask::new(ring.clone(), async move { main(env).await }).await;
+        if let Err(error) = ring.stop() {
+            tracing::error!(%error, "cannot wait for the operations of a stopped shard");
+        }
+    };
+    // Tasks catch their own panics. This catches those of the reactor, and of the executor itself.
+    let run = catch_unwind(AssertUnwindSafe(|| match (&glommio, own_executor) {
+        (Some(executor), _) => executor.run(shard),
+        (None, executor) => executor.expect("the epoll backend has an executor").run(shard),
     }));
     if run.is_err() {
         exit_after_panic();

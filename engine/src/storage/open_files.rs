@@ -158,6 +158,7 @@ impl<E: Env> OpenFiles<E> {
         let path = path();
         let opened = self.env.open(&path, OpenMode::ReadWrite).await;
         let opened = opened.map_err(|error| storage_error("open", &path, error))?;
+        opened.prioritize_writes();
         self.insert(key, &opened);
         Ok(opened)
     }

@@ -1,15 +1,16 @@
-//! Helper threads for work that would block the shard: system calls that io_uring has no operation for, such as listing a
+//! Helper threads for work that would block the shard: system calls that backends have no operation for, such as listing a
 //! directory, and long computations.
 
 use std::cell::OnceCell;
 use std::io;
 use std::io::Write;
-use std::os::fd::AsRawFd;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 
 use super::core::Ring;
+use super::descriptor::SharedFd;
 use super::sys;
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -70,7 +71,7 @@ impl BlockingThread {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         let (result_sender, result) = mpsc::channel();
-        // The thread signals the end of the job through an eventfd, which the shard reads by io_uring.
+        // The thread signals the end of the job through an eventfd.
         let done = Arc::new(self.ring.retry(async || sys::eventfd()).await?);
         let signal = Arc::clone(&done);
         let task = move || {
@@ -87,12 +88,8 @@ impl BlockingThread {
             .await?
             .send(Box::new(task))
             .map_err(|_| thread_gone())?;
-        loop {
-            let (completion, _) = self.ring.read(done.as_raw_fd(), vec![0; 8], 0).await;
-            if !completion.is_retry() {
-                completion.count()?;
-                return result.try_recv().map_err(|_| thread_gone());
-            }
-        }
+        let done: SharedFd = Rc::new(done);
+        self.ring.retry(async || self.ring.await_event(Rc::clone(&done)).await.0.unit()).await?;
+        result.try_recv().map_err(|_| thread_gone())
     }
 }

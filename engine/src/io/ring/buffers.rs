@@ -1,16 +1,18 @@
-//! Provided buffers (`IORING_REGISTER_PBUF_RING`) for receiving: the kernel picks one when data has
-//! arrived, so a connection that waits for data holds no memory.
+//! Provided buffers for receiving: the backend picks one when data has arrived, so a connection that waits
+//! for data holds no memory. With io_uring the kernel does that (`IORING_REGISTER_PBUF_RING`).
 
 #![expect(unsafe_code, reason = "memory shared with the kernel")]
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use io_uring::Submitter;
 use io_uring::types::BufRingEntry;
-use io_uring::{Submitter, cqueue};
+
+use super::operation::Completion;
 
 /// The only buffer group of the io_uring.
 pub(super) const BUFFER_GROUP_ID: u16 = 0;
@@ -23,7 +25,7 @@ struct Region {
 
 impl Region {
     fn new(bytes: usize) -> Self {
-        let layout = Layout::from_size_align(bytes, 4096).expect("a few MiB");
+        let layout = Layout::from_size_align(bytes, rustix::param::page_size()).expect("a few MiB");
         assert!(layout.size() > 0);
         // SAFETY: the size is not zero.
         let memory = unsafe { alloc_zeroed(layout) };
@@ -45,46 +47,73 @@ impl Drop for Region {
     }
 }
 
-/// The receive buffers, and the ring through which they are provided to the kernel.
+/// The buffers that can be filled.
+enum FreeBuffers {
+    /// The ring through which they are provided to the kernel.
+    Shared { entries: Region, tail: Cell<u16> },
+    /// The most recently used one, which the processor has cached, is last.
+    Stack(RefCell<Vec<u16>>),
+}
+
+/// The receive buffers of a shard.
 pub(super) struct BufferRing {
-    entries: Region,
+    free: FreeBuffers,
     memory: Region,
     count: u16,
     buffer_bytes: u32,
-    tail: Cell<u16>,
-    /// Buffers that the kernel has filled and that have not been recycled yet.
+    /// Buffers that have been filled and not recycled yet.
     in_use: Cell<u16>,
 }
 
 impl BufferRing {
+    /// Provides the buffers to the io_uring of `submitter`, or else to [`BufferRing::fill`].
     pub(super) fn new(
-        submitter: &Submitter<'_>,
+        submitter: Option<&Submitter<'_>>,
         count: u16,
         buffer_bytes: u32,
     ) -> io::Result<Self> {
         assert!(count.is_power_of_two());
         assert!(buffer_bytes > 0);
-        let buffers = Self {
-            entries: Region::new(usize::from(count) * size_of::<BufRingEntry>()),
-            memory: Region::new(usize::from(count) * buffer_bytes as usize),
-            count,
-            buffer_bytes,
-            tail: Cell::new(0),
-            in_use: Cell::new(count),
+        let free = match submitter {
+            Some(submitter) => {
+                let entries = Region::new(usize::from(count) * size_of::<BufRingEntry>());
+                let address = entries.memory.as_ptr() as u64;
+                // SAFETY: the region is page-aligned, holds `count` entries and outlives the io_uring, which
+                // `core::Inner` declares before the buffers.
+                unsafe {
+                    submitter.register_buf_ring_with_flags(address, count, BUFFER_GROUP_ID, 0)
+                }?;
+                FreeBuffers::Shared { entries, tail: Cell::new(0) }
+            }
+            None => FreeBuffers::Stack(RefCell::default()),
         };
-        let address = buffers.entries.memory.as_ptr() as u64;
-        // SAFETY: the region is page-aligned, holds `count` entries and outlives the io_uring, which
-        // `core::Inner` declares before the buffers.
-        unsafe { submitter.register_buf_ring_with_flags(address, count, BUFFER_GROUP_ID, 0) }?;
+        let memory = Region::new(usize::from(count) * buffer_bytes as usize);
+        let buffers = Self { free, memory, count, buffer_bytes, in_use: Cell::new(count) };
         for id in 0..count {
             buffers.recycle(id);
         }
         Ok(buffers)
     }
 
+    fn address(&self, id: u16) -> *mut u8 {
+        assert!(id < self.count);
+        self.memory.at(usize::from(id) * self.buffer_bytes as usize)
+    }
+
+    /// Calls `receive` with the address and the length of a free buffer, which the completion gets if it has data.
+    pub(super) fn fill(&self, receive: impl FnOnce(*mut u8, u32) -> Completion) -> Completion {
+        let FreeBuffers::Stack(free) = &self.free else {
+            unreachable!("the kernel has the buffers")
+        };
+        let mut free = free.borrow_mut();
+        let Some(&id) = free.last() else { return Completion::new(-libc::ENOBUFS) };
+        let completion = receive(self.address(id), self.buffer_bytes);
+        Completion { buffer: free.pop_if(|_| completion.result > 0), ..completion }
+    }
+
     /// Accounts for the buffer that a completion has brought, if any.
-    pub(super) fn count_selected(&self, flags: u32) {
-        if cqueue::buffer_select(flags).is_some() {
+    pub(super) fn count_selected(&self, completion: Completion) {
+        if completion.buffer.is_some() {
             self.in_use.set(self.in_use.get() + 1);
         }
     }
@@ -93,14 +122,21 @@ impl BufferRing {
         self.in_use.get()
     }
 
-    /// Provides a buffer to the kernel again.
+    /// Lets a buffer be filled again.
     pub(super) fn recycle(&self, id: u16) {
-        assert!(id < self.count);
-        let base: *mut BufRingEntry = self.entries.memory.as_ptr().cast();
-        let tail = self.tail.get();
+        self.in_use.set(self.in_use.get() - 1);
+        match &self.free {
+            FreeBuffers::Shared { entries, tail } => self.provide(id, entries, tail),
+            FreeBuffers::Stack(free) => free.borrow_mut().push(id),
+        }
+    }
+
+    fn provide(&self, id: u16, entries: &Region, own_tail: &Cell<u16>) {
+        let base: *mut BufRingEntry = entries.memory.as_ptr().cast();
+        let tail = own_tail.get();
         // SAFETY: the index is below `count`, the number of entries in the region.
         let entry = unsafe { base.add(usize::from(tail & (self.count - 1))) };
-        let address = self.memory.at(usize::from(id) * self.buffer_bytes as usize) as u64;
+        let address = self.address(id) as u64;
         // SAFETY: the pointer is aligned like the region, zeroed memory is a valid entry, and the kernel
         // does not read the entry before the tail has moved past it.
         let entry = unsafe { &mut *entry };
@@ -111,16 +147,14 @@ impl BufferRing {
         let shared_tail = unsafe { BufRingEntry::tail(base) };
         // SAFETY: the tail is aligned and lives as long as the region; the kernel only reads it.
         let shared_tail = unsafe { AtomicU16::from_ptr(shared_tail.cast_mut()) };
-        self.tail.set(tail.wrapping_add(1));
-        shared_tail.store(self.tail.get(), Ordering::Release);
-        self.in_use.set(self.in_use.get() - 1);
+        own_tail.set(tail.wrapping_add(1));
+        shared_tail.store(own_tail.get(), Ordering::Release);
     }
 
     /// The first `len` bytes of a buffer that the kernel has filled.
     pub(super) fn data(&self, id: u16, len: u32) -> &[u8] {
-        assert!(id < self.count);
         assert!(len <= self.buffer_bytes);
-        let start = self.memory.at(usize::from(id) * self.buffer_bytes as usize);
+        let start = self.address(id);
         // SAFETY: in bounds and initialized. The kernel does not write to the buffer until it is
         // recycled, which happens when `receive::ReceivedBytes` is dropped.
         unsafe { std::slice::from_raw_parts(start, len as usize) }

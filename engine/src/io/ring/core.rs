@@ -1,6 +1,6 @@
-//! The io_uring of one shard: operations in flight, and the tasks that wait for them.
+//! The I/O of one shard on either backend: operations in flight, and the tasks that wait for them.
 //!
-//! Each operation has a slot, whose index is the `user_data` of its submission queue entry. The slot is
+//! Each operation has a slot, whose index is the `user_data` that the backend returns with its completion. The slot is
 //! reused after the completion has been taken *and* the future has seen it. If the future is dropped
 //! first, the operation is orphaned: its slot keeps the memory that the kernel still uses, and frees it
 //! when the completion arrives.
@@ -10,26 +10,27 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use io_uring::types::{CancelBuilder, Fd};
-use io_uring::{opcode, squeue};
-
 use super::buffers::BufferRing;
-use super::queues::{Completion, Queues, WaitMode};
+use super::descriptor::Close;
+use super::epoll::Epoll;
+use super::epoll::executor::Executor;
+use super::operation::{Completion, Operation};
+use super::queues::{DETACHED, Queues, WaitMode};
+use super::uring::Uring;
 use super::wake::RingWaker;
+use crate::io::backend::Backend;
 use crate::io::clock::monotonic;
 use crate::io::notify::Notify;
 use crate::io::shortage::Shortages;
 use crate::io::timers::{TimerDriver, Timers};
 use crate::types::Nanos;
 
-/// `user_data` of operations without a slot, whose completions are ignored.
-const DETACHED: u64 = u64::MAX;
 /// Set in the `user_data` of low-priority operations, above the slot index.
 const LOW_PRIORITY: u64 = 1 << 32;
 /// Completions taken from the completion queue at a time.
@@ -39,10 +40,10 @@ const LOW_PRIORITY_BATCH_MAX: usize = 32;
 /// The same while the kernel has more completions pending, which may be of normal priority.
 const LOW_PRIORITY_BATCH_MIN: usize = 4;
 
-/// Sizes of a shard's io_uring.
+/// Sizes of a shard's queues and buffers.
 #[derive(Debug, Clone, Copy)]
 pub struct RingOptions {
-    /// Entries of the submission queue.
+    /// Entries of io_uring's submission queue.
     pub entries: u32,
     /// Number of provided receive buffers, which all connections of the shard share. A power of two.
     pub receive_buffers: u16,
@@ -56,12 +57,12 @@ impl Default for RingOptions {
     }
 }
 
-/// Counters of a shard's io_uring since its start.
+/// Counters of a shard's backend since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RingStats {
-    /// Calls of `io_uring_enter`.
+    /// Calls of `io_uring_enter` or `epoll_wait`.
     pub enters: u64,
-    /// Calls of `io_uring_enter` that waited for a completion.
+    /// Those of the calls that waited for a completion.
     pub sleeps: u64,
     /// Completions taken from the completion queue.
     pub completions: u64,
@@ -113,9 +114,13 @@ struct Inner {
     polls: Cell<u64>,
     stopping: Cell<bool>,
     can_truncate: bool,
+    /// `None` if glommio runs the tasks.
+    executor: Option<Executor>,
+    #[cfg(test)]
+    refuses_direct_io: Cell<bool>,
 }
 
-/// A shard's io_uring. Clones share it. It must stay on the thread that created it.
+/// A shard's io_uring, or its substitute on epoll. Clones share it. It must stay on the thread that created it.
 #[derive(Clone)]
 pub struct Ring(Rc<Inner>);
 
@@ -125,13 +130,28 @@ impl Ring {
     /// # Errors
     /// The error of `io_uring_setup`, or of registering the receive buffers.
     pub fn new(options: RingOptions, waker: Arc<RingWaker>) -> io::Result<Self> {
-        let queues = Queues::new(options.entries)?;
-        let can_truncate = queues.supports(opcode::Ftruncate::CODE)?;
-        let buffers = BufferRing::new(
-            &queues.submitter(),
-            options.receive_buffers,
-            options.receive_buffer_bytes,
-        )?;
+        Self::with_backend(Backend::IoUring, options, waker)
+    }
+
+    pub(crate) fn with_backend(
+        backend: Backend,
+        options: RingOptions,
+        waker: Arc<RingWaker>,
+    ) -> io::Result<Self> {
+        let (count, bytes) = (options.receive_buffers, options.receive_buffer_bytes);
+        let (queues, buffers, can_truncate) = match backend {
+            Backend::IoUring => {
+                let mut uring = Uring::new(options.entries)?;
+                // A seccomp profile may deny only this call.
+                uring.enter(WaitMode::NoWait)?;
+                let can_truncate = uring.can_truncate()?;
+                let buffers = BufferRing::new(Some(&uring.submitter()), count, bytes)?;
+                (Queues::Uring(uring), buffers, can_truncate)
+            }
+            Backend::Epoll => {
+                (Queues::Epoll(Epoll::new(&waker)?), BufferRing::new(None, count, bytes)?, true)
+            }
+        };
         Ok(Self(Rc::new(Inner {
             state: RefCell::new(State {
                 queues,
@@ -150,20 +170,34 @@ impl Ring {
             polls: Cell::new(0),
             stopping: Cell::new(false),
             can_truncate,
+            executor: (backend == Backend::Epoll).then(Executor::default),
+            #[cfg(test)]
+            refuses_direct_io: Cell::new(false),
         })))
     }
 
+    pub(crate) fn backend(&self) -> Backend {
+        if self.0.executor.is_some() { Backend::Epoll } else { Backend::IoUring }
+    }
+
+    /// The executor of the epoll backend.
+    pub(crate) fn executor(&self) -> Option<&Executor> {
+        self.0.executor.as_ref()
+    }
+
+    /// Whether files are opened as if their file system refused direct I/O.
+    #[cfg(test)]
+    pub(super) fn refuses_direct_io(&self) -> &Cell<bool> {
+        &self.0.refuses_direct_io
+    }
+
     /// Keeps files open, and with them their locks, until [`Ring::stop`]. If the process ends before that, the kernel closes them after
-    /// the last operation of this io_uring has completed. May be called once.
+    /// the last operation of this shard has completed. May be called once.
     ///
     /// # Errors
     /// The error of registering the files.
     pub(crate) fn hold_files(&self, files: &[Arc<OwnedFd>]) -> io::Result<()> {
-        if files.is_empty() {
-            return Ok(());
-        }
-        let fds: Vec<RawFd> = files.iter().map(AsRawFd::as_raw_fd).collect();
-        self.0.state.borrow().queues.submitter().register_files(&fds)
+        self.0.state.borrow_mut().queues.hold_files(files)
     }
 
     pub(super) fn buffers(&self) -> &BufferRing {
@@ -211,7 +245,7 @@ impl Ring {
         self.0.state.borrow().in_flight
     }
 
-    /// Whether the kernel has `IORING_OP_FTRUNCATE` (Linux 6.9).
+    /// Whether the backend has an operation that truncates files.
     pub(super) fn can_truncate(&self) -> bool {
         self.0.can_truncate
     }
@@ -240,9 +274,14 @@ impl Ring {
     /// a few for each visit to the kernel.
     ///
     /// # Safety
-    /// Memory that `entry` refers to must stay valid, and must not be used in a conflicting way, until the
-    /// operation has completed.
-    pub(super) unsafe fn submit(&self, entry: squeue::Entry, is_low_priority: bool) -> u64 {
+    /// Until the operation has completed, `fd` must stay open, and memory that the operation refers to must
+    /// stay valid and must not be used in a conflicting way.
+    pub(super) unsafe fn submit(
+        &self,
+        fd: RawFd,
+        operation: Operation,
+        is_low_priority: bool,
+    ) -> u64 {
         let mut state = self.0.state.borrow_mut();
         let index = state.allocate_slot(OpSlot::InFlight(None));
         let user_data = u64::from(index) | if is_low_priority { LOW_PRIORITY } else { 0 };
@@ -251,46 +290,24 @@ impl Ring {
         if !self.0.stopping.get() {
             state.in_flight += 1;
             // SAFETY: guaranteed by the caller.
-            unsafe { state.queues.push(entry.user_data(user_data)) };
+            unsafe { state.queues.push(user_data, fd, operation) };
         }
         user_data
     }
 
-    /// Queues an operation whose completion is ignored.
-    ///
-    /// # Safety
-    /// `entry` must not refer to memory.
-    unsafe fn submit_detached(&self, entry: squeue::Entry) {
-        let entry = entry.user_data(DETACHED);
-        // SAFETY: there is no memory, says the caller.
-        unsafe { self.0.state.borrow_mut().queues.push(entry) };
-    }
-
-    /// Asks the kernel to cancel an operation. The operation still completes, usually with `ECANCELED`.
-    pub(super) fn cancel(&self, user_data: u64) {
-        let is_in_flight = matches!(
-            self.0.state.borrow_mut().slot(slot_index(user_data)),
-            OpSlot::InFlight(_) | OpSlot::Orphaned(_)
-        );
-        if is_in_flight {
-            // SAFETY: a cancellation refers to no memory.
-            unsafe { self.submit_detached(opcode::AsyncCancel::new(user_data).build()) };
+    /// Cancels an operation on the socket `fd`. The operation still completes, usually with `ECANCELED`.
+    pub(super) fn cancel(&self, user_data: u64, fd: RawFd) {
+        let mut state = self.0.state.borrow_mut();
+        if matches!(state.slot(slot_index(user_data)), OpSlot::InFlight(_) | OpSlot::Orphaned(_)) {
+            state.queues.cancel(user_data, fd);
         }
     }
 
-    /// Closes a descriptor. `in_background` runs the close on a kernel worker thread: the last close of a
-    /// removed file frees its blocks, which takes long for a large file.
-    pub(super) fn close(&self, fd: RawFd, in_background: bool) {
-        if self.0.stopping.get() {
-            super::sys::close(fd);
-            return;
+    /// Closes a descriptor that has no operations.
+    pub(super) fn close(&self, fd: OwnedFd, close: Close) {
+        if !self.0.stopping.get() {
+            self.0.state.borrow_mut().queues.close(fd, close);
         }
-        let mut entry = opcode::Close::new(Fd(fd)).build();
-        if in_background {
-            entry = entry.flags(squeue::Flags::ASYNC);
-        }
-        // SAFETY: a close refers to no memory.
-        unsafe { self.submit_detached(entry) };
     }
 
     /// Returns the completion of an operation and frees its slot, or registers the task's waker.
@@ -349,13 +366,13 @@ impl Ring {
     /// Submits all queued entries, lets the kernel post completions, and waits for one if `wait` says so.
     ///
     /// # Errors
-    /// An error of `io_uring_enter` that leaves the ring unusable.
+    /// An error that leaves the backend unusable.
     pub(super) fn enter(&self, wait: WaitMode) -> io::Result<()> {
         let mut state = self.0.state.borrow_mut();
         if wait != WaitMode::NoWait {
             state.stats.sleeps += 1;
         }
-        state.queues.enter(wait)
+        state.queues.enter(wait, &self.0.buffers)
     }
 
     /// Takes all completions from the completion queue and wakes the tasks that wait for them. Those of
@@ -409,7 +426,7 @@ impl Ring {
     }
 
     fn complete(&self, index: u32, completion: Completion) {
-        self.0.buffers.count_selected(completion.flags);
+        self.0.buffers.count_selected(completion);
         let previous = {
             let mut state = self.0.state.borrow_mut();
             state.in_flight -= 1;
@@ -437,24 +454,17 @@ impl Ring {
     /// thread after the call. Operations queued later never complete.
     ///
     /// # Errors
-    /// An error of `io_uring_enter` that leaves the ring unusable.
+    /// An error that leaves the backend unusable.
     pub(crate) fn stop(&self) -> io::Result<()> {
         self.0.stopping.set(true);
-        let cancel_all = opcode::AsyncCancel2::new(CancelBuilder::any().all()).build();
-        // SAFETY: a cancellation refers to no memory.
-        unsafe { self.submit_detached(cancel_all) };
+        self.0.state.borrow_mut().queues.cancel_all();
         while self.in_flight() > 0 {
             self.enter(WaitMode::Timeout(Duration::from_millis(100)))?;
             self.reap();
         }
         // The timers' wakers keep tasks alive, and the tasks keep the ring alive.
         self.0.timers.clear();
-        // The kernel destroys an io_uring in the background, so its files would stay locked for a moment after a clean shutdown.
-        match self.0.state.borrow().queues.submitter().unregister_files() {
-            // It holds none.
-            Err(error) if error.raw_os_error() == Some(libc::ENXIO) => Ok(()),
-            unregistered => unregistered,
-        }
+        self.0.state.borrow_mut().queues.finish()
     }
 }
 

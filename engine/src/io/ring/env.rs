@@ -1,4 +1,4 @@
-//! [`Env`] over a shard's io_uring.
+//! [`Env`] over a shard's io_uring or epoll.
 
 use std::future::Future;
 use std::io;
@@ -59,7 +59,7 @@ impl RingEnv {
         self.0.shard
     }
 
-    /// The shard's io_uring, which sockets need.
+    /// The shard's backend, which sockets need.
     #[must_use]
     pub fn ring(&self) -> &Ring {
         &self.0.ring

@@ -1,23 +1,24 @@
-//! Files opened for direct I/O.
+//! Open files, which are read and written in whole blocks.
 
 #![expect(unsafe_code, reason = "the kernel reads and writes buffers of the pool")]
 
+use std::cell::Cell;
 use std::io;
-use std::os::fd::{AsRawFd, IntoRawFd, RawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use io_uring::opcode;
-use io_uring::types::{Fd, FsyncFlags};
 use rustix::fs::{AtFlags, SeekFrom, StatxFlags, seek, statx};
 use rustix::io::Errno;
 
 use super::blocking::BlockingThread;
+use super::buffered::forget_cache;
 use super::core::Ring;
+use super::descriptor::{Descriptor, SharedFd};
 use super::op::{Op, Payload};
-use super::queues::Completion;
+use super::operation::{Completion, FileOperation, WriteOptions};
 use crate::io::File;
 use crate::limits::BLOCK_BYTES;
 use crate::memory::{AlignedSlice, Buffer, Pool};
@@ -39,70 +40,74 @@ struct WritePayload {
 impl Payload for WritePayload {}
 
 struct Handle {
-    /// `None` only in `drop`.
-    file: Option<std::fs::File>,
+    file: Rc<Descriptor<std::fs::File>>,
+    is_buffered: bool,
+    is_urgent: Cell<bool>,
     ring: Ring,
     pool: Arc<Pool>,
     blocking: Rc<BlockingThread>,
 }
 
-impl Drop for Handle {
-    fn drop(&mut self) {
-        if let Some(file) = self.file.take() {
-            self.ring.close(file.into_raw_fd(), true);
-        }
-    }
-}
-
-/// A file opened for direct I/O. Clones share it, and dropping the last one closes it. A read or write
-/// whose future is dropped is not cancelled.
+/// A file opened for direct I/O, or a buffered one that behaves alike. Clones share it, and it is closed
+/// after the last clone and the last operation. A read or write whose future is dropped is not cancelled.
 #[derive(Clone)]
 pub struct RingFile(Rc<Handle>);
 
 impl RingFile {
     pub(super) fn new(
-        file: std::fs::File,
+        file: Rc<Descriptor<std::fs::File>>,
+        is_buffered: bool,
         ring: Ring,
         pool: Arc<Pool>,
         blocking: Rc<BlockingThread>,
     ) -> Self {
-        Self(Rc::new(Handle { file: Some(file), ring, pool, blocking }))
+        Self(Rc::new(Handle {
+            file,
+            is_buffered,
+            is_urgent: Cell::new(false),
+            ring,
+            pool,
+            blocking,
+        }))
     }
 
     fn file(&self) -> &std::fs::File {
-        self.0.file.as_ref().expect("taken only in drop")
+        &self.0.file
     }
 
-    fn fd(&self) -> RawFd {
-        self.file().as_raw_fd()
+    fn fd(&self) -> SharedFd {
+        self.0.file.clone()
     }
 
     fn start_read(&self, mut buffer: Buffer, filled: usize, position: u64) -> Op<Buffer> {
         let rest = buffer.as_mut_slice().get_mut(filled..).unwrap_or_default();
         let len = u32::try_from(rest.len().min(OPERATION_BYTES_MAX)).expect("below 2^30");
-        let entry = opcode::Read::new(Fd(self.fd()), rest.as_mut_ptr(), len);
-        let entry = entry.offset(position + filled as u64).build();
+        let offset = position + filled as u64;
+        let operation = FileOperation::Read { buffer: rest.as_mut_ptr(), len, offset };
         // SAFETY: the address points to `len` bytes of the buffer's memory on the heap, and the operation
         // is the buffer's only owner.
-        unsafe { self.0.ring.start(entry, buffer) }
+        unsafe { self.0.ring.start(self.fd(), operation, buffer) }
     }
 
-    fn start_write(&self, payload: WritePayload, position: u64, flags: i32) -> Op<WritePayload> {
-        let fd = Fd(self.fd());
-        let entry = match payload.iovecs.as_slice() {
+    fn start_write(
+        &self,
+        payload: WritePayload,
+        offset: u64,
+        is_durable: bool,
+    ) -> Op<WritePayload> {
+        let options = WriteOptions { offset, is_durable, is_urgent: self.0.is_urgent.get() };
+        let operation = match payload.iovecs.as_slice() {
             [one] => {
                 let len = u32::try_from(one.iov_len).expect("bounded in write_some");
-                let entry = opcode::Write::new(fd, one.iov_base.cast(), len);
-                entry.offset(position).rw_flags(flags).build()
+                FileOperation::Write { buffer: one.iov_base.cast(), len, options }
             }
             many => {
                 let count = u32::try_from(many.len()).expect("bounded in write_some");
-                let entry = opcode::Writev::new(fd, many.as_ptr(), count);
-                entry.offset(position).rw_flags(flags).build()
+                FileOperation::WriteVectored { iovecs: many.as_ptr(), count, options }
             }
         };
         // SAFETY: the array is on the heap, and each `AlignedSlice` keeps its memory alive and unchanged.
-        unsafe { self.0.ring.start(entry, payload) }
+        unsafe { self.0.ring.start(self.fd(), operation, payload) }
     }
 
     /// Writes with one operation, after the first `skip` bytes. Returns all slices, written or not.
@@ -111,7 +116,7 @@ impl RingFile {
         position: u64,
         slices: Vec<AlignedSlice>,
         skip: usize,
-        flags: i32,
+        is_durable: bool,
     ) -> (Completion, Vec<AlignedSlice>) {
         let mut iovecs = Vec::with_capacity(slices.len().min(IOVECS_MAX));
         let (mut to_skip, mut total) = (skip, 0);
@@ -128,29 +133,52 @@ impl RingFile {
                 total += len;
             }
         }
-        let op = self.start_write(WritePayload { iovecs, slices }, position + skip as u64, flags);
+        let op =
+            self.start_write(WritePayload { iovecs, slices }, position + skip as u64, is_durable);
         let (completion, payload) = op.await;
         (completion, payload.slices)
     }
 
-    /// Writes all slices. `flags` are those of `pwritev2(2)`.
+    async fn write(
+        &self,
+        position: u64,
+        slices: Vec<AlignedSlice>,
+        is_durable: bool,
+    ) -> io::Result<()> {
+        if self.0.is_buffered {
+            // Boxed, so that the futures of direct writes stay small.
+            return Box::pin(self.write_buffered(position, slices)).await;
+        }
+        self.write_all(position, slices, is_durable).await
+    }
+
+    async fn write_buffered(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
+        let written = self.write_all(position, slices, true).await;
+        if written.is_err() {
+            // The write's own error says more.
+            drop(forget_cache(&self.0.ring, self.fd()).await);
+        }
+        written
+    }
+
+    /// Writes all slices, and flushes them if `is_durable`.
     async fn write_all(
         &self,
         position: u64,
         mut slices: Vec<AlignedSlice>,
-        flags: i32,
+        is_durable: bool,
     ) -> io::Result<()> {
         let len = slices.iter().map(AlignedSlice::len).sum();
         assert_aligned(position, len);
         let (mut total, mut backoff) = (0, self.0.ring.shortages().backoff());
         while total < len {
-            let (completion, returned) = self.write_some(position, slices, total, flags).await;
+            let (completion, returned) = self.write_some(position, slices, total, is_durable).await;
             slices = returned;
             if completion.is_retry() {
                 continue;
             }
             // With RWF_DSYNC it may be the flush that has failed.
-            if let Some(shortage) = completion.shortage().filter(|_| flags & libc::RWF_DSYNC == 0) {
+            if let Some(shortage) = completion.shortage().filter(|_| !is_durable) {
                 Box::pin(backoff.wait(&self.0.ring, shortage)).await;
                 continue;
             }
@@ -198,25 +226,22 @@ impl File for RingFile {
     }
 
     async fn write_at(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
-        self.write_all(position, slices, 0).await
+        self.write(position, slices, false).await
     }
 
     async fn write_durably(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {
         // With RWF_DSYNC the kernel writes and flushes (or writes through, if the device supports FUA) in one
         // operation, without waking the task in between. After a short write the rest is written and flushed
         // on its own; an interrupted operation is repeated as a whole.
-        self.write_all(position, slices, libc::RWF_DSYNC).await
+        self.write(position, slices, true).await
     }
 
     async fn sync_data(&self) -> io::Result<()> {
-        loop {
-            let (completion, ()) = self.0.ring.fsync(self.fd(), FsyncFlags::DATASYNC).await;
-            // After any other error a flush must not be repeated: the kernel may have dropped the data that
-            // it failed to write, and would then report success.
-            if completion.result != -libc::EINTR {
-                return completion.unit();
-            }
-        }
+        self.0.ring.sync_data(self.fd()).await
+    }
+
+    fn prioritize_writes(&self) {
+        self.0.is_urgent.set(true);
     }
 
     async fn allocate(&self, len: u64) -> io::Result<()> {
@@ -272,6 +297,6 @@ fn written_end(file: &std::fs::File) -> io::Result<u64> {
 
 impl std::fmt::Debug for RingFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RingFile").field("fd", &self.fd()).finish_non_exhaustive()
+        f.debug_struct("RingFile").field("fd", &self.file().as_raw_fd()).finish_non_exhaustive()
     }
 }

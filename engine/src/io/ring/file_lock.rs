@@ -5,6 +5,8 @@
 //! * The first byte has an ordinary lock. It shows that the process exists, and which one it is.
 //! * The rest has an open file description lock, which lasts as long as any reference to the open file. An io_uring in which the file is
 //!   registered keeps a reference until its last operation has completed ([`super::Ring::hold_files`]).
+//!
+//! The file threads of the epoll backend share the descriptors of the process, so both parts last until the last of them has ended.
 
 #![expect(unsafe_code, reason = "rustix has no open file description locks")]
 

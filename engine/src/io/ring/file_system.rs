@@ -5,23 +5,21 @@
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, IntoRawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use io_uring::opcode;
-use io_uring::types::{Fd, FsyncFlags};
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::blocking::BlockingThread;
 use super::core::Ring;
+use super::descriptor::{Close, Descriptor, SharedFd};
 use super::file::RingFile;
 use super::op::Payload;
-use super::queues::Completion;
-use super::sys;
+use super::operation::{Completion, FileOperation, WriteOptions};
+use super::{buffered, sys};
 use crate::io::{DirEntry, OpenMode};
 use crate::memory::Pool;
 
@@ -29,12 +27,10 @@ use crate::memory::Pool;
 const FILE_MODE: libc::mode_t = 0o600;
 const DIR_MODE: libc::mode_t = 0o700;
 
-const CWD: Fd = Fd(libc::AT_FDCWD);
-
-/// The file system does not support direct I/O. It is the inner error of [`FileSystem::open`]'s.
+/// The file system supports neither direct I/O nor flushes. It is the inner error of [`FileSystem::open`]'s.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the file system of {} does not support direct I/O (O_DIRECT); \
+    "the file system of {} supports neither direct I/O (O_DIRECT) nor flushes; \
      put the data directory on ext4, xfs, btrfs or another file system that does",
     path.display()
 )]
@@ -59,7 +55,7 @@ struct OpenPayload {
 impl Payload for OpenPayload {
     fn discard(self, completion: Completion, ring: &Ring) {
         if completion.result >= 0 {
-            ring.close(completion.result, true);
+            ring.close(sys::owned_fd(completion.result), Close::InBackground);
         }
     }
 }
@@ -88,7 +84,7 @@ pub struct FileSystem {
 }
 
 impl FileSystem {
-    /// Files are read into buffers of `pool`; `blocking` runs system calls that io_uring has no operation
+    /// Files are read into buffers of `pool`; `blocking` runs system calls that backends have no operation
     /// for.
     #[must_use]
     pub fn new(ring: Ring, pool: Arc<Pool>, blocking: Rc<BlockingThread>) -> Self {
@@ -98,12 +94,10 @@ impl FileSystem {
     async fn open_raw(&self, path: &Path, flags: i32) -> io::Result<File> {
         let open = async || {
             let path = c_path(path)?;
-            let entry = opcode::OpenAt::new(CWD, path.as_ptr())
-                .flags(flags | libc::O_CLOEXEC)
-                .mode(FILE_MODE)
-                .build();
+            let flags = flags | libc::O_CLOEXEC;
+            let operation = FileOperation::Open { path: path.as_ptr(), flags, mode: FILE_MODE };
             // SAFETY: the path is on the heap, and the operation owns it.
-            let op = unsafe { self.ring.start(entry, OpenPayload { _path: path }) };
+            let op = unsafe { self.ring.start_on_path(operation, OpenPayload { _path: path }) };
             let (completion, _) = op.await;
             completion.count()?;
             Ok(File::from(sys::owned_fd(completion.result)))
@@ -111,7 +105,40 @@ impl FileSystem {
         self.ring.retry(open).await
     }
 
-    /// Opens a file for direct I/O.
+    async fn open_direct(&self, path: &Path, flags: i32) -> io::Result<File> {
+        #[cfg(test)]
+        if self.ring.refuses_direct_io().get() {
+            // Like a file system, after the file has been looked up or created.
+            self.open_raw(path, flags).await?;
+            return Err(io::Error::from_raw_os_error(libc::EINVAL));
+        }
+        self.open_raw(path, flags | libc::O_DIRECT).await
+    }
+
+    /// Opens a file after its file system has refused direct I/O.
+    async fn open_buffered(&self, path: &Path, flags: i32) -> io::Result<Rc<Descriptor<File>>> {
+        let is_new = flags & libc::O_CREAT != 0;
+        if is_new {
+            // Some file systems create the file before they reject O_DIRECT.
+            drop(self.remove_file(path).await);
+        }
+        let file =
+            Descriptor::new(self.open_raw(path, flags).await?, &self.ring, Close::InBackground);
+        let Err(error) = buffered::forget_cache(&self.ring, file.clone()).await else {
+            buffered::report_use(path);
+            return Ok(file);
+        };
+        if is_new {
+            drop(self.remove_file(path).await);
+        }
+        if error.raw_os_error() != Some(libc::EINVAL) {
+            return Err(error);
+        }
+        let cause = DirectIoUnsupported { path: path.to_path_buf() };
+        Err(io::Error::new(io::ErrorKind::Unsupported, cause))
+    }
+
+    /// Opens a file for direct I/O, or as a buffered file if its file system refuses that.
     ///
     /// # Errors
     /// The error of `open(2)`, or one that contains [`DirectIoUnsupported`].
@@ -121,23 +148,14 @@ impl FileSystem {
             OpenMode::CreateNew => libc::O_RDWR | libc::O_CREAT | libc::O_EXCL,
             OpenMode::ReadOnly => libc::O_RDONLY,
         };
-        match self.open_raw(path, flags | libc::O_DIRECT).await {
-            Ok(file) => Ok(RingFile::new(
-                file,
-                self.ring.clone(),
-                Arc::clone(&self.pool),
-                Rc::clone(&self.blocking),
-            )),
+        let (file, is_buffered) = match self.open_direct(path, flags).await {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-                if mode == OpenMode::CreateNew {
-                    // Some file systems create the file before they reject O_DIRECT.
-                    drop(self.remove_file(path).await);
-                }
-                let cause = DirectIoUnsupported { path: path.to_path_buf() };
-                Err(io::Error::new(io::ErrorKind::Unsupported, cause))
+                (Box::pin(self.open_buffered(path, flags)).await?, true)
             }
-            Err(error) => Err(error),
-        }
+            opened => (Descriptor::new(opened?, &self.ring, Close::InBackground), false),
+        };
+        let (pool, blocking) = (Arc::clone(&self.pool), Rc::clone(&self.blocking));
+        Ok(RingFile::new(file, is_buffered, self.ring.clone(), pool, blocking))
     }
 
     /// Reads a whole file into memory, without direct I/O.
@@ -145,7 +163,8 @@ impl FileSystem {
     /// # Errors
     /// The system's error, or `InvalidData` if the file is larger than `bytes_max`.
     pub async fn read_file(&self, path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-        let file = self.open_raw(path, libc::O_RDONLY).await?;
+        let file =
+            Descriptor::new(self.open_raw(path, libc::O_RDONLY).await?, &self.ring, Close::Soon);
         let size = file.metadata()?.len();
         let too_large = || io::Error::new(io::ErrorKind::InvalidData, "the file is too large");
         let size = usize::try_from(size).map_err(|_| too_large())?;
@@ -156,7 +175,7 @@ impl FileSystem {
         while content.len() < size {
             let (at, len) = (content.len() as u64, (size - content.len()).min(1 << 20));
             let read = async || {
-                let (completion, part) = self.ring.read(file.as_raw_fd(), vec![0; len], at).await;
+                let (completion, part) = self.ring.read(file.clone(), vec![0; len], at).await;
                 Ok((completion.count()?, part))
             };
             let (count, part) = self.ring.retry(read).await?;
@@ -165,7 +184,6 @@ impl FileSystem {
             }
             content.extend_from_slice(part.get(..count).unwrap_or_default());
         }
-        self.ring.close(file.into_raw_fd(), false);
         Ok(content)
     }
 
@@ -186,15 +204,17 @@ impl FileSystem {
             }
             created => created?,
         };
+        let file = Descriptor::new(file, &self.ring, Close::InBackground);
         let mut total = 0;
         while total < content.len() {
             let rest = content.get(total..).unwrap_or_default();
             let len = u32::try_from(rest.len().min(1 << 20)).expect("below 2^20");
-            let entry = opcode::Write::new(Fd(file.as_raw_fd()), rest.as_ptr(), len);
-            let entry = entry.offset(total as u64).build();
+            let options = WriteOptions { offset: total as u64, ..WriteOptions::default() };
+            let operation = FileOperation::Write { buffer: rest.as_ptr(), len, options };
             let write = async || {
                 // SAFETY: moving a `Bytes` does not move its data, and the operation holds a reference to it.
-                let op = unsafe { self.ring.start(entry.clone(), (content.clone(), total)) };
+                let op =
+                    unsafe { self.ring.start(file.clone(), operation, (content.clone(), total)) };
                 op.await.0.count()
             };
             match self.ring.retry(write).await? {
@@ -202,15 +222,13 @@ impl FileSystem {
                 count => total += count,
             }
         }
-        self.sync(&file).await?;
-        self.ring.close(file.into_raw_fd(), true);
+        self.sync(file).await?;
         self.rename(&temporary, path).await?;
         self.sync_dir(parent(path)).await
     }
 
-    async fn sync(&self, file: &File) -> io::Result<()> {
-        let (completion, ()) = self.ring.fsync(file.as_raw_fd(), FsyncFlags::empty()).await;
-        completion.unit()
+    async fn sync(&self, file: SharedFd) -> io::Result<()> {
+        self.ring.sync(file).await.0.unit()
     }
 
     /// Creates a directory durably, with missing parents.
@@ -244,9 +262,9 @@ impl FileSystem {
     async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
         let create = async || {
             let name = c_path(path)?;
-            let entry = opcode::MkDirAt::new(CWD, name.as_ptr()).mode(DIR_MODE).build();
+            let operation = FileOperation::CreateDir { path: name.as_ptr(), mode: DIR_MODE };
             // SAFETY: the path is on the heap, and the operation owns it.
-            let op = unsafe { self.ring.start(entry, name) };
+            let op = unsafe { self.ring.start_on_path(operation, name) };
             op.await.0.unit()
         };
         match self.ring.retry(create).await {
@@ -296,23 +314,19 @@ impl FileSystem {
         self.ring.retry(run).await
     }
 
-    async fn unlink(&self, path: &Path, flags: i32) -> io::Result<()> {
-        let unlink = async || {
-            let path = c_path(path)?;
-            let entry = opcode::UnlinkAt::new(CWD, path.as_ptr()).flags(flags).build();
-            // SAFETY: the path is on the heap, and the operation owns it.
-            let op = unsafe { self.ring.start(entry, path) };
-            op.await.0.unit()
-        };
-        self.ring.retry(unlink).await
-    }
-
     /// Removes a file.
     ///
     /// # Errors
     /// The system's error.
     pub async fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.unlink(path, 0).await
+        let unlink = async || {
+            let path = c_path(path)?;
+            let operation = FileOperation::Unlink { path: path.as_ptr() };
+            // SAFETY: the path is on the heap, and the operation owns it.
+            let op = unsafe { self.ring.start_on_path(operation, path) };
+            op.await.0.unit()
+        };
+        self.ring.retry(unlink).await
     }
 
     /// Removes a directory with everything in it.
@@ -330,9 +344,9 @@ impl FileSystem {
     pub async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let rename = async || {
             let (from, to) = (c_path(from)?, c_path(to)?);
-            let entry = opcode::RenameAt::new(CWD, from.as_ptr(), CWD, to.as_ptr()).build();
+            let operation = FileOperation::Rename { from: from.as_ptr(), to: to.as_ptr() };
             // SAFETY: both paths are on the heap, and the operation owns them.
-            let op = unsafe { self.ring.start(entry, (from, to)) };
+            let op = unsafe { self.ring.start_on_path(operation, (from, to)) };
             op.await.0.unit()
         };
         self.ring.retry(rename).await
@@ -344,9 +358,7 @@ impl FileSystem {
     /// The system's error.
     pub async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let dir = self.open_raw(path, libc::O_RDONLY | libc::O_DIRECTORY).await?;
-        let synced = self.sync(&dir).await;
-        self.ring.close(dir.into_raw_fd(), false);
-        synced
+        self.sync(Descriptor::new(dir, &self.ring, Close::Soon)).await
     }
 }
 

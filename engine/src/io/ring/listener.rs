@@ -4,14 +4,12 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
-
-use io_uring::opcode;
-use io_uring::types::Fd;
+use std::rc::Rc;
 
 use super::core::Ring;
+use super::descriptor::{Close, Descriptor};
 use super::op::{Op, Payload, ResumableOp};
-use super::queues::Completion;
+use super::operation::{Completion, SocketOperation};
 use super::stream::Stream;
 use super::sys;
 use crate::io::clock::monotonic;
@@ -28,7 +26,7 @@ struct AcceptPayload;
 impl Payload for AcceptPayload {
     fn discard(self, completion: Completion, ring: &Ring) {
         if completion.result >= 0 {
-            ring.close(completion.result, false);
+            ring.close(sys::owned_fd(completion.result), Close::Soon);
         }
     }
 }
@@ -36,7 +34,7 @@ impl Payload for AcceptPayload {
 /// A listening TCP socket.
 pub struct Listener {
     ring: Ring,
-    socket: TcpListener,
+    socket: Rc<Descriptor<TcpListener>>,
     /// Survives a dropped `accept`, so that no connection is lost.
     pending_accept: ResumableOp<AcceptPayload>,
 }
@@ -59,6 +57,7 @@ impl Listener {
                 bound => break bound?,
             }
         };
+        let socket = Descriptor::new(socket, ring, Close::Immediately);
         Ok(Self { ring: ring.clone(), socket, pending_accept: ResumableOp::idle() })
     }
 
@@ -71,12 +70,8 @@ impl Listener {
     }
 
     fn start(&self) -> Op<AcceptPayload> {
-        let null = std::ptr::null_mut();
-        let entry = opcode::Accept::new(Fd(self.socket.as_raw_fd()), null, null.cast())
-            .flags(libc::SOCK_CLOEXEC)
-            .build();
-        // SAFETY: the peer's address is not requested, so the entry contains no address of memory.
-        unsafe { self.ring.start(entry, AcceptPayload) }.cancel_on_drop()
+        // SAFETY: the operation contains no address.
+        unsafe { self.ring.start(self.socket.clone(), SocketOperation::Accept, AcceptPayload) }
     }
 
     /// Waits for the next connection. No connection is lost if the future is dropped. Only one task may
@@ -101,6 +96,6 @@ impl Listener {
 
 impl std::fmt::Debug for Listener {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Listener").field("socket", &self.socket).finish_non_exhaustive()
+        f.debug_struct("Listener").field("socket", &**self.socket).finish_non_exhaustive()
     }
 }

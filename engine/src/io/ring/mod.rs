@@ -1,11 +1,11 @@
-//! The production backend: one io_uring per shard, on a glommio executor.
+//! The production [`Env`](super::Env). Each shard has an io_uring on a glommio executor, or epoll and file threads.
 //!
 //! From the bottom up:
-//! * `queues`: the submission and completion queues; `buffers`: the provided receive buffers; `wake`:
-//!   waking the shard from other threads.
-//! * `core`: operations in flight and their waiting tasks; `op`: one operation as a future.
-//! * `listener`, `stream` (with `receive` and `send`): TCP. `file_system`, `file`: disk. `blocking`: system
-//!   calls without an io_uring operation. `sys`: direct system calls. `file_lock`: locks that outlast all operations.
+//! * `operation`: what a backend executes; `uring`, `epoll`: the backends; `queues`: one of them. `buffers`: the
+//!   provided receive buffers; `wake`: waking the shard from other threads.
+//! * `core`: operations in flight and their waiting tasks; `op`: one operation as a future; `descriptor`: closing after the last one.
+//! * `listener`, `stream` (with `receive` and `send`): TCP. `file_system`, `file`, `buffered`: disk. `blocking`: system
+//!   calls without an operation. `sys`: direct system calls. `file_lock`: locks that outlast all operations.
 //! * `reactor`: the task that submits operations, delivers completions and sleeps. Other tasks only queue
 //!   operations; the reactor submits those of one event-loop iteration with a single system call.
 //! * `env`, `network`: the `Env` that the rest of the engine uses.
@@ -14,15 +14,19 @@
 //! dropped earlier, the operation is orphaned and the ring keeps the memory.
 
 mod blocking;
+mod buffered;
 mod buffers;
 mod core;
+mod descriptor;
 mod env;
+mod epoll;
 mod file;
 pub(crate) mod file_lock;
 mod file_system;
 mod listener;
 mod network;
 mod op;
+mod operation;
 mod queues;
 pub(super) mod reactor;
 mod receive;
@@ -30,8 +34,10 @@ mod send;
 mod stream;
 pub(super) mod sys;
 mod transfer_lock;
+mod uring;
 mod wake;
 
+pub use self::buffered::uses_buffered_files;
 pub use self::core::{Ring, RingOptions, RingStats};
 pub use self::env::RingEnv;
 pub use self::file::RingFile;
@@ -42,4 +48,4 @@ pub use self::stream::Stream;
 pub use self::wake::RingWaker;
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -1,4 +1,4 @@
-//! [`Network`] over a shard's io_uring.
+//! [`Network`] over a shard's io_uring or epoll.
 
 use std::future::Future;
 use std::io;

@@ -1,18 +1,16 @@
-//! io_uring operations as futures that may be dropped at any time.
+//! Operations as futures that may be dropped at any time.
 
 #![expect(unsafe_code, reason = "queueing an operation hands memory to the kernel")]
 
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
-use std::os::fd::RawFd;
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{opcode, squeue};
-
 use super::core::Ring;
-use super::queues::Completion;
+use super::descriptor::SharedFd;
+use super::operation::{Completion, FileOperation, Operation, SocketOperation};
 
 /// Memory that the kernel uses while an operation is in flight. It is owned by the operation, and must be
 /// behind a pointer, so that moving the payload does not move the memory.
@@ -32,72 +30,110 @@ impl Payload for Vec<u8> {}
 impl Payload for std::ffi::CString {}
 impl Payload for (std::ffi::CString, std::ffi::CString) {}
 
-/// An operation in flight. If it is dropped before it completes, the ring keeps the payload until the
-/// completion arrives.
+/// An operation in flight. If it is dropped before it completes, the ring keeps the payload and the
+/// descriptor until the completion arrives. Operations on sockets are cancelled then, because they may wait
+/// for a peer forever; others are left to complete.
 pub(super) struct Op<P: Payload> {
     ring: Ring,
     user_data: u64,
     payload: Option<P>,
+    /// `None` for operations on paths.
+    fd: Option<SharedFd>,
     cancel_on_drop: bool,
 }
 
-impl<P: Payload> Op<P> {
-    /// Makes dropping the future cancel the operation. Required for operations that may wait for a peer
-    /// forever; others are left to complete.
-    pub(super) fn cancel_on_drop(mut self) -> Self {
-        self.cancel_on_drop = true;
-        self
-    }
-}
-
 impl Ring {
-    /// Queues an operation.
+    /// Queues an operation on a descriptor.
     ///
     /// # Safety
-    /// Every address in `entry` must point to memory that `payload` owns *behind a pointer*, and that
+    /// Every address in `operation` must point to memory that `payload` owns *behind a pointer*, and that
     /// nothing else uses in a conflicting way until the payload is dropped.
-    pub(super) unsafe fn start<P: Payload>(&self, entry: squeue::Entry, payload: P) -> Op<P> {
-        // SAFETY: the operation owns the payload until it has completed.
-        let user_data = unsafe { self.submit(entry, false) };
-        Op { ring: self.clone(), user_data, payload: Some(payload), cancel_on_drop: false }
+    pub(super) unsafe fn start<P: Payload>(
+        &self,
+        fd: SharedFd,
+        operation: impl Into<Operation>,
+        payload: P,
+    ) -> Op<P> {
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.start_op(Some(fd), operation.into(), payload, false) }
     }
 
-    /// Queues an operation whose completion may be delivered later than others (see [`Ring::submit`]).
+    /// Queues an operation on paths.
     ///
     /// # Safety
     /// The same as for [`Ring::start`].
-    pub(super) unsafe fn start_low_priority<P: Payload>(
+    pub(super) unsafe fn start_on_path<P: Payload>(
         &self,
-        entry: squeue::Entry,
+        operation: FileOperation,
         payload: P,
     ) -> Op<P> {
-        // SAFETY: the operation owns the payload until it has completed.
-        let user_data = unsafe { self.submit(entry, true) };
-        Op { ring: self.clone(), user_data, payload: Some(payload), cancel_on_drop: false }
+        // SAFETY: guaranteed by the caller.
+        unsafe { self.start_op(None, operation.into(), payload, false) }
     }
 
-    pub(super) fn fsync(&self, fd: RawFd, flags: FsyncFlags) -> Op<()> {
-        // SAFETY: the entry contains no address.
-        unsafe { self.start(opcode::Fsync::new(Fd(fd)).flags(flags).build(), ()) }
+    /// Queues an operation. With `is_low_priority`, its completion may be delivered later than others (see [`Ring::submit`]).
+    ///
+    /// # Safety
+    /// The same as for [`Ring::start`].
+    pub(super) unsafe fn start_op<P: Payload>(
+        &self,
+        fd: Option<SharedFd>,
+        operation: Operation,
+        payload: P,
+        is_low_priority: bool,
+    ) -> Op<P> {
+        let number = fd.as_ref().map_or(libc::AT_FDCWD, |fd| fd.as_raw_fd());
+        // SAFETY: the operation owns the payload and shares the descriptor until it has completed.
+        let user_data = unsafe { self.submit(number, operation, is_low_priority) };
+        let cancel_on_drop = matches!(operation, Operation::Socket(_));
+        Op { ring: self.clone(), user_data, payload: Some(payload), fd, cancel_on_drop }
     }
 
-    pub(super) fn fallocate(&self, fd: RawFd, len: u64) -> Op<()> {
-        // SAFETY: the entry contains no address.
-        unsafe { self.start(opcode::Fallocate::new(Fd(fd), len).build(), ()) }
+    pub(super) fn sync(&self, fd: SharedFd) -> Op<()> {
+        // SAFETY: the operation contains no address.
+        unsafe { self.start(fd, FileOperation::Sync, ()) }
+    }
+
+    pub(super) async fn sync_data(&self, fd: SharedFd) -> io::Result<()> {
+        loop {
+            // SAFETY: the operation contains no address.
+            let op = unsafe { self.start(SharedFd::clone(&fd), FileOperation::SyncData, ()) };
+            let (completion, ()) = op.await;
+            // After any other error a flush must not be repeated: the kernel may have dropped the data that
+            // it failed to write, and would then report success.
+            if completion.result != -libc::EINTR {
+                return completion.unit();
+            }
+        }
+    }
+
+    pub(super) fn drop_cache(&self, fd: SharedFd) -> Op<()> {
+        // SAFETY: the operation contains no address.
+        unsafe { self.start(fd, FileOperation::DropCache, ()) }
+    }
+
+    pub(super) fn fallocate(&self, fd: SharedFd, len: u64) -> Op<()> {
+        // SAFETY: the operation contains no address.
+        unsafe { self.start(fd, FileOperation::Allocate { len }, ()) }
     }
 
     /// Must not be used unless [`Ring::can_truncate`].
-    pub(super) fn ftruncate(&self, fd: RawFd, len: u64) -> Op<()> {
-        // SAFETY: the entry contains no address.
-        unsafe { self.start(opcode::Ftruncate::new(Fd(fd), len).build(), ()) }
+    pub(super) fn ftruncate(&self, fd: SharedFd, len: u64) -> Op<()> {
+        // SAFETY: the operation contains no address.
+        unsafe { self.start(fd, FileOperation::Truncate { len }, ()) }
+    }
+
+    pub(super) fn await_event(&self, eventfd: SharedFd) -> Op<()> {
+        // SAFETY: the operation contains no address.
+        unsafe { self.start(eventfd, SocketOperation::AwaitEvent, ()) }
     }
 
     /// Reads up to the length of `buffer` from a descriptor.
-    pub(super) fn read(&self, fd: RawFd, mut buffer: Vec<u8>, offset: u64) -> Op<Vec<u8>> {
+    pub(super) fn read(&self, fd: SharedFd, mut buffer: Vec<u8>, offset: u64) -> Op<Vec<u8>> {
         let len = u32::try_from(buffer.len()).expect("small reads only");
-        let entry = opcode::Read::new(Fd(fd), buffer.as_mut_ptr(), len).offset(offset).build();
+        let operation = FileOperation::Read { buffer: buffer.as_mut_ptr(), len, offset };
         // SAFETY: the operation owns the vector, whose `len` bytes are on the heap.
-        unsafe { self.start(entry, buffer) }
+        unsafe { self.start(fd, operation, buffer) }
     }
 }
 
@@ -115,10 +151,14 @@ impl<P: Payload> Future for Op<P> {
 impl<P: Payload> Drop for Op<P> {
     fn drop(&mut self) {
         if let Some(payload) = self.payload.take() {
-            if self.cancel_on_drop {
-                self.ring.cancel(self.user_data);
+            let fd = self.fd.take();
+            if let Some(socket) = fd.as_ref().filter(|_| self.cancel_on_drop) {
+                self.ring.cancel(self.user_data, socket.as_raw_fd());
             }
-            self.ring.orphan(self.user_data, |completion, ring| payload.discard(completion, ring));
+            self.ring.orphan(self.user_data, move |completion, ring| {
+                payload.discard(completion, ring);
+                drop(fd);
+            });
         }
     }
 }
@@ -134,11 +174,6 @@ impl<P: Payload> ResumableOp<P> {
 
     pub(super) fn is_pending(&self) -> bool {
         self.0.borrow().is_some()
-    }
-
-    /// Drops the operation.
-    pub(super) fn cancel(&self) {
-        self.0.take();
     }
 
     /// Waits for the pending operation, or for the one that `start` returns if there is none. At most one

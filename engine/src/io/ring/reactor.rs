@@ -1,23 +1,26 @@
-//! The task that drives a shard's io_uring: it submits operations, delivers completions, fires timers,
+//! The task that drives a shard's backend: it submits operations, delivers completions, fires timers,
 //! and sleeps when no task can run.
 //!
-//! glommio runs tasks first in, first out. When the reactor task yields and is polled again, every task
+//! Both executors run tasks first in, first out. When the reactor task yields and is polled again, every task
 //! that was runnable has run. If none has, the shard is idle, and the reactor blocks the thread in
-//! `io_uring_enter` until an operation completes, the next timer expires, or another thread writes to the
-//! eventfd, on which a read is always in flight. glommio's own reactor never blocks: files, sockets and
-//! timers all use this io_uring, which saves the system calls of glommio's three rings at each wake-up.
+//! `io_uring_enter` or `epoll_wait` until an operation completes, the next timer expires, or another thread
+//! writes to the eventfd. glommio's own reactor never blocks: files, sockets and timers all use the shard's
+//! io_uring, which saves the system calls of glommio's three rings at each wake-up.
 
 use std::future::Future;
-use std::os::fd::RawFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_lite::future::yield_now;
 
 use super::core::Ring;
+use super::descriptor::SharedFd;
 use super::queues::WaitMode;
+use crate::io::backend::Backend;
 use crate::io::clock::monotonic;
 use crate::io::task_panic::exit_after_panic;
 use crate::io::timers::TimerDriver;
@@ -28,19 +31,24 @@ use crate::types::Nanos;
 /// it goes into one submission.
 const ROUNDS_MAX: usize = 8;
 
-/// Starts the tasks that drive the io_uring until [`Ring::stop`], on the executor of this thread.
+/// Starts the tasks that drive the backend until [`Ring::stop`], on the executor of this thread.
 pub(crate) fn start_reactor(ring: &Ring) {
-    spawn_untracked(watch_eventfd(ring.clone()));
-    spawn_untracked(run_reactor(ring.clone()));
+    if ring.backend() == Backend::IoUring {
+        spawn_untracked(ring, watch_eventfd(ring.clone()));
+    }
+    spawn_untracked(ring, run_reactor(ring.clone()));
 }
 
 /// Starts a task of the shard. It first runs after the caller has yielded.
 pub(super) fn spawn(ring: &Ring, task: impl Future<Output = ()> + 'static) {
-    spawn_untracked(ShardTask::new(ring.clone(), task));
+    spawn_untracked(ring, ShardTask::new(ring.clone(), task));
 }
 
-/// Submits queued operations as soon as the tasks that are runnable now have run.
+/// Submits queued operations as soon as the tasks that are runnable now have run. File threads need no submission.
 pub(super) fn submit_early(ring: &Ring) {
+    if ring.backend() == Backend::Epoll {
+        return;
+    }
     let own = ring.clone();
     spawn(ring, async move {
         if own.has_work() {
@@ -51,7 +59,10 @@ pub(super) fn submit_early(ring: &Ring) {
 }
 
 /// Unlike glommio's `spawn_local`, this never runs the task within the call.
-fn spawn_untracked(task: impl Future<Output = ()> + 'static) {
+fn spawn_untracked(ring: &Ring, task: impl Future<Output = ()> + 'static) {
+    if let Some(executor) = ring.executor() {
+        return executor.spawn(task).detach();
+    }
     let queue = glommio::executor().current_task_queue();
     match glommio::spawn_local_into(task, queue) {
         Ok(task) => drop(task.detach()),
@@ -60,7 +71,7 @@ fn spawn_untracked(task: impl Future<Output = ()> + 'static) {
 }
 
 /// # Panics
-/// If `io_uring_enter` fails for good.
+/// If the backend fails for good.
 async fn run_reactor(ring: Ring) {
     while !ring.is_stopping() {
         let idle = run_tasks(&ring).await;
@@ -88,7 +99,7 @@ async fn run_reactor(ring: Ring) {
     }
 }
 
-/// Enters the io_uring if there is a reason to, and delivers completions. Does not sleep if another thread
+/// Enters the backend if there is a reason to, and delivers completions. Does not sleep if another thread
 /// has just woken the shard.
 fn submit_and_reap(ring: &Ring, wait: WaitMode) {
     let sleep = wait != WaitMode::NoWait && ring.waker().prepare_to_sleep();
@@ -97,7 +108,7 @@ fn submit_and_reap(ring: &Ring, wait: WaitMode) {
         let entered = ring.enter(wait);
         ring.waker().mark_awake();
         if let Err(error) = entered {
-            panic!("io_uring_enter failed, the shard cannot continue: {error}");
+            panic!("{} failed, the shard cannot continue: {error}", ring.backend());
         }
     }
     ring.reap();
@@ -120,10 +131,10 @@ async fn run_tasks(ring: &Ring) -> bool {
 /// # Panics
 /// If the eventfd cannot be read.
 async fn watch_eventfd(ring: Ring) {
-    let fd: RawFd = ring.waker().fd();
+    let fd: SharedFd = Rc::new(Arc::clone(ring.waker()));
     let mut counter = vec![0_u8; 8];
     while !ring.is_stopping() {
-        let (completion, buffer) = ring.read(fd, counter, 0).await;
+        let (completion, buffer) = ring.read(Rc::clone(&fd), counter, 0).await;
         counter = buffer;
         if completion.result < 0 && !completion.is_retry() {
             panic!("reading the shard's eventfd failed: {:?}", completion.count());

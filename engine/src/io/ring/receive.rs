@@ -12,21 +12,17 @@ use std::io;
 use std::ops::Deref;
 
 use bytes::BytesMut;
-use io_uring::types::Fd;
-use io_uring::{cqueue, opcode, squeue};
 
-use super::buffers::BUFFER_GROUP_ID;
 use super::core::Ring;
+use super::descriptor::SharedFd;
 use super::op::{Op, Payload, ResumableOp};
-use super::queues::Completion;
+use super::operation::{Completion, SocketOperation};
 use super::transfer_lock::TransferLock;
 use crate::io::clock::monotonic;
 use crate::types::Nanos;
 
 /// Bytes received at once while all provided buffers are in use.
 const OVERFLOW_BYTES: usize = 16 * 1024;
-/// `IORING_RECVSEND_POLL_FIRST`: wait for data before trying to receive.
-const POLL_FIRST: u16 = 1;
 /// An accepted connection is new for this long. Its receives have low priority, so that many clients that
 /// connect at once do not delay the requests of established connections.
 const NEW_CONNECTION_MS: u64 = 1000;
@@ -36,7 +32,7 @@ struct ReceivePayload;
 
 impl Payload for ReceivePayload {
     fn discard(self, completion: Completion, ring: &Ring) {
-        if let Some(id) = cqueue::buffer_select(completion.flags) {
+        if let Some(id) = completion.buffer {
             ring.buffers().recycle(id);
         }
     }
@@ -86,6 +82,7 @@ impl std::fmt::Debug for ReceivedBytes {
 /// The receiving direction of a connection.
 pub(super) struct ReceiveHalf {
     ring: Ring,
+    socket: SharedFd,
     /// When the connection was accepted; `None` if it is no longer new, or was opened by this side.
     new_since: Cell<Option<Nanos>>,
     /// Survives a dropped `recv`, so that no data is lost.
@@ -96,9 +93,10 @@ pub(super) struct ReceiveHalf {
 }
 
 impl ReceiveHalf {
-    pub(super) fn new(ring: Ring, new_since: Option<Nanos>) -> Self {
+    pub(super) fn new(ring: Ring, socket: SharedFd, new_since: Option<Nanos>) -> Self {
         Self {
             ring,
+            socket,
             new_since: Cell::new(new_since),
             pending: ResumableOp::idle(),
             has_more: Cell::new(false),
@@ -106,16 +104,8 @@ impl ReceiveHalf {
         }
     }
 
-    pub(super) fn cancel(&self) {
-        self.pending.cancel();
-    }
-
     pub(super) fn has_more(&self) -> bool {
         self.has_more.get()
-    }
-
-    fn poll_first(&self) -> u16 {
-        if self.has_more.get() { 0 } else { POLL_FIRST }
     }
 
     #[cfg(test)]
@@ -130,26 +120,18 @@ impl ReceiveHalf {
         since.is_some()
     }
 
-    fn start(&self, fd: Fd, len_max: u32) -> Op<ReceivePayload> {
-        let entry = opcode::Recv::new(fd, std::ptr::null_mut(), len_max.min(1 << 30))
-            .buf_group(BUFFER_GROUP_ID)
-            .ioprio(self.poll_first())
-            .build()
-            .flags(squeue::Flags::BUFFER_SELECT);
-        if self.is_new() {
-            // SAFETY: the entry contains no address; the kernel writes to a provided buffer.
-            unsafe { self.ring.start_low_priority(entry, ReceivePayload) }.cancel_on_drop()
-        } else {
-            // SAFETY: as above.
-            unsafe { self.ring.start(entry, ReceivePayload) }.cancel_on_drop()
-        }
+    fn start(&self, len_max: u32) -> Op<ReceivePayload> {
+        let (len_max, expects_data) = (len_max.min(1 << 30), self.has_more());
+        let operation = SocketOperation::ReceiveProvided { len_max, expects_data }.into();
+        let socket = Some(SharedFd::clone(&self.socket));
+        // SAFETY: the operation contains no address; the kernel writes to a provided buffer.
+        unsafe { self.ring.start_op(socket, operation, ReceivePayload, self.is_new()) }
     }
 
-    /// Receives up to `len` bytes into the spare capacity of `bytes`; exactly `len` if `wait_all`, unless
-    /// the connection ends.
+    /// Receives up to `len` bytes into the spare capacity of `bytes`; `wait_all` lets the backend wait for
+    /// all of them.
     async fn receive_append(
         &self,
-        fd: Fd,
         mut bytes: BytesMut,
         len: usize,
         wait_all: bool,
@@ -158,31 +140,29 @@ impl ReceiveHalf {
         let spare = bytes.spare_capacity_mut();
         let len = len.min(spare.len()).min(1 << 30);
         let size = u32::try_from(len).expect("below 2^31");
-        let entry = opcode::Recv::new(fd, spare.as_mut_ptr().cast(), size)
-            .ioprio(self.poll_first())
-            .flags(if wait_all { libc::MSG_WAITALL } else { 0 })
-            .build();
+        let (buffer, expects_data) = (spare.as_mut_ptr().cast(), self.has_more());
+        let operation = SocketOperation::Receive { buffer, len: size, expects_data, wait_all };
         // SAFETY: the address points to `size` bytes of spare capacity on the heap, which the operation
         // owns.
-        let op = unsafe { self.ring.start(entry, bytes) }.cancel_on_drop();
+        let op = unsafe { self.ring.start(SharedFd::clone(&self.socket), operation, bytes) };
         let (completion, mut bytes) = op.await;
         let count = usize::try_from(completion.result).unwrap_or_default().min(len);
         // SAFETY: the kernel has written `count` bytes after the first `filled`, within the capacity.
         unsafe { bytes.set_len(filled + count) };
-        self.has_more.set(cqueue::sock_nonempty(completion.flags));
+        self.has_more.set(completion.has_more);
         (completion, bytes)
     }
 
     /// Receives up to `len_max` bytes, which must not be 0, but no more than a buffer holds.
-    pub(super) async fn recv(&self, fd: Fd, len_max: u32) -> io::Result<ReceivedBytes> {
+    pub(super) async fn recv(&self, len_max: u32) -> io::Result<ReceivedBytes> {
         let _guard = self.lock.try_lock(false)?;
-        self.recv_locked(fd, len_max).await
+        self.recv_locked(len_max).await
     }
 
-    async fn recv_locked(&self, fd: Fd, len_max: u32) -> io::Result<ReceivedBytes> {
+    async fn recv_locked(&self, len_max: u32) -> io::Result<ReceivedBytes> {
         loop {
             let (completion, ReceivePayload) =
-                self.pending.start_or_resume(|| self.start(fd, len_max)).await;
+                self.pending.start_or_resume(|| self.start(len_max)).await;
             if completion.is_retry() {
                 continue;
             }
@@ -193,16 +173,16 @@ impl ReceiveHalf {
                 let own = BytesMut::with_capacity(OVERFLOW_BYTES);
                 self.has_more.set(true);
                 let len = OVERFLOW_BYTES.min(len_max as usize);
-                let (completion, own) = self.receive_append(fd, own, len, false).await;
+                let (completion, own) = self.receive_append(own, len, false).await;
                 if completion.is_retry() {
                     continue;
                 }
                 completion.count()?;
                 return Ok(ReceivedBytes { ring, buffer: ReceiveBuffer::Owned(own) });
             }
-            self.has_more.set(cqueue::sock_nonempty(completion.flags));
+            self.has_more.set(completion.has_more);
             let len = completion.count()?;
-            let buffer = match cqueue::buffer_select(completion.flags) {
+            let buffer = match completion.buffer {
                 Some(id) => {
                     ReceiveBuffer::Provided { id, len: u32::try_from(len).unwrap_or_default() }
                 }
@@ -214,7 +194,6 @@ impl ReceiveHalf {
 
     pub(super) async fn recv_into(
         &self,
-        fd: Fd,
         mut bytes: BytesMut,
         len_min: usize,
     ) -> io::Result<(BytesMut, usize)> {
@@ -223,7 +202,7 @@ impl ReceiveHalf {
         let before = bytes.len();
         if self.pending.is_pending() {
             // A `recv` was dropped while it waited. Its data comes first.
-            let first = self.recv_locked(fd, u32::MAX).await?;
+            let first = self.recv_locked(u32::MAX).await?;
             bytes.extend_from_slice(&first);
         }
         loop {
@@ -235,7 +214,7 @@ impl ReceiveHalf {
                 0 => (bytes.capacity() - bytes.len(), false),
                 len_min => (len_min - received, true),
             };
-            let (completion, filled) = self.receive_append(fd, bytes, len, wait_all).await;
+            let (completion, filled) = self.receive_append(bytes, len, wait_all).await;
             bytes = filled;
             if !completion.is_retry() && completion.count()? == 0 {
                 break;

@@ -5,12 +5,11 @@
 use std::io;
 
 use bytes::{Buf, Bytes};
-use io_uring::opcode;
-use io_uring::types::Fd;
 
 use super::core::Ring;
+use super::descriptor::SharedFd;
 use super::op::{Op, Payload};
-use super::queues::Completion;
+use super::operation::{Completion, SocketOperation};
 use super::transfer_lock::TransferLock;
 
 /// Slices in one operation at most (`UIO_MAXIOV` of the kernel).
@@ -35,21 +34,22 @@ enum SendOp {
 /// The sending direction of a connection.
 pub(super) struct SendHalf {
     ring: Ring,
+    socket: SharedFd,
     lock: TransferLock,
 }
 
 impl SendHalf {
-    pub(super) fn new(ring: Ring) -> Self {
-        Self { ring, lock: TransferLock::default() }
+    pub(super) fn new(ring: Ring, socket: SharedFd) -> Self {
+        Self { ring, socket, lock: TransferLock::default() }
     }
 
-    fn start(&self, fd: Fd, parts: Vec<Bytes>) -> SendOp {
-        let flags = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
+    fn start(&self, parts: Vec<Bytes>) -> SendOp {
+        let socket = SharedFd::clone(&self.socket);
         if let [part] = parts.as_slice() {
             let len = u32::try_from(part.len().min(1 << 30)).expect("below 2^31");
-            let entry = opcode::Send::new(fd, part.as_ptr(), len).flags(flags).build();
+            let operation = SocketOperation::Send { buffer: part.as_ptr(), len };
             // SAFETY: moving a `Bytes` does not move its data, and the operation holds a reference to it.
-            return SendOp::Single(unsafe { self.ring.start(entry, parts) });
+            return SendOp::Single(unsafe { self.ring.start(socket, operation, parts) });
         }
         let iovec = |part: &Bytes| libc::iovec {
             iov_base: part.as_ptr().cast_mut().cast(),
@@ -60,18 +60,17 @@ impl SendHalf {
         let mut message: Box<libc::msghdr> = Box::new(unsafe { std::mem::zeroed() });
         message.msg_iov = iovecs.as_mut_ptr();
         message.msg_iovlen = iovecs.len();
-        let flags = u32::try_from(flags).expect("small positive flags");
-        let entry = opcode::SendMsg::new(fd, &raw const *message).flags(flags).build();
+        let operation = SocketOperation::SendMessage { message: &raw const *message };
         let payload = SendPayload { message, iovecs, parts };
         // SAFETY: the header, the array and the data are on the heap, and the operation owns them.
-        SendOp::Gather(unsafe { self.ring.start(entry, payload) })
+        SendOp::Gather(unsafe { self.ring.start(socket, operation, payload) })
     }
 
-    pub(super) async fn send(&self, fd: Fd, mut parts: Vec<Bytes>) -> io::Result<()> {
+    pub(super) async fn send(&self, mut parts: Vec<Bytes>) -> io::Result<()> {
         let guard = self.lock.try_lock(true)?;
         parts.retain(|part| !part.is_empty());
         while !parts.is_empty() {
-            let (completion, returned) = self.send_some(fd, parts).await;
+            let (completion, returned) = self.send_some(parts).await;
             parts = returned;
             if !completion.is_retry() {
                 advance(&mut parts, completion.count()?);
@@ -82,8 +81,8 @@ impl SendHalf {
     }
 
     /// Sends with one operation. Returns all parts, sent or not.
-    async fn send_some(&self, fd: Fd, parts: Vec<Bytes>) -> (Completion, Vec<Bytes>) {
-        match self.start(fd, parts) {
+    async fn send_some(&self, parts: Vec<Bytes>) -> (Completion, Vec<Bytes>) {
+        match self.start(parts) {
             SendOp::Single(op) => op.await,
             SendOp::Gather(op) => {
                 let (completion, payload) = op.await;

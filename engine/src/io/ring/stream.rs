@@ -5,16 +5,15 @@
 use std::future::Future;
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, IntoRawFd};
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use io_uring::opcode;
-use io_uring::types::Fd;
 use rustix::io::ioctl_fionread;
 
 use super::core::Ring;
+use super::descriptor::{Close, Descriptor};
 use super::op::Payload;
+use super::operation::SocketOperation;
 use super::receive::{ReceiveHalf, ReceivedBytes};
 use super::send::SendHalf;
 use super::sys::{self, RawSockAddr};
@@ -24,22 +23,10 @@ use crate::types::Nanos;
 impl Payload for Box<RawSockAddr> {}
 
 struct Connection {
-    ring: Ring,
-    /// `None` only in `drop`.
-    socket: Option<TcpStream>,
+    socket: Rc<Descriptor<TcpStream>>,
     peer: Option<SocketAddr>,
     receive: ReceiveHalf,
     send: SendHalf,
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        // A receive in flight would keep the connection open in the kernel.
-        self.receive.cancel();
-        if let Some(socket) = self.socket.take() {
-            self.ring.close(socket.into_raw_fd(), false);
-        }
-    }
 }
 
 /// A TCP connection. Clones share it, and dropping the last one closes it. One task may receive while
@@ -49,17 +36,16 @@ pub struct Stream(Rc<Connection>);
 
 impl Stream {
     pub(super) fn from_accepted(ring: &Ring, socket: TcpStream) -> Self {
-        Self::new(ring, socket, Some(monotonic()))
+        Self::new(ring, Descriptor::new(socket, ring, Close::Soon), Some(monotonic()))
     }
 
-    fn new(ring: &Ring, socket: TcpStream, accepted_at: Option<Nanos>) -> Self {
+    fn new(ring: &Ring, socket: Rc<Descriptor<TcpStream>>, accepted_at: Option<Nanos>) -> Self {
         let peer = socket.peer_addr().ok();
         Self(Rc::new(Connection {
-            ring: ring.clone(),
-            socket: Some(socket),
             peer,
-            receive: ReceiveHalf::new(ring.clone(), accepted_at),
-            send: SendHalf::new(ring.clone()),
+            receive: ReceiveHalf::new(ring.clone(), socket.clone(), accepted_at),
+            send: SendHalf::new(ring.clone(), socket.clone()),
+            socket,
         }))
     }
 
@@ -69,10 +55,10 @@ impl Stream {
     /// The error of `socket(2)` or `connect(2)`.
     pub async fn connect(ring: &Ring, address: SocketAddr) -> io::Result<Self> {
         let raw = Box::new(RawSockAddr::new(address));
-        let socket = TcpStream::from(raw.socket()?);
-        let entry = opcode::Connect::new(Fd(socket.as_raw_fd()), raw.as_ptr(), raw.len()).build();
+        let socket = Descriptor::new(TcpStream::from(raw.socket()?), ring, Close::Soon);
+        let operation = SocketOperation::Connect { address: raw.as_ptr(), len: raw.len() };
         // SAFETY: the address is in a box that the operation owns.
-        let op = unsafe { ring.start(entry, raw) }.cancel_on_drop();
+        let op = unsafe { ring.start(socket.clone(), operation, raw) };
         op.await.0.unit()?;
         Ok(Self::new(ring, socket, None))
     }
@@ -89,11 +75,7 @@ impl Stream {
     }
 
     fn socket(&self) -> &TcpStream {
-        self.0.socket.as_ref().expect("taken only in drop")
-    }
-
-    fn fd(&self) -> Fd {
-        Fd(self.socket().as_raw_fd())
+        &self.0.socket
     }
 
     /// The peer's address, or `None` if the peer had already disconnected when the connection was accepted.
@@ -188,7 +170,7 @@ impl Stream {
     /// # Errors
     /// The same as for [`Stream::recv`].
     pub fn recv_up_to(&self, len_max: u32) -> impl Future<Output = io::Result<ReceivedBytes>> {
-        self.0.receive.recv(self.fd(), len_max)
+        self.0.receive.recv(len_max)
     }
 
     /// Appends received data to `bytes`, without exceeding its capacity: at least `len_min` bytes (0 means
@@ -207,7 +189,7 @@ impl Stream {
         bytes: BytesMut,
         len_min: usize,
     ) -> impl Future<Output = io::Result<(BytesMut, usize)>> {
-        self.0.receive.recv_into(self.fd(), bytes, len_min)
+        self.0.receive.recv_into(bytes, len_min)
     }
 
     /// Sends all parts in order. Only one task may send at a time.
@@ -217,7 +199,7 @@ impl Stream {
     /// # Errors
     /// The error of `sendmsg(2)`, for example `BrokenPipe`. Some of the data may have been sent.
     pub fn send(&self, parts: Vec<Bytes>) -> impl Future<Output = io::Result<()>> {
-        self.0.send.send(self.fd(), parts)
+        self.0.send.send(parts)
     }
 }
 

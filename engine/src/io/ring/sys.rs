@@ -1,4 +1,4 @@
-//! Safe wrappers around the system calls that the shard makes directly, outside of its io_uring.
+//! Safe wrappers around the system calls that the shard makes directly, outside of its backend.
 
 #![expect(unsafe_code, reason = "calls into libc")]
 
@@ -16,10 +16,6 @@ fn checked(result: libc::c_int) -> io::Result<libc::c_int> {
 pub(super) fn owned_fd(fd: RawFd) -> OwnedFd {
     // SAFETY: the caller received this descriptor from the kernel and is its only owner.
     unsafe { OwnedFd::from_raw_fd(fd) }
-}
-
-pub(super) fn close(fd: RawFd) {
-    drop(owned_fd(fd));
 }
 
 /// Creates an eventfd with counter 0.

@@ -46,8 +46,16 @@ impl RingWaker {
         self.eventfd_writes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn fd(&self) -> RawFd {
-        self.eventfd.as_raw_fd()
+    pub(super) fn eventfd(&self) -> &File {
+        &self.eventfd
+    }
+
+    /// Ends the shard's sleep, without notifying its driver.
+    pub(super) fn interrupt_sleep(&self) {
+        // The write fails only if the counter would overflow, and then a wake-up is under way anyway.
+        if let Err(error) = (&self.eventfd).write_all(&1_u64.to_ne_bytes()) {
+            tracing::error!(%error, "cannot wake a shard: writing to its eventfd failed");
+        }
     }
 
     /// Clears a pending wake-up and returns whether there was one. The shard must read its queues after
@@ -76,10 +84,13 @@ impl Wake for RingWaker {
         let was_clear = !self.wake_pending.swap(true, Ordering::SeqCst);
         if was_clear && self.asleep.swap(false, Ordering::SeqCst) {
             self.eventfd_writes.fetch_add(1, Ordering::Relaxed);
-            // The write fails only if the counter would overflow, and then a wake-up is under way anyway.
-            if let Err(error) = (&self.eventfd).write_all(&1_u64.to_ne_bytes()) {
-                tracing::error!(%error, "cannot wake a shard: writing to its eventfd failed");
-            }
+            self.interrupt_sleep();
         }
+    }
+}
+
+impl AsRawFd for RingWaker {
+    fn as_raw_fd(&self) -> RawFd {
+        self.eventfd.as_raw_fd()
     }
 }

@@ -1,13 +1,17 @@
 //! Files and directories, more operations than queue entries, and dropped futures.
 
+#![expect(unsafe_code, reason = "only mincore shows what the page cache holds")]
+
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_lite::future::poll_once;
 
-use super::{RingOptions, TempDir, latch, on_shard, small_ring, wait_until};
-use crate::io::ring::DirectIoUnsupported;
+use super::{TIMEOUT_MS, in_directory, is_idle, latch, on_shard, small_ring, wait_until};
+use crate::io::backend::Backend;
+use crate::io::ring::{DirectIoUnsupported, uses_buffered_files};
 use crate::io::{Env, File, OpenMode};
 use crate::limits::BLOCK_BYTES;
 use crate::memory::{AlignedSlice, Pool};
@@ -25,9 +29,8 @@ fn blocks(pool: &Arc<Pool>, count: usize, first: u8) -> AlignedSlice {
 
 #[test]
 fn file_returns_what_was_written() {
-    let dir = TempDir::new("file");
-    let path = dir.path("a");
-    on_shard(RingOptions::default(), async move |env| {
+    in_directory("file", async |env, dir| {
+        let path = dir.join("a");
         let file = env.open(&path, OpenMode::CreateNew).await.unwrap();
         file.allocate(16 * BLOCK).await.unwrap();
         assert_eq!(file.size().await.unwrap(), 16 * BLOCK);
@@ -60,9 +63,7 @@ fn file_returns_what_was_written() {
 
 #[test]
 fn directories_and_small_files() {
-    let dir = TempDir::new("dirs");
-    let root = dir.0.clone();
-    on_shard(small_ring(), async move |env| {
+    in_directory("dirs", async |env, root| {
         let deep = root.join("x/y/z");
         env.create_dir(&deep).await.unwrap();
         env.create_dir(&deep).await.unwrap();
@@ -91,7 +92,7 @@ fn directories_and_small_files() {
 }
 
 #[test]
-fn missing_direct_io_support_is_reported() {
+fn file_system_without_direct_io_and_flushes_is_reported() {
     on_shard(small_ring(), async |env| {
         let path = PathBuf::from("/proc/version");
         let error = env.open(&path, OpenMode::ReadOnly).await.unwrap_err();
@@ -104,9 +105,8 @@ fn missing_direct_io_support_is_reported() {
 
 #[test]
 fn more_operations_than_submission_queue_entries() {
-    let dir = TempDir::new("many");
-    let path = dir.path("a");
-    on_shard(small_ring(), async move |env| {
+    in_directory("many", async |env, dir| {
+        let path = dir.join("a");
         let file = env.open(&path, OpenMode::CreateNew).await.unwrap();
         file.allocate(1000 * BLOCK).await.unwrap();
         let (finish, all) = latch(&env, 1000);
@@ -121,15 +121,14 @@ fn more_operations_than_submission_queue_entries() {
             });
         }
         all.await;
-        assert_eq!(env.ring().in_flight(), 1, "only the read of the eventfd");
+        assert!(is_idle(&env));
     });
 }
 
 #[test]
 fn orphaned_operations_keep_their_memory() {
-    let dir = TempDir::new("drop");
-    let path = dir.path("a");
-    on_shard(small_ring(), async move |env| {
+    in_directory("drop", async |env, dir| {
+        let path = dir.join("a");
         let file = env.open(&path, OpenMode::CreateNew).await.unwrap();
         file.write_at(0, vec![blocks(env.pool(), 64, 1)]).await.unwrap();
         for round in 0..50_u8 {
@@ -140,7 +139,7 @@ fn orphaned_operations_keep_their_memory() {
             // Memory allocated meanwhile must not be touched by the orphaned operations.
             let other = blocks(env.pool(), 64, 200);
             assert!(poll_once(file.read_at(0, 64 * BLOCK_BYTES)).await.is_none());
-            wait_until(&env, || env.ring().in_flight() == 1).await;
+            wait_until(&env, || is_idle(&env)).await;
             assert_eq!(other.to_vec()[0], 200);
             drop(other);
             assert_eq!(env.pool().used_bytes(), 0);
@@ -160,17 +159,95 @@ fn open_descriptors(path: &Path) -> usize {
 
 #[test]
 fn files_of_orphaned_opens_are_closed() {
-    let dir = TempDir::new("orphaned-open");
-    let path = dir.path("a");
-    on_shard(small_ring(), async move |env| {
+    in_directory("orphaned-open", async |env, dir| {
+        let path = dir.join("a");
         let file = env.open(&path, OpenMode::CreateNew).await.unwrap();
         assert_eq!(open_descriptors(&path), 1);
         for _ in 0..200 {
             assert!(poll_once(env.open(&path, OpenMode::ReadOnly)).await.is_none());
         }
-        wait_until(&env, || env.ring().in_flight() == 1).await;
+        wait_until(&env, || is_idle(&env)).await;
         wait_until(&env, || open_descriptors(&path) == 1).await;
         drop(file);
         wait_until(&env, || open_descriptors(&path) == 0).await;
+    });
+}
+
+#[test]
+fn file_is_closed_after_its_orphaned_writes() {
+    in_directory("close", async |env, dir| {
+        let path = dir.join("a");
+        let file = env.open(&path, OpenMode::CreateNew).await.unwrap();
+        for i in 0..100_u8 {
+            let write = file.write_at(u64::from(i) * BLOCK, vec![blocks(env.pool(), 1, i + 1)]);
+            assert!(poll_once(write).await.is_none());
+        }
+        drop(file);
+        // It would get the number of the first file if that were closed.
+        let _other = env.open(&dir.join("b"), OpenMode::CreateNew).await.unwrap();
+        wait_until(&env, || is_idle(&env) && open_descriptors(&path) == 0).await;
+        let written = std::fs::read(&path).unwrap();
+        assert!(written.chunks(BLOCK_BYTES).map(|block| block[0]).eq(1..=100));
+        assert!(std::fs::read(dir.join("b")).unwrap().is_empty());
+    });
+}
+
+/// File threads get their next job from the shard, so the others stay queued while it blocks.
+#[test]
+fn prioritized_write_overtakes_operations_that_wait_for_file_threads() {
+    in_directory("priority", async |env, dir| {
+        if env.ring().backend() != Backend::Epoll {
+            return;
+        }
+        let busy = env.open(&dir.join("busy"), OpenMode::CreateNew).await.unwrap();
+        let wal = env.open(&dir.join("wal"), OpenMode::CreateNew).await.unwrap();
+        wal.prioritize_writes();
+        for i in 0..40 {
+            poll_once(busy.write_at(i * BLOCK, vec![blocks(env.pool(), 1, 1)])).await;
+            poll_once(busy.read_at(0, BLOCK_BYTES)).await;
+            poll_once(busy.sync_data()).await;
+        }
+        poll_once(wal.write_durably(0, vec![blocks(env.pool(), 1, 1)])).await;
+        let deadline = env.now().plus_ms(TIMEOUT_MS);
+        while wal.size().await.unwrap() == 0 {
+            assert!(env.now() < deadline, "the write waits");
+            std::thread::park_timeout(std::time::Duration::from_millis(1));
+        }
+        assert!(busy.size().await.unwrap() <= 16 * BLOCK, "the number of threads is bounded");
+        wait_until(&env, || is_idle(&env)).await;
+        assert_eq!(busy.size().await.unwrap(), 40 * BLOCK);
+    });
+}
+
+/// Whether the page cache has the first page of a file.
+fn is_cached(path: &Path) -> bool {
+    let file = std::fs::File::open(path).unwrap();
+    let (null, fd, mut state) = (std::ptr::null_mut(), file.as_raw_fd(), 0);
+    // SAFETY: the kernel chooses the address.
+    let page = unsafe { libc::mmap(null, 1, libc::PROT_READ, libc::MAP_SHARED, fd, 0) };
+    // SAFETY: the kernel writes one byte for one page.
+    assert_eq!(unsafe { libc::mincore(page, 1, &raw mut state) }, 0);
+    // SAFETY: nothing refers to the page.
+    assert_eq!(unsafe { libc::munmap(page, 1) }, 0);
+    state & 1 == 1
+}
+
+/// The kernel drops only clean pages, so a page that has left the cache has been written.
+#[test]
+fn buffered_file_is_read_from_disk_after_it_is_opened_and_after_a_failed_write() {
+    in_directory("cache", async |env, dir| {
+        let is_in_memory = rustix::fs::statfs(&dir).unwrap().f_type == libc::TMPFS_MAGIC;
+        if !env.ring().refuses_direct_io().get() || is_in_memory {
+            return;
+        }
+        let path = dir.join("a");
+        std::fs::write(&path, [7; BLOCK_BYTES]).unwrap();
+        assert!(is_cached(&path));
+        let file = env.open(&path, OpenMode::ReadOnly).await.unwrap();
+        assert!(!is_cached(&path) && uses_buffered_files());
+        assert_eq!(file.read_at(0, BLOCK_BYTES).await.unwrap()[..], [7; BLOCK_BYTES]);
+        assert!(is_cached(&path));
+        assert!(file.write_at(0, vec![blocks(env.pool(), 1, 0)]).await.is_err());
+        assert!(!is_cached(&path));
     });
 }

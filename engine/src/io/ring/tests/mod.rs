@@ -1,4 +1,4 @@
-//! Tests against the real kernel: files in a temporary directory, sockets on the loopback address.
+//! Tests of both backends against the real kernel: files in a temporary directory, sockets on the loopback address.
 
 mod files;
 mod shards;
@@ -11,7 +11,10 @@ use std::sync::mpsc;
 
 use super::{RingEnv, RingOptions};
 use crate::io::Env;
+use crate::io::backend::Backend;
 use crate::io::runtime::{Runtime, ShardSpec};
+
+pub(in crate::io) const BACKENDS: [Backend; 2] = [Backend::IoUring, Backend::Epoll];
 
 /// How long [`wait_until`] waits before the test fails. Only a hang takes this long.
 const TIMEOUT_MS: u64 = 60_000;
@@ -25,10 +28,6 @@ impl TempDir {
         std::fs::create_dir_all(&dir).unwrap();
         Self(dir)
     }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
-    }
 }
 
 impl Drop for TempDir {
@@ -37,18 +36,63 @@ impl Drop for TempDir {
     }
 }
 
-/// Runs a main task on a shard and returns its output.
-fn on_shard<T, F>(options: RingOptions, main: impl FnOnce(RingEnv) -> F + Send + 'static) -> T
-where
-    T: Send + 'static,
-    F: Future<Output = T> + 'static,
+fn spec(backend: Backend, shard: u16, core: Option<usize>) -> ShardSpec {
+    let mut spec = ShardSpec::new(shard, core).unwrap();
+    spec.backend = backend;
+    spec
+}
+
+/// Runs a main task on a shard.
+fn on_backend<F>(
+    backend: Backend,
+    options: RingOptions,
+    main: impl FnOnce(RingEnv) -> F + Send + 'static,
+) where
+    F: Future<Output = ()> + 'static,
 {
-    let mut spec = ShardSpec::new(0, None).unwrap();
+    let mut spec = spec(backend, 0, None);
     spec.ring = options;
     let (sender, result) = mpsc::channel();
-    let main = move |env| async move { sender.send(main(env).await).unwrap() };
+    let main = move |env| async move {
+        main(env).await;
+        sender.send(()).unwrap();
+    };
     Runtime::start(vec![(spec, main)]).unwrap().join();
-    result.recv().unwrap()
+    result.recv().unwrap();
+}
+
+/// Runs a main task on a shard of each backend.
+pub(in crate::io) fn on_shard<F>(
+    options: RingOptions,
+    main: impl FnOnce(RingEnv) -> F + Clone + Send + 'static,
+) where
+    F: Future<Output = ()> + 'static,
+{
+    for backend in BACKENDS {
+        on_backend(backend, options, main.clone());
+    }
+}
+
+/// Runs a main task on each backend, with direct I/O and with buffered files, each time in an empty directory.
+pub(in crate::io) fn in_directory<F>(
+    name: &str,
+    main: impl FnOnce(RingEnv, PathBuf) -> F + Clone + Send + 'static,
+) where
+    F: Future<Output = ()> + 'static,
+{
+    for (backend, is_buffered) in BACKENDS.into_iter().flat_map(|one| [(one, false), (one, true)]) {
+        let dir = TempDir::new(&format!("{name}-{backend}-{is_buffered}"));
+        let (main, path) = (main.clone(), dir.0.clone());
+        on_backend(backend, small_ring(), move |env| {
+            env.ring().refuses_direct_io().set(is_buffered);
+            main(env, path)
+        });
+    }
+}
+
+/// Whether no operation is in flight, except for io_uring's read of the eventfd.
+fn is_idle(env: &RingEnv) -> bool {
+    env.ring().in_flight() == usize::from(env.ring().backend() == Backend::IoUring)
 }
 
 fn small_ring() -> RingOptions {

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures_lite::future::poll_once;
 
-use super::{RingOptions, on_shard, pause, small_ring, submit_all};
+use super::{BACKENDS, RingOptions, on_shard, pause, small_ring, spec, submit_all};
+use crate::io::backend::Backend;
 use crate::io::host_check::StartError;
 use crate::io::ring::{Listener, RingEnv, RingWaker, Stream};
 use crate::io::runtime::{Runtime, ShardSpec};
@@ -30,8 +31,12 @@ fn sleep_ends_after_its_deadline() {
 /// Two shards pass a number back and forth. Each of them sleeps in between, some of the time.
 #[test]
 fn no_wake_up_between_shards_is_lost() {
+    BACKENDS.into_iter().for_each(pass_number);
+}
+
+fn pass_number(backend: Backend) {
     const ROUNDS: u64 = 5_000;
-    let specs = [ShardSpec::new(0, Some(0)).unwrap(), ShardSpec::new(1, Some(1)).unwrap()];
+    let specs = [spec(backend, 0, Some(0)), spec(backend, 1, Some(1))];
     let wakers: Vec<Arc<RingWaker>> = specs.iter().map(ShardSpec::waker).collect();
     let (to_one, at_one) = shard_queue::<u64>(16, Arc::clone(&wakers[1]) as Arc<dyn Wake>);
     let (to_zero, at_zero) = shard_queue::<u64>(16, Arc::clone(&wakers[0]) as Arc<dyn Wake>);
@@ -70,9 +75,13 @@ fn no_wake_up_between_shards_is_lost() {
 /// Several threads send bursts to one shard, which often sleeps.
 #[test]
 fn no_wake_up_from_other_threads_is_lost() {
+    BACKENDS.into_iter().for_each(send_bursts);
+}
+
+fn send_bursts(backend: Backend) {
     const SENDERS: u64 = 3;
     const MESSAGES: u64 = 4_000;
-    let spec = ShardSpec::new(0, None).unwrap();
+    let spec = spec(backend, 0, None);
     let (sender, receiver) = shard_queue::<u64>(64, spec.waker() as Arc<dyn Wake>);
     let threads: Vec<_> = (0..SENDERS)
         .map(|_| {
@@ -126,7 +135,7 @@ fn thread_cpu() -> u64 {
 
 #[test]
 fn idle_shard_uses_no_cpu_time() {
-    let (cpu, sleeps) = on_shard(RingOptions::default(), async |env| {
+    on_shard(RingOptions::default(), async |env| {
         let any = "127.0.0.1:0".parse().unwrap();
         let listener = Listener::bind(env.ring(), any, 16).await.unwrap();
         let stream = Stream::connect(env.ring(), listener.local_addr().unwrap()).await.unwrap();
@@ -137,10 +146,10 @@ fn idle_shard_uses_no_cpu_time() {
         submit_all(&env).await;
         let (cpu, sleeps) = (thread_cpu(), env.ring().stats().sleeps);
         pause(&env, 250).await;
-        (thread_cpu() - cpu, env.ring().stats().sleeps - sleeps)
+        let (cpu, sleeps) = (thread_cpu() - cpu, env.ring().stats().sleeps - sleeps);
+        assert!(cpu < 5_000_000, "an idle quarter of a second took {cpu} ns of CPU time");
+        assert!(sleeps <= 3, "{sleeps} sleeps in an idle quarter of a second");
     });
-    assert!(cpu < 5_000_000, "an idle quarter of a second took {cpu} ns of CPU time");
-    assert!(sleeps <= 3, "{sleeps} sleeps in an idle quarter of a second");
 }
 
 #[test]
@@ -166,10 +175,26 @@ fn panic_in_a_task_ends_the_process() {
 
 #[test]
 fn missing_core_is_reported() {
-    let spec = ShardSpec::new(3, Some(9999)).unwrap();
-    let started = Runtime::start(vec![(spec, async |_: RingEnv| ())]);
-    let error = started.unwrap_err();
-    assert!(matches!(error, StartError::CorePinning { shard: 3, core: Some(9999), .. }), "{error}");
+    for backend in BACKENDS {
+        let started = Runtime::start(vec![(spec(backend, 3, Some(9999)), async |_: RingEnv| ())]);
+        let error = started.unwrap_err();
+        assert!(
+            matches!(error, StartError::CorePinning { shard: 3, core: Some(9999), .. }),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn epoll_shard_holds_its_lock_files_until_it_stops() {
+    let file = Arc::new(std::os::fd::OwnedFd::from(std::fs::File::open("/dev/null").unwrap()));
+    let held = Arc::downgrade(&file);
+    let mut spec = spec(Backend::Epoll, 0, None);
+    spec.lock_files = vec![file];
+    let seen = held.clone();
+    let main = async move |_: RingEnv| assert_eq!(seen.strong_count(), 1);
+    Runtime::start(vec![(spec, main)]).unwrap().join();
+    assert_eq!(held.strong_count(), 0);
 }
 
 #[test]

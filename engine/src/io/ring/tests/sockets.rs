@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::{self, poll_once};
 
-use super::{RingOptions, latch, on_shard, pause, small_ring, submit_all, wait_until};
+use super::{RingOptions, is_idle, latch, on_shard, pause, small_ring, submit_all, wait_until};
 use crate::io::Env;
 use crate::io::ring::{Listener, RingEnv, Stream};
 
@@ -97,7 +97,7 @@ fn concurrent_connections_echo() {
 fn established_connection_is_served_before_many_new_ones() {
     const NEW_CONNECTIONS: usize = 200;
     let options = RingOptions { receive_buffers: 256, ..RingOptions::default() };
-    let order = on_shard(options, async |env| {
+    on_shard(options, async |env| {
         // Only accepted connections count as new.
         let acceptor = TcpListener::bind("127.0.0.1:0").unwrap();
         let established =
@@ -130,10 +130,10 @@ fn established_connection_is_served_before_many_new_ones() {
             peer.write_all(b"?").unwrap();
         }
         all.await;
-        order.take()
+        let order = order.take();
+        let position = order.iter().position(|is_established| *is_established).unwrap();
+        assert!(position < NEW_CONNECTIONS / 2, "served as number {position} of {}", order.len());
     });
-    let position = order.iter().position(|is_established| *is_established).unwrap();
-    assert!(position < NEW_CONNECTIONS / 2, "served as number {position} of {}", order.len());
 }
 
 #[test]
@@ -217,6 +217,42 @@ fn connection_cannot_send_after_a_dropped_send() {
         let huge = vec![Bytes::from(vec![0; 32 << 20])];
         assert!(poll_once(server.send(huge)).await.is_none());
         assert!(server.send(vec![Bytes::from_static(b"x")]).await.is_err());
+    });
+}
+
+#[test]
+fn dropped_send_does_not_wait_for_its_peer() {
+    on_shard(small_ring(), async |env| {
+        let (_client, server) = connected_pair(&env).await;
+        let mut send = Box::pin(server.send(vec![Bytes::from(vec![0; 32 << 20])]));
+        for _ in 0..10 {
+            assert!(poll_once(&mut send).await.is_none());
+            submit_all(&env).await;
+        }
+        drop(send);
+        wait_until(&env, || is_idle(&env)).await;
+    });
+}
+
+/// A receive stops before either, although epoll has reported everything that has arrived.
+#[test]
+fn receives_continue_after_urgent_data_and_up_to_the_end_of_the_stream() {
+    on_shard(small_ring(), async |env| {
+        let listener =
+            Listener::bind(env.ring(), "127.0.0.1:0".parse().unwrap(), 16).await.unwrap();
+        for is_urgent in [false, true] {
+            let mut peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            peer.write_all(b"ab").unwrap();
+            if is_urgent {
+                rustix::net::send(&peer, b"!", rustix::net::SendFlags::OOB).unwrap();
+                peer.write_all(b"cd").unwrap();
+            } else {
+                peer.shutdown(Shutdown::Write).unwrap();
+            }
+            let server = listener.accept().await.unwrap();
+            let (bytes, _) = server.recv_into(BytesMut::with_capacity(4), 4).await.unwrap();
+            assert_eq!(bytes, if is_urgent { "abcd" } else { "ab" });
+        }
     });
 }
 

@@ -26,7 +26,9 @@ fn stalled_load_generator_sets_the_exit_status() {
     let mut bench = RunningBench::start(
         bench_command()
             .args(["run", "--bootstrap", &stub.address, "--rate", "1k", "--consumers", "0"])
-            .args(["--strict", "--warmup", "0s", "--duration", "5s"]),
+            .args(["--strict", "--warmup", "0s", "--duration", "5s"])
+            // A stall that begins while the producer waits for responses counts as the broker's.
+            .args(["--in-flight", "64"]),
     );
     // Printed after the first second.
     bench.wait_for("measured");

@@ -1,0 +1,21 @@
+# In the root of the source tree: docker build -t millrace -f tools/dist/image/Dockerfile .
+FROM docker.io/library/rust:1.95.0-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends busybox python3
+WORKDIR /source
+COPY . .
+RUN cargo build --release --locked -p millrace -p millrace-tools \
+    && strip --strip-debug target/release/millrace target/release/millrace-tools \
+    && tools/dist/image/rootfs.py --binaries target/release --output /rootfs.tar \
+    && mkdir /rootfs \
+    && tar --extract --numeric-owner --file /rootfs.tar --directory /rootfs
+
+# The script `build` takes the configuration of its image from this stage, and expects one instruction per line.
+FROM scratch
+COPY --from=build /rootfs/ /
+LABEL org.opencontainers.image.title=millrace
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/opt/kafka/bin
+USER 1000:1000
+WORKDIR /home/appuser
+EXPOSE 9092
+VOLUME ["/etc/kafka/secrets", "/mnt/shared/config", "/var/lib/kafka/data"]
+CMD ["/etc/kafka/docker/run"]

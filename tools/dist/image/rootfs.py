@@ -1,0 +1,161 @@
+#!/usr/bin/env python3
+"""Writes the root file system of the image as a tar file. The shells and libraries are those of this machine."""
+
+import argparse
+import io
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+from pathlib import Path, PurePosixPath
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[2]
+PROGRAMS = ("millrace", "millrace-tools")
+USER = 1000
+# As in apache/kafka, the user and the group root can write these. Testcontainers creates and edits scripts in them.
+WRITABLE = ("etc/confluent", "etc/kafka", "home/appuser", "mnt/shared/config", "opt/kafka", "var/lib/kafka")
+DIRECTORIES = ("dev", "etc/kafka/secrets", "home/appuser", "mnt/shared/config", "opt/kafka/config", "proc", "sys", "tmp",
+               "usr/local/bin", "usr/sbin", "var/lib/kafka/data")
+SCRIPTS = {
+    "etc/kafka/docker/run": "run",
+    "etc/confluent/docker/bash-config": "confluent/bash-config",
+    "etc/confluent/docker/configure": "confluent/configure",
+    "etc/confluent/docker/launch": "confluent/launch",
+    "opt/kafka/bin/kafka-server-start.sh": "kafka-server-start.sh",
+    "opt/kafka/bin/kafka-storage.sh": "kafka-storage.sh",
+}
+TEXTS = {
+    "etc/passwd": f"root:x:0:0:root:/:/bin/sh\nappuser:x:{USER}:{USER}::/home/appuser:/bin/bash\n",
+    "etc/group": f"root:x:0:\nappuser:x:{USER}:\n",
+    "etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
+}
+# The Debian packages of the shells and libraries, whose licenses the image has to contain.
+PACKAGES = ("bash", "busybox", "libc6", "libgcc-s1", "libtinfo6")
+
+
+class BuildError(Exception):
+    """The image cannot be built. The text says what to do."""
+
+
+class RootFileSystem:
+    """Adds entries with their parent directories to an archive. Owners and times do not depend on the machine."""
+
+    def __init__(self, archive: tarfile.TarFile) -> None:
+        self.archive = archive
+        self.names = {"."}
+
+    def entry(self, name: str, kind: bytes, mode: int) -> tarfile.TarInfo:
+        self.directory(str(PurePosixPath(name).parent))
+        self.names.add(name)
+        entry = tarfile.TarInfo(name)
+        entry.type, entry.mode = kind, mode
+        if any(PurePosixPath(name).is_relative_to(parent) for parent in WRITABLE):
+            entry.uid, entry.mode = USER, mode | 0o020
+        return entry
+
+    def directory(self, name: str) -> None:
+        if name not in self.names:
+            self.archive.addfile(self.entry(name, tarfile.DIRTYPE, 0o1777 if name == "tmp" else 0o755))
+
+    def file(self, name: str, content: bytes, mode: int = 0o644) -> None:
+        entry = self.entry(name, tarfile.REGTYPE, mode)
+        entry.size = len(content)
+        self.archive.addfile(entry, io.BytesIO(content))
+
+    def link(self, name: str, target: str) -> None:
+        entry = self.entry(name, tarfile.SYMTYPE, 0o777)
+        entry.linkname = target
+        self.archive.addfile(entry)
+
+
+def output_of(*command: str | Path) -> str:
+    return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False).stdout
+
+
+def installed(name: str) -> Path:
+    """The path of a program of this machine. As root on Debian, installs it if it is missing."""
+    if not shutil.which(name) and os.geteuid() == 0 and shutil.which("apt-get"):
+        output_of("apt-get", "update")
+        output_of("apt-get", "install", "-y", "--no-install-recommends", name)
+    if path := shutil.which(name):
+        return Path(path)
+    raise BuildError(f"{name} is missing: install it (Debian: apt-get install {name})")
+
+
+def libraries(program: Path) -> set[Path]:
+    """The shared libraries that a program needs, and its dynamic loader."""
+    listing = output_of("ldd", program)
+    if "not found" in listing:
+        raise BuildError(f"{program} needs libraries that this machine lacks: build it here\n{listing}")
+    return {Path(path) for path in re.findall(r"(?:=> |^\s*)(/.*) \(0x", listing, re.MULTILINE)}
+
+
+def add_programs(root: RootFileSystem, binaries: Path) -> None:
+    programs = [*(binaries / name for name in PROGRAMS), installed("bash"), installed("busybox")]
+    for program in programs:
+        if not program.is_file():
+            raise BuildError(f"{program} is missing: --binaries must name a directory with {' and '.join(PROGRAMS)}")
+        root.file(f"usr/bin/{program.name}", program.read_bytes(), 0o755)
+    for program in programs[:len(PROGRAMS)]:
+        if not output_of(program.resolve(), "--version").startswith(program.name):
+            raise BuildError(f"{program} does not run here: build the image on a machine of its architecture")
+    for library in sorted(set().union(*map(libraries, programs))):
+        root.file(str(library.relative_to("/")), library.read_bytes(), 0o755)
+    for applet in output_of(installed("busybox"), "--list").split():
+        if f"usr/bin/{applet}" not in root.names:
+            root.link(f"usr/bin/{applet}", "busybox")
+    root.link("bin", "usr/bin")
+    root.link("sbin", "usr/sbin")
+
+
+def add_kafka_commands(root: RootFileSystem) -> None:
+    for name, script in SCRIPTS.items():
+        root.file(name, (HERE / "scripts" / script).read_bytes(), 0o755)
+    root.link("etc/confluent/docker/run", "/etc/kafka/docker/run")
+    commands = (HERE.parent / "kafka-commands").read_text().split()
+    for name in commands:
+        root.link(f"opt/kafka/bin/{name}", "/usr/bin/millrace-tools")
+    # Confluent's images have the commands without a suffix.
+    for name in [*commands, "kafka-server-start.sh", "kafka-storage.sh"]:
+        root.link(f"usr/bin/{name.removesuffix('.sh')}", f"/opt/kafka/bin/{name}")
+
+
+def add_licenses(root: RootFileSystem) -> None:
+    root.file("usr/share/doc/millrace/LICENSE", (ROOT / "LICENSE").read_bytes())
+    notices = [Path("/usr/share/doc", package, "copyright") for package in PACKAGES]
+    for path in notices + [Path("/usr/share/common-licenses", name) for name in ("GPL-2", "GPL-3", "LGPL-2.1")]:
+        if path.exists():
+            root.file(str(path.relative_to("/")), path.read_bytes())
+
+
+def build(binaries: Path) -> bytes:
+    """The root file system with the programs in `binaries`, as a tar file."""
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w", format=tarfile.USTAR_FORMAT) as archive:
+        root = RootFileSystem(archive)
+        for name in DIRECTORIES:
+            root.directory(name)
+        for name, text in TEXTS.items():
+            root.file(name, text.encode())
+        add_programs(root, binaries)
+        add_kafka_commands(root)
+        add_licenses(root)
+    return content.getvalue()
+
+
+def options(description: str | None) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=description)
+    parser.add_argument("--binaries", type=Path, required=True, metavar="DIR", help=f"directory with {' and '.join(PROGRAMS)}")
+    parser.add_argument("--output", type=Path, required=True, metavar="FILE", help="the tar file to write")
+    return parser.parse_args()
+
+
+if __name__ == "__main__":
+    arguments = options(__doc__)
+    try:
+        arguments.output.write_bytes(build(arguments.binaries))
+    except (BuildError, OSError) as error:
+        sys.exit(f"cannot build the root file system: {error}")

@@ -1,0 +1,3 @@
+#!/bin/sh
+# millrace takes the same arguments: a configuration file and --override.
+exec millrace "$@"

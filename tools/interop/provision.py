@@ -23,6 +23,7 @@ VENV = CACHE / "venv"
 QUICKSTART = ROOT / "docs" / "quickstart"
 NODE_MODULES = CACHE / "quickstart"
 PROMETHEUS = CACHE / "prometheus"
+SECCOMP_PROFILE = Path("/usr/share/containers/seccomp.json")
 HELM = CACHE / "helm" / "bin" / "helm"
 KUBERNETES = CACHE / "kubernetes"
 RDKAFKA_BINARY = ROOT / "target" / "checked" / "rdkafka_application"
@@ -302,7 +303,20 @@ def cgroup(controller):
         raise Unsupported(f"the cgroup v1 controller {controller} is unavailable: {error}") from error
 
 
-PARTS = {"helm": helm, "kubernetes": kubernetes, "overlay": overlay,
+def containers():
+    """runc with a memory limit, tools that read images, and Podman's seccomp profile, on which Debian's skopeo depends."""
+    if os.geteuid() != 0:
+        raise Unsupported("runc requires root")
+    for name in ("busybox", "runc", "skopeo", "umoci"):
+        package(name, name)
+    package("strip", "binutils")
+    if not SECCOMP_PROFILE.exists():
+        raise Missing(f"{SECCOMP_PROFILE} is missing: install it (Debian: apt-get install golang-github-containers-common)")
+    if not Path("/sys/fs/cgroup/cgroup.controllers").exists():
+        cgroup("memory")
+
+
+PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus}
 

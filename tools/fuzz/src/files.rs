@@ -31,9 +31,10 @@ use millrace_engine::record::builder::BatchOptions;
 use millrace_engine::record::layout::HEADER_BYTES;
 use millrace_engine::types::Uuid;
 use millrace_engine::wal::format::{
-    EntryHeader, EntryItem, FORMAT_VERSION, Superblock, archive_bytes, entry_archive,
-    payload_offset, write_entry_header, write_superblock,
+    ENTRY_MAGIC, EntryHeader, EntryItem, FORMAT_VERSION, SUPERBLOCK_MAGIC, Superblock,
+    archive_bytes, entry_archive, payload_offset, write_entry_header, write_superblock,
 };
+use millrace_engine::wal::journal::ConvertedJournal;
 use millrace_engine::wal::replay;
 
 use crate::records::{sample_batches, with_valid_checksum};
@@ -62,7 +63,7 @@ pub const INDEX: Target = Target {
     memory_bytes_max: |input| 4 * input + MIB,
 };
 
-/// Parses a WAL file.
+/// Parses a WAL file, and converts the same content from the format of the first release.
 pub const WAL_FILE: Target = Target {
     name: "journal",
     seeds: wal_file_seeds,
@@ -237,12 +238,37 @@ fn fuzz_wal_file(input: &[u8]) {
     let (first, bytes) = split_flags(input);
     let file = if first & 1 == 0 { synthetic_wal_file(bytes) } else { bytes.to_vec() };
     let file = Bytes::from(file);
+    fuzz_journal_conversion(&file);
     if let Ok(content) = replay::parse_file(&file) {
         let redo: usize = content.redo.iter().map(|(_, redo)| redo.bytes.len()).sum();
         assert!(redo <= file.len());
         let (merged, highest) = replay::merge_files(vec![content]);
         assert!(merged.values().all(|runs| !runs.is_empty()));
         assert!(highest <= u64::MAX / 2 || !bytes.is_empty());
+    }
+}
+
+/// The conversion of a journal file yields the records of the WAL file with the same content.
+fn fuzz_journal_conversion(wal_file: &Bytes) {
+    let mut journal = wal_file.to_vec();
+    for magic in journal.chunks_mut(BLOCK_BYTES).filter_map(|block| block.first_chunk_mut()) {
+        match u64::from_be_bytes(*magic) {
+            SUPERBLOCK_MAGIC => *magic = *b"millrJ01",
+            ENTRY_MAGIC => *magic = *b"millrE01",
+            _ => {}
+        }
+    }
+    let Ok(converted) = ConvertedJournal::new(&journal, |_| 0) else { return };
+    let mut file = vec![0; converted.bytes()];
+    converted.read_at(0, &mut file);
+    let found = replay::parse_file(&file.into());
+    // Otherwise, the input had the magic numbers of a journal file already, or a version that only those have.
+    if let Ok(expected) = replay::parse_file(wal_file)
+        && !wal_file
+            .chunks(BLOCK_BYTES)
+            .any(|block| block.starts_with(b"millrE01") || block.starts_with(b"millrJ01"))
+    {
+        assert_eq!(found.map(|content| content.redo), Ok(expected.redo));
     }
 }
 

@@ -123,3 +123,7 @@ def run(main: Callable[[], None]) -> None:
         sys.exit(f"cannot use the broker at {BROKERS}: {error.args[0].str()} (start one, or set KAFKA_BROKERS=host:port)")
     finally:
         stopping.set()
+        # If the broker is gone, the consumers would wait for it to commit.
+        deadline = threading.Timer(TIMEOUT, os._exit, [1])
+        deadline.daemon = True
+        deadline.start()

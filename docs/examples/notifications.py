@@ -1,10 +1,12 @@
 """Notifications: alerts arrive faster than one consumer delivers them, so a second one joins. Each user's alerts stay in order."""
 
+from collections import defaultdict
+
 from common import Event, Service, Topic, pause, run, say
 
 # The default partitioner gives each of these keys its own partition.
 USERS = ["ada", "ben", "cleo", "eva"]
-delivered: dict[str, list[int]] = {user: [] for user in USERS}
+delivered: defaultdict[str, list[int]] = defaultdict(list)
 
 
 def start_consumer(topic: Topic, number: int) -> Service:
@@ -27,6 +29,9 @@ def show_lag(consumer: Service) -> None:
 def main() -> None:
     topic = Topic("example-alerts", partitions=len(USERS))
     first = start_consumer(topic, 1)
+    # Alerts that an interrupted run has left are delivered first, and not counted.
+    first.wait_until_caught_up()
+    delivered.clear()
 
     # Four alerts arrive per second.
     for number in range(1, 15):
@@ -41,7 +46,7 @@ def main() -> None:
     first.wait_until_caught_up()
     show_lag(first)
     say("\nthe order of delivery:")
-    for user, numbers in delivered.items():
+    for user, numbers in sorted(delivered.items()):
         say(f"{user:<5}" + "".join(f"{number:>3}" for number in numbers))
 
 

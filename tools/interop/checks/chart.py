@@ -146,8 +146,9 @@ def cluster(context):
     # Pods start in any order, so brokers have to wait until the names of the controllers exist.
     for pod in brokers:
         pod.start()
-        wait_for_probe(pod, "livenessProbe")
-        expect(not pod.passes("readinessProbe"), pod.failure("it is ready without controllers"))
+    until(lambda: all("waiting for the controllers" in pod.log.read_text() for pod in brokers), "the brokers do not wait", 90)
+    for pod in brokers:
+        expect(pod.passes("livenessProbe") and not pod.passes("readinessProbe"), pod.failure("it must be live, but not ready"))
     for pod in pods:
         kubelet.publish(pod)
     for pod in controllers:

@@ -172,7 +172,7 @@ fn fuzz_segment(input: &[u8]) {
 fn segment_seeds() -> Vec<Vec<u8>> {
     let log = sample_log();
     let with = |first: u8, bytes: &[u8]| [&[first][..], bytes].concat();
-    let old = include_bytes!("../../../engine/tests/fixtures/old-formats/written.segment");
+    let old = include_bytes!("../old-formats.segment");
     let torn = [&log[..log.len() - 9], &[0; 600]].concat();
     vec![
         with(0, &log),

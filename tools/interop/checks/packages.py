@@ -207,8 +207,8 @@ def bench_clusters(context):
         for kind in ("millrace", "kafka"):
             run(["env", "-C", prefix, prefix / "bin/millrace-bench", "run", f"--{kind}", "--cluster", "2", "--replication-factor", "2",
                  "--kafka-cache", CACHE / "bench-kafka", "--rate", "100", "--warmup", "1s", "--duration", "2s", "--out", kind], seconds=280)
-            result = json.loads((prefix / kind / "result.json").read_text())
-            expect("2 brokers of" in json.dumps(result), f"the result of {kind} is not that of a cluster")
+            measured = json.loads((prefix / kind / "result.json").read_text())["target"]
+            expect((measured["kind"], measured["brokers"]) == (kind, 2), f"the target was {measured}")
             expect(not (prefix / "millrace-bench-data").exists(), f"the data of {kind} was not removed")
 
 

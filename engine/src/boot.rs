@@ -41,6 +41,7 @@ pub use crate::signals::{BrokerSignals, SharedRate};
 pub use crate::storage::DescriptorBudget;
 
 use crate::group::GroupConfig;
+use crate::io::backend::Backend;
 use crate::metadata::bootstrap::SUPPORTED_FEATURES;
 use crate::metadata::broker_config::{DynamicBrokerConfig, FixedBrokerConfig};
 use crate::metadata::controller::ControllerSettings;
@@ -72,6 +73,8 @@ pub struct EngineSettings {
     pub shards: ShardId,
     /// The core that each shard is pinned to; `None` leaves the choice to the kernel.
     pub cores: Vec<Option<usize>>,
+    /// How the shards wait for sockets and files.
+    pub io_backend: Backend,
     /// Memory for records that are not in segments yet, for all shards together. Bytes.
     pub memory_bytes: usize,
     /// Memory for cached indexes, and as much again for read-ahead, for all shards together. Bytes.
@@ -128,6 +131,7 @@ impl EngineSettings {
             lock_files: Vec::new(),
             shards: 1,
             cores: Vec::new(),
+            io_backend: Backend::default(),
             memory_bytes: 64 << 20,
             cache_bytes: 16 << 20,
             pool_bytes: 64 << 20,

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use millrace_engine::boot::lock::DirLocks;
 use millrace_engine::boot::{self, BootError, BrokerIdentity, BrokerSignals, EngineSettings};
-use millrace_engine::io::host_check::check_io_uring_support;
+use millrace_engine::io::backend::BackendChoice;
 use millrace_engine::types::ShardId;
 use sd_notify::NotifyState;
 use tracing_subscriber::EnvFilter;
@@ -171,6 +171,7 @@ struct Resources {
     /// Held until the process has ended, because helper threads may still change files after the shards have stopped.
     locks: ManuallyDrop<DirLocks>,
     descriptors: Descriptors,
+    io: BackendChoice,
     addresses: Addresses,
     port_reservations: Vec<socket2::Socket>,
     admin_port: Option<AdminListener>,
@@ -180,13 +181,15 @@ struct Resources {
 impl Resources {
     fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
         let descriptors = Descriptors::acquire(config)?;
-        check_io_uring_support().map_err(engine_error)?;
+        let io =
+            BackendChoice::new(engine_settings::forced_backend(config)).map_err(engine_error)?;
         log_dir_location::check_metadata_log(config)?;
         let locks = ManuallyDrop::new(DirLocks::acquire(&config.log_dirs).map_err(engine_error)?);
         let (addresses, port_reservations) = reserve_addresses(config)?;
         Ok(Self {
             locks,
             descriptors,
+            io,
             addresses,
             port_reservations,
             admin_port: AdminListener::open(config.admin.as_ref())?,
@@ -205,14 +208,16 @@ fn serve(
     resources: Resources,
     repeated: &RepeatedWarnings,
 ) -> Result<(), LaunchError> {
-    let Resources { locks, descriptors, addresses, port_reservations, admin_port, termination } =
+    let Resources { locks, descriptors, io, addresses, port_reservations, admin_port, termination } =
         resources;
+    io.log();
     let shards = config.millrace.shards;
     let (mut server, reports) =
         ServerTemplate::new(Arc::clone(&config), addresses, descriptors.connections);
     let (addresses, counters) = (Arc::clone(&server.addresses), Arc::clone(&server.counters));
     let admin_state =
         Arc::new(AdminState::new(Arc::clone(&config), Arc::clone(&counters), repeated.clone()));
+    admin_state.set_io_backend(io.backend);
     server.admin_queue = admin_state.queue();
     let admin = admin_port.map(|port| port.serve(Arc::clone(&admin_state))).transpose();
     let admin = admin.map_err(engine_error)?;
@@ -222,6 +227,7 @@ fn serve(
         failed_log_dirs,
         file_descriptors,
         lock_files,
+        io_backend: io.backend,
         ..server.engine_settings()
     };
     let (shutdown, shutdown_request) = ControlledShutdown::new();

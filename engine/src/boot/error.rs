@@ -20,9 +20,9 @@ pub enum BootError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// The file system cannot do direct I/O.
+    /// The file system can do neither direct I/O nor flushes.
     #[error(
-        "the file system of {} does not support direct I/O (O_DIRECT), which millrace requires: \
+        "the file system of {} supports neither direct I/O (O_DIRECT) nor flushes: \
          put log.dirs on ext4, xfs or btrfs", path.display()
     )]
     DirectIoUnsupported {

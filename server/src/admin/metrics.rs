@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use millrace_engine::io::ring::uses_buffered_files;
 use millrace_engine::shard::stats::ReplicationStats;
 
 use super::AdminState;
@@ -42,6 +43,14 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
     let version = env!("CARGO_PKG_VERSION");
     out.family(MetricType::Gauge, "millrace_build_info", "Always 1; the version is a label.")
         .put(&[("version", &version)], 1);
+    let help = "Always 1; the I/O backend is a label.";
+    let mut family = out.family(MetricType::Gauge, "millrace_io_backend_info", help);
+    if let Some(backend) = broker.io_backend.get() {
+        family.put(&[("backend", backend)], 1);
+    }
+    let help = "Whether files are buffered, because a file system refuses direct I/O.";
+    out.family(MetricType::Gauge, "millrace_buffered_files", help)
+        .put(&[], u8::from(uses_buffered_files()));
     let help = "Whether the log directory is online; writes to an offline one fail.";
     let mut family = out.family(MetricType::Gauge, "millrace_log_dir_online", help);
     for log_dir in broker.log_dirs() {

@@ -21,6 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
 use millrace_engine::boot::BrokerSignals;
+use millrace_engine::io::backend::Backend;
 use millrace_engine::types::ShardId;
 use tokio::sync::oneshot;
 
@@ -54,6 +55,7 @@ pub struct AdminState {
     config: Arc<BrokerConfig>,
     counters: Arc<[Arc<Counters>]>,
     queue: Arc<AdminQueue>,
+    io_backend: OnceLock<Backend>,
     running: OnceLock<RunningBroker>,
     /// A shard that does not respond, or [`NO_SHARD`].
     stuck_shard: AtomicU32,
@@ -85,11 +87,17 @@ impl AdminState {
             config,
             counters,
             queue,
+            io_backend: OnceLock::new(),
             running,
             stuck_shard,
             repeated_warnings,
             was_truncated: AtomicBool::new(false),
         }
+    }
+
+    /// Records the backend that the shards use.
+    pub fn set_io_backend(&self, backend: Backend) {
+        self.io_backend.get_or_init(|| backend);
     }
 
     fn log_dirs(&self) -> impl Iterator<Item = LogDir> {

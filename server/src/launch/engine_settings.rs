@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use millrace_engine::boot::{EngineSettings, ScrubSettings};
 use millrace_engine::group::GroupConfig;
+use millrace_engine::io::backend::Backend;
 use millrace_engine::metadata::bootstrap::SUPPORTED_FEATURES;
 use millrace_engine::metadata::controller::ControllerSettings;
 use millrace_engine::metadata::record::Endpoint;
+use millrace_engine::topic_config::value::ConfigValue;
 
 use super::listeners::Addresses;
 use crate::config::BrokerConfig;
@@ -42,6 +44,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         lock_files: Vec::new(),
         shards: millrace.shards,
         cores: shard_cores(config),
+        io_backend: forced_backend(config).unwrap_or_default(),
         memory_bytes: bytes(
             pool_bytes - millrace.memory_bytes / RESPONSE_MEMORY_DIVISOR - 2 * cache_bytes,
         ),
@@ -76,6 +79,12 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         endpoints: config.listeners.iter().filter_map(endpoint).collect(),
         broker_config: Arc::new(ServerProperties(Arc::clone(config))),
     }
+}
+
+/// `millrace.io.backend`, or `None` for `auto`.
+pub(super) fn forced_backend(config: &BrokerConfig) -> Option<Backend> {
+    let ConfigValue::Text(name) = config.settings.value("millrace.io.backend") else { return None };
+    [Backend::IoUring, Backend::Epoll].into_iter().find(|backend| backend.to_string() == **name)
 }
 
 fn group_config(config: &BrokerConfig) -> GroupConfig {

@@ -41,6 +41,7 @@ const BROKER: &[(&[&str], &[Test])] = &[
         ],
     ),
     (&["millrace.durability"], &[(SIMULATED, "only_durable_acknowledgements_flush_the_disk")]),
+    (&["millrace.io.backend"], &[("tools/interop/checks/io_backends.py", "choice")]),
     (&["millrace.validate.records"], &[(SIMULATED, "records_are_validated_as_configured")]),
     (
         &["millrace.watchdog.ms"],

@@ -13,6 +13,8 @@ definitions! {
         "Size of each shard's write-ahead log on disk. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
     "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported
         "When records are acknowledged: after they have been flushed to disk (`fsync`), or as soon as the operating system has them (`written`). With `written`, a power failure can lose acknowledged records.";
+    "millrace.io.backend" String "auto" [OneOf(&["auto", "io_uring", "epoll"])] Medium supported
+        "How shards wait for sockets and files: with `io_uring`, or with `epoll` and a bounded pool of file threads. Both are equally durable. `auto` uses io_uring where it is available, and otherwise epoll. With another value, the broker does not start if that backend is unavailable.";
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported
         "How thoroughly produced batches are checked: only the batch header and the checksum (`headers`), or also every record after decompression, as Kafka does (`deep`).";
     "millrace.watchdog.ms" Long "10000" [AtLeast(0)] Medium supported

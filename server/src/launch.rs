@@ -38,6 +38,7 @@ use crate::admin::{AdminError, AdminListener, AdminState, RunningBroker};
 use crate::cli::Cli;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
 use crate::config::broker_config::Durability;
+use crate::config::resource_limits::ResourceLimits;
 use crate::config::{BrokerConfig, HostEnvironment, Level, LoadedConfig, document};
 use crate::limits::{
     CONTROLLED_SHUTDOWN_TIMEOUT_S, REPEATED_WARNINGS_INTERVAL_MS, WATCHDOG_INTERVAL_MS,
@@ -111,7 +112,8 @@ pub fn run(cli: &Cli) -> ExitCode {
     let log = log.fmt_fields(EscapedFields).with_env_filter(filter).with_writer(io::stderr);
     let repeated = RepeatedWarnings::default();
     log.with_ansi(io::stderr().is_terminal()).finish().with(repeated.clone()).init();
-    let loaded = match cli.load(&HostEnvironment::detect()) {
+    let loaded = cli.load(&HostEnvironment::detect());
+    let loaded = match loaded.and_then(|loaded| ResourceLimits::detect().fit(loaded)) {
         Ok(loaded) => loaded,
         Err(errors) => {
             let problems = errors.problems.iter();

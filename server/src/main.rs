@@ -17,7 +17,17 @@ fn release_free_memory() {
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
 
+/// The allocator asks for transparent huge pages, and expects them to have 2 MiB. With pages of 16 or 64 KiB they have 32 or 512 MiB,
+/// so that the first access to one would exceed the memory that the broker plans for.
+fn avoid_oversized_huge_pages() {
+    if rustix::param::page_size() > 4096 {
+        // If a sandbox forbids this, the broker only uses more memory.
+        rustix::thread::disable_transparent_huge_pages(true).unwrap_or_default();
+    }
+}
+
 fn main() -> ExitCode {
+    avoid_oversized_huge_pages();
     memory::set_allocator_trim(release_free_memory);
     launch::run(&Cli::parse())
 }

@@ -8,6 +8,8 @@ mod container;
 mod effects;
 #[path = "configuration/files.rs"]
 mod files;
+#[path = "configuration/host.rs"]
+mod host;
 #[path = "configuration/topic_defaults.rs"]
 mod topic_defaults;
 
@@ -297,6 +299,10 @@ const REFUSED: &[(&str, &str)] = &[
     (
         "inter.broker.listener.name=PLAINTEXT\nsecurity.inter.broker.protocol=PLAINTEXT",
         "inter.broker.listener.name=PLAINTEXT: only one of inter.broker.listener.name and security.inter.broker.protocol may be set",
+    ),
+    (
+        "offsets.topic.segment.bytes=1048575",
+        "offsets.topic.segment.bytes=1048575: it must be at least 1048576, like segment.bytes of any topic",
     ),
     ("millrace.shards=65", "millrace.shards=65: it must be a 32-bit integer from 1 to 64"),
     (

@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use rustix::io::Errno;
+
+use super::METADATA_DIR;
 use crate::io::ring::file_lock::{LockAttempt, try_lock};
 
 const LOCK_FILE: &str = ".lock";
@@ -76,20 +80,25 @@ pub fn shared_lock_hint(path: &Path) -> &'static str {
     }
 }
 
-fn remedy(error: &io::Error) -> &'static str {
-    match error.kind() {
+fn remedy(error: &io::Error) -> String {
+    let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            "give this user read and write permission, or set log.dirs to another directory"
+            let user = rustix::process::geteuid().as_raw();
+            return format!(
+                "give user {user} read and write permission for it and its files (chown -R {user}, or fsGroup in \
+                 Kubernetes), or set log.dirs to another directory"
+            );
         }
         io::ErrorKind::ReadOnlyFilesystem => {
-            "set log.dirs to a directory on a writable file system"
+            "mount a writable volume there, or set log.dirs to a directory on a writable file system"
         }
         io::ErrorKind::StorageFull => "free space on its file system",
         io::ErrorKind::InvalidData => {
             "restore the backup into empty log directories with millrace-tools restore"
         }
         _ => "check log.dirs",
-    }
+    };
+    remedy.to_owned()
 }
 
 /// The locks on all log directories.
@@ -116,7 +125,8 @@ impl DirLocks {
         let mut locks = Vec::new();
         let mut seen: Vec<((u64, u64), &PathBuf)> = Vec::new();
         for (index, path) in paths.iter().enumerate() {
-            match DirLock::acquire(path).and_then(|lock| Ok((lock, device_and_inode(path)?))) {
+            let lock = check_writable(path).and_then(|()| DirLock::acquire(path));
+            match lock.and_then(|lock| Ok((lock, device_and_inode(path)?))) {
                 Ok((lock, id)) => {
                     if let Some((_, first)) = seen.iter().find(|(known, _)| *known == id) {
                         let (first, second) = ((*first).clone(), path.clone());
@@ -142,6 +152,22 @@ impl DirLocks {
     pub fn files(&self) -> Vec<Arc<OwnedFd>> {
         self.locks.iter().map(|lock| Arc::clone(&lock.file)).collect()
     }
+}
+
+/// Checks the permissions before anything is changed. A writable lock file proves too little: a volume may have been given to
+/// this user without its content.
+fn check_writable(path: &Path) -> Result<(), LockError> {
+    let all = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
+    for directory in [path.to_owned(), path.join(METADATA_DIR)] {
+        // Unlike `access`, this takes capabilities into account.
+        let result = accessat(CWD, &directory, all, AtFlags::EACCESS);
+        if let Err(error @ (Errno::ACCESS | Errno::ROFS)) = result
+            && directory.is_dir()
+        {
+            return Err(LockError::Io { path: path.to_owned(), source: error.into() });
+        }
+    }
+    Ok(())
 }
 
 /// Identifies a directory independently of its path.

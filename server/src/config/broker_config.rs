@@ -210,7 +210,9 @@ pub struct MillraceConfig {
 }
 
 /// Maximum of `millrace.shards`.
-const SHARDS_MAX: usize = 64;
+pub(crate) const SHARDS_MAX: usize = 64;
+/// Minimum of a topic's `segment.bytes`.
+const SEGMENT_BYTES_MIN: i64 = 1 << 20;
 
 impl BrokerConfig {
     /// Validates combinations of settings and converts them to types. The result must not be used if there are problems.
@@ -342,6 +344,12 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
         if s.value(key).integer().is_some_and(|time| time == 0 || time < -1) {
             refuse(key, "it must be at least 1, or -1 for no limit".to_owned());
         }
+    }
+    // Kafka starts with a lower value, but then fails to create the topic, so that no group works.
+    if s.integer("offsets.topic.segment.bytes") < SEGMENT_BYTES_MIN {
+        let message =
+            format!("it must be at least {SEGMENT_BYTES_MIN}, like segment.bytes of any topic");
+        refuse("offsets.topic.segment.bytes", message);
     }
     let queued = s.integer("queued.max.request.bytes");
     let request = s.integer("socket.request.max.bytes");

@@ -9,6 +9,7 @@ use std::path::Path;
 
 pub mod admin;
 pub mod broker_config;
+mod cgroup;
 pub mod cluster;
 pub mod container;
 pub mod definitions;
@@ -19,6 +20,7 @@ mod file;
 pub mod listeners;
 pub mod log_cleaner;
 mod providers;
+pub mod resource_limits;
 pub mod settings;
 mod suggest;
 

@@ -226,6 +226,11 @@ impl Settings {
         }
     }
 
+    /// Replaces the default of a setting that the user has not configured.
+    pub(super) fn set_default(&mut self, name: &'static str, value: ConfigValue) {
+        self.known.insert(name, Setting { value, explicit: None });
+    }
+
     /// The dynamic values that are in effect.
     #[must_use]
     pub const fn overrides(&self) -> &BrokerOverrides {

@@ -12,7 +12,7 @@ use millrace_engine::topic_config::value::ConfigValue;
 
 use super::listeners::Addresses;
 use crate::config::BrokerConfig;
-use crate::config::broker_config::{Durability, RecordValidation};
+use crate::config::broker_config::{Durability, RecordValidation, SHARDS_MAX};
 use crate::config::cluster::CLUSTER_ID;
 use crate::config::dynamic::ServerProperties;
 use crate::config::listeners::Listener;
@@ -111,7 +111,20 @@ fn shard_cores(config: &BrokerConfig) -> Vec<Option<usize>> {
         return config.millrace.pin_cores.iter().copied().map(Some).collect();
     }
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    choose_cores(&allowed_cores(&status), shards)
+    let allowed = allowed_cores(&status);
+    let usable = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let is_configured = config.settings.is_explicit("millrace.shards");
+    if shares_cores(allowed.len(), usable, (!is_configured).then_some(shards)) {
+        return vec![None; shards];
+    }
+    choose_cores(&allowed, shards)
+}
+
+/// Whether a CPU quota makes only some of the `allowed` cores `usable`, or another limit has lowered the default number of shards.
+/// Other containers then probably have the same cores, and would all choose the same ones.
+fn shares_cores(allowed: usize, usable: usize, default_shards: Option<usize>) -> bool {
+    usable < allowed
+        || default_shards.is_some_and(|shards| shards + 1 < allowed.min(SHARDS_MAX + 1))
 }
 
 /// Chooses the last cores, because interrupts usually go to the first ones. Does not pin a single shard on several cores, so that
@@ -189,6 +202,14 @@ mod tests {
             assert_eq!(unpinned, [None]);
         }
         assert_eq!(choose_cores(&[0], 2), [None, None]);
+    }
+
+    #[test]
+    fn containers_without_cores_of_their_own_are_not_pinned() {
+        assert!(shares_cores(32, 4, Some(3)) && shares_cores(32, 4, None), "a CPU quota");
+        assert!(shares_cores(32, 32, Some(3)), "a memory limit");
+        assert!(!shares_cores(4, 4, Some(3)), "a cpuset");
+        assert!(!shares_cores(32, 32, None) && !shares_cores(128, 128, Some(64)), "no limit");
     }
 
     #[test]

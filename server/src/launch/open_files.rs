@@ -56,7 +56,7 @@ impl Descriptors {
                 {REMEDY}, or lower millrace.shards"
             );
         } else if files < shards * DescriptorBudget::FULL {
-            tracing::warn!(
+            tracing::info!(
                 files,
                 connections,
                 "the limit of {limit} open files is low for many clients or partitions: {REMEDY}"

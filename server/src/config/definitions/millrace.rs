@@ -4,11 +4,11 @@ use super::*;
 
 definitions! {
     "millrace.shards" Int null [Between(1, 64)] High supported
-        "Number of shards, from 1 to 64. Each shard is a thread that owns part of the partitions. The default is one less than the number of cores that the process may use. Every directory in `log.dirs` gets at least one shard.";
+        "Number of shards, from 1 to 64. Each shard is a thread that owns part of the partitions. The default is one less than the number of cores that the process may use, or fewer under a low limit of memory or open files. Every directory in `log.dirs` gets at least one shard.";
     "millrace.pin.cores" List "" [DistinctList] Medium supported
-        "Cores that the shards are pinned to, one per shard, such as `0-3,8`. By default, the broker picks the last of the cores that it may use; it does not pin a single shard on a machine with several cores.";
+        "Cores that the shards are pinned to, one per shard, such as `0-3,8`. By default, the broker picks the last of the cores that it may use; it does not pin a single shard on a machine with several cores, nor shards whose number a CPU quota or another limit has lowered.";
     "millrace.memory.bytes" Long "536870912" [AtLeast(16_777_216)] High supported
-        "Memory for all shards together: recent records, index caches, requests in flight and responses that are being sent.";
+        "Memory for all shards together: recent records, index caches, requests in flight and responses that are being sent. The default is lower if the memory limit of the container or service requires it.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported
         "Size of each shard's write-ahead log on disk. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
     "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported

@@ -1,0 +1,188 @@
+//! Fits the defaults of `millrace.shards` and `millrace.memory.bytes` to the limits of the process.
+
+use std::path::Path;
+
+use millrace_engine::topic_config::value::ConfigValue;
+use rustix::process::{Resource, getrlimit};
+
+use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup};
+
+const SHARDS: &str = "millrace.shards";
+const MEMORY: &str = "millrace.memory.bytes";
+
+const MIB: u64 = 1 << 20;
+/// The least value of `millrace.memory.bytes`.
+const MEMORY_BYTES_MIN: u64 = 16 * MIB;
+/// What the process needs outside of `millrace.memory.bytes`: its code, its threads and the admin port.
+const BYTES_PER_PROCESS: u64 = 24 * MIB;
+/// What a shard needs outside of `millrace.memory.bytes`: buffers, cross-shard queues and partly used huge pages.
+const BYTES_PER_SHARD: u64 = 20 * MIB;
+/// By default, [`BYTES_PER_SHARD`] of all shards take at most this part of the memory limit.
+const SHARD_MEMORY_DIVISOR: u64 = 4;
+/// By default, there is at most one shard for this many descriptors, so that enough remain for files and connections.
+const DESCRIPTORS_PER_SHARD: u64 = 64;
+
+/// What the operating system grants this process. `u64::MAX` stands for no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ResourceLimits {
+    /// The limit of the cgroup. Bytes.
+    pub memory_bytes: u64,
+    /// The hard limit of open files.
+    pub open_files: u64,
+}
+
+impl ResourceLimits {
+    /// Reads the limits from the operating system.
+    #[must_use]
+    pub fn detect() -> Self {
+        // The path of any mount may be invalid UTF-8.
+        let read =
+            |path: &Path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
+        Self {
+            memory_bytes: cgroup::memory_limit(read).unwrap_or(u64::MAX),
+            open_files: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Lowers the defaults that exceed the limits. Configured values stay as they are.
+    ///
+    /// # Errors
+    /// If the broker needs more memory than the limit, so that the kernel would kill it under load.
+    pub fn fit(self, loaded: LoadedConfig) -> Result<LoadedConfig, ConfigErrors> {
+        let LoadedConfig { mut config, mut notices } = loaded;
+        notices.extend(self.fit_shards(&mut config));
+        notices.extend(self.fit_memory(&mut config));
+        match self.check_memory(&config) {
+            Ok(()) => Ok(LoadedConfig { config, notices }),
+            Err(problem) => Err(ConfigErrors { problems: vec![problem], notices: Vec::new() }),
+        }
+    }
+
+    fn fit_shards(self, config: &mut BrokerConfig) -> Option<Notice> {
+        if config.settings.limit(SHARDS).is_some() || !config.millrace.pin_cores.is_empty() {
+            return None;
+        }
+        let configured =
+            config.settings.is_explicit(MEMORY).then_some(config.millrace.memory_bytes);
+        let taken = BYTES_PER_PROCESS + configured.unwrap_or(MEMORY_BYTES_MIN);
+        let free = self.memory_bytes.saturating_sub(taken);
+        let by_memory = free.min(self.memory_bytes / SHARD_MEMORY_DIVISOR) / BYTES_PER_SHARD;
+        let by_files = self.open_files / DESCRIPTORS_PER_SHARD;
+        let shards = by_memory.min(by_files).max(config.log_dirs.len() as u64);
+        let by_cores = config.millrace.shards;
+        let shards = u16::try_from(shards).ok().filter(|shards| *shards < by_cores)?;
+        config.millrace.shards = shards;
+        config.settings.set_default(SHARDS, ConfigValue::Int(shards.into()));
+        let limit = if by_memory <= by_files {
+            format!("the memory limit of {} MiB", self.memory_bytes / MIB)
+        } else {
+            format!("the limit of {} open files", self.open_files)
+        };
+        Some(Notice::info(
+            SHARDS,
+            format!("using {shards} instead of {by_cores} because of {limit}"),
+        ))
+    }
+
+    fn fit_memory(self, config: &mut BrokerConfig) -> Option<Notice> {
+        // The last third is for the state of partitions, groups and connections, and for the kernel's socket buffers.
+        let free = self.memory_bytes.saturating_sub(overhead_bytes(config));
+        let bytes = (free / 3 * 2 / MIB * MIB).max(MEMORY_BYTES_MIN);
+        if config.settings.is_explicit(MEMORY) || bytes >= config.millrace.memory_bytes {
+            return None;
+        }
+        config.millrace.memory_bytes = bytes;
+        config.settings.set_default(MEMORY, ConfigValue::Long(bytes.cast_signed()));
+        let (used, limit) = (bytes / MIB, self.memory_bytes / MIB);
+        Some(Notice::info(
+            MEMORY,
+            format!("using {used} MiB because of the memory limit of {limit} MiB"),
+        ))
+    }
+
+    fn check_memory(self, config: &BrokerConfig) -> Result<(), Problem> {
+        let (bytes, shards) = (config.millrace.memory_bytes, config.millrace.shards);
+        let needed = bytes + overhead_bytes(config);
+        if needed <= self.memory_bytes {
+            return Ok(());
+        }
+        let lower = match (bytes > MEMORY_BYTES_MIN, usize::from(shards) > config.log_dirs.len()) {
+            (true, true) => ", or lower millrace.memory.bytes or millrace.shards",
+            (true, false) => ", or lower millrace.memory.bytes",
+            (false, true) => ", or lower millrace.shards",
+            (false, false) => "",
+        };
+        let message = format!(
+            "the memory limit of {} MiB is too small: the broker needs at least {} MiB ({} MiB for this setting, {shards} x {} MiB \
+             for shards and {} MiB for the process); raise the limit of the container or service (docker run --memory, \
+             resources.limits.memory, MemoryMax){lower}",
+            self.memory_bytes / MIB,
+            needed.div_ceil(MIB),
+            bytes.div_ceil(MIB),
+            BYTES_PER_SHARD / MIB,
+            BYTES_PER_PROCESS / MIB,
+        );
+        Err(Problem::new(MEMORY, config.settings.explicit(MEMORY).unwrap_or_default(), message))
+    }
+}
+
+fn overhead_bytes(config: &BrokerConfig) -> u64 {
+    BYTES_PER_PROCESS + u64::from(config.millrace.shards) * BYTES_PER_SHARD
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::metadata::broker_config::BrokerOverrides;
+
+    use super::*;
+    use crate::config::{HostEnvironment, Level, load};
+
+    /// The shards and the MiB of memory on a machine with 32 cores.
+    fn fit(properties: &str, memory_mib: u64, open_files: u64) -> Result<(u16, u64), String> {
+        let host = HostEnvironment { cores: 32, host_name: None };
+        let limits = ResourceLimits { memory_bytes: memory_mib.saturating_mul(MIB), open_files };
+        let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap());
+        let LoadedConfig { config, notices } = fitted.map_err(|errors| errors.to_string())?;
+        assert!(notices.iter().all(|notice| notice.level == Level::Info), "{notices:?}");
+        let changed = config.with_overrides(&BrokerOverrides::default()).unwrap();
+        assert_eq!(changed.millrace, config.millrace, "dynamic settings keep the defaults");
+        Ok((config.millrace.shards, config.millrace.memory_bytes / MIB))
+    }
+
+    #[test]
+    fn defaults_follow_the_limits() {
+        const NONE: u64 = u64::MAX;
+        for (properties, memory_mib, open_files, expected) in [
+            ("", NONE, NONE, (31, 512)),
+            ("", NONE, 1_024, (16, 512)),
+            ("", 2_048, NONE, (25, 512)),
+            ("", 256, 1_024, (3, 114)),
+            ("", 60, NONE, (1, 16)),
+            ("log.dirs=/a,/b,/c,/d", 256, NONE, (4, 101)),
+            ("millrace.shards=1", 256, NONE, (1, 141)),
+            ("millrace.pin.cores=0-4", 256, 64, (5, 88)),
+            ("millrace.memory.bytes=209715200", 256, NONE, (1, 200)),
+        ] {
+            assert_eq!(
+                fit(properties, memory_mib, open_files),
+                Ok(expected),
+                "{properties} {memory_mib}"
+            );
+        }
+    }
+
+    #[test]
+    fn too_small_a_memory_limit_is_refused_with_the_remedies_that_help() {
+        for (properties, memory_mib, needed, ending) in [
+            ("", 0, 60, "MemoryMax)"),
+            ("", 59, 60, "MemoryMax)"),
+            ("millrace.shards=12", 256, 280, "or lower millrace.shards"),
+            ("millrace.memory.bytes=536870912", 256, 556, "or lower millrace.memory.bytes"),
+        ] {
+            let error = fit(properties, memory_mib, u64::MAX).unwrap_err();
+            let cause =
+                format!("of {memory_mib} MiB is too small: the broker needs at least {needed} MiB");
+            assert!(error.contains(&cause) && error.ends_with(ending), "{error}");
+        }
+    }
+}

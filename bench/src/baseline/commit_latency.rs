@@ -25,7 +25,7 @@ pub fn measure(directory: &Path, duration: Duration) -> io::Result<LatencySummar
     sys::minimize_timer_slack()?;
     let (_scratch, file) = create_scratch_file(directory)?;
     let buffer = AlignedBuffer::new(WRITE_BYTES);
-    let mut writes = DirectWriter::new(file, &buffer, 1)?;
+    let mut writes = DirectWriter::new(file, &buffer, 1);
     let (clock, mut records) = (Clock::start(), Records::new());
     for offset in (0..FILE_BYTES).step_by(WRITE_BYTES).cycle() {
         if records.next_due_ns >= duration.as_nanos() as u64 || sys::is_interrupted() {

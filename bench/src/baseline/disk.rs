@@ -51,7 +51,7 @@ pub fn create_scratch_file(directory: &Path) -> io::Result<(ScratchFile, File)> 
 pub fn sequential_throughput(directory: &Path, duration: Duration) -> io::Result<f64> {
     let (_scratch, file) = create_scratch_file(directory)?;
     let buffer = AlignedBuffer::new(SEQUENTIAL_BYTES);
-    let mut writes = DirectWriter::new(file, &buffer, SEQUENTIAL_QUEUE_DEPTH)?;
+    let mut writes = DirectWriter::new(file, &buffer, SEQUENTIAL_QUEUE_DEPTH);
     let (clock, end_ns) = (Clock::start(), duration.as_nanos() as u64);
     let (mut offset, mut done) = (0, 0_u64);
     while clock.now_ns() < end_ns && !sys::is_interrupted() {
@@ -72,7 +72,7 @@ pub fn flush_latency(
 ) -> io::Result<LatencySummary> {
     let (_scratch, file) = create_scratch_file(directory)?;
     let buffer = AlignedBuffer::new(size);
-    let mut writes = DirectWriter::new(file, &buffer, 2)?;
+    let mut writes = DirectWriter::new(file, &buffer, 2);
     let (clock, end_ns) = (Clock::start(), duration.as_nanos() as u64);
     let mut latencies = new_histogram();
     let mut offset = 0;

@@ -80,7 +80,7 @@ pub fn measure(
     let (_scratch, file) = create_scratch_file(directory)?;
     let buffer = AlignedBuffer::new(pattern.write_bytes);
     // One more operation for the flush.
-    let writes = DirectWriter::new(file, &buffer, pattern.queue_depth + 1)?;
+    let writes = DirectWriter::new(file, &buffer, pattern.queue_depth + 1);
     let end_ns = duration.as_nanos() as u64;
     match pattern.flush {
         FlushMethod::Group => flush_in_groups(writes, pattern, end_ns),
@@ -111,7 +111,7 @@ pub fn append_throughput(
         allocated => allocated?,
     }
     let buffer = AlignedBuffer::new(write_bytes);
-    let writes = DirectWriter::new(file, &buffer, pattern.queue_depth)?;
+    let writes = DirectWriter::new(file, &buffer, pattern.queue_depth);
     let offsets = (FILE_BYTES..FILE_BYTES + bytes_max).step_by(write_bytes);
     Ok(flush_each_write(writes, pattern, offsets, duration.as_nanos() as u64)?.bytes_per_s)
 }

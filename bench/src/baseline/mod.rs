@@ -7,6 +7,7 @@ pub mod disk;
 pub mod flushed_writes;
 pub mod loopback;
 mod wake_ups;
+mod write_threads;
 
 use std::io;
 use std::path::Path;

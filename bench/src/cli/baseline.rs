@@ -15,7 +15,7 @@ use crate::target::start_error::StartError;
 use crate::units::parse;
 use crate::{baseline, sys, terminal};
 
-/// Measures the disk with io_uring, loopback, CRC and memory throughput. No broker on this machine can be faster.
+/// Measures the disk, loopback, CRC and memory throughput. No broker on this machine can be faster.
 #[derive(Debug, Args)]
 pub struct BaselineArgs {
     /// Directory on the disk to measure.

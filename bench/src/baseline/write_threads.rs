@@ -16,6 +16,8 @@ pub enum DiskOperation {
     Flush,
 }
 
+/// An operation and its token.
+type Submission = (DiskOperation, u64);
 /// The index of a thread, and the token of the operation that it has completed.
 type Completion = (usize, io::Result<u64>);
 
@@ -23,7 +25,7 @@ type Completion = (usize, io::Result<u64>);
 pub struct WriteThreads {
     file: Arc<File>,
     buffer: AlignedBuffer,
-    threads: Vec<(Sender<(DiskOperation, u64)>, JoinHandle<()>)>,
+    threads: Vec<(Sender<Submission>, JoinHandle<()>)>,
     /// Indexes in `threads`.
     idle: Vec<usize>,
     completed: Sender<Completion>,

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use millrace::cli::Cli;
+use millrace::config::resource_limits::ResourceLimits;
 use millrace::launch;
 use millrace_engine::memory;
 
@@ -17,17 +18,22 @@ fn release_free_memory() {
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
 
-/// The allocator asks for transparent huge pages, and expects them to have 2 MiB. With pages of 16 or 64 KiB they have 32 or 512 MiB,
-/// so that the first access to one would exceed the memory that the broker plans for.
-fn avoid_oversized_huge_pages() {
-    if rustix::param::page_size() > 4096 {
+/// Partly used huge pages of 2 MiB take 30 to 50 MiB, which a lower memory limit cannot spare. Bytes.
+const HUGE_PAGES_MEMORY_LIMIT_MIN: u64 = 384 << 20;
+
+/// The allocator asks for transparent huge pages. With pages of 16 or 64 KiB they have 32 or 512 MiB, so that the first access to one
+/// would exceed the memory that the broker plans for.
+fn avoid_wasteful_huge_pages() {
+    if rustix::param::page_size() > 4096
+        || ResourceLimits::detect().memory_bytes < HUGE_PAGES_MEMORY_LIMIT_MIN
+    {
         // If a sandbox forbids this, the broker only uses more memory.
         rustix::thread::disable_transparent_huge_pages(true).unwrap_or_default();
     }
 }
 
 fn main() -> ExitCode {
-    avoid_oversized_huge_pages();
+    avoid_wasteful_huge_pages();
     memory::set_allocator_trim(release_free_memory);
     launch::run(&Cli::parse())
 }

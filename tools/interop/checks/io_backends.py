@@ -1,14 +1,19 @@
 """The epoll backend and buffered files: when the broker chooses them, and the checks of durability on them."""
 
+import contextlib
+import fcntl
 import os
 import random
+import re
 import time
 import urllib.request
+from pathlib import Path
 
 import kafka_node
 import restricted
 from check import FRESH, check, expect
 from client import run
+from loop_disk import LoopDisk
 
 from target import TEST_SETTINGS
 
@@ -95,6 +100,47 @@ def few_kills(context):
         total = sigkill.verify(context, expected)
     expect(not expected.problems, "; ".join(expected.problems))
     expect(total == sum(expected.sent), f"{sum(expected.sent)} records were sent and acknowledged, {total} were read")
+
+
+def is_locked(lock):
+    try:
+        fcntl.lockf(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError:
+        return True
+    fcntl.lockf(lock, fcntl.LOCK_UN)
+    return False
+
+
+def file_thread_waits(pid):
+    """Whether a file thread is in a system call that no signal ends."""
+    for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
+        with contextlib.suppress(OSError):
+            if re.search(r"\(file-(wal|write|other)\) D", stat.read_text()):
+                return True
+    return False
+
+
+@check("I/O backend, SIGKILL: the log directory stays locked while a file thread writes", needs=("venv", "loop"), quick=False, **ONLY)
+def lock_outlasts_writes(context):
+    with LoopDisk(context.work, "ext4", 256) as disk:
+        broker = context.broker = context.fresh({**disks.SMALL, "millrace.io.backend": "epoll"})
+        broker.data = disk.path / "data"
+        with broker, open(broker.data / ".lock", "rb") as lock:
+            confluent.create(context, "t", 1)
+            filler = disks.Filler(context, "t")
+            confluent.until(lambda: filler.probe()[0] is None, "no acknowledgement")
+            disk.freeze()
+            try:
+                filler.send(100)
+                confluent.until(lambda: file_thread_waits(broker.pid), "no write waits for the frozen disk")
+                broker.process.kill()
+                confluent.until(lambda: ") Z" in Path(f"/proc/{broker.pid}/stat").read_text(), "the main thread has not ended")
+                expect(is_locked(lock), "the lock was released before the write had ended")
+            finally:
+                disk.thaw()
+            broker.kill()
+            expect(not is_locked(lock), "the lock outlasts the process")
+        disk.unmount()
 
 
 def declare(files, name, body, seconds, needs=("venv", "loop"), long=True):

@@ -74,7 +74,7 @@ metrics:
     labels: {}
 
 # There is no encryption or authentication, so only the listed peers of a NetworkPolicy may connect. By default, these are the pods
-# of the release's namespace. An empty list admits nobody.
+# of the release's namespace. An empty list admits no peer.
 networkPolicy:
   enabled: true
   clients:

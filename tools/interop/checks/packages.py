@@ -206,7 +206,8 @@ def bench_clusters(context):
         prefix = unpack(only_file(package_programs_under_test(context, "tarball"), "*.tar.gz"), directory)
         for kind in ("millrace", "kafka"):
             run(["env", "-C", prefix, prefix / "bin/millrace-bench", "run", f"--{kind}", "--cluster", "2", "--replication-factor", "2",
-                 "--kafka-cache", CACHE / "bench-kafka", "--rate", "100", "--warmup", "1s", "--duration", "2s", "--out", kind], seconds=280)
+                 "--partitions", "2", "--kafka-cache", CACHE / "bench-kafka", "--rate", "100", "--warmup", "1s", "--duration", "2s",
+                 "--out", kind], seconds=280)
             measured = json.loads((prefix / kind / "result.json").read_text())["target"]
             expect((measured["kind"], measured["brokers"]) == (kind, 2), f"the target was {measured}")
             expect(not (prefix / "millrace-bench-data").exists(), f"the data of {kind} was not removed")

@@ -1,0 +1,235 @@
+"""The container image in place of apache/kafka: compose files, the start scripts of Testcontainers, and bad input."""
+
+import json
+import re
+import time
+
+import provision
+from check import FRESH, check, expect
+from client import run
+from container import HOST_NAME, Container, Host
+
+from . import wire
+
+OPTIONS = {"needs": ("network", "containers", "kcat"), "stage": FRESH, "targets": ("millrace",), "seconds": 180}
+DATA = "/var/lib/kafka/data"
+CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
+RUNNING = "Transitioning from RECOVERY to RUNNING"
+# The port of the host that Testcontainers has published.
+MAPPED = 32768
+
+
+def settings(**values):
+    return {f"KAFKA_{name.upper()}": value for name, value in values.items()}
+
+
+ONE_REPLICA = settings(offsets_topic_replication_factor=1, transaction_state_log_replication_factor=1,
+                       transaction_state_log_min_isr=1, group_initial_rebalance_delay_ms=0)
+COMBINED = settings(node_id=1, process_roles="broker,controller", controller_listener_names="CONTROLLER")
+# The variables of Apache's docker/examples/docker-compose-files/single-node/plaintext.
+COMPOSE = {**ONE_REPLICA, **COMBINED, "CLUSTER_ID": CLUSTER_ID, **settings(
+    listener_security_protocol_map="CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT",
+    listeners="CONTROLLER://:29093,PLAINTEXT_HOST://:9092,PLAINTEXT://:19092",
+    advertised_listeners="PLAINTEXT_HOST://localhost:9092,PLAINTEXT://broker:19092",
+    controller_quorum_voters="1@broker:29093", inter_broker_listener_name="PLAINTEXT", log_dirs="/tmp/kraft-combined-logs")}
+
+
+def produce(container, port):
+    """Creates a topic and writes a record. Returns the milliseconds from the start of the container to the acknowledgement."""
+    with wire.Connection(port, 30) as connection:
+        error = wire.created(connection.call(wire.CREATE_TOPICS, 4, wire.create_topic("orders")))
+        expect(error == 0, f"CreateTopics: error {error}")
+        result = wire.produced(connection.call(wire.PRODUCE, 7, wire.produce_body("orders", wire.batch([b"first"]))))
+        expect(result == (0, 0), f"Produce: error and offset {result}")
+    return (time.monotonic() - container.began) * 1000
+
+
+def consume(port):
+    """Reads the record with a client that connects to the advertised address."""
+    out, _ = run(["kcat", "-b", f"127.0.0.1:{port}", "-X", "broker.address.family=v4", "-X", "fetch.wait.max.ms=10", "-C", "-c", "1",
+                  "-t", "orders", "-o", "0"])
+    expect(out == "first\n", f"kcat has read {out!r}")
+
+
+def expect_record(container, port, line="Kafka Server started"):
+    container.wait_for_line(line)
+    milliseconds = produce(container, port)
+    consume(port)
+    return milliseconds
+
+
+def expect_refusal(container, *parts):
+    with container:
+        code, log = container.exit_code(), container.output("stderr")
+    errors = [line for line in log.splitlines() if " ERROR " in line]
+    expect(code == 1 and len(errors) == 1 and all(part in errors[0] for part in parts), f"exit code {code}, expected {parts} in:\n{log}")
+    expect(container.output("stdout") == "", f"standard output: {container.output('stdout')}")
+
+
+def files(directory):
+    return {path: (path.stat().st_size, path.stat().st_mtime_ns) for path in directory.rglob("*") if path.name != ".lock"}
+
+
+@check("image: defaults, a read-only root, SIGTERM, a restart, and bad input", **OPTIONS)
+def life_cycle(context):
+    host = Host(context)
+    host.publish(9092, 9092)
+    # skopeo reads archives with the library of `podman load`.
+    for reference in ("docker-archive:{}:millrace:latest", "oci:{}:latest"):
+        source = host.image / ("layout" if reference.startswith("oci") else "image.tar")
+        config = json.loads(run(["skopeo", "inspect", "--config", reference.format(source)])[0])["config"]
+        expect(config["User"] == "1000:1000" and DATA in config["Volumes"] and "9092/tcp" in config["ExposedPorts"], str(config))
+    data = host.volume("data")
+    with Container(host, volumes={DATA: data}, read_only=True) as container:
+        context.note(f"first acknowledgement {expect_record(container, 9092):.0f} ms after the start")
+        status = container.execute("cat", "/proc/1/status")
+        expect(all(part in status for part in ("Name:\tmillrace", "Uid:\t1000", "Seccomp:\t2")), status)
+        expect("I/O backend: epoll" in container.output("stderr"), container.output("stderr"))
+        topics = container.execute("/opt/kafka/bin/kafka-topics.sh", "--bootstrap-server", "localhost:9092", "--list")
+        expect(topics == "orders\n", f"kafka-topics.sh: {topics}")
+        container.signal("TERM")
+        expect(container.exit_code() == 0 and (data / ".kafka_cleanshutdown").exists(), container.output("stderr"))
+    expect("cluster.id=5L6g3nShT-eMCtK--X86sw" in (data / "meta.properties").read_text(), "the cluster id is not that of Apache's image")
+
+    before = files(data)
+    for variables, parts in [
+        (settings(num_partitions="many"), ("KAFKA_NUM_PARTITIONS=many", "must be")),
+        (settings(controller_quorum_voters="1@a:9093,2@b:9093,3@c:9093"), ("KAFKA_CONTROLLER_QUORUM_VOTERS", "CLUSTER.md")),
+        ({"CLUSTER_ID": CLUSTER_ID}, ("CLUSTER_ID", CLUSTER_ID, "correct")),
+        (settings(log_dirs="/tmp/logs"), ("/tmp/logs", "ead-only", "log.dirs")),
+    ]:
+        expect_refusal(Container(host, variables, volumes={DATA: data}, read_only=True), *parts)
+    expect(files(data) == before, "a start that was refused has changed the data")
+    foreign = host.volume("foreign", owner=0)
+    expect_refusal(Container(host, volumes={DATA: foreign}), DATA, "ermission denied", "log.dirs")
+
+    # The variables of the compose file in the manual, as arguments.
+    arguments = re.findall(r"^ +(KAFKA_\w+): (.*)", (provision.ROOT / "docs/CONTAINER.md").read_text(), re.MULTILINE)
+    with Container(host, command=["/etc/kafka/docker/run", *map("=".join, arguments)], volumes={DATA: data}) as container:
+        container.wait_for_line()
+        consume(9092)
+        expect("listening on 0.0.0.0:9092, 0.0.0.0:19092" in container.output("stderr"), container.output("stderr"))
+
+
+@check("image: Apache's compose files for a single node", **OPTIONS)
+def compose_files(context):
+    host = Host(context)
+    host.publish(9092, 9092)
+    with Container(host, COMPOSE) as container:
+        expect_record(container, 9092)
+        meta = (container.root / "tmp/kraft-combined-logs/meta.properties").read_text()
+        expect(f"cluster.id={CLUSTER_ID}" in meta, meta)
+        versions = container.execute("kafka-broker-api-versions", "--bootstrap-server", f"{HOST_NAME}:19092")
+        expect(f"{HOST_NAME}:19092 (id: 1" in versions, versions)
+
+    tls = settings(listeners="SSL://:9093,CONTROLLER://:29093", advertised_listeners="SSL://localhost:9093", ssl_client_auth="required",
+                   ssl_keystore_filename="kafka01.keystore.jks", ssl_endpoint_identification_algorithm="")
+    expect_refusal(Container(host, {**COMBINED, **tls}), "KAFKA_SSL_CLIENT_AUTH, KAFKA_SSL_KEYSTORE_FILENAME:", "TLS", "remove")
+
+    # The example file-input has a TLS listener too. It starts without that one.
+    mounted = host.volume("config")
+    (mounted / "server.properties").write_text(
+        "process.roles=broker\ncontroller.listener.names=CONTROLLER\ninter.broker.listener.name=PLAINTEXT\n"
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT\n"
+        "advertised.listeners=PLAINTEXT_HOST://localhost:9092,PLAINTEXT://broker:19092\nlog.dirs=/tmp/kraft-combined-logs\n")
+    names = ("CLUSTER_ID", "KAFKA_NODE_ID", "KAFKA_CONTROLLER_QUORUM_VOTERS", "KAFKA_LISTENERS", "KAFKA_PROCESS_ROLES")
+    variables = {name: COMPOSE[name] for name in names}
+    volumes = {"/mnt/shared/config": mounted}
+    with_tls = {**variables, "KAFKA_LISTENERS": variables["KAFKA_LISTENERS"] + ",SSL://:9093"}
+    expect_refusal(Container(host, with_tls, volumes=volumes), "KAFKA_LISTENERS=SSL://:9093", "not implemented")
+    with Container(host, variables, volumes=volumes) as container:
+        expect_record(container, 9092)
+
+
+def module_variables(client_port, broker_port, has_controller=True):
+    """The variables that all modules of Testcontainers have in common."""
+    listeners = f"PLAINTEXT://0.0.0.0:{client_port},BROKER://0.0.0.0:{broker_port}"
+    variables = {**ONE_REPLICA, **settings(
+        broker_id=1, listeners=listeners, inter_broker_listener_name="BROKER", offsets_topic_num_partitions=1,
+        listener_security_protocol_map="BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT", log_flush_interval_messages=2**63 - 1)}
+    if has_controller:
+        variables["KAFKA_LISTENERS"] += ",CONTROLLER://0.0.0.0:9094"
+        variables["KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"] += ",CONTROLLER:PLAINTEXT"
+        variables |= {**COMBINED, "CLUSTER_ID": CLUSTER_ID, "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9094"}
+    return variables
+
+
+def without(variables, name):
+    return {key: value for key, value in variables.items() if key != name}
+
+
+def waiting_for(script, then, shell="sh"):
+    """The command of a container that waits for its start script, which needs the published port."""
+    return [shell, "-c", f"while [ ! -f {script} ]; do sleep 0.1; done; {then} {script}"]
+
+
+def advertise(broker):
+    return f"export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:{MAPPED},BROKER://{broker}"
+
+
+def script(*lines):
+    return "\n".join(["#!/bin/bash", *lines])
+
+
+@check("image: Testcontainers for Java and Rust", **OPTIONS)
+def apache_modules(context):
+    host = Host(context)
+    host.publish(MAPPED, 9092)
+    variables = module_variables(9092, 9093)
+    path = "/tmp/testcontainers_start.sh"
+    with Container(host, without(variables, "KAFKA_BROKER_ID"), waiting_for(path, "")) as java:
+        java.copy_in(path, script(advertise(f"{HOST_NAME}:9093"), "/etc/kafka/docker/run \n"), 0o777)
+        expect_record(java, MAPPED, RUNNING)
+
+    path = "/opt/kafka/testcontainers_start.sh"
+    variables = {**without(variables, "KAFKA_NODE_ID"), "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9092,BROKER://localhost:9092"}
+    with Container(host, variables, waiting_for(path, f"chmod 755 {path} &&", "bash")) as rust:
+        text = f"#!/usr/bin/env bash\n{advertise('localhost:9093')}\n/etc/kafka/docker/run \n"
+        # The module writes the file in place. A busy machine could run it before it is complete.
+        rust.execute("sh", "-c", f"echo '{text}' > {path}.new && mv {path}.new {path}")
+        expect_record(rust, MAPPED)
+
+
+@check("image: Testcontainers for Go, Python and Node", **OPTIONS)
+def confluent_modules(context):
+    host = Host(context)
+    host.publish(MAPPED, 9093)
+    scripts = "/etc/confluent/docker"
+    variables = module_variables(9093, 9092)
+
+    def formatting(cluster_id):
+        return [f"sed -i '/KAFKA_ZOOKEEPER_CONNECT/d' {scripts}/configure",
+                f"echo 'kafka-storage format --ignore-formatted -t {cluster_id} -c /etc/kafka/kafka.properties' >> {scripts}/configure"]
+
+    path = "/usr/sbin/testcontainers_start.sh"
+    text = script(f"source {scripts}/bash-config", advertise(f"{HOST_NAME}:9092"), *formatting('"$(kafka-storage random-uuid)"'),
+                  f"echo '' > {scripts}/ensure", f"{scripts}/configure", f"{scripts}/launch")
+    with Container(host, {**variables, "KAFKA_REST_BOOTSTRAP_SERVERS": variables["KAFKA_LISTENERS"]}, waiting_for(path, "bash")) as go:
+        go.copy_in(path, text, 0o755)
+        expect_record(go, MAPPED, RUNNING)
+
+    path, cluster_id = "/tc-start.sh", "MkU3OEVBNTcwNTJENDM2Qk"
+    launch = [advertise("$(hostname -i):9092"), f". {scripts}/bash-config", f"{scripts}/configure", f"{scripts}/launch"]
+    with Container(host, {**variables, "CLUSTER_ID": cluster_id}, waiting_for(path, "sh")) as python:
+        python.copy_in(path, script(*formatting(cluster_id), *launch), 0o644)
+        expect_record(python, MAPPED)
+        expect(f"of cluster {cluster_id}" in python.output("stderr"), python.output("stderr"))
+        again = ["kafka-storage", "format", "--config=/etc/kafka/kafka.properties", "-t", "other"]
+        python.execute(*again, code=1)
+        python.execute(*again, "--ignore-formatted")
+        expect(cluster_id in python.execute("cat", f"{DATA}/meta.properties"), "kafka-storage has formatted a directory again")
+
+    zookeeper = ["echo 'clientPort=2181' > zookeeper.properties", "zookeeper-server-start zookeeper.properties &",
+                 "export KAFKA_ZOOKEEPER_CONNECT='localhost:2181'"]
+    with Container(host, module_variables(9093, 9092, has_controller=False), waiting_for(path, "sh")) as python:
+        python.copy_in(path, script(*zookeeper, *launch), 0o644)
+        expect_record(python, MAPPED, "[KafkaServer id=1] started")
+
+    path = "/tmp/testcontainers_start.sh"
+    variables |= settings(advertised_listeners="BROKER://localhost:9092", confluent_support_metrics_enable="false")
+    with Container(host, variables, waiting_for(path, "")) as node:
+        node.copy_in(path, script(advertise(f"{HOST_NAME}:9092"), f"{scripts}/run \n"), 0o777)
+        # The module waits for the port, which it probes from inside of the container.
+        node.execute("/bin/bash", "-c", "until (</dev/tcp/localhost/9093) 2>/dev/null; do sleep 0.02; done")
+        produce(node, MAPPED)
+        consume(MAPPED)

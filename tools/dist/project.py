@@ -23,7 +23,7 @@ def run(command: Sequence[str | Path], *, capture: bool = True, environment: Map
     done = subprocess.run(command, cwd=ROOT, env={**os.environ, **(environment or {})}, stdin=subprocess.DEVNULL,
                           capture_output=capture, text=True, check=False)
     if done.returncode:
-        raise BuildError(f"{Path(command[0]).name} exited with {done.returncode}\n{done.stderr or ''}".strip())
+        raise BuildError(f"{command[0]} exited with {done.returncode}\n{done.stderr or ''}".strip())
     return done.stdout or ""
 
 

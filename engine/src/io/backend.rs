@@ -1,27 +1,7 @@
 //! The choice between io_uring and epoll.
 
-use std::fmt;
-
 use super::host_check::{StartError, check_epoll_support, check_io_uring_support};
-
-/// How shards wait for sockets and files.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Backend {
-    /// One io_uring for each shard, on glommio's executor.
-    #[default]
-    IoUring,
-    /// epoll for sockets, and a bounded pool of threads for files.
-    Epoll,
-}
-
-impl fmt::Display for Backend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::IoUring => "io_uring",
-            Self::Epoll => "epoll",
-        })
-    }
-}
+pub use super::ring::Backend;
 
 /// The host does not support the backend that the broker needs.
 #[derive(Debug, thiserror::Error)]

@@ -3,8 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::backend::Backend;
-use super::ring::{Ring, RingOptions, RingWaker, sys};
+use super::ring::{Backend, Ring, RingOptions, RingWaker, sys};
 use super::shortage::Shortage;
 use crate::types::ShardId;
 

@@ -17,14 +17,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use super::buffers::BufferRing;
-use super::descriptor::Close;
 use super::epoll::Epoll;
 use super::epoll::executor::Executor;
-use super::operation::{Completion, Operation};
-use super::queues::{DETACHED, Queues, WaitMode};
+use super::operation::{Close, Completion, DETACHED, Operation, WaitMode};
+use super::queues::{Backend, Queues};
 use super::uring::Uring;
 use super::wake::RingWaker;
-use crate::io::backend::Backend;
 use crate::io::clock::monotonic;
 use crate::io::notify::Notify;
 use crate::io::shortage::Shortages;

@@ -9,20 +9,10 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
 
 use super::core::Ring;
+use super::operation::Close;
 
 /// The share of an operation in its descriptor.
 pub(super) type SharedFd = Rc<dyn AsRawFd>;
-
-/// When a descriptor is closed after its last use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Close {
-    /// For listeners, which accept connections until then.
-    Immediately,
-    /// With the shard's next system call at the latest. For connections, directories, and small files that are only read.
-    Soon,
-    /// On another thread. The last close of a removed file frees its blocks, which takes long for a large one.
-    InBackground,
-}
 
 /// A file or socket that the shard's backend closes.
 #[derive(Debug)]

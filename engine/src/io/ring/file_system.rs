@@ -15,10 +15,10 @@ use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 
 use super::blocking::BlockingThread;
 use super::core::Ring;
-use super::descriptor::{Close, Descriptor, SharedFd};
+use super::descriptor::{Descriptor, SharedFd};
 use super::file::RingFile;
 use super::op::Payload;
-use super::operation::{Completion, FileOperation, WriteOptions};
+use super::operation::{Close, Completion, FileOperation, WriteOptions};
 use super::{buffered, sys};
 use crate::io::{DirEntry, OpenMode};
 use crate::memory::Pool;

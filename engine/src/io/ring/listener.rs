@@ -7,9 +7,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::rc::Rc;
 
 use super::core::Ring;
-use super::descriptor::{Close, Descriptor};
+use super::descriptor::Descriptor;
 use super::op::{Op, Payload, ResumableOp};
-use super::operation::{Completion, SocketOperation};
+use super::operation::{Close, Completion, SocketOperation};
 use super::stream::Stream;
 use super::sys;
 use crate::io::clock::monotonic;

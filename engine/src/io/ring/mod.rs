@@ -43,6 +43,7 @@ pub use self::env::RingEnv;
 pub use self::file::RingFile;
 pub use self::file_system::DirectIoUnsupported;
 pub use self::listener::Listener;
+pub use self::queues::Backend;
 pub use self::receive::ReceivedBytes;
 pub use self::stream::Stream;
 pub use self::wake::RingWaker;

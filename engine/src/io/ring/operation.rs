@@ -1,8 +1,13 @@
 //! The operations that a backend executes, and their results.
 
+use std::collections::VecDeque;
 use std::io;
+use std::time::Duration;
 
 use crate::io::shortage::Shortage;
+
+/// `user_data` of operations whose completions are ignored.
+pub(super) const DETACHED: u64 = u64::MAX;
 
 /// A system call, without the descriptor that it applies to. Paths are relative to the working directory.
 #[derive(Debug, Clone, Copy)]
@@ -110,6 +115,28 @@ impl From<SocketOperation> for Operation {
         Self::Socket(operation)
     }
 }
+
+/// When a descriptor is closed after its last use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Close {
+    /// For listeners, which accept connections until then.
+    Immediately,
+    /// With the shard's next system call at the latest. For connections, directories, and small files that are only read.
+    Soon,
+    /// On another thread. The last close of a removed file frees its blocks, which takes long for a large one.
+    InBackground,
+}
+
+/// How long a backend waits for a completion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WaitMode {
+    NoWait,
+    Timeout(Duration),
+    Forever,
+}
+
+/// Completions with their `user_data`, oldest first.
+pub(super) type Completions = VecDeque<(u64, Completion)>;
 
 /// The result of an operation.
 #[derive(Debug, Clone, Copy)]

@@ -2,26 +2,33 @@
 
 #![expect(unsafe_code, reason = "the kernel accesses the memory that operations refer to")]
 
+use std::fmt;
 use std::io;
 use std::os::fd::{OwnedFd, RawFd};
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::buffers::BufferRing;
-use super::descriptor::Close;
 use super::epoll::Epoll;
-use super::operation::{Completion, Operation};
+use super::operation::{Close, Completion, Operation, WaitMode};
 use super::uring::Uring;
 
-/// `user_data` of operations whose completions are ignored.
-pub(super) const DETACHED: u64 = u64::MAX;
+/// How shards wait for sockets and files.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Backend {
+    /// One io_uring for each shard, on glommio's executor.
+    #[default]
+    IoUring,
+    /// epoll for sockets, and a bounded pool of threads for files.
+    Epoll,
+}
 
-/// How long [`Queues::enter`] waits for a completion.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WaitMode {
-    NoWait,
-    Timeout(Duration),
-    Forever,
+impl fmt::Display for Backend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::IoUring => "io_uring",
+            Self::Epoll => "epoll",
+        })
+    }
 }
 
 /// Takes operations, and returns their completions with the same `user_data`.

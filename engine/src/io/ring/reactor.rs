@@ -19,8 +19,8 @@ use futures_lite::future::yield_now;
 
 use super::core::Ring;
 use super::descriptor::SharedFd;
-use super::queues::WaitMode;
-use crate::io::backend::Backend;
+use super::operation::WaitMode;
+use super::queues::Backend;
 use crate::io::clock::monotonic;
 use crate::io::task_panic::exit_after_panic;
 use crate::io::timers::TimerDriver;

@@ -11,9 +11,9 @@ use bytes::{Bytes, BytesMut};
 use rustix::io::ioctl_fionread;
 
 use super::core::Ring;
-use super::descriptor::{Close, Descriptor};
+use super::descriptor::Descriptor;
 use super::op::Payload;
-use super::operation::SocketOperation;
+use super::operation::{Close, SocketOperation};
 use super::receive::{ReceiveHalf, ReceivedBytes};
 use super::send::SendHalf;
 use super::sys::{self, RawSockAddr};

@@ -11,8 +11,9 @@ use io_uring::types::{CancelBuilder, Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{IoUring, Probe, Submitter, cqueue, opcode, squeue};
 
 use super::buffers::BUFFER_GROUP_ID;
-use super::operation::{Completion, FileOperation, Operation, SocketOperation, WriteOptions};
-use super::queues::{DETACHED, WaitMode};
+use super::operation::{
+    Completion, DETACHED, FileOperation, Operation, SocketOperation, WaitMode, WriteOptions,
+};
 
 /// `IORING_RECVSEND_POLL_FIRST`: wait for data before trying to receive.
 const POLL_FIRST: u16 = 1;

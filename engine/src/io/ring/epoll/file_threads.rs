@@ -15,10 +15,8 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_queue::ArrayQueue;
 
-use super::Completions;
 use super::system_calls::{run_file_operation, shorten_time_slice};
-use crate::io::ring::operation::{Completion, FileOperation};
-use crate::io::ring::queues::DETACHED;
+use crate::io::ring::operation::{Completion, Completions, DETACHED, FileOperation};
 use crate::io::ring::sys;
 use crate::io::ring::wake::RingWaker;
 

@@ -10,7 +10,6 @@ mod file_threads;
 mod sockets;
 mod system_calls;
 
-use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -19,12 +18,8 @@ use std::time::Duration;
 use self::file_threads::FileThreads;
 use self::sockets::Sockets;
 use super::buffers::BufferRing;
-use super::operation::{Completion, Operation};
-use super::queues::WaitMode;
+use super::operation::{Completion, Completions, Operation, WaitMode};
 use super::wake::RingWaker;
-
-/// Completions with their `user_data`, oldest first.
-type Completions = VecDeque<(u64, Completion)>;
 
 /// The counterpart of an io_uring. Its methods are those of [`super::queues::Queues`].
 pub(super) struct Epoll {

@@ -15,10 +15,9 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::io::Errno;
 
-use super::Completions;
 use super::system_calls::try_socket_operation;
 use crate::io::ring::buffers::BufferRing;
-use crate::io::ring::operation::{Completion, SocketOperation};
+use crate::io::ring::operation::{Completion, Completions, SocketOperation};
 use crate::io::ring::wake::RingWaker;
 
 /// Events taken with one system call at most.

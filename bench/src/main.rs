@@ -7,7 +7,6 @@ mod cli;
 mod client;
 mod clock;
 mod compare;
-mod error_code;
 mod exit_status;
 mod measure;
 mod memory_warmer;

@@ -1,5 +1,6 @@
 import java.io.BufferedReader;
 import java.io.ByteArrayOutputStream;
+import java.io.FileInputStream;
 import java.io.InputStreamReader;
 import java.io.OutputStream;
 import java.io.PrintStream;
@@ -11,7 +12,8 @@ import org.apache.kafka.common.utils.Exit;
 /**
  * Runs several of Kafka's command line tools in one JVM, because starting a JVM takes longer than most tools. Each line of
  * standard input is a command: the main class and its arguments, separated by tabs. After the output of a command, including
- * its errors, follows a line with a NUL character and the exit code.
+ * its errors, follows a line with a NUL character and the exit code. A last argument `<FILE` is the tool's standard
+ * input. With `-Dstdout.only=true`, the output omits standard error.
  */
 class KafkaTools {
     /** Ends a tool that calls `Exit.exit`. */
@@ -32,13 +34,17 @@ class KafkaTools {
     private static void redirect(OutputStream output) {
         PrintStream stream = new PrintStream(output, true, StandardCharsets.UTF_8);
         System.setOut(stream);
-        System.setErr(stream);
+        System.setErr(Boolean.getBoolean("stdout.only") ? new PrintStream(OutputStream.nullOutputStream()) : stream);
     }
 
     private static int run(String[] command) throws Exception {
         exitCode = null;
+        int end = command.length;
+        if (command[end - 1].startsWith("<")) {
+            System.setIn(new FileInputStream(command[--end].substring(1)));
+        }
         try {
-            Object arguments = Arrays.copyOfRange(command, 1, command.length);
+            Object arguments = Arrays.copyOfRange(command, 1, end);
             Class.forName(command[0]).getMethod("main", String[].class).invoke(null, arguments);
         } catch (InvocationTargetException error) {
             if (exitCode == null) {

@@ -1,12 +1,13 @@
 //! The command line tool `millrace-tools`.
 
+mod commands;
 mod terminal;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use millrace::deprecated::command_line;
 use millrace::deprecated::table::TOOLS;
 use millrace_tools::backup::command::{BackupArgs, RestoreArgs};
@@ -22,6 +23,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const EXAMPLES: &str = "\
 Examples:
+  List the topics of a cluster:
+    millrace-tools topics --bootstrap-server localhost:9092 --list
   Verify every record of a stopped broker:
     millrace-tools verify millrace-data --deep
   Compare the replicas of three stopped brokers:
@@ -36,7 +39,8 @@ Examples:
 const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, run: cargo build --release -p millrace-tools --features simulate";
 
 /// Inspects, verifies and repairs log directories of millrace and Apache Kafka while no broker uses
-/// them, and backs them up at any time. Only `repair --accept-loss` changes existing files.
+/// them, and backs them up at any time. Only `repair --accept-loss` changes existing files. Also has Kafka's everyday
+/// commands for running brokers.
 #[derive(Parser)]
 #[command(name = "millrace-tools", version, after_help = EXAMPLES)]
 struct Cli {
@@ -107,9 +111,15 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    let args: Vec<_> = std::env::args_os().collect();
+    if let Some(code) = commands::run_if_selected(&args) {
+        return code;
+    }
     let mut out = EscapedLines(io::stdout().lock());
-    let args = command_line::translate(TOOLS, std::env::args_os().collect(), &mut io::stderr());
-    match run(&Cli::parse_from(args).command, &mut out) {
+    let args = command_line::translate(TOOLS, args, &mut io::stderr());
+    let matches = commands::with_subcommands(Cli::command()).get_matches_from(args);
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    match run(&cli.command, &mut out) {
         Ok(code) => code,
         // The reader of our output has closed the pipe, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use millrace::deprecated::json::{Document, WithDeprecated};
+use millrace_client::request_error::RequestError;
 
 use super::target::{
     RunningTarget, StartArgs, TargetSpec, parse_flush_policy, switch_to, target_pair,
@@ -25,7 +26,6 @@ use crate::target::kafka::{self, FlushPolicy};
 use crate::target::memory_warmer::MemoryWarmerProcess;
 use crate::target::start_error::StartError;
 use crate::units::parse;
-use crate::wire::request_error::RequestError;
 use crate::{sys, terminal};
 
 const EXAMPLES: &str = "Examples:

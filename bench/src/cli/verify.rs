@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace::deprecated::json::{Document, WithDeprecated};
+use millrace_client::admin::OffsetSpec;
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::request_error::RequestError;
 
 use super::target::{RunningTarget, TargetArgs};
 use crate::batch::compression::CompressionType;
@@ -23,8 +26,7 @@ use crate::verify::produce::WriteStats;
 use crate::verify::report::VerifyReport;
 use crate::verify::verify_error::VerifyError;
 use crate::verify::write_plan::WritePlan;
-use crate::wire::admin::OffsetSpec;
-use crate::wire::request_error::RequestError;
+use crate::wire;
 use crate::{sys, terminal};
 
 const EXAMPLES: &str = "Examples:
@@ -152,11 +154,8 @@ impl VerifyArgs {
             std::fs::write(path, text).map_err(write_error)?;
         }
         if self.topic.is_none() && self.state_file.is_none() && report.is_clean() {
-            crate::wire::blocking_client::BlockingClient::connect_any(
-                &target.address,
-                setup::REQUEST_TIMEOUT,
-            )?
-            .delete_topic(&expected.topic)?;
+            BlockingClient::connect_any(&target.address, &wire::settings(setup::REQUEST_TIMEOUT))?
+                .delete_topic(&expected.topic)?;
         }
         Ok(if !report.is_clean() {
             ExitCode::from(EXIT_VIOLATIONS_FOUND)

@@ -5,6 +5,8 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use millrace_client::partition::partition_for_key;
+
 use super::accumulator::{AccumulatorConfig, RecordAccumulator};
 use super::connection::Connection;
 use super::consumer::Consumer;
@@ -20,8 +22,7 @@ use crate::batch::payload::Prng;
 use crate::batch::record_spec::RecordSpec;
 use crate::clock::Clock;
 use crate::sys::Poll;
-use crate::wire::blocking_client;
-use crate::wire::{fetch, produce};
+use crate::wire::{self, fetch, produce};
 use crate::workload::Workload;
 
 /// Length of the precomputed sequence of keys, which repeats.
@@ -62,14 +63,14 @@ struct ProducerPayload {
 }
 
 fn connect(poll: &Poll, address: &str, token: usize) -> Result<Connection, RunError> {
-    let stream = blocking_client::connect(address, REQUEST_TIMEOUT)?;
+    let stream = wire::settings(REQUEST_TIMEOUT).open(address)?;
     let what = "cannot register a connection with epoll";
     Connection::new(stream, token as u64, poll).map_err(|source| RunError::Io { what, source })
 }
 
 /// Replaces a broken connection if the broker accepts one now.
 pub fn reconnect(poll: &Poll, address: &str, token: usize) -> io::Result<Connection> {
-    let stream = blocking_client::connect(address, RECONNECT_TIMEOUT).map_err(io::Error::other)?;
+    let stream = wire::settings(RECONNECT_TIMEOUT).open(address).map_err(io::Error::other)?;
     Connection::new(stream, token as u64, poll)
 }
 
@@ -122,7 +123,7 @@ impl ClientFactory<'_> {
         let mut keys = vec![Vec::new(); partitions.len()];
         for _ in 0..KEY_SAMPLES * partitions.len().max(1) {
             let key = key::key_bytes(self.workload.keys.sample(&mut prng));
-            let partition = key::partition_for_key(&key, partition_count);
+            let partition = partition_for_key(&key, partition_count);
             let Some(index) = indexes.get(&partition) else { continue };
             key_partitions.push(*index);
             keys[*index as usize].push(key);

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
+use millrace_client::error_code;
+
 use super::connection::Connection;
 use super::end_to_end::EndToEndTracker;
 use super::read_position::ReadPosition;
@@ -13,7 +15,6 @@ use crate::batch::batch_iter::{BatchIter, BatchView};
 use crate::batch::record::RecordIter;
 use crate::batch::stamp::Stamp;
 use crate::clock::Clock;
-use crate::error_code;
 use crate::measure::recorder::Recorder;
 use crate::sys::Poll;
 use crate::wire::fetch::{FetchCodec, FetchSession};

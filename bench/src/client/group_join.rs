@@ -4,19 +4,22 @@ use std::time::{Duration, Instant};
 
 use millrace::protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use millrace::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::consumer_protocol::{
+    PROTOCOL_TYPE, RANGE_ASSIGNOR, encode_assignment, encode_subscription,
+};
+use millrace_client::error_code;
+use millrace_client::partition::NamedPartition;
+use millrace_client::request_error::{RequestError, check_error_code};
 
-use super::consumer_protocol::{encode_assignment, encode_subscription};
 use super::setup::{REQUEST_TIMEOUT, retry};
-use crate::error_code;
-use crate::wire::blocking_client::BlockingClient;
-use crate::wire::request_error::{RequestError, check_error_code};
+use crate::wire;
 
 const JOIN_GROUP_VERSION: i16 = 3;
 const SYNC_GROUP_VERSION: i16 = 1;
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 /// Time for all members of a group to reach the same generation.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-const PROTOCOL: &str = "range";
 
 pub struct JoinedMember {
     pub client: BlockingClient,
@@ -35,12 +38,15 @@ pub fn join_members(
     partitions: &[i32],
     count: usize,
 ) -> Result<Vec<(JoinedMember, Vec<i32>)>, RequestError> {
-    let address =
-        retry(|| BlockingClient::connect(bootstrap, REQUEST_TIMEOUT)?.find_coordinator(group))?;
+    let address = retry(|| {
+        BlockingClient::connect(bootstrap, &wire::settings(REQUEST_TIMEOUT))?
+            .find_coordinator(group)
+    })?
+    .address;
     let mut members = Vec::new();
     for _ in 0..count {
         members.push(JoinedMember {
-            client: BlockingClient::connect(&address, REQUEST_TIMEOUT)?,
+            client: BlockingClient::connect(&address, &wire::settings(REQUEST_TIMEOUT))?,
             member_id: String::new(),
             generation: -1,
             is_join_in_flight: false,
@@ -58,7 +64,9 @@ pub fn join_members(
         .zip(&shares)
         .map(|(member, share)| SyncGroupRequestAssignment {
             member_id: member.member_id.as_str().into(),
-            assignment: encode_assignment(topic, share),
+            assignment: encode_assignment(&Vec::from_iter(
+                share.iter().map(|index| NamedPartition::new(topic, *index)),
+            )),
         })
         .collect();
     for (rank, member) in members.iter_mut().enumerate() {
@@ -128,10 +136,10 @@ impl JoinedMember {
             session_timeout_ms: SESSION_TIMEOUT_MS,
             rebalance_timeout_ms: SESSION_TIMEOUT_MS,
             member_id: self.member_id.as_str().into(),
-            protocol_type: "consumer".into(),
+            protocol_type: PROTOCOL_TYPE.into(),
             protocols: vec![JoinGroupRequestProtocol {
-                name: PROTOCOL.into(),
-                metadata: encode_subscription(topic),
+                name: RANGE_ASSIGNOR.into(),
+                metadata: encode_subscription(&[topic.to_owned()]),
             }],
             ..Default::default()
         };

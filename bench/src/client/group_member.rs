@@ -8,15 +8,14 @@ use millrace::protocol::frame::request_frame;
 use millrace::protocol::header::get_response_header;
 use millrace::protocol::messages::Request;
 use millrace::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use millrace::protocol::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use millrace::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use millrace_client::error_code;
+use millrace_client::offsets::commit_request;
+use millrace_client::partition::NamedPartition;
 use millrace_engine::codec::{Message, Reader};
 
 use super::connection::Connection;
 use super::group_join::JoinedMember;
-use crate::error_code;
 use crate::measure::recorder::Recorder;
 use crate::sys::Poll;
 use crate::wire::CLIENT_ID;
@@ -87,25 +86,10 @@ impl GroupMember {
         }
         if now_ns >= self.next_commit_ns {
             self.next_commit_ns = now_ns + COMMIT_INTERVAL_NS;
-            let partitions = offsets
-                .map(|(partition, offset)| OffsetCommitRequestPartition {
-                    partition_index: partition,
-                    committed_offset: offset,
-                    committed_metadata: Some("".into()),
-                    ..Default::default()
-                })
-                .collect();
-            let request = OffsetCommitRequest {
-                group_id: self.group.as_str().into(),
-                generation_id_or_member_epoch: self.generation,
-                member_id: self.member_id.as_str().into(),
-                topics: vec![OffsetCommitRequestTopic {
-                    name: self.topic.as_str().into(),
-                    partitions,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
+            let offsets =
+                offsets.map(|(index, offset)| (NamedPartition::new(&self.topic, index), offset));
+            let request =
+                commit_request(&self.group, (self.generation, &self.member_id), &offsets.collect());
             self.send(OFFSET_COMMIT_VERSION, &request, InFlightRequest::Commit, poll)?;
         }
         Ok(self.next_heartbeat_ns.min(self.next_commit_ns))

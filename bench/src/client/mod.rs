@@ -13,7 +13,6 @@ pub mod client_kind;
 pub mod client_pool;
 pub mod connection;
 pub mod consumer;
-pub mod consumer_protocol;
 pub mod driver;
 pub mod end_to_end;
 pub mod group_join;

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 
+use millrace_client::error_code;
+
 use super::accumulator::{Drained, ProducerBatch, RecordAccumulator};
 use super::connection::Connection;
 use super::end_to_end::EndToEndTracker;
@@ -11,7 +13,6 @@ use super::schedule::Schedule;
 use crate::batch::encoded_batch::VariableFields;
 use crate::batch::stamp::Stamp;
 use crate::clock::Clock;
-use crate::error_code;
 use crate::measure::lateness::Lateness;
 use crate::measure::recorder::{AckedBatch, Recorder};
 use crate::sys::Poll;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use millrace_client::admin::OffsetSpec;
+use millrace_client::blocking_client::BlockingClient;
+
 use super::run_error::RunError;
 use super::setup::{REQUEST_TIMEOUT, Target};
-use crate::wire::admin::OffsetSpec;
-use crate::wire::blocking_client::BlockingClient;
+use crate::wire;
 use crate::workload::{ReadFrom, Workload};
 
 /// The position of a consumer in one partition.
@@ -26,7 +28,7 @@ pub fn start_positions(
 ) -> Result<BTreeMap<i32, ReadPosition>, RunError> {
     let mut positions = BTreeMap::new();
     for (address, partitions) in &target.partitions_by_leader {
-        let mut client = BlockingClient::connect(address, REQUEST_TIMEOUT)?;
+        let mut client = BlockingClient::connect(address, &wire::settings(REQUEST_TIMEOUT))?;
         let ends = client.list_offsets(&workload.topic, partitions, OffsetSpec::Latest)?;
         let starts = match workload.read_from {
             ReadFrom::Latest => ends.clone(),

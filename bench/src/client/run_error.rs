@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::wire::request_error::RequestError;
+use millrace_client::request_error::RequestError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {

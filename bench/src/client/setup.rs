@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use millrace_client::admin::{ConfigResource, OffsetSpec};
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::error_code;
+use millrace_client::metadata::Metadata;
+use millrace_client::request_error::RequestError;
+
 use crate::clock::sleep;
-use crate::error_code;
-use crate::wire::admin::{ConfigResource, Metadata, OffsetSpec};
-use crate::wire::blocking_client::BlockingClient;
-use crate::wire::request_error::RequestError;
-use crate::wire::{fetch, key, produce};
+use crate::wire::{self, fetch, key, produce};
 
 /// Timeout of requests that do not belong to the load.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -60,16 +62,16 @@ impl Target {
 
     /// Connects to the bootstrap broker.
     pub fn connect(&self) -> Result<BlockingClient, RequestError> {
-        BlockingClient::connect(&self.bootstrap, REQUEST_TIMEOUT)
+        BlockingClient::connect(&self.bootstrap, &wire::settings(REQUEST_TIMEOUT))
     }
 }
 
 /// Connects to the first reachable address of `bootstrap` and prepares the topic.
 /// `timeout` applies to each request, including the creation of the topic.
 pub fn prepare(bootstrap: &str, spec: &TopicSpec, timeout: Duration) -> Result<Target, SetupError> {
-    let mut client = BlockingClient::connect_any(bootstrap, timeout)?;
+    let mut client = BlockingClient::connect_any(bootstrap, &wire::settings(timeout))?;
     let address = client.address().to_owned();
-    let offered = client.api_versions()?;
+    let offered = client.api_versions()?.clone();
     let negotiate = |api, name, (low, high): (i16, i16)| {
         let range = offered.get(&api).copied();
         match range {
@@ -118,7 +120,7 @@ fn wait_until_ready(
     partitions_by_leader: &BTreeMap<String, Vec<i32>>,
 ) -> Result<(), SetupError> {
     for (address, partitions) in partitions_by_leader {
-        let mut client = BlockingClient::connect(address, REQUEST_TIMEOUT)?;
+        let mut client = BlockingClient::connect(address, &wire::settings(REQUEST_TIMEOUT))?;
         retry(|| client.list_offsets(topic, partitions, OffsetSpec::Latest))?;
     }
     Ok(())

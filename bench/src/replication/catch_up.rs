@@ -2,6 +2,9 @@
 
 use std::thread;
 
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::request_error::RequestError;
+
 use super::wait::wait_until_in_sync;
 use crate::cli::load::LoadArgs;
 use crate::cli::target::RunningTarget;
@@ -14,8 +17,7 @@ use crate::report::clusters::CatchUpRow;
 use crate::session::SessionError;
 use crate::sys::{self, Signal};
 use crate::terminal;
-use crate::wire::blocking_client::BlockingClient;
-use crate::wire::request_error::RequestError;
+use crate::wire;
 
 const PARTITIONS: usize = 6;
 const TOPIC: &str = "millrace-bench-catch-up";
@@ -30,8 +32,8 @@ pub fn measure(
     disk_bytes_per_s: f64,
     core: Option<usize>,
 ) -> Result<CatchUpRow, SessionError> {
-    let mut client =
-        BlockingClient::connect_any(&target.address, REQUEST_TIMEOUT).map_err(SetupError::from)?;
+    let mut client = BlockingClient::connect_any(&target.address, &wire::settings(REQUEST_TIMEOUT))
+        .map_err(SetupError::from)?;
     let nodes = client.metadata(TOPIC).map_err(SetupError::from)?.nodes;
     let unusable = |problem: &str| SessionError::Usage(format!("{}: {problem}", target.label));
     let Some((follower, leaders)) = nodes.split_last().filter(|(_, leaders)| !leaders.is_empty())
@@ -47,9 +49,9 @@ pub fn measure(
         replicas
     };
     let assignment: Vec<_> = (0..PARTITIONS).map(replicas).collect();
-    let mut client =
-        BlockingClient::connect(&leaders[0].address, REQUEST_TIMEOUT).map_err(SetupError::from)?;
-    client.create_assigned_topic(TOPIC, &assignment).map_err(SetupError::from)?;
+    let mut client = BlockingClient::connect(&leaders[0].address, &wire::settings(REQUEST_TIMEOUT))
+        .map_err(SetupError::from)?;
+    client.create_assigned_topic(TOPIC, &assignment, &[]).map_err(SetupError::from)?;
     let row = Measurement { target, load, core, pid, disk_bytes_per_s }.run(&mut client, bytes);
     if let Err(error) = client.delete_topic(TOPIC) {
         terminal::print_error(&format!("warning: cannot delete topic `{TOPIC}`: {error}"));
@@ -83,7 +85,7 @@ impl Measurement<'_> {
         let clock = Clock::start();
         let address = client.address().to_owned();
         let waiting = thread::Builder::new().name("in-sync".into()).spawn(move || {
-            let client = BlockingClient::connect(&address, REQUEST_TIMEOUT);
+            let client = BlockingClient::connect(&address, &wire::settings(REQUEST_TIMEOUT));
             wait_until_in_sync(&mut client.map_err(SetupError::from)?, TOPIC, PARTITIONS)
         });
         let waiting = waiting.map_err(|error| {

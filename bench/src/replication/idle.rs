@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use millrace_client::blocking_client::BlockingClient;
+
 use super::wait::wait_until_in_sync;
 use crate::cli::target::RunningTarget;
 use crate::client::setup::{REQUEST_TIMEOUT, SetupError};
@@ -10,7 +12,7 @@ use crate::measure::broker_process::listening_pid;
 use crate::measure::process::ProcessSample;
 use crate::report::clusters::IdleRow;
 use crate::session::SessionError;
-use crate::wire::blocking_client::BlockingClient;
+use crate::wire;
 
 const TOPIC: &str = "millrace-bench-idle";
 /// Brokers still write checkpoints for some time after they have created partitions.
@@ -24,7 +26,7 @@ pub fn measure(
     partitions: i32,
     replicas: i16,
 ) -> Result<IdleRow, SessionError> {
-    let connect = |timeout| BlockingClient::connect_any(&target.address, timeout);
+    let connect = |timeout| BlockingClient::connect_any(&target.address, &wire::settings(timeout));
     let mut client = connect(REQUEST_TIMEOUT * 6).map_err(SetupError::from)?;
     client.create_topic(TOPIC, partitions, replicas, &[]).map_err(SetupError::from)?;
     wait_until_in_sync(&mut client, TOPIC, usize::try_from(partitions).unwrap_or(0))?;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use millrace_client::blocking_client::BlockingClient;
+
 use crate::client::setup::SetupError;
 use crate::clock::{Clock, sleep};
 use crate::session::SessionError;
 use crate::sys;
-use crate::wire::blocking_client::BlockingClient;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT_NS: u64 = 300_000_000_000;

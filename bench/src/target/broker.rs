@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use millrace_client::blocking_client::BlockingClient;
+
 use super::disk_limit::{DiskLimit, LimitedGroup};
 use super::node::{self, Node};
 use super::start_error::{StartError, io_error};
 use crate::clock::sleep;
 use crate::measure::process;
 use crate::sys::{self, Signal};
-use crate::wire::blocking_client::BlockingClient;
+use crate::wire;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 const LOG_TAIL_LINES: usize = 15;
@@ -110,12 +112,9 @@ impl BrokerProcess {
                 log = its_log;
                 break format!("exited during startup ({status})");
             }
-            let metadata = BlockingClient::connect(&self.address, Duration::from_secs(2)).and_then(
-                |mut client| {
-                    client.api_versions()?;
-                    client.metadata("millrace-bench-probe")
-                },
-            );
+            let metadata =
+                BlockingClient::connect(&self.address, &wire::settings(Duration::from_secs(2)))
+                    .and_then(|mut client| client.metadata("millrace-bench-probe"));
             if metadata.is_ok_and(|metadata| metadata.nodes.len() >= self.brokers) {
                 return Ok(());
             }

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::error_code;
+use millrace_client::request_error::RequestError;
+
 use crate::clock::{Clock, sleep};
-use crate::error_code;
 use crate::sys;
-use crate::wire::blocking_client::BlockingClient;
-use crate::wire::request_error::RequestError;
+use crate::wire;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum and maximum.
@@ -62,7 +64,7 @@ impl ClusterClient {
     /// A connection to `address`.
     pub fn connection(&mut self, address: &str) -> Result<&mut BlockingClient, RequestError> {
         if !self.connections.contains_key(address) {
-            let client = BlockingClient::connect(address, RESPONSE_TIMEOUT)?;
+            let client = BlockingClient::connect(address, &wire::settings(RESPONSE_TIMEOUT))?;
             self.connections.insert(address.to_owned(), client);
         }
         self.connections.get_mut(address).ok_or_else(|| RequestError::Connect {
@@ -100,8 +102,9 @@ impl ClusterClient {
     }
 
     pub fn refresh_metadata(&mut self) -> Result<(), RequestError> {
-        let metadata = BlockingClient::connect_any(&self.bootstrap, RESPONSE_TIMEOUT)?
-            .metadata(&self.topic)?;
+        let metadata =
+            BlockingClient::connect_any(&self.bootstrap, &wire::settings(RESPONSE_TIMEOUT))?
+                .metadata(&self.topic)?;
         let partitions_by_leader = metadata.partitions_by_leader();
         if metadata.topic_error != 0 || partitions_by_leader.is_empty() {
             let code = match metadata.topic_error {

@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use crate::clock::{Clock, sleep};
 use crate::sys;
-use crate::wire::request_error::RequestError;
 
 use cluster::ClusterClient;
 use expected_state::ExpectedState;
+use millrace_client::request_error::RequestError;
 use produce::{Producer, WriteStats};
 use read::PartitionReader;
 use report::VerifyReport;

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use millrace::protocol::messages::produce::{
     ProduceRequest, ProduceRequestPartition, ProduceRequestTopic,
 };
+use millrace_client::error_code;
+use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Records;
 
 use super::cluster::ClusterClient;
@@ -16,8 +18,6 @@ use crate::batch;
 use crate::batch::header::BatchHeader;
 use crate::batch::payload::Prng;
 use crate::clock::Clock;
-use crate::error_code;
-use crate::wire::request_error::RequestError;
 
 /// The last version without flexible encoding. Supports zstd.
 const PRODUCE_VERSION: i16 = 8;

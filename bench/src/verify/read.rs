@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use millrace::protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchRequestTopic};
+use millrace_client::admin::OffsetSpec;
+use millrace_client::error_code;
+use millrace_client::request_error::RequestError;
 
 use super::cluster::ClusterClient;
 use super::expected_state::ExpectedState;
 use super::report::VerifyReport;
 use super::verify_error::VerifyError;
-use crate::error_code;
-use crate::wire::admin::OffsetSpec;
-use crate::wire::request_error::RequestError;
 
 const FETCH_VERSION: i16 = 11;
 const PARTITION_BYTES_MAX: i32 = 1 << 20;

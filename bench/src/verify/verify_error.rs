@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::wire::request_error::RequestError;
+use millrace_client::request_error::RequestError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {

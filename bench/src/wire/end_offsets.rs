@@ -3,18 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace::protocol::messages::list_offsets::{
-    ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
-};
-use millrace::protocol::messages::metadata::MetadataRequest;
-
-use super::admin::{LIST_OFFSETS_VERSION, METADATA_VERSION};
-use super::blocking_client::BlockingClient;
-use super::request_error::RequestError;
+use millrace_client::admin::OffsetSpec;
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::metadata::TopicSelection;
+use millrace_client::partition::NamedPartition;
+use millrace_client::request_error::RequestError;
 
 /// Short, because a run does not depend on the result.
 const TIMEOUT: Duration = Duration::from_secs(2);
-const LATEST_TIMESTAMP: i64 = -1;
 
 /// By topic and partition. `None` for a partition whose leader did not return its offset.
 #[derive(Debug)]
@@ -23,38 +19,20 @@ pub struct EndOffsets(BTreeMap<(String, i32), Option<i64>>);
 impl EndOffsets {
     /// Omits internal topics, to which the consumer groups of a run write.
     pub fn read(bootstrap: &str) -> Result<Self, RequestError> {
-        let request = MetadataRequest { topics: None, ..Default::default() };
-        let metadata = BlockingClient::connect(bootstrap, TIMEOUT)?
-            .send_and_receive(METADATA_VERSION, &request)?;
+        let connect = |address: &str| BlockingClient::connect(address, &super::settings(TIMEOUT));
+        let metadata = connect(bootstrap)?.cluster_metadata(TopicSelection::All)?;
         let mut offsets = BTreeMap::new();
-        let mut by_leader: BTreeMap<i32, Vec<ListOffsetsRequestTopic>> = BTreeMap::new();
-        for topic in metadata.topics.iter().filter(|topic| !topic.is_internal) {
-            let Some(name) = &topic.name else { continue };
-            let mut led: BTreeMap<i32, Vec<ListOffsetsRequestPartition>> = BTreeMap::new();
-            for partition in &topic.partitions {
-                offsets.insert((name.as_str().to_owned(), partition.partition_index), None);
-                led.entry(partition.leader_id).or_default().push(ListOffsetsRequestPartition {
-                    partition_index: partition.partition_index,
-                    timestamp: LATEST_TIMESTAMP,
-                    ..Default::default()
-                });
+        let mut by_leader: BTreeMap<&str, Vec<NamedPartition>> = BTreeMap::new();
+        let topics = metadata.topics.iter().filter(|(_, topic)| !topic.is_internal);
+        for partition in topics.flat_map(|(name, _)| metadata.partitions(name)) {
+            if let Ok((leader, _)) = metadata.leader(&partition) {
+                by_leader.entry(&leader.address).or_default().push(partition.clone());
             }
-            for (leader, partitions) in led {
-                let topic = ListOffsetsRequestTopic { name: name.clone(), partitions };
-                by_leader.entry(leader).or_default().push(topic);
-            }
+            offsets.insert((partition.topic, partition.index), None);
         }
-        for broker in &metadata.brokers {
-            let Some(topics) = by_leader.remove(&broker.node_id) else { continue };
-            let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-            let address = format!("{}:{}", broker.host, broker.port);
-            let response = BlockingClient::connect(&address, TIMEOUT)?
-                .send_and_receive(LIST_OFFSETS_VERSION, &request)?;
-            for topic in &response.topics {
-                for partition in topic.partitions.iter().filter(|found| found.error_code == 0) {
-                    let key = (topic.name.as_str().to_owned(), partition.partition_index);
-                    offsets.insert(key, Some(partition.offset));
-                }
+        for (address, led) in by_leader {
+            for (partition, end) in connect(address)?.look_up_offsets(&led, OffsetSpec::Latest)? {
+                offsets.insert((partition.topic, partition.index), end.ok());
             }
         }
         Ok(Self(offsets))

@@ -1,18 +1,21 @@
 //! Client side of the Kafka protocol.
 //!
-//! `admin` sends the few requests before and after a run with the message types of the `millrace` crate. `produce` and
+//! `millrace_client` sends the few requests before and after a run, with the broker's message types. `produce` and
 //! `fetch` encode by hand, because they run for every batch and the cost of the load generator must stay low: requests
 //! refer to shared record data, and responses are decoded in place. The message types would allocate for each array and
 //! string.
 
-pub mod admin;
-pub mod blocking_client;
 pub mod end_offsets;
 pub mod fetch;
 pub mod produce;
 pub mod reader;
-pub mod request_error;
 pub mod writer;
+
+use std::time::Duration;
+
+use millrace_client::connection_settings::ConnectionSettings;
+
+use crate::sys::is_interrupted;
 
 pub mod key {
     pub const PRODUCE: i16 = 0;
@@ -27,3 +30,8 @@ pub mod key {
 }
 
 pub const CLIENT_ID: &str = "millrace-bench";
+
+/// The settings of every connection. `timeout` applies to connecting and to each blocking request.
+pub fn settings(timeout: Duration) -> ConnectionSettings {
+    ConnectionSettings { client_id: CLIENT_ID.into(), timeout, is_interrupted }
+}

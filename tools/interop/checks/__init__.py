@@ -8,4 +8,4 @@ from . import log_dirs, corruption, kafka_log_dirs, supervision, daily_use, sett
 from . import compaction, compaction_oracle, monitoring, cluster, cluster_failures, cluster_members  # noqa: F401
 from . import backup, cluster_log_dirs, cluster_tools, same_answers  # noqa: F401
 from . import packages, released_names, releases  # noqa: F401
-from . import chart, examples, image  # noqa: F401
+from . import chart, commands, commands_compared, examples, image  # noqa: F401

@@ -325,6 +325,12 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
         engine: &["codec", "record", "text", "types"],
         server: &["deprecated", "protocol", "user_file"],
     },
+    DependentCrate {
+        crate_dir: "tools/client",
+        // The macro is exported at the root of the crate.
+        engine: &["codec", "message", "record", "text"],
+        server: &["protocol", "user_file"],
+    },
     // The tools read the broker's files and simulate a whole broker.
     DependentCrate {
         crate_dir: "tools",
@@ -351,8 +357,8 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "typed_call",
             "types",
         ],
-        // Except for `deprecated`, only the simulator, which runs the server and speaks its protocol.
-        server: &["cluster", "config", "deprecated", "launch", "protocol"],
+        // `cluster`, `config` and `launch` are for the simulator, which runs the server.
+        server: &["cluster", "config", "deprecated", "launch", "protocol", "user_file"],
     },
     // The fuzz targets cover every decoder of untrusted input.
     DependentCrate {

@@ -33,8 +33,9 @@ const LONG_FILES: &[(&str, &str)] = &[];
 const CRATES: &[(&str, &str, &[&str])] = &[
     ("engine", "millrace_engine", &[]),
     ("server", "millrace", &["millrace-engine"]),
-    ("bench", "millrace_bench", &["millrace-engine", "millrace"]),
-    ("tools", "millrace_tools", &["millrace-engine", "millrace"]),
+    ("bench", "millrace_bench", &["millrace-engine", "millrace", "millrace-client"]),
+    ("tools", "millrace_tools", &["millrace-engine", "millrace", "millrace-client"]),
+    ("tools/client", "millrace_client", &["millrace-engine", "millrace"]),
     ("tools/fuzz", "millrace_fuzz", &["millrace-engine", "millrace"]),
 ];
 
@@ -69,7 +70,7 @@ fn crates_depend_downwards() {
     }
     assert_no_violations(
         &violations,
-        "crates depend downwards: fuzz, bench and tools > server > engine",
+        "crates depend downwards: fuzz, bench and tools > client > server > engine",
     );
 }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
 
+use millrace_client::error_code;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use serde::Deserialize;
 
 use crate::clock::Clock;
-use crate::error_code;
 
 /// Passed to librdkafka with each record and returned with its delivery report.
 #[derive(Clone, Copy, Debug)]

@@ -1,65 +1,85 @@
-//! A blocking connection with timeouts, for everything except the load itself.
+//! A blocking connection to one broker, with timeouts.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace::protocol::ApiKey;
 use millrace::protocol::frame::{FrameError, frame_size, request_frame};
 use millrace::protocol::header::get_response_header;
-use millrace::protocol::messages::Request;
+use millrace::protocol::messages::{ApiVersionsRequest, Request};
 use millrace_engine::codec::{Message, Reader};
 
-use super::CLIENT_ID;
-use super::request_error::RequestError;
-use crate::sys;
+use crate::connection_settings::ConnectionSettings;
+use crate::request_error::{RequestError, check_error_code};
 
-const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// Less than the size that the first bytes of TLS or of a text protocol would mean.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// How often to check for an interrupt while waiting for a response.
 const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// After an interrupt, the requests that clean up after a run still get this much time.
-const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
+/// After an interrupt, the requests that clean up still get this much time.
+pub(crate) const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
+/// The oldest and the newest version that a broker supports, by API key.
+pub type ApiVersions = BTreeMap<i16, (i16, i16)>;
+
+/// A connection to a broker.
 pub struct BlockingClient {
     address: String,
     stream: TcpStream,
+    settings: ConnectionSettings,
+    api_versions: Option<ApiVersions>,
     /// Correlation ids of the last request and the last response.
     last_sent_id: i32,
     last_received_id: i32,
 }
 
-/// Tries all addresses that the host name resolves to.
-pub fn connect(address: &str, timeout: Duration) -> Result<TcpStream, RequestError> {
-    let resolve = |source| RequestError::Resolve { address: address.into(), source };
-    let candidates: Vec<SocketAddr> = address.to_socket_addrs().map_err(resolve)?.collect();
-    let mut last = io::Error::other("the host name has no address");
-    for candidate in candidates {
-        match TcpStream::connect_timeout(&candidate, timeout) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
-        }
+/// The newest version that the client sends. Later ones identify topics by id, or have a list of groups.
+fn version_max(api: ApiKey) -> i16 {
+    match api {
+        ApiKey::Produce | ApiKey::Fetch | ApiKey::Metadata => 12,
+        ApiKey::OffsetCommit => 9,
+        ApiKey::ListOffsets | ApiKey::OffsetFetch => 7,
+        ApiKey::DeleteTopics => 5,
+        ApiKey::FindCoordinator => 3,
+        _ => api.spec().max,
     }
-    Err(RequestError::Connect { address: address.into(), source: last })
 }
 
 impl BlockingClient {
-    /// `timeout` also applies to each request.
-    pub fn connect(address: &str, timeout: Duration) -> Result<Self, RequestError> {
-        let stream = connect(address, timeout)?;
-        let broken = |source| RequestError::Connect { address: address.into(), source };
-        stream.set_read_timeout(Some(timeout)).map_err(broken)?;
-        stream.set_write_timeout(Some(timeout)).map_err(broken)?;
-        stream.set_nodelay(true).map_err(broken)?;
-        Ok(Self { address: address.into(), stream, last_sent_id: 0, last_received_id: 0 })
+    /// Connects to `address`, which is `host:port`.
+    pub fn connect(address: &str, settings: &ConnectionSettings) -> Result<Self, RequestError> {
+        let mut client = Self {
+            address: address.into(),
+            stream: settings.open(address)?,
+            settings: settings.clone(),
+            api_versions: None,
+            last_sent_id: 0,
+            last_received_id: 0,
+        };
+        client.set_timeout(settings.timeout)?;
+        Ok(client)
+    }
+
+    /// Changes the timeout of the next requests.
+    pub(crate) fn set_timeout(&mut self, timeout: Duration) -> Result<(), RequestError> {
+        let timeout = Some(timeout.max(Duration::from_millis(1)));
+        let set = self.stream.set_read_timeout(timeout).and(self.stream.set_write_timeout(timeout));
+        set.map_err(|source| RequestError::Connect { address: self.address.clone(), source })
     }
 
     /// Connects to the first reachable address of a comma-separated list.
-    pub fn connect_any(bootstrap: &str, timeout: Duration) -> Result<Self, RequestError> {
+    pub fn connect_any(
+        bootstrap: &str,
+        settings: &ConnectionSettings,
+    ) -> Result<Self, RequestError> {
         let mut last = None;
         for address in bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()) {
-            match Self::connect(address, timeout) {
+            match Self::connect(address, settings) {
                 Ok(client) => return Ok(client),
                 Err(error) => last = Some(error),
             }
@@ -70,10 +90,40 @@ impl BlockingClient {
         }))
     }
 
+    /// The address as it was given.
     pub fn address(&self) -> &str {
         &self.address
     }
 
+    /// The versions that the broker supports. They are requested once.
+    pub fn api_versions(&mut self) -> Result<&ApiVersions, RequestError> {
+        if self.api_versions.is_none() {
+            let response = self.send_and_receive(0, &ApiVersionsRequest::default())?;
+            check_error_code("ApiVersions", response.error_code, None)?;
+            let apis = response.api_keys.iter();
+            self.api_versions =
+                Some(apis.map(|api| (api.api_key, (api.min_version, api.max_version))).collect());
+        }
+        Ok(self.api_versions.get_or_insert_default())
+    }
+
+    /// The newest version of an API that both sides support.
+    pub(crate) fn version(&mut self, api: ApiKey) -> Result<i16, RequestError> {
+        match self.api_versions()?.get(&api.code()) {
+            Some(&(min, max)) if min <= version_max(api) && max >= api.spec().min => {
+                Ok(max.min(version_max(api)))
+            }
+            _ => Err(RequestError::Unsupported { address: self.address.clone(), api }),
+        }
+    }
+
+    /// Sends a request in the newest version that both sides support, and waits for the response.
+    pub fn request<R: Request>(&mut self, request: &R) -> Result<R::Response, RequestError> {
+        let version = self.version(R::API)?;
+        self.send_and_receive(version, request)
+    }
+
+    /// Sends a request in the given version, and waits for the response.
     pub fn send_and_receive<R: Request>(
         &mut self,
         version: i16,
@@ -88,10 +138,23 @@ impl BlockingClient {
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<(), RequestError> {
         let api = R::API.spec().name;
         self.last_sent_id = self.last_sent_id.wrapping_add(1);
-        let frame = request_frame(request, version, self.last_sent_id, Some(CLIENT_ID))
-            .map_err(|source| RequestError::Encode { api, source })?
-            .into_bytes();
+        let frame =
+            request_frame(request, version, self.last_sent_id, Some(&self.settings.client_id))
+                .map_err(|source| RequestError::Encode { api, source })?
+                .into_bytes();
         self.stream.write_all(&frame).map_err(|source| self.io_error(api, source))
+    }
+
+    /// Declares that the broker does not answer the oldest request in flight: a Produce request with `acks=0`.
+    pub(crate) fn skip_response(&mut self) {
+        self.last_received_id = self.last_received_id.wrapping_add(1);
+    }
+
+    /// Whether a connection without requests in flight can be used again. Brokers close idle connections.
+    pub(crate) fn is_open(&self) -> bool {
+        let peeked = self.stream.set_nonblocking(true).and_then(|()| self.stream.peek(&mut [0]));
+        self.stream.set_nonblocking(false).is_ok()
+            && peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// Waits for the response to the oldest request in flight, which must be an `R` of this version.
@@ -138,7 +201,7 @@ impl BlockingClient {
         let (mut waited, mut since_interrupt) = (Duration::ZERO, Duration::ZERO);
         while !self.wait_readable(INTERRUPT_POLL_INTERVAL) {
             waited += INTERRUPT_POLL_INTERVAL;
-            if sys::is_interrupted() {
+            if (self.settings.is_interrupted)() {
                 since_interrupt += INTERRUPT_POLL_INTERVAL;
             }
             if since_interrupt >= INTERRUPT_GRACE {

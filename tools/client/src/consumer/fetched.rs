@@ -1,0 +1,214 @@
+//! The records that a Fetch response has for a partition.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use millrace::protocol::messages::fetch::FetchResponseAbortedTransaction;
+use millrace_engine::record::batch::{BatchHeader, HeaderError, TimestampType};
+use millrace_engine::record::batches::RecordBatch;
+use millrace_engine::record::control::EndTransactionMarker;
+use millrace_engine::record::records::Record;
+
+use super::ConsumerError;
+use crate::partition::NamedPartition;
+
+const DECOMPRESSED_BYTES_MAX: u64 = 1 << 30;
+
+/// A record with its place in the log.
+#[derive(Clone, Copy, Debug)]
+pub struct ConsumerRecord<'a> {
+    /// The index of the partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
+    /// Milliseconds since 1970. `None` in the oldest message format.
+    pub timestamp: Option<(TimestampType, i64)>,
+    /// The key, the value and the headers.
+    pub content: Record<'a>,
+}
+
+/// Record batches of a partition.
+#[derive(Debug)]
+pub struct FetchedRecords {
+    pub(super) partition: NamedPartition,
+    /// The offset of the first record that has not been read.
+    pub(super) position: i64,
+    /// The first batch may start before `position`, and the last one may be incomplete.
+    pub(super) bytes: Bytes,
+    /// Empty unless the consumer reads only committed records.
+    pub(super) aborted: Vec<FetchResponseAbortedTransaction>,
+}
+
+impl FetchedRecords {
+    /// Calls `on_record` for each record until it breaks. Skips transaction markers and aborted records.
+    pub fn read(
+        &mut self,
+        mut on_record: impl FnMut(&ConsumerRecord<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ConsumerError> {
+        let bytes = std::mem::take(&mut self.bytes);
+        let mut rest = &bytes[..];
+        self.aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        let mut aborted_producers = BTreeSet::new();
+        loop {
+            let header = match BatchHeader::parse_stored(rest) {
+                Err(HeaderError::Truncated(_)) => return Ok(()),
+                header => header.map_err(|error| self.corrupt(&error))?,
+            };
+            let Some(batch) = rest.split_off(..header.size_bytes()) else { return Ok(()) };
+            if !header.is_intact(batch) {
+                return Err(self.corrupt(&"wrong checksum"));
+            }
+            while let Some(begun) =
+                self.aborted.pop_if(|next| next.first_offset <= header.last_offset())
+            {
+                aborted_producers.insert(begun.producer_id);
+            }
+            if EndTransactionMarker::from_batch(&header, batch).is_some_and(|marker| !marker.commit)
+            {
+                aborted_producers.remove(&header.producer_id);
+            }
+            let is_aborted =
+                header.is_transactional() && aborted_producers.contains(&header.producer_id);
+            if !header.is_control()
+                && !is_aborted
+                && self.read_batch(&header, batch, &mut on_record)?.is_break()
+            {
+                return Ok(());
+            }
+            // Compaction may have removed the last records of the batch.
+            self.position = self.position.max(header.next_offset());
+        }
+    }
+
+    fn read_batch(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        on_record: &mut impl FnMut(&ConsumerRecord<'_>) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, ConsumerError> {
+        let has_timestamps = header.magic > 0;
+        let batch = RecordBatch::decode(header, batch, DECOMPRESSED_BYTES_MAX)
+            .map_err(|error| self.corrupt(&error))?;
+        let header = batch.header;
+        for content in batch.records() {
+            let content = content.map_err(|error| self.corrupt(&error))?;
+            let offset = header.base_offset.saturating_add(content.offset_delta.into());
+            if offset < self.position {
+                continue;
+            }
+            let timestamp = match header.timestamp_type() {
+                TimestampType::LogAppendTime => header.max_timestamp,
+                TimestampType::CreateTime => {
+                    header.base_timestamp.wrapping_add(content.timestamp_delta)
+                }
+            };
+            let timestamp = has_timestamps.then_some((header.timestamp_type(), timestamp));
+            self.position = offset.saturating_add(1);
+            if on_record(&ConsumerRecord {
+                partition: self.partition.index,
+                offset,
+                timestamp,
+                content,
+            })
+            .is_break()
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn corrupt(&self, reason: &dyn std::fmt::Display) -> ConsumerError {
+        ConsumerError::Corrupt(self.partition.clone(), self.position, reason.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+    use millrace_engine::record::control::ControlRecord;
+
+    use super::*;
+
+    fn batch(base_offset: i64, producer_id: i64, count: usize) -> Bytes {
+        let transactional = producer_id >= 0;
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset,
+            producer_id,
+            transactional,
+            ..Default::default()
+        });
+        (0..count).for_each(|_| builder.push(0, None, Some(b"v"), &[]).unwrap());
+        builder.finish()
+    }
+
+    fn marker(base_offset: i64, producer_id: i64, commit: bool) -> Bytes {
+        let (key, value) =
+            ControlRecord::EndTransaction(EndTransactionMarker { commit, coordinator_epoch: 0 })
+                .to_record();
+        let options = BatchOptions {
+            base_offset,
+            producer_id,
+            transactional: true,
+            control: true,
+            ..Default::default()
+        };
+        let mut builder = BatchBuilder::new(options);
+        builder.push(0, Some(&key), Some(&value), &[]).unwrap();
+        builder.finish()
+    }
+
+    /// Returns the offsets of at most `limit` records, the position after them, and whether there was no error.
+    fn read(
+        bytes: &[u8],
+        position: i64,
+        aborted: &[(i64, i64)],
+        limit: usize,
+    ) -> (Vec<i64>, i64, bool) {
+        let aborted = aborted.iter().map(|&(producer_id, first_offset)| {
+            FetchResponseAbortedTransaction { producer_id, first_offset }
+        });
+        let mut fetched = FetchedRecords {
+            partition: NamedPartition::new("t", 0),
+            position,
+            bytes: Bytes::copy_from_slice(bytes),
+            aborted: aborted.collect(),
+        };
+        let mut offsets = Vec::new();
+        let result = fetched.read(|record| {
+            offsets.push(record.offset);
+            if offsets.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        (offsets, fetched.position, result.is_ok())
+    }
+
+    #[test]
+    fn markers_and_aborted_records_are_skipped() {
+        let log = [
+            batch(0, 1, 2),
+            batch(2, 2, 1),
+            marker(3, 1, false),
+            batch(4, 1, 1),
+            marker(5, 2, true),
+            marker(6, 1, true),
+            batch(7, 1, 1),
+            marker(8, 1, false),
+        ]
+        .concat();
+        assert_eq!(read(&log, 0, &[(1, 7), (1, 0)], 9), (vec![2, 4], 9, true));
+        assert_eq!(read(&log, 0, &[], 9), (vec![0, 1, 2, 4, 7], 9, true));
+    }
+
+    #[test]
+    fn position_follows_the_last_record_that_was_read() {
+        let mut log = [batch(0, -1, 3), batch(3, -1, 2)].concat();
+        assert_eq!(read(&log, 1, &[], 1), (vec![1], 2, true));
+        let first = batch(0, -1, 3).len();
+        for end in first..log.len() {
+            assert_eq!(read(&log[..end], 1, &[], 9), (vec![1, 2], 3, true), "{end} bytes");
+        }
+        *log.last_mut().unwrap() ^= 1;
+        assert_eq!(read(&log, 0, &[], 9), (vec![0, 1, 2], 3, false));
+    }
+}

@@ -1,0 +1,19 @@
+//! The Kafka client of `millrace-bench` and `millrace-tools`. It uses blocking sockets, and the message types of the broker.
+//!
+//! A [`BlockingClient`](blocking_client::BlockingClient) is a connection to one broker. A [`Cluster`](cluster::Cluster) finds
+//! the right broker for a request and retries it. The [`producer`] and the [`consumer`] are built on that.
+
+pub mod admin;
+pub mod blocking_client;
+pub mod clock;
+pub mod cluster;
+pub mod connection_settings;
+pub mod consumer;
+pub mod consumer_protocol;
+pub mod error_code;
+pub mod metadata;
+pub mod offsets;
+pub mod partition;
+pub mod producer;
+pub mod properties;
+pub mod request_error;

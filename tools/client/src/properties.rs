@@ -1,0 +1,99 @@
+//! Client settings from a properties file and the command line.
+//!
+//! Each part of a program takes the settings that it implements. What is left over is refused, so no setting is ignored.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
+
+use millrace::user_file::{self, FileFormat};
+use millrace_engine::text::properties;
+
+/// A setting is invalid or not supported, or its file cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct SettingError(pub String);
+
+/// The settings that have not been taken yet.
+#[derive(Debug, Default)]
+pub struct ClientProperties(BTreeMap<String, String>);
+
+impl ClientProperties {
+    /// Reads `file`, and then the `key=value` pairs, which take precedence.
+    pub fn load(file: Option<&Path>, pairs: &[String]) -> Result<Self, SettingError> {
+        let mut settings = BTreeMap::new();
+        if let Some(path) = file {
+            let unreadable = |reason: &dyn std::error::Error| {
+                SettingError(format!("cannot read {}: {reason}", path.display()))
+            };
+            let text = user_file::read(path, FileFormat::Properties)
+                .map_err(|error| unreadable(&error))?;
+            let parsed = properties::parse(text.as_bytes()).map_err(|error| unreadable(&error))?;
+            settings.extend(parsed.into_iter().map(|property| (property.key, property.value)));
+        }
+        for pair in pairs {
+            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+            settings.insert(key.to_owned(), value.to_owned());
+        }
+        Ok(Self(settings))
+    }
+
+    /// Replaces a setting by the value of a flag, if that was given.
+    pub fn override_with(&mut self, key: &str, value: Option<impl ToString>) {
+        self.0.extend(value.map(|value| (key.to_owned(), value.to_string())));
+    }
+
+    /// Takes a setting as it is written.
+    pub fn take(&mut self, key: &str) -> Option<String> {
+        self.0.remove(key)
+    }
+
+    /// Takes an integer that is not negative.
+    pub fn take_number<T: FromStr>(&mut self, key: &str) -> Result<Option<T>, SettingError> {
+        let Some(text) = self.take(key) else { return Ok(None) };
+        match text.trim().parse() {
+            Ok(number) if !text.contains('-') => Ok(Some(number)),
+            _ => Err(SettingError(format!(
+                "{key}={text} is invalid: expected an integer that is neither negative nor too large"
+            ))),
+        }
+    }
+
+    /// Takes a time in milliseconds.
+    pub fn take_millis(&mut self, key: &str) -> Result<Option<Duration>, SettingError> {
+        Ok(self.take_number(key)?.map(Duration::from_millis))
+    }
+
+    /// Takes `true` or `false`.
+    pub fn take_bool(&mut self, key: &str) -> Result<Option<bool>, SettingError> {
+        self.take_choice(key, &[("true", true), ("false", false)])
+    }
+
+    /// Takes one of the names in `choices`, in any case, and returns its meaning.
+    pub fn take_choice<T: Copy>(
+        &mut self,
+        key: &str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, SettingError> {
+        let Some(text) = self.take(key) else { return Ok(None) };
+        let chosen = choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text.trim()));
+        chosen.map(|(_, meaning)| Some(*meaning)).ok_or_else(|| {
+            let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+            SettingError(format!("{key}={text} is not supported: use {}", names.join(" or ")))
+        })
+    }
+
+    /// Fails if a setting has not been taken. The message omits the values, which may be passwords.
+    pub fn refuse_remaining(self) -> Result<(), SettingError> {
+        let keys: Vec<_> = self.0.into_keys().collect();
+        match keys.as_slice() {
+            [] => Ok(()),
+            [key] => Err(SettingError(format!("the setting {key} is not supported: remove it"))),
+            _ => Err(SettingError(format!(
+                "the settings {} are not supported: remove them",
+                keys.join(", ")
+            ))),
+        }
+    }
+}

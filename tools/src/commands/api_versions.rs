@@ -1,0 +1,107 @@
+//! `kafka-broker-api-versions`.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use millrace::protocol::ApiKey;
+use millrace_client::blocking_client::ApiVersions;
+use millrace_client::metadata::TopicSelection;
+use millrace_engine::text::escape::escape;
+
+use super::connection::ConnectionArgs;
+use super::error::CommandError;
+
+/// That of Kafka's tool, which does not retry either. Health checks rely on a quick failure.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// APIs that only controllers offer.
+const CONTROLLER_APIS: [ApiKey; 7] = [
+    ApiKey::AlterPartition,
+    ApiKey::Envelope,
+    ApiKey::FetchSnapshot,
+    ApiKey::BrokerRegistration,
+    ApiKey::BrokerHeartbeat,
+    ApiKey::AllocateProducerIds,
+    ApiKey::AssignReplicasToDirs,
+];
+
+/// Key, name and versions of the APIs of Kafka's brokers that [`ApiKey`] lacks.
+const OTHER_APIS: [(i16, &str, (i16, i16)); 18] = [
+    (71, "GetTelemetrySubscriptions", (0, 0)),
+    (72, "PushTelemetry", (0, 0)),
+    (76, "ShareGroupHeartbeat", (1, 1)),
+    (77, "ShareGroupDescribe", (1, 1)),
+    (78, "ShareFetch", (1, 2)),
+    (79, "ShareAcknowledge", (1, 2)),
+    (80, "AddRaftVoter", (0, 1)),
+    (81, "RemoveRaftVoter", (0, 0)),
+    (83, "InitializeShareGroupState", (0, 0)),
+    (84, "ReadShareGroupState", (0, 0)),
+    (85, "WriteShareGroupState", (0, 1)),
+    (86, "DeleteShareGroupState", (0, 0)),
+    (87, "ReadShareGroupStateSummary", (0, 1)),
+    (88, "StreamsGroupHeartbeat", (0, 0)),
+    (89, "StreamsGroupDescribe", (0, 0)),
+    (90, "DescribeShareGroupOffsets", (0, 1)),
+    (91, "AlterShareGroupOffsets", (0, 0)),
+    (92, "DeleteShareGroupOffsets", (0, 0)),
+];
+
+pub(super) fn run(
+    connection: &ConnectionArgs,
+    out: &mut dyn Write,
+) -> Result<ExitCode, CommandError> {
+    let mut cluster =
+        connection.cluster("admin-1", REQUEST_TIMEOUT, connection.properties(&[])?)?;
+    cluster.refresh_metadata(TopicSelection::Named(&[]))?;
+    for node in cluster.last_metadata().nodes.clone() {
+        let text = match cluster
+            .with_broker(&node.address, |client| client.api_versions().map(describe))
+        {
+            Ok(lines) => format!("(\n\t{}\n)", lines.join(",\n\t")),
+            Err(error) => format!("ERROR: {}", escape(&error.to_string())),
+        };
+        let rack = escape(node.rack.as_deref().unwrap_or("null"));
+        writeln!(
+            out,
+            "{} (id: {} rack: {rack} isFenced: false) -> {text}",
+            escape(&node.address),
+            node.id
+        )?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A line for each API that the broker offers, or that Kafka's brokers do.
+fn describe(offered: &ApiVersions) -> Vec<String> {
+    let mut known = BTreeMap::from(OTHER_APIS.map(|(key, name, versions)| (key, (name, versions))));
+    for api in ApiKey::ALL
+        .iter()
+        .filter(|api| !CONTROLLER_APIS.contains(api) || offered.contains_key(&api.code()))
+    {
+        known.insert(api.code(), (api.spec().name, (api.spec().min, api.spec().max)));
+    }
+    let mut lines: BTreeMap<_, _> = known
+        .iter()
+        .map(|(key, (name, _))| (*key, format!("{name}({key}): UNSUPPORTED")))
+        .collect();
+    for (key, &(min, max)) in offered {
+        let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
+        let line = match known.get(key) {
+            None => format!("UNKNOWN({key}): {range}"),
+            Some((name, (_, newest))) if *newest < min => {
+                format!("{name}({key}): {range} [unusable: node too new]")
+            }
+            Some((name, (oldest, _))) if max < *oldest => {
+                format!("{name}({key}): {range} [unusable: node too old]")
+            }
+            Some((name, (_, newest))) => {
+                format!("{name}({key}): {range} [usable: {}]", max.min(*newest))
+            }
+        };
+        lines.insert(*key, line);
+    }
+    lines.into_values().collect()
+}

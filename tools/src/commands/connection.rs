@@ -1,0 +1,51 @@
+//! The flags with which every command finds its cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use millrace_client::cluster::{Cluster, ClusterSettings};
+use millrace_client::connection_settings::ConnectionSettings;
+use millrace_client::properties::{ClientProperties, SettingError};
+
+use super::error::print_warning;
+use super::signals::is_interrupted;
+
+/// Kafka's default of `request.timeout.ms`.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Args)]
+pub(super) struct ConnectionArgs {
+    /// The brokers to ask first.
+    #[arg(long, alias = "broker-list", value_name = "HOST:PORT,...")]
+    bootstrap_server: String,
+    /// A properties file with client settings.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+}
+
+impl ConnectionArgs {
+    /// The client settings of the file, and then of `pairs`.
+    pub(super) fn properties(&self, pairs: &[String]) -> Result<ClientProperties, SettingError> {
+        ClientProperties::load(self.command_config.as_deref(), pairs)
+    }
+
+    /// Takes the last settings, and refuses any that are left. `client_id` and `timeout` are defaults.
+    pub(super) fn cluster(
+        &self,
+        client_id: &str,
+        timeout: Duration,
+        mut properties: ClientProperties,
+    ) -> Result<Cluster, SettingError> {
+        let connection =
+            ConnectionSettings { client_id: client_id.into(), timeout, is_interrupted };
+        let settings = ClusterSettings::new(
+            &self.bootstrap_server,
+            connection,
+            print_warning,
+            &mut properties,
+        )?;
+        properties.refuse_remaining()?;
+        Ok(Cluster::new(settings))
+    }
+}

@@ -1,0 +1,191 @@
+//! Formats a record like Kafka's `DefaultMessageFormatter`. Its content is not escaped.
+
+use millrace_client::consumer::ConsumerRecord;
+use millrace_client::properties::{ClientProperties, SettingError};
+use millrace_engine::record::batch::TimestampType;
+
+/// The present and the earlier name of Kafka's class.
+const CLASSES: [&str; 2] = [
+    "org.apache.kafka.tools.consumer.DefaultMessageFormatter",
+    "kafka.tools.DefaultMessageFormatter",
+];
+
+#[derive(Clone, Copy)]
+enum Column {
+    Timestamp,
+    Partition,
+    Offset,
+    Headers,
+    Key,
+    Value,
+}
+
+/// In the order of the output, with their settings and whether they are printed by default.
+const COLUMNS: [(Column, &str, bool); 6] = [
+    (Column::Timestamp, "print.timestamp", false),
+    (Column::Partition, "print.partition", false),
+    (Column::Offset, "print.offset", false),
+    (Column::Headers, "print.headers", false),
+    (Column::Key, "print.key", false),
+    (Column::Value, "print.value", true),
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Deserializer {
+    String,
+    Short,
+    Integer,
+    Long,
+    Double,
+}
+
+const DESERIALIZERS: [(&str, Deserializer); 5] = [
+    ("org.apache.kafka.common.serialization.StringDeserializer", Deserializer::String),
+    ("org.apache.kafka.common.serialization.ShortDeserializer", Deserializer::Short),
+    ("org.apache.kafka.common.serialization.IntegerDeserializer", Deserializer::Integer),
+    ("org.apache.kafka.common.serialization.LongDeserializer", Deserializer::Long),
+    ("org.apache.kafka.common.serialization.DoubleDeserializer", Deserializer::Double),
+];
+
+#[derive(Debug, thiserror::Error)]
+#[error("the {0:?}Deserializer cannot read {1} bytes")]
+pub(super) struct UndecodableRecord(Deserializer, usize);
+
+impl Deserializer {
+    fn text(self, bytes: &[u8]) -> Option<String> {
+        Some(match self {
+            Self::String => String::from_utf8_lossy(bytes).into_owned(),
+            Self::Short => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Integer => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Double => java_double(f64::from_be_bytes(bytes.try_into().ok()?)),
+        })
+    }
+}
+
+/// Formats a number like Java's `Double.toString`.
+fn java_double(number: f64) -> String {
+    if !number.is_finite() {
+        return number.to_string().replace("inf", "Infinity");
+    }
+    if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
+        return format!("{number:?}");
+    }
+    let text = format!("{number:E}");
+    if text.contains('.') { text } else { text.replace('E', ".0E") }
+}
+
+pub(super) struct Formatter {
+    columns: Vec<Column>,
+    column_separator: String,
+    line_separator: String,
+    headers_separator: String,
+    null_literal: String,
+    key_deserializer: Option<Deserializer>,
+    value_deserializer: Option<Deserializer>,
+    headers_deserializer: Option<Deserializer>,
+}
+
+impl Formatter {
+    pub(super) fn new(
+        class: Option<&str>,
+        mut properties: ClientProperties,
+    ) -> Result<Self, SettingError> {
+        if let Some(class) = class.filter(|class| !CLASSES.contains(class)) {
+            return Err(SettingError(format!(
+                "--formatter {class} is not supported: use {}",
+                CLASSES[0]
+            )));
+        }
+        let mut columns = Vec::new();
+        for (column, key, default) in COLUMNS {
+            columns.extend(properties.take_bool(key)?.unwrap_or(default).then_some(column));
+        }
+        let mut text = |key, default: &str| properties.take(key).unwrap_or_else(|| default.into());
+        let formatter = Self {
+            columns,
+            column_separator: text("key.separator", "\t"),
+            line_separator: text("line.separator", "\n"),
+            headers_separator: text("headers.separator", ","),
+            null_literal: text("null.literal", "null"),
+            key_deserializer: properties.take_choice("key.deserializer", &DESERIALIZERS)?,
+            value_deserializer: properties.take_choice("value.deserializer", &DESERIALIZERS)?,
+            headers_deserializer: properties.take_choice("headers.deserializer", &DESERIALIZERS)?,
+        };
+        properties.refuse_remaining().map(|()| formatter)
+    }
+
+    pub(super) fn format(
+        &self,
+        record: &ConsumerRecord<'_>,
+        line: &mut Vec<u8>,
+    ) -> Result<(), UndecodableRecord> {
+        for (rank, column) in self.columns.iter().enumerate() {
+            match column {
+                Column::Timestamp => line.extend(match record.timestamp {
+                    Some((TimestampType::CreateTime, ms)) => {
+                        format!("CreateTime:{ms}").into_bytes()
+                    }
+                    Some((TimestampType::LogAppendTime, ms)) => {
+                        format!("LogAppendTime:{ms}").into_bytes()
+                    }
+                    None => b"NO_TIMESTAMP".to_vec(),
+                }),
+                Column::Partition => line.extend(format!("Partition:{}", record.partition).bytes()),
+                Column::Offset => line.extend(format!("Offset:{}", record.offset).bytes()),
+                Column::Headers if record.content.headers.is_empty() => line.extend(b"NO_HEADERS"),
+                Column::Headers => {
+                    for (rank, (key, value)) in record.content.headers.iter().enumerate() {
+                        let separator = if rank == 0 { "" } else { &self.headers_separator };
+                        line.extend([separator.as_bytes(), key, b":"].concat());
+                        self.push_content(value, self.headers_deserializer, line)?;
+                    }
+                }
+                Column::Key => {
+                    self.push_content(record.content.key, self.key_deserializer, line)?
+                }
+                Column::Value => {
+                    self.push_content(record.content.value, self.value_deserializer, line)?
+                }
+            }
+            let is_last = rank + 1 == self.columns.len();
+            line.extend_from_slice(
+                if is_last { &self.line_separator } else { &self.column_separator }.as_bytes(),
+            );
+        }
+        Ok(())
+    }
+
+    fn push_content(
+        &self,
+        content: Option<&[u8]>,
+        deserializer: Option<Deserializer>,
+        line: &mut Vec<u8>,
+    ) -> Result<(), UndecodableRecord> {
+        match (content, deserializer) {
+            (None, _) => line.extend_from_slice(self.null_literal.as_bytes()),
+            (Some(bytes), None) => line.extend_from_slice(bytes),
+            (Some(bytes), Some(deserializer)) => {
+                line.extend(
+                    deserializer
+                        .text(bytes)
+                        .ok_or(UndecodableRecord(deserializer, bytes.len()))?
+                        .bytes(),
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn doubles_look_as_in_java() {
+        let numbers = [0.0, -1.5, 0.001, 0.000_25, 9_999_999.0, 1e7, f64::NEG_INFINITY, f64::NAN];
+        let texts = ["0.0", "-1.5", "0.001", "2.5E-4", "9999999.0", "1.0E7", "-Infinity", "NaN"];
+        assert_eq!(numbers.map(java_double), texts);
+    }
+}

@@ -1,0 +1,134 @@
+//! `kafka-consumer-groups --delete` and `--delete-offsets`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+
+use millrace::protocol::ErrorCode;
+use millrace::protocol::messages::delete_groups::DeleteGroupsRequest;
+use millrace::protocol::messages::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use millrace_client::cluster::Cluster;
+use millrace_client::metadata::TopicSelection;
+use millrace_client::partition::{NamedPartition, by_topic};
+use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_engine::text::escape::escape;
+
+use super::print_failure;
+use super::table::{self, Column, or_missing};
+use crate::commands::error::{CommandError, exception, message};
+
+pub(super) fn delete_groups(
+    cluster: &mut Cluster,
+    groups: &BTreeSet<String>,
+    out: &mut dyn Write,
+) -> Result<(), CommandError> {
+    let (mut deleted, mut failures) = (Vec::new(), Vec::new());
+    for group in groups {
+        let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
+        let result = cluster.retry(|cluster| {
+            cluster.with_coordinator(group, |client| {
+                let results = client.request(&request)?.results;
+                results.iter().try_for_each(|result| {
+                    check_error_code("deleting the group", result.error_code, None)
+                })
+            })
+        });
+        let group = escape(group);
+        match result {
+            Ok(()) => deleted.push(format!("'{group}'")),
+            Err(error) => failures.push(format!(
+                "* Group '{group}' could not be deleted due to: {}",
+                exception(&error)
+            )),
+        }
+    }
+    let deleted = deleted.join(", ");
+    if failures.is_empty() {
+        return Ok(writeln!(
+            out,
+            "Deletion of requested consumer groups ({deleted}) was successful."
+        )?);
+    }
+    print_failure("Deletion of some consumer groups failed:", out)?;
+    writeln!(out, "{}", failures.join("\n"))?;
+    if !deleted.is_empty() {
+        writeln!(out, "\nThese consumer groups were deleted successfully: {deleted}")?;
+    }
+    Ok(())
+}
+
+pub(super) fn delete_offsets(
+    cluster: &mut Cluster,
+    group: &str,
+    (topics, mut partitions): (Vec<String>, Vec<NamedPartition>),
+    out: &mut dyn Write,
+) -> Result<(), CommandError> {
+    let status = |error: Option<&RequestError>| {
+        error.map_or("Successful".into(), |error| format!("Error: {}", exception(error)))
+    };
+    // A topic that does not exist has the partition -1.
+    let mut rows: BTreeMap<NamedPartition, String> = BTreeMap::new();
+    cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::Named(&topics)))?;
+    for topic in &topics {
+        partitions.extend(cluster.last_metadata().partitions(topic));
+        if let Err(error) = cluster.last_metadata().topic(topic) {
+            rows.insert(NamedPartition::new(topic, -1), status(Some(&error)));
+        }
+    }
+    let unique: BTreeSet<_> = partitions.iter().collect();
+    let indexes = unique.into_iter().map(|partition| {
+        (partition, OffsetDeleteRequestPartition { partition_index: partition.index })
+    });
+    let request = OffsetDeleteRequest {
+        group_id: group.into(),
+        topics: by_topic(indexes, |name, partitions| OffsetDeleteRequestTopic { name, partitions }),
+    };
+    let what = "deleting offsets";
+    let response = cluster.retry(|cluster| {
+        cluster.with_coordinator(group, |client| {
+            let response = client.request(&request)?;
+            check_error_code(what, response.error_code, None).map(|()| response)
+        })
+    });
+    match response {
+        Ok(response) => {
+            let mut has_failures = false;
+            for topic in &response.topics {
+                for partition in &topic.partitions {
+                    has_failures |= partition.error_code != ErrorCode::None.code();
+                    let error = check_error_code(what, partition.error_code, None).err();
+                    rows.insert(
+                        NamedPartition::new(&topic.name, partition.partition_index),
+                        status(error.as_ref()),
+                    );
+                }
+            }
+            if has_failures {
+                print_failure(
+                    "Encountered some partition-level error, see the follow-up details.",
+                    out,
+                )?;
+            } else {
+                writeln!(
+                    out,
+                    "Request succeeded for deleting offsets from group {}.",
+                    escape(group)
+                )?;
+            }
+        }
+        Err(error) => {
+            print_failure(&message(&error), out)?;
+            rows.extend(partitions.into_iter().map(|partition| (partition, status(Some(&error)))));
+        }
+    }
+    writeln!(out)?;
+    let index =
+        |partition: &NamedPartition| or_missing(Some(partition.index).filter(|index| *index >= 0));
+    let columns = [
+        Column::fitted("TOPIC", 15, rows.keys().map(|partition| &partition.topic)),
+        Column::fixed("PARTITION", 10, rows.keys().map(index)),
+        Column::fixed("STATUS", 15, rows.values()),
+    ];
+    Ok(table::print(&columns, out)?)
+}

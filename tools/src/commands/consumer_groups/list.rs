@@ -1,0 +1,100 @@
+//! `kafka-consumer-groups --list`.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+
+use millrace::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponseGroup};
+use millrace_client::cluster::Cluster;
+use millrace_client::consumer_protocol::PROTOCOL_TYPE;
+use millrace_client::metadata::TopicSelection;
+use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_engine::text::escape::escape;
+
+use super::GroupsArgs;
+use super::table::{self, Column};
+use crate::commands::error::{CommandError, invalid};
+
+const STATES: [&str; 7] = [
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Stable",
+    "Dead",
+    "Empty",
+    "Assigning",
+    "Reconciling",
+];
+const TYPES: [&str; 2] = ["Classic", "Consumer"];
+
+/// The consumer groups of all brokers, by name. A group that has only committed offsets has no protocol type.
+pub(super) fn consumer_groups(
+    cluster: &mut Cluster,
+) -> Result<BTreeMap<String, ListGroupsResponseGroup>, RequestError> {
+    cluster.retry(|cluster| {
+        cluster.refresh_metadata(TopicSelection::Named(&[]))?;
+        let mut groups = BTreeMap::new();
+        for node in cluster.last_metadata().nodes.clone() {
+            let response = cluster.with_broker(&node.address, |client| {
+                client.request(&ListGroupsRequest::default())
+            })?;
+            check_error_code(
+                &format!("listing the groups of broker {}", node.id),
+                response.error_code,
+                None,
+            )?;
+            groups.extend(
+                response.groups.into_iter().map(|group| (group.group_id.to_string(), group)),
+            );
+        }
+        groups.retain(|_, group| {
+            group.protocol_type.is_empty() || group.protocol_type == PROTOCOL_TYPE
+        });
+        Ok(groups)
+    })
+}
+
+pub(super) fn print(
+    args: &GroupsArgs,
+    cluster: &mut Cluster,
+    out: &mut dyn Write,
+) -> Result<(), CommandError> {
+    let states = parse_filter("--state", args.state.as_deref(), &STATES)?;
+    let types = parse_filter("--type", args.kind.as_deref(), &TYPES)?;
+    let groups = consumer_groups(cluster)?;
+    if args.state.is_none() && args.kind.is_none() {
+        return Ok(groups.keys().try_for_each(|name| writeln!(out, "{}", escape(name)))?);
+    }
+    let rows = groups.iter().map(|(name, group)| {
+        // Brokers that do not report a type have only classic groups.
+        let kind = find(&TYPES, &group.group_type).unwrap_or(TYPES[0]);
+        (name, kind, find(&STATES, &group.group_state).unwrap_or("Unknown"))
+    });
+    let rows = rows.filter(|(_, kind, state)| {
+        (types.is_empty() || types.contains(kind)) && (states.is_empty() || states.contains(state))
+    });
+    let mut columns =
+        vec![Column::fitted("GROUP", 15, rows.clone().map(|(name, ..)| name)).widened(10)];
+    if args.kind.is_some() {
+        columns.push(Column::fixed("TYPE", 20, rows.clone().map(|(_, kind, _)| kind)));
+    }
+    if args.state.is_some() {
+        columns.push(Column::fixed("STATE", 20, rows.map(|(.., state)| state)));
+    }
+    Ok(table::print(&columns, out)?)
+}
+
+fn find(names: &[&'static str], text: &str) -> Option<&'static str> {
+    names.iter().copied().find(|name| name.eq_ignore_ascii_case(text))
+}
+
+fn parse_filter(
+    flag: &str,
+    list: Option<&str>,
+    names: &[&'static str],
+) -> Result<Vec<&'static str>, CommandError> {
+    let items = list.unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty());
+    let name = |item| match find(names, item) {
+        Some(name) => Ok(name),
+        None => invalid(format!("{flag} {item} is invalid: expected {}", names.join(", "))),
+    };
+    items.map(name).collect()
+}

@@ -1,0 +1,142 @@
+//! `kafka-consumer-groups`.
+
+mod delete;
+mod describe;
+mod group;
+mod list;
+mod reset;
+mod reset_file;
+mod table;
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use clap::{ArgGroup, Args};
+use millrace_client::cluster::Cluster;
+use millrace_client::partition::NamedPartition;
+use millrace_engine::text::escape::escape;
+
+use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
+use super::error::{CommandError, exception, invalid};
+
+/// The default of `--timeout`.
+const TIMEOUT_MS: u64 = 30_000;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("action").required(true).args(["list", "describe", "delete", "reset_offsets", "delete_offsets"]))]
+#[command(group = ArgGroup::new("groups").args(["group", "all_groups"]))]
+#[command(group = ArgGroup::new("view").args(["offsets", "members", "state"]))]
+pub(super) struct GroupsArgs {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    /// List consumer groups.
+    #[arg(long)]
+    list: bool,
+    /// Print the offsets and the lag, the members or the state of groups.
+    #[arg(long, requires = "groups")]
+    describe: bool,
+    /// Delete groups without members.
+    #[arg(long, requires = "groups")]
+    delete: bool,
+    /// Change the offsets of groups without members.
+    #[arg(long, requires_all = ["groups", "target"])]
+    reset_offsets: bool,
+    /// Delete the offsets that a group has committed for topics.
+    #[arg(long, requires_all = ["group", "topic"], conflicts_with = "all_groups")]
+    delete_offsets: bool,
+    /// The group. Can be repeated.
+    #[arg(long, conflicts_with = "list")]
+    group: Vec<String>,
+    /// All consumer groups.
+    #[arg(long)]
+    all_groups: bool,
+    /// A topic, or some of its partitions as in orders:0,2. Can be repeated.
+    #[arg(long, conflicts_with_all = ["list", "describe", "delete"])]
+    topic: Vec<String>,
+    /// Describe offsets and lag. This is the default.
+    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
+    offsets: bool,
+    /// Describe the members.
+    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
+    members: bool,
+    /// Describe or list the state. With --list, a comma-separated list of states selects groups.
+    #[arg(long, num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["delete", "reset_offsets", "delete_offsets"])]
+    state: Option<String>,
+    /// List the type. classic or consumer selects groups.
+    #[arg(long = "type", value_name = "TYPE", num_args = 0..=1, default_missing_value = "")]
+    #[arg(conflicts_with_all = ["describe", "delete", "reset_offsets", "delete_offsets"])]
+    kind: Option<String>,
+    /// Also describe epochs and assignments.
+    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
+    verbose: bool,
+    /// How long to retry a request.
+    #[arg(long, value_name = "MS")]
+    timeout: Option<u64>,
+    #[command(flatten)]
+    reset: reset::ResetArgs,
+}
+
+impl GroupsArgs {
+    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+        let mut properties = self.connection.properties(&[])?;
+        let timeout = self.timeout.or(properties.take_number("default.api.timeout.ms")?);
+        properties.override_with("default.api.timeout.ms", timeout.or(Some(TIMEOUT_MS)));
+        let cluster = &mut self.connection.cluster("adminclient-1", REQUEST_TIMEOUT, properties)?;
+        match self.execute(cluster, out) {
+            // Kafka's tool exits with 0 unless the command line is wrong.
+            Err(CommandError::Request(error)) => print_command_failure(&exception(&error), out)?,
+            result => result?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn execute(&self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), CommandError> {
+        if self.list {
+            return list::print(self, cluster, out);
+        }
+        let groups: BTreeSet<String> = if self.all_groups {
+            list::consumer_groups(cluster)?.into_keys().collect()
+        } else {
+            self.group.iter().cloned().collect()
+        };
+        if self.describe {
+            describe::print(self, cluster, &groups, out)
+        } else if self.delete {
+            delete::delete_groups(cluster, &groups, out)
+        } else if self.reset_offsets {
+            reset::reset_offsets(self, cluster, &groups, out)
+        } else if let [group] = self.group.as_slice() {
+            delete::delete_offsets(cluster, group, self.selected_topics()?, out)
+        } else {
+            invalid("--delete-offsets takes one --group")
+        }
+    }
+
+    /// The values of `--topic`: whole topics, and single partitions.
+    fn selected_topics(&self) -> Result<(Vec<String>, Vec<NamedPartition>), CommandError> {
+        let (mut topics, mut partitions) = (Vec::new(), Vec::new());
+        for flag in &self.topic {
+            let Some((topic, indexes)) = flag.split_once(':') else {
+                topics.push(flag.clone());
+                continue;
+            };
+            for text in indexes.split(',') {
+                let index = text.parse().or_else(|_| {
+                    invalid(format!("--topic {flag} has the invalid partition `{text}`"))
+                })?;
+                partitions.push(NamedPartition::new(topic, index));
+            }
+        }
+        Ok((topics, partitions))
+    }
+}
+
+/// Kafka's tool prints errors to standard output.
+fn print_failure(text: &str, out: &mut dyn Write) -> io::Result<()> {
+    writeln!(out, "\nError: {}", escape(text))
+}
+
+fn print_command_failure(cause: &str, out: &mut dyn Write) -> io::Result<()> {
+    print_failure(&format!("Executing consumer group command failed due to {cause}"), out)
+}

@@ -1,0 +1,75 @@
+//! Errors of commands, and how Kafka's tools word them.
+
+use std::io::{self, Write};
+
+use millrace::protocol::ErrorCode;
+use millrace_client::properties::SettingError;
+use millrace_client::request_error::RequestError;
+use millrace_engine::text::escape::escape;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CommandError {
+    /// The command line or the input is wrong.
+    #[error("{0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+pub(super) fn invalid<T>(text: impl Into<String>) -> Result<T, CommandError> {
+    Err(CommandError::Invalid(text.into()))
+}
+
+/// Prints one line to standard error.
+pub(super) fn print_error(text: &str) {
+    // There is no other place to report an error of standard error.
+    drop(writeln!(io::stderr(), "{}", escape(text)));
+}
+
+pub(super) fn print_warning(text: &str) {
+    print_error(&format!("WARN {text}"));
+}
+
+/// The exceptions that scripts look for in the output of Kafka's tools, with their default messages.
+const EXCEPTIONS: [(ErrorCode, &str, &str); 7] = [
+    (
+        ErrorCode::UnknownTopicOrPartition,
+        "UnknownTopicOrPartition",
+        "This server does not host this topic-partition.",
+    ),
+    (ErrorCode::InvalidGroupId, "InvalidGroupId", "The group id is invalid."),
+    (ErrorCode::TopicAuthorizationFailed, "TopicAuthorization", "Topic authorization failed."),
+    (ErrorCode::GroupAuthorizationFailed, "GroupAuthorization", "Group authorization failed."),
+    (ErrorCode::NonEmptyGroup, "GroupNotEmpty", "The group is not empty."),
+    (ErrorCode::GroupIdNotFound, "GroupIdNotFound", "The group id does not exist."),
+    (
+        ErrorCode::GroupSubscribedToTopic,
+        "GroupSubscribedToTopic",
+        "Deleting offsets of a topic is forbidden while the consumer group is actively subscribed to it.",
+    ),
+];
+
+fn known_exception(error: &RequestError) -> Option<(&'static str, &'static str)> {
+    let (_, class, text) = EXCEPTIONS.iter().find(|(code, ..)| error.code() == Some(*code))?;
+    Some((class, text))
+}
+
+/// The message of the exception that Kafka's client throws for an error.
+pub(super) fn message(error: &RequestError) -> String {
+    let text = error.broker_message().or(known_exception(error).map(|(_, text)| text));
+    text.map_or_else(|| escape(&error.to_string()).into_owned(), str::to_owned)
+}
+
+/// Like [`message`], after the class of the exception.
+pub(super) fn exception(error: &RequestError) -> String {
+    match known_exception(error) {
+        Some((class, _)) => {
+            format!("org.apache.kafka.common.errors.{class}Exception: {}", message(error))
+        }
+        None => escape(&error.to_string()).into_owned(),
+    }
+}

@@ -1,0 +1,124 @@
+//! Kafka's everyday commands, with Kafka's flags, output and exit codes (docs/TOOLS.md).
+
+mod api_versions;
+mod connection;
+mod console_consumer;
+mod console_producer;
+mod consumer_groups;
+mod error;
+mod pattern;
+mod signals;
+mod topics;
+
+use std::ffi::OsString;
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Args, FromArgMatches, Subcommand};
+
+use self::error::{CommandError, print_error};
+
+/// A command that talks to a running cluster. `kafka-` and its name is the name of Kafka's script.
+#[derive(Subcommand)]
+enum KafkaCommand {
+    /// Creates, lists, describes, alters and deletes topics, like kafka-topics.sh.
+    Topics(topics::TopicsArgs),
+    /// Sends each line of standard input to a topic, like kafka-console-producer.sh.
+    ConsoleProducer(console_producer::ProducerArgs),
+    /// Prints the records of topics, like kafka-console-consumer.sh.
+    ConsoleConsumer(console_consumer::ConsumerArgs),
+    /// Lists, describes and deletes consumer groups, and resets their offsets, like kafka-consumer-groups.sh.
+    ConsumerGroups(consumer_groups::GroupsArgs),
+    /// Prints the API versions of each broker, like kafka-broker-api-versions.sh.
+    BrokerApiVersions(ApiVersionsArgs),
+}
+
+#[derive(Args)]
+struct ApiVersionsArgs {
+    #[command(flatten)]
+    connection: connection::ConnectionArgs,
+}
+
+/// Adds the commands to the help of a program.
+pub fn with_subcommands(program: clap::Command) -> clap::Command {
+    let about = program.get_about().cloned().unwrap_or_default();
+    KafkaCommand::augment_subcommands(program).about(about).long_about(None)
+}
+
+/// Runs the command that the name of the program or its first argument selects, if there is one.
+pub fn run_if_selected(args: &[OsString]) -> Option<ExitCode> {
+    let program = with_subcommands(clap::Command::new("millrace-tools"));
+    let (position, command) = args.iter().take(2).enumerate().find_map(|(position, arg)| {
+        let name = Path::new(arg).file_name()?.to_str()?;
+        let script = name.strip_suffix(".sh").unwrap_or(name).strip_prefix("kafka-");
+        Some((position, program.find_subcommand(script.or((position == 1).then_some(name))?)?))
+    })?;
+    let name = command.get_name().to_owned();
+    let shown =
+        if position == 0 { format!("kafka-{name}.sh") } else { format!("millrace-tools {name}") };
+    let flags: Vec<_> =
+        args[position + 1..].iter().map(|arg| with_two_dashes(command, arg)).collect();
+    let program = program.mut_subcommand(&name, |command| {
+        command.bin_name(&shown).version(env!("CARGO_PKG_VERSION")).arg_required_else_help(true)
+    });
+    let line = [args[0].clone(), name.into()].into_iter().chain(flags);
+    let parsed = program
+        .try_get_matches_from(line)
+        .and_then(|matches| KafkaCommand::from_arg_matches(&matches));
+    Some(match parsed {
+        Ok(command) => run(command, &shown),
+        Err(error) => report_usage(&error, &shown),
+    })
+}
+
+/// Kafka's parser also accepts `-topic`.
+fn with_two_dashes(command: &clap::Command, arg: &OsString) -> OsString {
+    let name = arg.to_str().and_then(|arg| arg.strip_prefix('-'));
+    match name.filter(|name| command.get_arguments().any(|flag| flag.get_long() == Some(name))) {
+        Some(name) => format!("--{name}").into(),
+        None => arg.clone(),
+    }
+}
+
+fn report_usage(error: &clap::Error, shown: &str) -> ExitCode {
+    match error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument)
+    {
+        Some(flag) if flag.to_string() == "--zookeeper" => {
+            print_error(&format!("{shown}: --zookeeper is not supported: use --bootstrap-server"));
+        }
+        Some(flag) => print_error(&format!(
+            "{shown}: {flag} is not supported (--help lists the supported options)"
+        )),
+        // There is no other place to report an error of the terminal.
+        None => drop(error.print()),
+    }
+    if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+fn run(command: KafkaCommand, shown: &str) -> ExitCode {
+    let out = &mut BufWriter::with_capacity(64 * 1024, io::stdout().lock());
+    let ends_cleanly =
+        matches!(command, KafkaCommand::ConsoleProducer(_) | KafkaCommand::ConsoleConsumer(_));
+    let result =
+        signals::install(ends_cleanly).map_err(CommandError::from).and_then(|()| match command {
+            KafkaCommand::Topics(args) => args.run(out),
+            KafkaCommand::ConsoleProducer(args) => args.run(out),
+            KafkaCommand::ConsoleConsumer(args) => args.run(out),
+            KafkaCommand::ConsumerGroups(args) => args.run(out),
+            KafkaCommand::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
+        });
+    let code = match result.and_then(|code| Ok(out.flush().map(|()| code)?)) {
+        Ok(code) => code,
+        // The reader of our output has closed the pipe, as `head` does.
+        Err(CommandError::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            print_error(&format!("{shown}: {error}"));
+            ExitCode::FAILURE
+        }
+    };
+    signals::exit_code().unwrap_or(code)
+}

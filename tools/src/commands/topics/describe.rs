@@ -1,0 +1,260 @@
+//! `kafka-topics --describe`.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use clap::Args;
+use millrace::protocol::ErrorCode;
+use millrace::protocol::messages::describe_configs::DescribeConfigsResponseConfig;
+use millrace::protocol::messages::describe_topic_partitions::{
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestCursor,
+    DescribeTopicPartitionsRequestTopic, DescribeTopicPartitionsResponsePartition,
+};
+use millrace::protocol::messages::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponsePartition,
+};
+use millrace::protocol::messages::metadata::MetadataResponsePartition;
+use millrace_client::admin::ConfigResource;
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::cluster::Cluster;
+use millrace_client::partition::NamedPartition;
+use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_engine::text::escape::escape;
+
+use super::TopicsArgs;
+use crate::commands::error::CommandError;
+
+/// The source of a setting that neither the topic nor the broker overrides.
+const DEFAULT_CONFIG: i8 = 5;
+
+type Reassignments = BTreeMap<NamedPartition, ListPartitionReassignmentsResponsePartition>;
+type PartitionStates = BTreeMap<NamedPartition, DescribeTopicPartitionsResponsePartition>;
+
+#[derive(Args)]
+#[group(conflicts_with_all = ["list", "create", "alter", "delete"])]
+pub(super) struct FilterArgs {
+    /// Describe only partitions with replicas that are not in sync.
+    #[arg(long, conflicts_with = "topics_with_overrides")]
+    under_replicated_partitions: bool,
+    /// Describe only partitions without a leader.
+    #[arg(long, conflicts_with = "topics_with_overrides")]
+    unavailable_partitions: bool,
+    /// Describe only partitions with fewer in-sync replicas than min.insync.replicas.
+    #[arg(long, conflicts_with = "topics_with_overrides")]
+    under_min_isr_partitions: bool,
+    /// Describe only partitions with exactly min.insync.replicas in-sync replicas.
+    #[arg(long, conflicts_with = "topics_with_overrides")]
+    at_min_isr_partitions: bool,
+    /// Describe only topics with settings other than the defaults, without their partitions.
+    #[arg(long)]
+    topics_with_overrides: bool,
+}
+
+impl FilterArgs {
+    const fn selects_partitions(&self) -> bool {
+        self.under_replicated_partitions
+            || self.unavailable_partitions
+            || self.under_min_isr_partitions
+            || self.at_min_isr_partitions
+    }
+
+    fn shows(&self, partition: &PartitionDescription<'_>, in_sync_min: usize) -> bool {
+        let in_sync = partition.metadata.isr_nodes.len();
+        !(self.selects_partitions() || self.topics_with_overrides)
+            || self.under_replicated_partitions && in_sync < partition.replication_factor()
+            || self.unavailable_partitions && !partition.has_leader
+            || self.under_min_isr_partitions && (!partition.has_leader || in_sync < in_sync_min)
+            || self.at_min_isr_partitions && in_sync == in_sync_min
+    }
+}
+
+struct PartitionDescription<'a> {
+    metadata: &'a MetadataResponsePartition,
+    has_leader: bool,
+    state: Option<&'a DescribeTopicPartitionsResponsePartition>,
+    reassignment: Option<&'a ListPartitionReassignmentsResponsePartition>,
+}
+
+impl PartitionDescription<'_> {
+    /// Replicas that a reassignment is adding do not count.
+    fn replication_factor(&self) -> usize {
+        let replicas = &self.metadata.replica_nodes;
+        let running = self.reassignment.filter(|moving| {
+            moving
+                .adding_replicas
+                .iter()
+                .chain(&moving.removing_replicas)
+                .any(|id| replicas.contains(id))
+        });
+        running.map_or(replicas.len(), |moving| {
+            moving.replicas.len().saturating_sub(moving.adding_replicas.len())
+        })
+    }
+
+    fn print(&self, topic: &str, out: &mut dyn Write) -> io::Result<()> {
+        let ids = |ids: &Vec<i32>| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+        let MetadataResponsePartition {
+            partition_index, leader_id, replica_nodes, isr_nodes, ..
+        } = self.metadata;
+        let leader = if self.has_leader { leader_id.to_string() } else { "none".into() };
+        write!(out, "\tTopic: {topic}\tPartition: {partition_index}\tLeader: {leader}")?;
+        write!(out, "\tReplicas: {}\tIsr: {}", ids(replica_nodes), ids(isr_nodes))?;
+        if let Some(moving) = self.reassignment {
+            let (adding, removing) = (ids(&moving.adding_replicas), ids(&moving.removing_replicas));
+            write!(out, "\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")?;
+        }
+        let lists = [
+            self.state.and_then(|state| state.eligible_leader_replicas.as_ref()),
+            self.state.and_then(|state| state.last_known_elr.as_ref()),
+        ];
+        let [eligible, last_known] = lists.map(|list| list.map_or("N/A".into(), ids));
+        writeln!(out, "\tElr: {eligible}\tLastKnownElr: {last_known}")
+    }
+}
+
+/// The metadata of `cluster` contains `topics`.
+pub(super) fn print(
+    args: &TopicsArgs,
+    cluster: &mut Cluster,
+    topics: &[String],
+    out: &mut dyn Write,
+) -> Result<(), CommandError> {
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let metadata = cluster.last_metadata().clone();
+    let resources: Vec<_> = topics.iter().map(|name| ConfigResource::Topic(name)).collect();
+    let configs = cluster
+        .retry(|cluster| cluster.with_any_broker(|client| client.config_entries(&resources)))?;
+    // Kafka's tool does not ask for eligible leader replicas if it has an id.
+    let named = if args.topic_id.is_some() { &[] } else { topics };
+    let states = cluster
+        .retry(|cluster| cluster.with_any_broker(|client| partition_states(client, named)))?;
+    let mut moving = Reassignments::new();
+    cluster.retry_with_controller(|client| reassignments(client).map(|found| moving = found))?;
+    for name in topics {
+        let topic = metadata.topic(name)?;
+        let entries = configs.get(name).map(Vec::as_slice).unwrap_or_default();
+        let partitions = topic.partitions.iter().map(|partition| {
+            let key = NamedPartition::new(name, partition.partition_index);
+            let has_leader = metadata.node(partition.leader_id).is_some();
+            PartitionDescription {
+                metadata: partition,
+                has_leader,
+                state: states.get(&key),
+                reassignment: moving.get(&key),
+            }
+        });
+        let partitions: Vec<_> = partitions.collect();
+        let (name, overrides) = (escape(name), overrides(entries));
+        if !(args.filter.selects_partitions()
+            || args.filter.topics_with_overrides && overrides.is_empty())
+        {
+            write!(out, "Topic: {name}")?;
+            if !topic.topic_id.is_zero() {
+                write!(out, "\tTopicId: {}", topic.topic_id)?;
+            }
+            let replicas = partitions.first().map_or(0, PartitionDescription::replication_factor);
+            let count = partitions.len();
+            writeln!(
+                out,
+                "\tPartitionCount: {count}\tReplicationFactor: {replicas}\tConfigs: {}",
+                escape(&overrides)
+            )?;
+        }
+        let in_sync_min = entries.iter().find(|entry| entry.name == "min.insync.replicas");
+        let in_sync_min =
+            in_sync_min.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
+        for partition in
+            partitions.iter().filter(|partition| args.filter.shows(partition, in_sync_min))
+        {
+            partition.print(&name, out)?;
+        }
+    }
+    Ok(())
+}
+
+/// The settings that differ from the defaults. Scripts compare the whole list, so it has Kafka's order, which is that of a
+/// `java.util.HashMap` with all settings.
+fn overrides(entries: &[DescribeConfigsResponseConfig]) -> String {
+    let buckets = (entries.len() * 4).div_ceil(3).next_power_of_two().max(16);
+    let mut changed: Vec<_> =
+        entries.iter().filter(|entry| entry.config_source != DEFAULT_CONFIG).collect();
+    changed.sort_by_key(|entry| {
+        let hash = entry
+            .name
+            .encode_utf16()
+            .fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
+        (hash ^ (hash >> 16)) as usize % buckets
+    });
+    let pairs = changed
+        .iter()
+        .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null")));
+    pairs.collect::<Vec<_>>().join(",")
+}
+
+/// Reads all pages of DescribeTopicPartitions. The result is empty if the broker does not have that API.
+fn partition_states(
+    client: &mut BlockingClient,
+    topics: &[String],
+) -> Result<PartitionStates, RequestError> {
+    let mut states = PartitionStates::new();
+    let mut request = DescribeTopicPartitionsRequest {
+        topics: topics
+            .iter()
+            .map(|name| DescribeTopicPartitionsRequestTopic { name: name.into() })
+            .collect(),
+        ..Default::default()
+    };
+    while !request.topics.is_empty() {
+        let response = match client.request(&request) {
+            Err(RequestError::Unsupported { .. }) => break,
+            response => response?,
+        };
+        let count_before = states.len();
+        for topic in response.topics {
+            let name = topic.name.unwrap_or_default();
+            states.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|state| (NamedPartition::new(&name, state.partition_index), state)),
+            );
+        }
+        let Some(next) = response.next_cursor.filter(|_| states.len() > count_before) else {
+            break;
+        };
+        request.topics.retain(|topic| topic.name.as_str() >= next.topic_name.as_str());
+        request.cursor = Some(DescribeTopicPartitionsRequestCursor {
+            topic_name: next.topic_name,
+            partition_index: next.partition_index,
+        });
+    }
+    Ok(states)
+}
+
+/// The result is empty if the broker does not have the API, or does not allow it.
+fn reassignments(client: &mut BlockingClient) -> Result<Reassignments, RequestError> {
+    let response = match client
+        .request(&ListPartitionReassignmentsRequest { topics: None, ..Default::default() })
+    {
+        Err(RequestError::Unsupported { .. }) => return Ok(Reassignments::new()),
+        response => response?,
+    };
+    let code = ErrorCode::from_code(response.error_code);
+    if !matches!(code, Some(ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed))
+    {
+        check_error_code(
+            "listing reassignments",
+            response.error_code,
+            response.error_message.as_ref(),
+        )?;
+    }
+    let partitions = response.topics.into_iter().flat_map(|topic| {
+        topic
+            .partitions
+            .into_iter()
+            .map(move |moving| (NamedPartition::new(&topic.name, moving.partition_index), moving))
+    });
+    Ok(partitions.collect())
+}

@@ -1,0 +1,126 @@
+//! `kafka-topics`.
+
+mod change;
+mod describe;
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use clap::{ArgGroup, Args};
+use millrace_client::cluster::Cluster;
+use millrace_client::metadata::TopicSelection;
+use millrace_engine::text::escape::escape;
+
+use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
+use super::error::{CommandError, invalid, message};
+use super::pattern;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("action").required(true).args(["list", "describe", "create", "alter", "delete"]))]
+pub(super) struct TopicsArgs {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    /// List topics.
+    #[arg(long)]
+    list: bool,
+    /// Print the partitions and the configuration of topics.
+    #[arg(long)]
+    describe: bool,
+    /// Create a topic.
+    #[arg(long, requires = "topic")]
+    create: bool,
+    /// Add partitions to topics.
+    #[arg(long, requires_all = ["topic", "partitions"])]
+    alter: bool,
+    /// Delete topics.
+    #[arg(long, requires = "topic")]
+    delete: bool,
+    /// The name of the topic. Except with --create, it is a regular expression.
+    #[arg(long)]
+    topic: Option<String>,
+    /// Describe the topic with this id.
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["list", "create", "alter", "delete"])]
+    topic_id: Option<String>,
+    /// The number of partitions. The default is that of the cluster.
+    #[arg(long, allow_negative_numbers = true, conflicts_with_all = ["list", "describe", "delete"])]
+    partitions: Option<i32>,
+    /// The number of replicas of each partition. The default is that of the cluster.
+    #[arg(long, allow_negative_numbers = true, conflicts_with_all = ["list", "describe", "alter", "delete"])]
+    replication_factor: Option<i32>,
+    /// The brokers of each partition, such as 1:2,2:3 for two partitions.
+    #[arg(long, value_name = "IDS", conflicts_with_all = ["list", "describe", "delete", "replication_factor"])]
+    replica_assignment: Option<String>,
+    /// A setting of the new topic. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", conflicts_with_all = ["list", "describe", "alter", "delete"])]
+    config: Vec<String>,
+    /// Succeed if no topic matches.
+    #[arg(long, conflicts_with_all = ["list", "create"])]
+    if_exists: bool,
+    /// Succeed if the topic exists already.
+    #[arg(long, conflicts_with_all = ["list", "describe", "alter", "delete"])]
+    if_not_exists: bool,
+    /// Omit internal topics such as __consumer_offsets.
+    #[arg(long, conflicts_with_all = ["create", "alter", "delete"])]
+    exclude_internal: bool,
+    #[command(flatten)]
+    filter: describe::FilterArgs,
+}
+
+impl TopicsArgs {
+    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+        if self.create && self.partitions.is_some() && self.replica_assignment.is_some() {
+            return invalid("--create takes either --partitions or --replica-assignment");
+        }
+        let properties = self.connection.properties(&[])?;
+        let cluster = &mut self.connection.cluster("adminclient-1", REQUEST_TIMEOUT, properties)?;
+        let text = match self.execute(cluster, out) {
+            Ok(()) => return Ok(ExitCode::SUCCESS),
+            Err(CommandError::Request(error)) => message(&error),
+            Err(CommandError::Invalid(text)) => text,
+            Err(error) => return Err(error),
+        };
+        writeln!(out, "Error while executing topic command : {}", escape(&text))?;
+        Ok(ExitCode::FAILURE)
+    }
+
+    fn execute(&self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), CommandError> {
+        if self.create {
+            return change::create(self, cluster, out);
+        }
+        let topics = self.select(cluster)?;
+        if self.list {
+            let names: Vec<_> = topics.iter().map(|name| escape(name)).collect();
+            Ok(writeln!(out, "{}", names.join("\n"))?)
+        } else if self.describe {
+            describe::print(self, cluster, &topics, out)
+        } else if self.alter {
+            change::add_partitions(self, cluster, &topics)
+        } else {
+            change::delete(cluster, &topics)
+        }
+    }
+
+    /// The sorted names of the topics that the flags select. Afterwards, the metadata has all topics.
+    fn select(&self, cluster: &mut Cluster) -> Result<Vec<String>, CommandError> {
+        // Like Kafka, accepts a comma-separated list, and quotation marks that a shell has left.
+        let compile = |text: &String| {
+            pattern::whole_name(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
+        };
+        let pattern = self.topic.as_ref().map(compile).transpose()?;
+        cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::All))?;
+        let selected = cluster.last_metadata().topics.iter().filter(|(name, topic)| {
+            let is_named = match &self.topic_id {
+                Some(id) => topic.topic_id.to_string() == *id,
+                None => pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)),
+            };
+            is_named && !(self.exclude_internal && topic.is_internal)
+        });
+        let names: Vec<_> = selected.map(|(name, _)| name.clone()).collect();
+        match (&self.topic_id, &self.topic) {
+            _ if !names.is_empty() || self.list || self.if_exists => Ok(names),
+            (Some(id), _) => invalid(format!("TopicId '{id}' does not exist as expected")),
+            (_, Some(topic)) => invalid(format!("Topic '{topic}' does not exist as expected")),
+            (None, None) => Ok(names),
+        }
+    }
+}

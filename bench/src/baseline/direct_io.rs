@@ -4,8 +4,9 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::sync::{Arc, Once};
+use std::sync::Once;
 
+use bytes::Bytes;
 use io_uring::{IoUring, opcode, types};
 use rustix::io::ReadWriteFlags;
 
@@ -15,23 +16,14 @@ use crate::terminal;
 /// Sufficient for direct I/O on all common disks.
 pub const ALIGN: usize = 4096;
 
-#[derive(Clone)]
-pub struct AlignedBuffer {
-    bytes: Arc<[u8]>,
-    start: usize,
-    len: usize,
-}
+pub struct AlignedBuffer(Bytes);
 
 impl AlignedBuffer {
     /// `len` bytes that are not zero, because some layers optimize writes of zeros.
     pub fn new(len: usize) -> Self {
-        let bytes: Arc<[u8]> = (0..len + ALIGN).map(|at| (at * 31) as u8 | 1).collect();
+        let bytes: Bytes = (0..len + ALIGN).map(|at| (at * 31) as u8 | 1).collect();
         let start = bytes.as_ptr().align_offset(ALIGN);
-        Self { bytes, start, len }
-    }
-
-    pub fn as_slice(&self) -> &[u8] {
-        &self.bytes[self.start..self.start + self.len]
+        Self(bytes.slice(start..start + len))
     }
 }
 
@@ -53,7 +45,7 @@ impl<'b> DirectWriter<'b> {
                         "note: measuring the disk with threads, which adds some latency, because io_uring is not available: {error}"
                     ));
                 });
-                Self::Threads(WriteThreads::new(file, buffer.clone()))
+                Self::Threads(WriteThreads::new(file, buffer.0.clone()))
             }
         }
     }
@@ -105,7 +97,7 @@ pub struct RingWriter<'b> {
 
 impl RingWriter<'_> {
     fn submit(&mut self, operation: DiskOperation, token: u64) -> io::Result<()> {
-        let (fd, bytes) = (types::Fd(self.file.as_raw_fd()), self.buffer.as_slice());
+        let (fd, bytes) = (types::Fd(self.file.as_raw_fd()), &self.buffer.0);
         let entry = match operation {
             DiskOperation::Write { offset, flags } => {
                 opcode::Write::new(fd, bytes.as_ptr(), bytes.len() as u32)

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 
+use bytes::Bytes;
 use rustix::io::{ReadWriteFlags, pwritev2};
-
-use super::direct_io::AlignedBuffer;
 
 #[derive(Clone, Copy)]
 pub enum DiskOperation {
@@ -24,7 +23,7 @@ type Completion = (usize, io::Result<u64>);
 /// One thread for each operation in flight. Dropping this waits for all of them.
 pub struct WriteThreads {
     file: Arc<File>,
-    buffer: AlignedBuffer,
+    buffer: Bytes,
     threads: Vec<(Sender<Submission>, JoinHandle<()>)>,
     /// Indexes in `threads`.
     idle: Vec<usize>,
@@ -33,7 +32,7 @@ pub struct WriteThreads {
 }
 
 impl WriteThreads {
-    pub fn new(file: File, buffer: AlignedBuffer) -> Self {
+    pub fn new(file: File, buffer: Bytes) -> Self {
         let (completed, completions) = channel();
         let (threads, idle) = (Vec::new(), Vec::new());
         Self { file: Arc::new(file), buffer, threads, idle, completed, completions }
@@ -63,7 +62,7 @@ impl WriteThreads {
             for (operation, token) in operations {
                 let result = match operation {
                     DiskOperation::Write { offset, flags } => {
-                        let slices = [IoSlice::new(buffer.as_slice())];
+                        let slices = [IoSlice::new(&buffer)];
                         pwritev2(&file, &slices, offset, flags).map(drop).map_err(io::Error::from)
                     }
                     DiskOperation::Flush => file.sync_data(),
@@ -92,7 +91,7 @@ mod tests {
     #[test]
     fn every_operation_completes_with_its_token_or_its_error() {
         let path = std::env::temp_dir().join(format!("bench-write-threads-{}", std::process::id()));
-        let buffer = AlignedBuffer::new(100);
+        let buffer = Bytes::from_iter(0..100);
         let write = |offset| DiskOperation::Write { offset, flags: ReadWriteFlags::DSYNC };
         let mut threads = WriteThreads::new(File::create(&path).unwrap(), buffer.clone());
         for (operation, token) in [(write(100), 1), (write(0), 2), (DiskOperation::Flush, 3)] {
@@ -102,7 +101,7 @@ mod tests {
         let mut tokens = [(); 3].map(|()| threads.wait().unwrap());
         tokens.sort_unstable();
         assert_eq!((tokens, threads.in_flight()), ([1, 2, 3], 0));
-        assert_eq!(std::fs::read(&path).unwrap(), buffer.as_slice().repeat(2));
+        assert_eq!(std::fs::read(&path).unwrap(), buffer.repeat(2));
 
         let mut read_only = WriteThreads::new(File::open(&path).unwrap(), buffer);
         read_only.submit(write(0), 4).unwrap();

@@ -134,6 +134,15 @@ fn without_a_file_groups_start_without_delay() {
 }
 
 #[test]
+fn segments_of_the_offsets_topic_are_raised_to_the_minimum() {
+    let text = "offsets.topic.segment.bytes=1048575";
+    assert_eq!(start(text).offsets.topic_segment_bytes, 1 << 20);
+    let warning =
+        "offsets.topic.segment.bytes: using 1048576, the least segment.bytes of any topic";
+    assert_eq!(notices(text, Level::Warning), [warning]);
+}
+
+#[test]
 fn each_log_directory_has_at_least_one_shard() {
     let loaded = load("log.dirs=/a, /b,/c\nmillrace.shards=2").expect("starts");
     assert_eq!(loaded.config.log_dirs, ["/a", "/b", "/c"].map(PathBuf::from));
@@ -299,10 +308,6 @@ const REFUSED: &[(&str, &str)] = &[
     (
         "inter.broker.listener.name=PLAINTEXT\nsecurity.inter.broker.protocol=PLAINTEXT",
         "inter.broker.listener.name=PLAINTEXT: only one of inter.broker.listener.name and security.inter.broker.protocol may be set",
-    ),
-    (
-        "offsets.topic.segment.bytes=1048575",
-        "offsets.topic.segment.bytes=1048575: it must be at least 1048576, like segment.bytes of any topic",
     ),
     ("millrace.shards=65", "millrace.shards=65: it must be a 32-bit integer from 1 to 64"),
     (

@@ -212,7 +212,7 @@ pub struct MillraceConfig {
 /// Maximum of `millrace.shards`.
 pub(crate) const SHARDS_MAX: usize = 64;
 /// Minimum of a topic's `segment.bytes`.
-const SEGMENT_BYTES_MIN: i64 = 1 << 20;
+const SEGMENT_BYTES_MIN: u32 = 1 << 20;
 
 impl BrokerConfig {
     /// Validates combinations of settings and converts them to types. The result must not be used if there are problems.
@@ -278,7 +278,9 @@ impl BrokerConfig {
             offsets: OffsetsConfig {
                 topic_partitions: s.count_u32("offsets.topic.num.partitions"),
                 topic_replication_factor: s.count_u32("offsets.topic.replication.factor"),
-                topic_segment_bytes: s.count_u32("offsets.topic.segment.bytes"),
+                topic_segment_bytes: s
+                    .count_u32("offsets.topic.segment.bytes")
+                    .max(SEGMENT_BYTES_MIN),
                 metadata_bytes_max: s.count_u32("offset.metadata.max.bytes"),
                 retention_ms: s.count("offsets.retention.minutes").saturating_mul(60_000),
                 retention_check_interval_ms: s.count("offsets.retention.check.interval.ms"),
@@ -345,11 +347,10 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
             refuse(key, "it must be at least 1, or -1 for no limit".to_owned());
         }
     }
-    // Kafka starts with a lower value, but then fails to create the topic, so that no group works.
-    if s.integer("offsets.topic.segment.bytes") < SEGMENT_BYTES_MIN {
-        let message =
-            format!("it must be at least {SEGMENT_BYTES_MIN}, like segment.bytes of any topic");
-        refuse("offsets.topic.segment.bytes", message);
+    // Kafka starts with a lower value too, but then fails to create the topic, so that no group works.
+    if s.count_u32("offsets.topic.segment.bytes") < SEGMENT_BYTES_MIN {
+        let message = format!("using {SEGMENT_BYTES_MIN}, the least segment.bytes of any topic");
+        notices.push(Notice::warning("offsets.topic.segment.bytes", message));
     }
     let queued = s.integer("queued.max.request.bytes");
     let request = s.integer("socket.request.max.bytes");

@@ -16,12 +16,9 @@ fn limit_files(mount: &str, memberships: &str) -> Option<Vec<PathBuf>> {
     let (place, file_system) = mount.split_once(" - ")?;
     let mut place = place.split(' ').skip(3).map(unescape);
     let (root, mount_point) = (place.next()?, PathBuf::from(place.next()?));
-    let (controller, names) = match file_system.split(' ').collect::<Vec<_>>()[..] {
-        // Above `memory.high`, the kernel stalls the process until it has freed memory.
-        ["cgroup2", ..] => ("", &["memory.max", "memory.high"][..]),
-        ["cgroup", _, options] if has(options, "memory") => {
-            ("memory", &["memory.limit_in_bytes"][..])
-        }
+    let (controller, name) = match file_system.split(' ').collect::<Vec<_>>()[..] {
+        ["cgroup2", ..] => ("", "memory.max"),
+        ["cgroup", _, options] if has(options, "memory") => ("memory", "memory.limit_in_bytes"),
         _ => return None,
     };
     let own = memberships.lines().find_map(|line| {
@@ -30,8 +27,7 @@ fn limit_files(mount: &str, memberships: &str) -> Option<Vec<PathBuf>> {
     })?;
     // A container without a cgroup namespace sees its whole path, but only its own part of the hierarchy is mounted.
     let below = own.strip_prefix(root).ok().filter(|below| !below.starts_with(".."))?;
-    let groups = below.ancestors().map(|group| mount_point.join(group));
-    Some(groups.flat_map(|group| names.iter().map(move |name| group.join(name))).collect())
+    Some(below.ancestors().map(|group| mount_point.join(group).join(name)).collect())
 }
 
 fn has(list: &str, item: &str) -> bool {
@@ -66,11 +62,11 @@ mod tests {
         let files = [
             ("/cg/pod/memory.max", "300\n"),
             ("/cg/pod/app/memory.max", "max\n"),
-            ("/cg/pod/slow/memory.high", "200\n"),
+            ("/cg/pod/small/memory.max", "200\n"),
             ("/cg/other/memory.max", "1\n"),
         ];
         assert_eq!(limit("0::/pod/app\n", V2, &files), Some(300));
-        assert_eq!(limit("0::/pod/slow\n", V2, &files), Some(200));
+        assert_eq!(limit("0::/pod/small\n", V2, &files), Some(200));
         assert_eq!(limit("0::/free\n", V2, &files), None);
         let files = [
             ("/cg/memory/a/memory.limit_in_bytes", "500\n"),

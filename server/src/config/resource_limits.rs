@@ -44,18 +44,29 @@ impl ResourceLimits {
         }
     }
 
-    /// Lowers the defaults that exceed the limits. Configured values stay as they are.
+    /// Lowers the defaults that exceed the limits. Configured values stay as they are, with a warning if they exceed the memory limit.
     ///
     /// # Errors
-    /// If the broker needs more memory than the limit, so that the kernel would kill it under load.
+    /// If the memory limit is too small for any configuration.
     pub fn fit(self, loaded: LoadedConfig) -> Result<LoadedConfig, ConfigErrors> {
         let LoadedConfig { mut config, mut notices } = loaded;
         notices.extend(self.fit_shards(&mut config));
         notices.extend(self.fit_memory(&mut config));
-        match self.check_memory(&config) {
-            Ok(()) => Ok(LoadedConfig { config, notices }),
-            Err(problem) => Err(ConfigErrors { problems: vec![problem], notices: Vec::new() }),
+        if let Some(message) = self.memory_shortage(&config) {
+            if self.memory_bytes < BYTES_PER_PROCESS + BYTES_PER_SHARD + MEMORY_BYTES_MIN {
+                let problems = vec![Problem::new(MEMORY, "", message)];
+                return Err(ConfigErrors { problems, notices: Vec::new() });
+            }
+            // A broker with little load may never use what it is allowed to.
+            notices.insert(
+                0,
+                Notice::warning(
+                    MEMORY,
+                    format!("the kernel can kill the broker under load, because {message}"),
+                ),
+            );
         }
+        Ok(LoadedConfig { config, notices })
     }
 
     fn fit_shards(self, config: &mut BrokerConfig) -> Option<Notice> {
@@ -100,11 +111,11 @@ impl ResourceLimits {
         ))
     }
 
-    fn check_memory(self, config: &BrokerConfig) -> Result<(), Problem> {
+    fn memory_shortage(self, config: &BrokerConfig) -> Option<String> {
         let (bytes, shards) = (config.millrace.memory_bytes, config.millrace.shards);
         let needed = bytes + overhead_bytes(config);
         if needed <= self.memory_bytes {
-            return Ok(());
+            return None;
         }
         let lower = match (bytes > MEMORY_BYTES_MIN, usize::from(shards) > config.log_dirs.len()) {
             (true, true) => ", or lower millrace.memory.bytes or millrace.shards",
@@ -112,7 +123,7 @@ impl ResourceLimits {
             (false, true) => ", or lower millrace.shards",
             (false, false) => "",
         };
-        let message = format!(
+        Some(format!(
             "the memory limit of {} MiB is too small: the broker needs at least {} MiB ({} MiB for this setting, {shards} x {} MiB \
              for shards and {} MiB for the process); raise the limit of the container or service (docker run --memory, \
              resources.limits.memory, MemoryMax){lower}",
@@ -121,8 +132,7 @@ impl ResourceLimits {
             bytes.div_ceil(MIB),
             BYTES_PER_SHARD / MIB,
             BYTES_PER_PROCESS / MIB,
-        );
-        Err(Problem::new(MEMORY, config.settings.explicit(MEMORY).unwrap_or_default(), message))
+        ))
     }
 }
 
@@ -143,7 +153,9 @@ mod tests {
         let limits = ResourceLimits { memory_bytes: memory_mib.saturating_mul(MIB), open_files };
         let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap());
         let LoadedConfig { config, notices } = fitted.map_err(|errors| errors.to_string())?;
-        assert!(notices.iter().all(|notice| notice.level == Level::Info), "{notices:?}");
+        if let Some(warning) = notices.iter().find(|notice| notice.level == Level::Warning) {
+            return Err(format!("warning: {warning}"));
+        }
         let changed = config.with_overrides(&BrokerOverrides::default()).unwrap();
         assert_eq!(changed.millrace, config.millrace, "dynamic settings keep the defaults");
         Ok((config.millrace.shards, config.millrace.memory_bytes / MIB))
@@ -172,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn too_small_a_memory_limit_is_refused_with_the_remedies_that_help() {
+    fn too_small_a_memory_limit_is_reported_with_the_remedies_that_help() {
         for (properties, memory_mib, needed, ending) in [
             ("", 0, 60, "MemoryMax)"),
             ("", 59, 60, "MemoryMax)"),
@@ -182,6 +194,7 @@ mod tests {
             let error = fit(properties, memory_mib, u64::MAX).unwrap_err();
             let cause =
                 format!("of {memory_mib} MiB is too small: the broker needs at least {needed} MiB");
+            assert_eq!(error.starts_with("warning"), memory_mib >= 60, "{error}");
             assert!(error.contains(&cause) && error.ends_with(ending), "{error}");
         }
     }

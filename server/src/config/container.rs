@@ -6,6 +6,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::cluster::CLUSTER_ID;
+use super::properties::Property;
+use super::providers::Resolution;
 use super::settings::listener_setting;
 use super::{
     BrokerConfig, ConfigErrors, DEVELOPMENT_PROPERTIES, HostEnvironment, Level, LoadedConfig,
@@ -86,14 +88,16 @@ impl Container {
         let name = path.map(|path| path.display().to_string());
 
         let overridden = overrides.iter().filter_map(|text| text.split_once('='));
-        let overridden: Vec<&str> = overridden.map(|(key, _)| key.trim_ascii()).collect();
-        variables.by_setting.retain(|key, _| !overridden.contains(&key.as_str()));
+        let overridden: BTreeMap<&str, &str> =
+            overridden.map(|(key, value)| (key.trim_ascii(), value)).collect();
         let of_file = file::parse(&text).unwrap_or_default();
+        variables.derive_listeners(&of_file, &overridden);
+        variables.by_setting.retain(|key, _| !overridden.contains_key(key.as_str()));
         let mut settings = self.defaults(|key| {
             variables.by_setting.contains_key(key)
-                || overridden.contains(&key)
+                || overridden.contains_key(key)
                 || of_file.iter().any(|property| property.key == key)
-        });
+        })?;
         settings.extend(variables.by_setting.iter().map(|(key, it)| format!("{key}={}", it.value)));
         settings.extend_from_slice(overrides);
 
@@ -106,7 +110,7 @@ impl Container {
     }
 
     /// Defaults that differ from those outside of a container, as `key=value`.
-    fn defaults(&self, is_set: impl Fn(&str) -> bool) -> Vec<String> {
+    fn defaults(&self, is_set: impl Fn(&str) -> bool) -> Result<Vec<String>, ConfigErrors> {
         // Apache's image does not start without roles, unless it uses its default file.
         let is_development = !is_set("process.roles");
         let mut defaults = vec![format!("{LISTENERS}=PLAINTEXT://:9092")];
@@ -116,27 +120,45 @@ impl Container {
                 defaults.push(format!("{ADVERTISED}=PLAINTEXT://localhost:9092"));
             }
         }
-        if !is_set("log.dir") {
-            let mut apache = APACHE_LOG_DIRS.map(|dir| self.root.join(dir));
-            if !is_development {
-                apache.reverse();
-            }
-            // The image does not contain these, so one that exists is a volume.
-            let mounted = apache.into_iter().find(|dir| dir.exists());
-            let dir = mounted.unwrap_or_else(|| self.root.join(DATA_VOLUME));
-            defaults.push(format!("log.dirs={}", dir.display()));
+        if !is_set("log.dir") && !is_set("log.dirs") {
+            defaults.push(format!("log.dirs={}", self.log_dir(is_development)?.display()));
         }
         defaults.retain(|text| text.split_once('=').is_some_and(|(key, _)| !is_set(key)));
-        defaults
+        Ok(defaults)
     }
+
+    /// The default log directory: the one that has data, else one of Apache's that is mounted, else the volume of the image.
+    fn log_dir(&self, is_development: bool) -> Result<PathBuf, ConfigErrors> {
+        let mut apache = APACHE_LOG_DIRS.map(|dir| self.root.join(dir));
+        if !is_development {
+            apache.reverse();
+        }
+        let volume = self.root.join(DATA_VOLUME);
+        let used: Vec<_> = apache.iter().chain([&volume]).filter(|dir| !is_new(dir)).collect();
+        match used[..] {
+            // The image does not contain Apache's directories, so one that exists is a volume.
+            [] => Ok(apache.into_iter().find(|dir| dir.exists()).unwrap_or(volume)),
+            [dir] => Ok(dir.clone()),
+            [first, second, ..] => {
+                let (first, second) = (first.display(), second.display());
+                let message =
+                    format!("both {first} and {second} may contain data: set it to the right one");
+                Err(ConfigErrors::of_file("KAFKA_LOG_DIRS", message))
+            }
+        }
+    }
+}
+
+/// Whether no broker has used the directory. One that cannot be read may have been used.
+fn is_new(log_dir: &Path) -> bool {
+    matches!(log_dir.join("meta.properties").try_exists(), Ok(false))
 }
 
 /// Whether this is a single node that has no id yet. A broker of a cluster gets the id of its controllers.
 fn needs_cluster_id(config: &BrokerConfig) -> bool {
-    let is_new = |dir: &PathBuf| matches!(dir.join("meta.properties").try_exists(), Ok(false));
     config.cluster.is_none()
         && !config.settings.is_explicit(CLUSTER_ID)
-        && config.log_dirs.iter().all(is_new)
+        && config.log_dirs.iter().all(|dir| is_new(dir))
 }
 
 impl Variables {
@@ -162,7 +184,6 @@ impl Variables {
         if !read.problems.is_empty() {
             return Err(ConfigErrors { problems: read.problems, notices: Vec::new() });
         }
-        read.derive_listeners();
         Ok(read)
     }
 
@@ -208,7 +229,7 @@ impl Variables {
     }
 
     /// Without `KAFKA_LISTENERS`, the broker listens on the advertised ports of all interfaces.
-    fn derive_listeners(&mut self) {
+    fn derive_listeners(&mut self, of_file: &[Property], overridden: &BTreeMap<&str, &str>) {
         let get = |key| self.by_setting.get(key).filter(|variable| !variable.value.is_empty());
         let (None, Some(advertised)) = (get(LISTENERS), get(ADVERTISED)) else { return };
         let on_all_interfaces = |text: &str| {
@@ -216,10 +237,18 @@ impl Variables {
             let endpoint = listeners::parse_address(&format!(":{}", address.rsplit_once(':')?.1))?;
             Some(format!("{name}://0.0.0.0:{}", endpoint.port))
         };
-        let items = advertised.value.split(',');
-        let items: Vec<_> =
-            items.map(|text| on_all_interfaces(text).unwrap_or_else(|| text.to_owned())).collect();
-        let derived = Variable { name: advertised.name.clone(), value: items.join(",") };
+        // A reference to a provider can stand for any part of the value.
+        let of_variables = self.by_setting.iter().map(|(key, it)| (&**key, &*it.value));
+        let of_overrides = overridden.iter().map(|(key, value)| (*key, *value));
+        let all = of_variables.chain(of_overrides).chain([(ADVERTISED, &*advertised.value)]);
+        let mut settings = all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Resolution::resolve(of_file, &mut settings);
+        let resolved = settings.iter().rfind(|(key, _)| key == ADVERTISED).map_or("", |it| &it.1);
+        let items = resolved.split(',').filter(|text| !text.trim_ascii().is_empty());
+        let items: Option<Vec<_>> = items.map(on_all_interfaces).collect();
+        // The validation reports a malformed value.
+        let value = items.map_or_else(|| advertised.value.clone(), |items| items.join(","));
+        let derived = Variable { name: advertised.name.clone(), value };
         self.by_setting.insert(LISTENERS.to_owned(), derived);
     }
 

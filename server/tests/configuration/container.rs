@@ -86,6 +86,35 @@ fn defaults_suit_a_container_and_find_the_data_of_apaches_image() {
 }
 
 #[test]
+fn default_log_dir_is_the_one_with_data() {
+    let root = new_root("used");
+    write(&root.join("var/lib/kafka/data/meta.properties"), "");
+    fs::create_dir_all(root.join("tmp/kafka-logs")).expect("a new directory");
+    assert_eq!(config(&root, &[]).log_dirs, [root.join("var/lib/kafka/data")]);
+    write(&root.join("tmp/kafka-logs/meta.properties"), "");
+    let errors = load(&root, &[], &[]).expect_err("ambiguous").to_string();
+    assert!(errors.contains("KAFKA_LOG_DIRS: both "), "{errors}");
+    assert_eq!(config(&root, &["KAFKA_LOG_DIRS=/x"]).log_dirs, [Path::new("/x")]);
+}
+
+#[test]
+fn listeners_are_derived_from_resolved_references() {
+    let root = new_root("derived");
+    write(&root.join("mnt/shared/config/server.properties"), PROVIDERS);
+    write(&root.join("values"), "host=a\nport=7\nall=PLAINTEXT://a:7\n");
+    let reference = |key| format!("${{f:{}/values:{key}}}", root.display());
+    let parts = format!("PLAINTEXT://{}:{}", reference("host"), reference("port"));
+    let variable = |value| format!("KAFKA_ADVERTISED_LISTENERS={value}");
+    for value in [parts, reference("all")] {
+        assert_eq!(addresses(&config(&root, &[&variable(value)])), ["0.0.0.0:7 a:7"]);
+    }
+    for key in ["host", "missing"] {
+        let errors = load(&root, &[&variable(reference(key))], &[]).expect_err("invalid");
+        assert_eq!(errors.problems.len(), 1, "{errors}");
+    }
+}
+
+#[test]
 fn only_a_new_single_node_gets_apaches_cluster_id() {
     let root = new_root("cluster-id");
     let id = |variables: &[&str]| {

@@ -15,7 +15,6 @@ COPY --from=build /rootfs/ /
 LABEL org.opencontainers.image.title=millrace
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/opt/kafka/bin
 USER 1000:1000
-WORKDIR /home/appuser
 EXPOSE 9092
 VOLUME ["/etc/kafka/secrets", "/mnt/shared/config", "/var/lib/kafka/data"]
 CMD ["/etc/kafka/docker/run"]

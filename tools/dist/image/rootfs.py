@@ -16,8 +16,8 @@ ROOT = HERE.parents[2]
 PROGRAMS = ("millrace", "millrace-tools")
 USER = 1000
 # As in apache/kafka, the user and the group root can write these. Testcontainers creates and edits scripts in them.
-WRITABLE = ("etc/confluent", "etc/kafka", "home/appuser", "mnt/shared/config", "opt/kafka", "var/lib/kafka")
-DIRECTORIES = ("dev", "etc/kafka/secrets", "home/appuser", "mnt/shared/config", "opt/kafka/config", "proc", "sys", "tmp",
+WRITABLE = ("etc/confluent", "etc/kafka", "mnt/shared/config", "opt/kafka", "var/lib/kafka")
+DIRECTORIES = ("dev", "etc/kafka/secrets", "mnt/shared/config", "opt/kafka/config", "proc", "sys", "tmp",
                "usr/local/bin", "usr/sbin", "var/lib/kafka/data")
 SCRIPTS = {
     "etc/kafka/docker/run": "run",
@@ -28,7 +28,7 @@ SCRIPTS = {
     "opt/kafka/bin/kafka-storage.sh": "kafka-storage.sh",
 }
 TEXTS = {
-    "etc/passwd": f"root:x:0:0:root:/:/bin/sh\nappuser:x:{USER}:{USER}::/home/appuser:/bin/bash\n",
+    "etc/passwd": f"root:x:0:0:root:/:/bin/sh\nappuser:x:{USER}:{USER}::/opt/kafka:/bin/bash\n",
     "etc/group": f"root:x:0:\nappuser:x:{USER}:\n",
     "etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
 }

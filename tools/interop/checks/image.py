@@ -85,7 +85,8 @@ def life_cycle(context):
         status = container.execute("cat", "/proc/1/status")
         expect(all(part in status for part in ("Name:\tmillrace", "Uid:\t1000", "Seccomp:\t2")), status)
         expect("I/O backend: epoll" in container.output("stderr"), container.output("stderr"))
-        topics = container.execute("/opt/kafka/bin/kafka-topics.sh", "--bootstrap-server", "localhost:9092", "--list")
+        # Health checks rely on / as the working directory.
+        topics = container.execute("./opt/kafka/bin/kafka-topics.sh", "--bootstrap-server", "localhost:9092", "--list")
         expect(topics == "orders\n", f"kafka-topics.sh: {topics}")
         container.signal("TERM")
         expect(container.exit_code() == 0 and (data / ".kafka_cleanshutdown").exists(), container.output("stderr"))

@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::mpsc::{self, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -80,8 +80,7 @@ impl Runtime {
     /// does. Returns when all shards have started. A panic in any task ends the process.
     ///
     /// # Errors
-    /// The error of the first shard that could not start. Shards before it keep running, so the caller
-    /// should end the process.
+    /// The error of the first shard that could not start. No main task runs in that case.
     pub fn start<M, F>(shards: Vec<(ShardSpec, M)>) -> Result<Self, StartError>
     where
         M: FnOnce(RingEnv) -> F + Send + 'static,
@@ -91,12 +90,15 @@ impl Runtime {
             check_io_uring_support()?;
         }
         let mut threads = Vec::with_capacity(shards.len());
+        let mut releases = Vec::with_capacity(shards.len());
         for (spec, main) in shards {
+            let (release, released) = mpsc::channel();
+            releases.push(release);
             let (started, report) = mpsc::channel();
             let shard = spec.shard;
             let thread = thread::Builder::new()
                 .name(format!("shard-{shard}"))
-                .spawn(move || run_shard(spec, main, &started))
+                .spawn(move || run_shard(spec, main, &started, &released))
                 .map_err(|source| StartError::System { shard, source })?;
             match report.recv() {
                 Ok(result) => result?,
@@ -106,6 +108,10 @@ impl Runtime {
                 }
             }
             threads.push(thread);
+        }
+        // Only now, because the file threads of running shards could take the threads that others need to start.
+        for release in releases {
+            release.send(()).expect("the shard waits for this");
         }
         Ok(Self { threads })
     }
@@ -167,12 +173,22 @@ fn build_env(spec: &ShardSpec) -> Result<RingEnv, StartError> {
     ring.hold_files(&spec.lock_files)
         .map_err(|source| StartError::System { shard: spec.shard, source })?;
     let pool = Pool::new(spec.pool_bytes_max);
-    Ok(RingEnv::new(spec.shard, ring, pool))
+    let env = RingEnv::new(spec.shard, ring, pool);
+    if spec.backend == Backend::Epoll {
+        // File threads never end, so they could leave none for these.
+        env.start_helper_threads().map_err(|source| StartError::from_system(spec.shard, source))?;
+    }
+    Ok(env)
 }
 
-/// The body of a shard's thread. Reports through `started` whether the shard could start.
-fn run_shard<M, F>(spec: ShardSpec, main: M, started: &Sender<Result<(), StartError>>)
-where
+/// The body of a shard's thread. Reports through `started` whether the shard could start, and then waits until it is
+/// `released`.
+fn run_shard<M, F>(
+    spec: ShardSpec,
+    main: M,
+    started: &Sender<Result<(), StartError>>,
+    released: &Receiver<()>,
+) where
     M: FnOnce(RingEnv) -> F + 'static,
     F: Future<Output = ()> + 'static,
 {
@@ -186,6 +202,9 @@ where
         }
     };
     drop(started.send(Ok(())));
+    if released.recv().is_err() {
+        return;
+    }
     let own_executor = env.ring().executor().cloned();
     let shard = async move {
         let ring = env.ring().clone();

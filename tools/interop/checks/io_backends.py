@@ -45,6 +45,9 @@ def serve_one_record(context, name, prefix, settings):
         expect([len(each) for each in confluent.read_partitions(context, "t", 1)] == [1], f"{name}: the record is missing")
         with urllib.request.urlopen(f"http://{admin}/metrics", timeout=20) as response:
             metrics = response.read().decode().splitlines()
+        # File threads could take the last threads that the process may start, so the helper threads must exist before.
+        threads = [comm.read_text().strip() for comm in Path(f"/proc/{broker.pid}/task").glob("*/comm")] if prefix else None
+        expect(threads is None or threads.count("compute") == threads.count("file-wal") > 0, f"{name}: threads: {threads}")
         expect(broker.stop() == 0, f"{name}: SIGTERM:\n{broker.log_tail()}")
     return broker, metrics
 

@@ -26,7 +26,7 @@ pub enum ThreadPriority {
     Idle,
 }
 
-/// A helper thread of one shard. It starts with the first job and ends with the shard.
+/// A helper thread of one shard. It starts with the first job at the latest, and ends with the shard.
 #[derive(Debug)]
 pub struct BlockingThread {
     ring: Ring,
@@ -39,6 +39,11 @@ impl BlockingThread {
     #[must_use]
     pub fn new(ring: Ring, priority: ThreadPriority) -> Self {
         Self { ring, priority, jobs: OnceCell::new() }
+    }
+
+    /// Starts the thread now.
+    pub(super) fn start(&self) -> io::Result<()> {
+        self.jobs().map(drop)
     }
 
     fn jobs(&self) -> io::Result<&Sender<Job>> {

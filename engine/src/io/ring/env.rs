@@ -53,6 +53,13 @@ impl RingEnv {
         }))
     }
 
+    /// Starts the helper threads, which otherwise start with their first jobs.
+    pub(crate) fn start_helper_threads(&self) -> io::Result<()> {
+        self.0.blocking.start()?;
+        self.0.client_computations.start()?;
+        self.0.background_computations.start()
+    }
+
     /// The shard's index.
     #[must_use]
     pub fn shard(&self) -> ShardId {

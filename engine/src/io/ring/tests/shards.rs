@@ -186,6 +186,18 @@ fn missing_core_is_reported() {
 }
 
 #[test]
+fn no_main_task_runs_unless_all_shards_start() {
+    for backend in BACKENDS {
+        let (sender, ran) = std::sync::mpsc::channel();
+        let main = async move |_: RingEnv| sender.send(()).unwrap();
+        let shards =
+            vec![(spec(backend, 0, None), main.clone()), (spec(backend, 1, Some(9999)), main)];
+        assert!(Runtime::start(shards).is_err());
+        assert!(ran.recv().is_err());
+    }
+}
+
+#[test]
 fn epoll_shard_holds_its_lock_files_until_it_stops() {
     let file = Arc::new(std::os::fd::OwnedFd::from(std::fs::File::open("/dev/null").unwrap()));
     let held = Arc::downgrade(&file);

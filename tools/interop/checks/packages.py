@@ -219,11 +219,10 @@ def oldest_glibc(architecture):
     package = f"sysroot_linux-{architecture.replace('x86_64', '64')}=2.28"
     provision.once(directory, package, lambda: provision.conda(directory, package))
     root = directory / f"{architecture}-conda-linux-gnu" / "sysroot"
-    loader = [only_file(root, "lib64/ld-linux-*"), "--library-path", root / "lib64"]
     if architecture == HOST:
-        return loader
+        return [only_file(root, "lib64/ld-linux-*"), "--library-path", root / "lib64"]
     provision.package(f"qemu-{architecture}", "qemu-user")
-    return [f"qemu-{architecture}", *loader]
+    return [f"qemu-{architecture}", "-L", root]
 
 
 @check("packages: a release build works with glibc 2.28 on both architectures", needs=("kcat", "overlay"), long=True, seconds=3 * HOURS,

@@ -39,7 +39,7 @@ pub struct BlockingClient {
 }
 
 /// The newest version that the client sends. Later ones identify topics by id, or have a list of groups.
-fn version_max(api: ApiKey) -> i16 {
+fn version_limit(api: ApiKey) -> i16 {
     match api {
         ApiKey::Produce | ApiKey::Fetch | ApiKey::Metadata => 12,
         ApiKey::OffsetCommit => 9,
@@ -110,8 +110,8 @@ impl BlockingClient {
     /// The newest version of an API that both sides support.
     pub(crate) fn version(&mut self, api: ApiKey) -> Result<i16, RequestError> {
         match self.api_versions()?.get(&api.code()) {
-            Some(&(min, max)) if min <= version_max(api) && max >= api.spec().min => {
-                Ok(max.min(version_max(api)))
+            Some(&(min, max)) if min <= version_limit(api) && max >= api.spec().min => {
+                Ok(max.min(version_limit(api)))
             }
             _ => Err(RequestError::Unsupported { address: self.address.clone(), api }),
         }

@@ -276,7 +276,6 @@ impl Consumer {
     }
 
     fn commit(&mut self) {
-        self.committed_at = now();
         if let Some(membership) = &self.membership
             && self.settings.commit_interval.is_some()
             && !self.positions.is_empty()
@@ -286,6 +285,7 @@ impl Consumer {
         {
             self.cluster.warn(format!("{error}; the group may read some records again"));
         }
+        self.committed_at = now();
     }
 
     fn accept(&mut self, outcome: FetchOutcome) -> Result<Vec<FetchedRecords>, RequestError> {

@@ -8,6 +8,8 @@ import traceback
 from dataclasses import dataclass, field
 from typing import Callable
 
+import namespaces
+
 # Each check is a forked process, so that a crash or hang does not affect others and all its child processes can be killed.
 fork = multiprocessing.get_context("fork")
 
@@ -97,6 +99,9 @@ def _child(one, context, pipe):
     os.setpgid(0, 0)
     error = None
     try:
+        if "loop" in one.needs:
+            # A container of another check would otherwise inherit the file systems, and keep them mounted.
+            namespaces.enter_mounts()
         one.body(context)
     except Failed as failure:
         error = str(failure)

@@ -1,19 +1,12 @@
 """A network in which each node has its own address, so that links between nodes can be cut, also in one direction only."""
 
-import ctypes
 import subprocess
 
+import namespaces
 from loop_disk import run
 
-CLONE_NEWNET = 0x40000000
 # No device has this hardware address, so packets to it vanish without an error, as in a broken network.
 NOWHERE = "02:00:00:00:ff:ff"
-
-
-def enter_new_namespace():
-    """Moves this process to a new network namespace, which has no devices but loopback."""
-    if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), "cannot create a network namespace")
 
 
 class Network:
@@ -25,7 +18,7 @@ class Network:
 
     def __init__(self):
         self.namespaces = {self.CLIENTS: []}
-        enter_new_namespace()
+        namespaces.enter_network()
         run("ip", "link", "set", "lo", "up")
         run("ip", "link", "add", "bridge", "type", "bridge")
         run("ip", "address", "add", f"{self.CLIENTS}/24", "dev", "bridge")
@@ -35,7 +28,7 @@ class Network:
         """Returns the address of a new host, and the command prefix that runs a program there."""
         number = len(self.namespaces) + 1
         # A process keeps the namespace while the node is stopped.
-        holder = subprocess.Popen(["sleep", "infinity"], preexec_fn=enter_new_namespace)
+        holder = subprocess.Popen(["sleep", "infinity"], preexec_fn=namespaces.enter_network)
         address, inside = f"10.9.0.{number}", ["nsenter", "--target", str(holder.pid), "--net"]
         run("ip", "link", "add", f"host{number}", "type", "veth", "peer", "name", "bridge", "netns", holder.pid)
         run("ip", "link", "set", f"host{number}", "master", "bridge", "up")

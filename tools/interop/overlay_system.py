@@ -1,13 +1,12 @@
 """A writable view of this machine's root file system, in which packages can be installed without changing the machine."""
 
-import ctypes
 import os
 import shutil
 from pathlib import Path
 
+import namespaces
 from client import run
 
-CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 # Stands in for systemd, which cannot run inside another system without changing its cgroups and kernel settings.
 SYSTEMCTL = '#!/bin/sh\necho "$*" >> /run/systemctl-calls\n'
 
@@ -16,9 +15,8 @@ class OverlaySystem:
     """Moves the calling process into a mount and a network namespace of its own. All changes end with that process."""
 
     def __init__(self, work):
-        if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNS | CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), "cannot create namespaces")
-        run(["mount", "--make-rprivate", "/"])
+        namespaces.enter_mounts()
+        namespaces.enter_network()
         run(["ip", "link", "set", "lo", "up"])
         work.mkdir(parents=True)
         run(["mount", "-t", "tmpfs", "tmpfs", work])

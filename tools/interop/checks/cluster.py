@@ -46,6 +46,7 @@ class Load:
         self.java = JavaProducer(context, "java", PARTITIONS)
         self.producer.start()
         self.reader.start()
+        self.java.wait_for_all_partitions()
 
     def expect_progress(self, what, seconds=30):
         """Waits for new acknowledgements in every partition. Returns how long that takes."""

@@ -63,6 +63,14 @@ class JavaProducer:
                                "--throughput", "500", "--command-config", file, options=SMALL_JVM)
         self.client = Process(context, "java", line)
 
+    def wait_for_all_partitions(self):
+        """Waits for an acknowledgement in each partition. If a leader changed before, a batch could overtake the first one, which
+        would then be rejected forever (KAFKA-15591, see docs/DURABILITY.md)."""
+        def reached():
+            return {json.loads(line).get("partition") for line in self.client.lines() if line.startswith("{") and line.endswith("}")}
+
+        confluent.until(lambda: reached() >= set(range(self.partitions)), "java did not write to every partition", seconds=120)
+
     def finish(self):
         """Stops the producer and expects that every record was acknowledged."""
         code = self.client.stop(signal.SIGTERM)

@@ -2,7 +2,7 @@
 """Runs all checks of millrace: format, lints, tests, simulation, and unmodified Kafka clients against the broker.
 
     tools/test                     every step
-    tools/test --long              also the client checks that take minutes, and simulations with seeds from the commit
+    tools/test --long              also the client checks that take minutes, and longer simulations, some with seeds from the commit
     tools/test --only unit         one step: fmt, simulator, build, unit, clients, simulate, clippy or lint
     tools/test --only 'kcat|rdk'   the client checks whose name matches
     tools/test --quick             without the slower client checks
@@ -54,17 +54,25 @@ STEPS = {
     "unit": [[*TESTS, "--no-fail-fast"]],
     "clients": [[sys.executable, str(HERE / "run.py"), "--binary", str(BUILT / "millrace")]],
     "simulate": [
-        [*SIMULATE, "--power-cuts", "20000", "--incarnations", "2", "--steps", "200"],
-        [*SIMULATE, "--io-faults", "1000"],
+        [*SIMULATE, "--power-cuts", "5000", "--incarnations", "2", "--steps", "200"],
+        [*SIMULATE, "--io-faults", "250"],
         [*SIMULATE, "--clusters", "24"],
         [*SIMULATE, "--inject-all"],
     ],
     "clippy": [
         # In the same profile, C libraries and procedural macros are not built again.
         ["cargo", "clippy", *CHECKED, *LIBRDKAFKA, "--all-targets", "--", "-D", "warnings"],
-        ["cargo", "clippy", *CHECKED, *LIBRDKAFKA, *SIMULATED, "--lib", "--bins", "--", "-D", "warnings"],
     ],
     "lint": [[sys.executable, str(HERE / "lint.py")]],
+}
+# What `--long` adds to the steps.
+LONG = {
+    "simulate": [
+        [*SIMULATE, "--power-cuts", "20000", "--incarnations", "2", "--steps", "200"],
+        [*SIMULATE, "--io-faults", "1000"],
+    ],
+    # The simulator itself is always linted, as a part of the unit tests.
+    "clippy": [["cargo", "clippy", *CHECKED, *LIBRDKAFKA, *SIMULATED, "--lib", "--bins", "--", "-D", "warnings"]],
 }
 # Steps that only need processor time: they run beside the others and yield to them.
 BESIDE = ["simulate", "clippy"]
@@ -191,6 +199,8 @@ def plan(arguments):
         commands = [command if callable(command) else list(command) for command in STEPS[name]]
         if name == "clients":
             commands[0] += extra
+        if arguments.long:
+            commands += LONG.get(name, [])
         if name == "simulate" and arguments.long:
             commands += simulations_of_commit()
         is_beside = name in BESIDE and len(chosen) > 1

@@ -79,7 +79,7 @@ def change_settings(context):
 
 
 @check("cluster: Kafka's tools move partitions with a throttle, change settings, and describe the quorum", needs=NEEDS,
-       stage=FRESH, seconds=180, quick=False)
+       stage=FRESH, seconds=180, quick=False, long=True)
 def command_line(context):
     with Cluster(context.work, context.target.name, brokers=2, controllers=1, overrides=SETTINGS) as cluster:
         context.broker = cluster

@@ -187,7 +187,7 @@ def full_ext4(context):
 
 # The minimum size of an xfs file system is 300 MiB.
 @check("full disk, xfs: appends fail, reads and deletions work, appends resume, 3 times",
-       needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False)
+       needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False, long=True)
 def full_xfs(context):
     fill_and_free(context, "xfs", 320, 3)
 

@@ -27,7 +27,7 @@ ROOT = provision.ROOT
 BUILD = Path("tools/dist/build")
 OURS = ("millrace", "millrace-bench", "millrace-tools")
 # Programs whose arguments are not checked, like those of Kafka's tools. Other checks run the same commands.
-OTHERS = ("chown", "cp", "curl", "docker", "helm", "kubectl", "mkdir", "mkfs.ext4", "mount", "npm", "promtool",
+OTHERS = ("chown", "curl", "docker", "helm", "kubectl", "mkdir", "mkfs.ext4", "mount", "npm", "promtool",
           "systemctl", "truncate")
 # Commands that execute their last arguments, with the number of their own.
 WRAPPERS = {"sudo": 0, "taskset": 2}
@@ -62,7 +62,7 @@ class Checkout:
         self.path, self.record = work / "checkout", work / "record"
         shutil.copytree(ROOT / "docs", self.path / "docs", ignore=shutil.ignore_patterns("node_modules"))
         shutil.copy(kafka_node.HERE / "kafka-4.3-server.properties", self.path / "server.properties")
-        programs = [Path("bin") / name for name in (*OURS, *OTHERS, *WRAPPERS, "cargo", "node", "python3")]
+        programs = [Path("bin") / name for name in (*OURS, *OTHERS, *WRAPPERS, "cargo", "cp", "node", "python3")]
         programs += [Path("target/release") / name for name in OURS] + [Path("tools/test"), Path("tools/cluster"), BUILD]
         for program in programs:
             file = self.path / program
@@ -112,6 +112,10 @@ class Programs:
             expect((ROOT / arguments[0]).is_file(), f"{arguments[0]} does not exist")
             if arguments[0] == "tools/interop/run.py":
                 accept_patterns(parse(runner.options, arguments), [])
+        elif program == "cp":
+            source, copy = arguments
+            expect((ROOT / source).is_file(), f"{source} does not exist")
+            shutil.copy(ROOT / source, directory / Path(copy).name)
         elif program == "node":
             expect((directory / arguments[0]).is_file(), f"{arguments[0]} does not exist")
 
@@ -123,7 +127,7 @@ class Programs:
             # Only what follows another flag is parsed by the command that the scenario runs.
             arguments = [*arguments, "--seed", "1"]
         # The arguments before `--help` are parsed first.
-        run([self.binary[program], *arguments, "--help"])
+        run([self.binary[program], *arguments, "--help"], cwd=directory)
         for flag, setting in zip(arguments, arguments[1:]):
             if flag == "--millrace-override":
                 self.accept_settings(directory, ["--override", setting])

@@ -55,7 +55,7 @@ def alter(context):
     expect("5 partition" in out, f"output for fewer partitions: {out}")
 
 
-@check("kafka-topics: the errors for invalid topics are those of Kafka", needs=NEEDS)
+@check("kafka-topics: the errors for invalid topics are those of Kafka", needs=NEEDS, long=True)
 def invalid_topics(context):
     create(context, "tools.twice")
     cases = [

@@ -12,14 +12,14 @@ SMALL_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m",
              f"-Dlog4j2.configurationFile={kafka_node.HERE / 'log4j2.properties'}"]
 
 
-def run(command, stdin=None, seconds=40, code=0, env=None):
+def run(command, stdin=None, seconds=40, code=0, env=None, cwd=None):
     """Runs a program. Returns its stdout and stderr. `code` is the expected exit code, or None for any."""
     command = [str(part) for part in command]
     shown = shlex.join(command if command[0] != "java" else ["java", *_after_classpath(command)])
     try:
         input_options = {"stdin": subprocess.DEVNULL} if stdin is None else {"input": stdin}
         done = subprocess.run(command, **input_options, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                              timeout=seconds, errors="replace", env=env)
+                              timeout=seconds, errors="replace", env=env, cwd=cwd)
     except subprocess.TimeoutExpired as error:
         raise Failed(f"`{shown}` did not exit within {seconds} s; stdout: {_end(error.stdout)}; "
                      f"stderr: {_end(error.stderr)}") from None

@@ -31,7 +31,7 @@ class KafkaHandler(logging.Handler):
 
 
 def work(service: str) -> None:
-    """Stands for a service, which logs as usual and knows nothing about Kafka."""
+    """Imitates a service, which logs as usual and knows nothing about Kafka."""
     for level, text in LINES[service]:
         pause(random.uniform(0.3, 2))
         logging.getLogger(service).log(level, text)

@@ -7,7 +7,7 @@ from pathlib import Path
 import namespaces
 from client import run
 
-# Stands in for systemd, which cannot run inside another system without changing its cgroups and kernel settings.
+# Replaces systemd, which cannot run inside another system without changing its cgroups and kernel settings.
 SYSTEMCTL = '#!/bin/sh\necho "$*" >> /run/systemctl-calls\n'
 
 

@@ -285,7 +285,7 @@ impl Variables {
     }
 }
 
-/// In the name of a variable, `_` stands for `.`, `__` for `_`, and `___` for `-`.
+/// In the name of a variable, `_` means `.`, `__` means `_`, and `___` means `-`.
 fn setting_name(variable: &str) -> String {
     variable.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }

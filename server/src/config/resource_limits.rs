@@ -22,7 +22,7 @@ const SHARD_MEMORY_DIVISOR: u64 = 4;
 /// By default, there is at most one shard for this many descriptors, so that enough remain for files and connections.
 const DESCRIPTORS_PER_SHARD: u64 = 64;
 
-/// What the operating system grants this process. `u64::MAX` stands for no limit.
+/// What the operating system grants this process. `u64::MAX` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResourceLimits {
     /// The limit of the cgroup. Bytes.

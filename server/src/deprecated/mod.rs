@@ -42,7 +42,7 @@ pub enum Place {
     Metric,
     /// A value of the label `stage` of metrics.
     StageLabel,
-    /// The path of a JSON field. `*` stands for all elements or values. Both paths use the current names of their parents,
+    /// The path of a JSON field. `*` matches all elements or values. Both paths use the current names of their parents,
     /// which must come earlier in the table.
     Field(json::Document),
     /// A string, or a key of an object, at one of these paths, which are written as in the release that had the name.

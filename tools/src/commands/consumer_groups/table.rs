@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use millrace_engine::text::escape::escape;
 
-/// Stands for a value that does not exist.
+/// Marks a value that does not exist.
 pub(super) const MISSING: &str = "-";
 
 /// A column with its title and width. A longer cell shifts the rest of its row.

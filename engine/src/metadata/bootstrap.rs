@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::features::{METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN};
+use super::features::{
+    ELR_VERSION, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
+    TRANSACTION_VERSION,
+};
 use super::image::{MetadataImage, Provenance};
 use super::image_builder::{ApplyError, ImageBuilder};
 use super::loader::LoadedMetadata;
@@ -19,24 +22,36 @@ use crate::types::{LeaderEpoch, NodeId, Offset, TimestampMs, Uuid};
 /// The `metadata.version` of a new cluster: 4.3-IV0, so that Apache Kafka 4.3 can open its directories too.
 const INITIAL_METADATA_VERSION: i16 = 30;
 
-/// The finalized features of a new cluster, starting with `metadata.version`. Features that this
-/// release does not implement, such as `transaction.version` and `group.version`, stay at level 0.
-pub const INITIAL_FEATURES: &[(&str, i16)] = &[(METADATA_VERSION, INITIAL_METADATA_VERSION)];
+/// The `metadata.version` of Kafka 4.0. A lower one may be meant for a release of Kafka that lacks the other initial features.
+const KAFKA_4_0_METADATA_VERSION: i16 = 25;
+
+/// The finalized features of a new single node, starting with `metadata.version`.
+pub const INITIAL_FEATURES: &[(&str, i16)] =
+    &[(METADATA_VERSION, INITIAL_METADATA_VERSION), (GROUP_VERSION, 1), (TRANSACTION_VERSION, 2)];
 
 /// The features that this release supports: name, lowest and highest level. Brokers report them
-/// when they register.
-pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] =
-    &[(METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX)];
+/// when they register. Share groups and streams groups may be enabled, but are not served.
+pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
+    (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
+    (ELR_VERSION, 0, 1),
+    (GROUP_VERSION, 0, 1),
+    ("share.version", 0, 2),
+    ("streams.version", 0, 1),
+    (TRANSACTION_VERSION, 0, 2),
+];
+
+impl From<(&'static str, i16, i16)> for FeatureRange {
+    fn from(
+        (name, min_supported_version, max_supported_version): (&'static str, i16, i16),
+    ) -> Self {
+        Self { name: Str::from_static(name), min_supported_version, max_supported_version }
+    }
+}
 
 /// Converts [`SUPPORTED_FEATURES`] for a registration.
 #[must_use]
 pub fn feature_ranges() -> Vec<FeatureRange> {
-    let range = |(name, min, max): &(&'static str, i16, i16)| FeatureRange {
-        name: Str::from_static(name),
-        min_supported_version: *min,
-        max_supported_version: *max,
-    };
-    SUPPORTED_FEATURES.iter().map(range).collect()
+    SUPPORTED_FEATURES.iter().copied().map(FeatureRange::from).collect()
 }
 
 /// Lists the finalized features of an image that this release does not support, as `name=level`.
@@ -181,10 +196,25 @@ pub fn begin_epoch(
         batches.push(builder.finish());
     }
     let provenance = Provenance { offset: next_offset - 1, epoch, timestamp_ms: now_ms };
-    let image = state.finish(provenance).image;
+    let mut image = state.finish(provenance).image;
+    imply_new_features(Arc::make_mut(&mut image), node_id);
     let quorum_state =
         QuorumState::single_voter(node_id, epoch).to_json(voter, loaded.kraft_version);
     Ok(NewEpoch { epoch, quorum_state, batches, image, next_offset })
+}
+
+/// Enables the features that the program which has last registered `node_id` did not know. If it knew one, its level is the
+/// operator's choice.
+fn imply_new_features(image: &mut MetadataImage, node_id: NodeId) {
+    let Some(broker) = image.cluster.broker(node_id) else { return };
+    for &(name, level) in INITIAL_FEATURES {
+        if image.features.level(name) == 0
+            && image.features.metadata_version() >= KAFKA_4_0_METADATA_VERSION
+            && !broker.features.iter().any(|range| range.name == *name)
+        {
+            Arc::make_mut(&mut image.features).imply(name, level);
+        }
+    }
 }
 
 /// Returns the bootstrap records if the log does not have them, and the end of a metadata

@@ -1,11 +1,17 @@
 //! The finalized features of an image.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The feature whose level determines the versions of metadata records.
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature of the Raft protocol. Its level is in control records and not part of an image.
 pub const KRAFT_VERSION: &str = "kraft.version";
+/// The feature of transactions: level 1 has flexible records, level 2 the protocol of KIP-890.
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// The feature of consumer groups (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+/// The feature of eligible leader replicas (KIP-966).
+pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// The lowest supported `metadata.version`: 3.3-IV3, the first that is ready for production.
 pub const METADATA_VERSION_MIN: i16 = 7;
@@ -16,6 +22,7 @@ pub const METADATA_VERSION_MAX: i16 = 33;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Features {
     levels: BTreeMap<String, i16>,
+    implied: BTreeSet<&'static str>,
 }
 
 impl Features {
@@ -31,12 +38,39 @@ impl Features {
         self.level(METADATA_VERSION).max(METADATA_VERSION_MIN)
     }
 
+    /// The level of `transaction.version`, from 0 to 2.
+    #[must_use]
+    pub fn transaction_version(&self) -> i16 {
+        self.level(TRANSACTION_VERSION)
+    }
+
+    /// The level of `group.version`, 0 or 1.
+    #[must_use]
+    pub fn group_version(&self) -> i16 {
+        self.level(GROUP_VERSION)
+    }
+
+    /// Whether the level of a feature applies although the log does not have it.
+    ///
+    /// A single node implies the features that the previous release on its directories did not know. That release refuses a log
+    /// with them, so they are written only when a client first uses them.
+    #[must_use]
+    pub fn is_implied(&self, name: &str) -> bool {
+        self.implied.contains(name)
+    }
+
     /// All finalized features in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i16)> {
         self.levels.iter().map(|(name, level)| (name.as_str(), *level))
     }
 
+    pub(super) fn imply(&mut self, name: &'static str, level: i16) {
+        self.set(name, level);
+        self.implied.insert(name);
+    }
+
     pub(super) fn set(&mut self, name: &str, level: i16) {
+        self.implied.remove(name);
         if level == 0 {
             self.levels.remove(name);
         } else {

@@ -113,6 +113,7 @@ impl MetadataImage {
         };
         let is_first = |(name, _): &(&str, i16)| *name == METADATA_VERSION;
         records.extend(self.features.iter().filter(is_first).map(record));
-        records.extend(self.features.iter().filter(|feature| !is_first(feature)).map(record));
+        let stored = self.features.iter().filter(|(name, _)| !self.features.is_implied(name));
+        records.extend(stored.filter(|feature| !is_first(feature)).map(record));
     }
 }

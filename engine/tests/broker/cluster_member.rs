@@ -320,7 +320,7 @@ fn acls_prevent_the_start_and_suspend_a_running_broker_until_they_are_removed() 
 fn broker_stops_when_an_unsupported_feature_is_raised() {
     let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
     let signals = controllers.start(&sim, settings(2), |_| true).unwrap();
-    controllers.append(feature("share.version", 1));
+    controllers.append(feature("share.version", 3));
     run_for_a_second(&sim);
     assert!(signals.shutdown.has_started());
 }

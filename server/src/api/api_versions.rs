@@ -7,6 +7,7 @@
 
 use millrace_engine::codec::{Message, Writer};
 use millrace_engine::io::Env;
+use millrace_engine::metadata::bootstrap::feature_ranges;
 use millrace_engine::metadata::features::KRAFT_VERSION;
 
 use super::{Broker, Outcome, RequestContext, RequestError, ResponseFuture, SERVED, forwarding};
@@ -30,7 +31,9 @@ pub(super) async fn handle<E: Env>(
     }
     let image = broker.image();
     let registration = image.cluster.broker(broker.node_id());
-    let supported = registration.map(|broker| broker.features.as_slice()).unwrap_or_default();
+    let registered = registration.iter().flat_map(|broker| &broker.features);
+    let mut supported = feature_ranges();
+    supported.extend(registered.filter(|feature| feature.name == *KRAFT_VERSION).cloned());
     let kraft_version = broker.controllers.as_ref().map_or(0, Controllers::kraft_version);
     let quorum_feature = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
     ApiVersionsResponse {

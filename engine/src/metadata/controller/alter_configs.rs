@@ -156,6 +156,7 @@ impl Controller {
         changes: &ConfigUpdates,
         values: ConfigMap,
     ) -> Result<(), ControllerError> {
+        super::min_isr::check_changes(batch.image(), resource, changes)?;
         let mut overrides = BrokerOverrides::of(&batch.image().configs, self.settings.node_id);
         let is_default = resource.name.is_empty();
         *(if is_default { &mut overrides.default } else { &mut overrides.broker }) =

@@ -36,6 +36,8 @@ typed_calls! {
     AssignLogDir(AssignLogDir) -> (),
     /// Changes the finalized levels of features, either all or none.
     UpdateFeatures(UpdateFeatures) -> Result<(), ControllerError>,
+    /// Writes the level of a feature to the log if it is only implied.
+    StoreFeature(StoreFeature) -> (),
     /// Elects partition leaders. Without a list of partitions, those that need no election have no
     /// result.
     ElectLeaders(ElectLeaders) -> Result<Vec<ElectionResult>, ControllerError>,
@@ -328,6 +330,13 @@ pub struct BrokerRegistration {
     /// Partitions that are in another log directory than the metadata say, with the id of that
     /// directory.
     pub moved_partitions: Vec<(TopicPartition, Uuid)>,
+}
+
+/// Writes an implied feature to the log.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StoreFeature {
+    /// The name of the feature.
+    pub name: &'static str,
 }
 
 /// A new finalized level of a feature.

@@ -19,6 +19,7 @@ mod delete_topics;
 mod elect_leaders;
 pub mod error;
 pub mod internal_topics;
+mod min_isr;
 pub mod offsets_topic;
 mod producer_ids;
 mod reassign_partitions;
@@ -196,6 +197,10 @@ impl Controller {
             ControllerCall::UpdateFeatures(call::UpdateFeatures { updates, validate_only }) => {
                 let result = self.update_features(&mut batch, &updates);
                 (ControllerReply::UpdateFeatures(result), validate_only)
+            }
+            ControllerCall::StoreFeature(call::StoreFeature { name }) => {
+                self.store_feature(&mut batch, name);
+                (ControllerReply::StoreFeature(()), false)
             }
             ControllerCall::ElectLeaders(call::ElectLeaders { election_type, partitions }) => {
                 let result = elect_leaders::elect(&mut batch, election_type, partitions);

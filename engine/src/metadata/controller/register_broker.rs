@@ -25,12 +25,15 @@ pub(super) fn register(
     let known = batch.image().cluster.broker(id);
     let known = known.filter(|broker| broker.incarnation_id == registration.incarnation_id);
     let broker_epoch = known.map_or_else(|| batch.next_offset(), |broker| broker.epoch);
+    // The next start implies a feature again if the registration lacks it.
+    let mut features = registration.features;
+    features.retain(|range| !batch.image().features.is_implied(&range.name));
     let register = record::RegisterBroker {
         broker_id: id,
         incarnation_id: registration.incarnation_id,
         broker_epoch,
         end_points: registration.endpoints,
-        features: registration.features,
+        features,
         rack: registration.rack.map(Into::into),
         fenced: true,
         log_dirs: registration.log_dirs,

@@ -2,6 +2,7 @@
 
 mod calls;
 mod configs;
+mod features;
 mod model;
 
 use std::collections::BTreeMap;

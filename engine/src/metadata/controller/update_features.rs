@@ -1,15 +1,23 @@
 //! Changes the finalized levels of features.
 
+use std::collections::BTreeMap;
+
 use super::Controller;
 use super::call::FeatureUpdate;
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
-use crate::metadata::features::METADATA_VERSION;
-use crate::metadata::record;
+use crate::metadata::MetadataImage;
+use crate::metadata::features::{ELR_VERSION, KRAFT_VERSION, METADATA_VERSION};
+use crate::metadata::record::{self, FeatureRange, MetadataRecord};
 
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
+
+/// The levels of `metadata.version` that have changed the records. There is no way back from them.
+const LEVELS_WITH_NEW_RECORDS: [i16; 10] = [8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
+/// The `metadata.version` that has the records of eligible leader replicas: 4.0-IV1.
+const ELR_RECORDS_LEVEL: i16 = 23;
 
 impl Controller {
     pub(super) fn update_features(
@@ -17,58 +25,129 @@ impl Controller {
         batch: &mut WriteBatch,
         updates: &[FeatureUpdate],
     ) -> Result<(), ControllerError> {
-        let mut records = Vec::with_capacity(updates.len());
-        for update in updates {
-            self.check_update(batch, update).map_err(|reason| {
+        let image = batch.image();
+        // The last update of a feature counts.
+        let mut levels = BTreeMap::new();
+        levels.extend(updates.iter().map(|update| (update.name.as_str(), update)));
+        let metadata_version = levels
+            .get(METADATA_VERSION)
+            .map_or_else(|| image.features.metadata_version(), |update| update.level);
+        for update in levels.values() {
+            self.check_update(image, update, metadata_version).map_err(|reason| {
                 ControllerError::InvalidUpdateVersion(format!(
                     "Invalid update version {} for feature {}. {reason}",
                     update.level, update.name
                 ))
             })?;
-            let name = update.name.as_str().into();
-            records.push(record::FeatureLevel { name, feature_level: update.level }.into());
+            check_metadata_downgrade(image, update)?;
         }
+        let enables_elr = levels.get(ELR_VERSION).is_some_and(|update| update.level > 0);
+        let mut records = if enables_elr { self.unify_min_isr(image) } else { Vec::new() };
+        let levels: Vec<_> = levels.iter().map(|(name, update)| (*name, update.level)).collect();
+        records.extend(self.level_records(image, &levels));
         batch.push(records)
     }
 
-    fn check_update(&self, batch: &WriteBatch, update: &FeatureUpdate) -> Result<(), String> {
-        let level = update.level;
-        if ![UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE].contains(&update.upgrade_type) {
+    /// Writes the level of a feature to the log, if it is [implied](crate::metadata::features::Features::is_implied).
+    pub(super) fn store_feature(&self, batch: &mut WriteBatch, name: &str) {
+        let image = batch.image();
+        if image.features.is_implied(name) {
+            let records = self.level_records(image, &[(name, image.features.level(name))]);
+            batch.push_unbounded(records);
+        }
+    }
+
+    /// The records that finalize features. The registration lists them from then on, so that no start implies them again.
+    fn level_records(&self, image: &MetadataImage, levels: &[(&str, i16)]) -> Vec<MetadataRecord> {
+        let level = |(name, level): &(&str, i16)| {
+            record::FeatureLevel { name: (*name).into(), feature_level: *level }.into()
+        };
+        let stored = levels.iter().filter(|(name, _)| *name != KRAFT_VERSION);
+        let mut records: Vec<MetadataRecord> = stored.map(level).collect();
+        let supported = self.settings.supported_features.iter().copied();
+        let implied = supported.filter(|(name, ..)| {
+            image.features.is_implied(name) && levels.iter().any(|(updated, _)| updated == name)
+        });
+        let ranges: Vec<_> = implied.map(FeatureRange::from).collect();
+        if let Some(broker) = image.cluster.broker(self.settings.node_id)
+            && !ranges.is_empty()
+        {
+            let mut registration = broker.to_record();
+            registration.features.extend(ranges);
+            records.push(registration.into());
+        }
+        records
+    }
+
+    /// `metadata_version` is the level after all updates of the call.
+    fn check_update(
+        &self,
+        image: &MetadataImage,
+        update: &FeatureUpdate,
+        metadata_version: i16,
+    ) -> Result<(), String> {
+        let FeatureUpdate { name, level, upgrade_type } = update;
+        if ![UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE].contains(upgrade_type) {
             return Err("The controller does not support the given upgrade type.".to_owned());
         }
-        if level < 0 {
+        if *level < 0 {
             return Err("A feature version cannot be less than 0.".to_owned());
         }
         let node_id = self.settings.node_id;
-        let supported = self.settings.supported_features.iter();
-        match supported.copied().find(|(name, _, _)| *name == update.name) {
-            Some((_, min, max)) if level != 0 && !(min..=max).contains(&level) => {
-                return Err(format!(
-                    "Local controller {node_id} only supports versions {min}-{max}"
-                ));
-            }
-            Some((_, min, _)) if level == 0 && min > 0 => {
-                return Err("This feature cannot be disabled.".to_owned());
-            }
-            None if level != 0 => {
-                return Err(format!("Local controller {node_id} does not support this feature."));
-            }
-            _ => {}
+        let mut supported = self.settings.supported_features.iter();
+        let local = supported.find(|(known, ..)| known == name).map(|(_, min, max)| (*min, *max));
+        check_range(&format!("Local controller {node_id}"), local, *level)?;
+        for broker in image.cluster.brokers.values().filter(|broker| broker.id != node_id) {
+            let range = broker.features.iter().find(|range| range.name == **name);
+            let range = range.map(|it| (it.min_supported_version, it.max_supported_version));
+            check_range(&format!("Broker {}", broker.id), range, *level)?;
         }
-        let current = batch.image().features.level(&update.name);
-        if level < current && update.upgrade_type == UPGRADE {
+        let current = image.features.level(name);
+        if *level < current && *upgrade_type == UPGRADE {
             return Err("Can't downgrade the version of this feature without setting the upgrade \
             type to either safe or unsafe downgrade."
                 .to_owned());
         }
-        if level > current && update.upgrade_type != UPGRADE {
+        if *level > current && *upgrade_type != UPGRADE {
             return Err("Can't downgrade to a newer version.".to_owned());
         }
-        if level < current && update.name == METADATA_VERSION {
-            return Err("Refusing to perform the requested downgrade because it might delete \
-            metadata information."
-                .to_owned());
+        if local.is_none() && name != KRAFT_VERSION {
+            return Err(format!("Feature {name} not found."));
+        }
+        if name == ELR_VERSION && *level > 0 && metadata_version < ELR_RECORDS_LEVEL {
+            return Err(format!(
+                "{name} could not be set to {level} because it depends on {METADATA_VERSION} \
+                level {ELR_RECORDS_LEVEL}"
+            ));
         }
         Ok(())
     }
+}
+
+/// A node without a range for a feature supports only level 0.
+fn check_range(node: &str, range: Option<(i16, i16)>, level: i16) -> Result<(), String> {
+    match range.unwrap_or_default() {
+        (min, max) if (min..=max).contains(&level) => Ok(()),
+        (_, 0) => Err(format!("{node} does not support this feature.")),
+        (min, max) => Err(format!("{node} only supports versions {min}-{max}")),
+    }
+}
+
+fn check_metadata_downgrade(
+    image: &MetadataImage,
+    update: &FeatureUpdate,
+) -> Result<(), ControllerError> {
+    let (current, level) = (image.features.metadata_version(), update.level);
+    let is_undone = |changed: &i16| level < *changed && *changed <= current;
+    if update.name != METADATA_VERSION || !LEVELS_WITH_NEW_RECORDS.iter().any(is_undone) {
+        return Ok(());
+    }
+    let reason = if update.upgrade_type == UNSAFE_DOWNGRADE {
+        "Unsafe metadata downgrade is not supported in this version."
+    } else {
+        "Refusing to perform the requested downgrade because it might delete metadata information."
+    };
+    Err(ControllerError::InvalidUpdateVersion(format!(
+        "Unsupported metadata.version downgrade from {current} to {level}. {reason}"
+    )))
 }

@@ -81,7 +81,11 @@ const FEATURES: &[Row] = &[
     (&["metadata.version"],
         HonouredOrRefused("At a level that is too old or too new, the broker stops, and does not start.")),
     (&["kraft.version"], Honoured("")),
-    (&["transaction.version", "group.version", "share.version", "streams.version", "eligible.leader.replicas.version", ANY_OTHER],
+    (&["transaction.version", "group.version", "eligible.leader.replicas.version"],
+        HonouredOrRefused("At a level that Kafka 4.4 lacks, the broker stops, and does not start.")),
+    (&["share.version", "streams.version"],
+        HonouredOrRefused("They may be enabled, but the broker does not serve [such groups](CLUSTER.md#share-groups-and-streams-groups).")),
+    (&[ANY_OTHER],
         Refused("Above level 0, the broker stops, and does not start. Controllers do not raise a level that a registered broker lacks.")),
 ];
 

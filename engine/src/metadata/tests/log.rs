@@ -80,7 +80,7 @@ fn each_start_begins_an_epoch_after_the_last() {
     assert_eq!((loaded.next_offset, loaded.epoch, loaded.has_records), (0, 0, false));
 
     let first = bootstrap::begin_epoch(&loaded, None, 4, 10).unwrap();
-    assert_eq!((first.epoch, first.next_offset), (1, 2));
+    assert_eq!((first.epoch, first.next_offset), (1, 4));
     assert_eq!(first.batches.len(), 2, "the log also starts with the features");
     let mut log = first.batches.concat();
 
@@ -88,11 +88,11 @@ fn each_start_begins_an_epoch_after_the_last() {
     assert_eq!(loader.feed(&log), Ok(log.len()));
     let loaded = loader.finish();
     assert_eq!(loaded.image, first.image);
-    assert_eq!((loaded.next_offset, loaded.epoch, loaded.has_records), (2, 1, true));
+    assert_eq!((loaded.next_offset, loaded.epoch, loaded.has_records), (4, 1, true));
 
     let state = Some(QuorumState::parse(&first.quorum_state).unwrap());
     let second = bootstrap::begin_epoch(&loaded, state, 4, 20).unwrap();
-    assert_eq!((second.epoch, second.next_offset, second.batches.len()), (2, 3, 1));
+    assert_eq!((second.epoch, second.next_offset, second.batches.len()), (2, 5, 1));
     log.extend(second.batches.concat());
     // Without the snapshot, and in pieces that are not whole batches.
     let mut loader = MetadataLoader::new();
@@ -133,7 +133,7 @@ fn the_log_of_another_quorum_is_rejected() {
     assert_eq!(begin(vec![voter(2)]), Err(BeginEpochError::Voters(vec![2])));
     let own = begin(vec![voter(1)]).unwrap();
     assert!(own.quorum_state.contains("\"data_version\":1"), "{}", own.quorum_state);
-    assert_eq!((own.epoch, own.next_offset), (2, 4));
+    assert_eq!((own.epoch, own.next_offset), (2, 6));
 }
 
 #[test]
@@ -223,6 +223,7 @@ fn unsupported_features_are_listed_with_their_levels() {
         bootstrap::unsupported_features(&image)
     };
     assert!(apply("metadata.version", 27).is_empty());
-    assert_eq!(apply("transaction.version", 2), ["transaction.version=2"]);
-    assert_eq!(apply("group.version", 1), ["group.version=1", "transaction.version=2"]);
+    assert!(apply("transaction.version", 2).is_empty());
+    assert_eq!(apply("transaction.version", 3), ["transaction.version=3"]);
+    assert_eq!(apply("other.version", 1), ["other.version=1", "transaction.version=3"]);
 }

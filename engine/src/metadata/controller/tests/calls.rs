@@ -1,10 +1,9 @@
-//! Calls that change topics, partitions, producer ids, registrations, features and leaders.
+//! Calls that change topics, partitions, producer ids, registrations and leaders.
 
 use super::*;
 use crate::metadata::controller::call::{
-    AllocateProducerIds, CreatePartitions, ElectLeaders, FeatureUpdate, NewPartitions,
-    PartitionReassignment, ProducerIdBlock, ReassignPartitions, ReportOfflineLogDirs,
-    UnregisterBroker, UpdateFeatures,
+    AllocateProducerIds, CreatePartitions, ElectLeaders, NewPartitions, PartitionReassignment,
+    ProducerIdBlock, ReassignPartitions, ReportOfflineLogDirs, UnregisterBroker,
 };
 use crate::metadata::controller::internal_topics::{self, InternalTopicConfig};
 use crate::metadata::image_builder::ImageBuilder;
@@ -334,7 +333,7 @@ fn a_registering_broker_leads_leaderless_partitions() {
     let fenced = host.create(topic("early", 1, 1)).unwrap_err();
     assert!(fenced.contains("All brokers are currently fenced."), "{fenced}");
     let epoch = host.call(Box::new(registration(1))).unwrap();
-    assert_eq!(epoch, 2, "the offset of the registration");
+    assert_eq!(epoch, 4, "the offset of the registration");
     assert!(host.image.cluster.is_active(1));
     host.create(topic("a", 4, 1)).unwrap();
 
@@ -532,30 +531,4 @@ fn only_other_brokers_can_be_unregistered() {
     let running = "InvalidRequest: Broker 1 is running, so it cannot be unregistered.";
     assert_eq!(unregister(1), running);
     assert_eq!(host.image.cluster.active_brokers().count(), 1);
-}
-
-#[test]
-fn features_can_be_finalized_at_supported_levels_only() {
-    let mut host = Harness::new();
-    let mut update = |name: &str, level, upgrade_type| {
-        let updates = vec![FeatureUpdate { name: name.into(), level, upgrade_type }];
-        let result = host.call(UpdateFeatures { updates, validate_only: false });
-        result.map_err(|error| error.to_string()).err().unwrap_or_default()
-    };
-    let of = |name: &str, level: i16, why: &str| {
-        format!("Invalid update version {level} for feature {name}. {why}")
-    };
-    assert_eq!(update("metadata.version", 30, 1), "");
-    let why = "Local controller 1 only supports versions 7-33";
-    assert_eq!(update("metadata.version", 34, 1), of("metadata.version", 34, why));
-    let why =
-        "Refusing to perform the requested downgrade because it might delete metadata information.";
-    assert_eq!(update("metadata.version", 29, 2), of("metadata.version", 29, why));
-    let why = "Local controller 1 does not support this feature.";
-    assert_eq!(update("transaction.version", 2, 1), of("transaction.version", 2, why));
-    let why = "The controller does not support the given upgrade type.";
-    assert_eq!(update("metadata.version", 30, 0), of("metadata.version", 30, why));
-    let why = "A feature version cannot be less than 0.";
-    assert_eq!(update("metadata.version", -1, 1), of("metadata.version", -1, why));
-    assert_eq!(host.image.features.metadata_version(), 30);
 }

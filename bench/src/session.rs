@@ -21,6 +21,7 @@ use crate::sys;
 use crate::target::durability;
 use crate::terminal;
 use crate::wire::end_offsets::EndOffsets;
+use crate::workload::Workload;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
@@ -109,7 +110,8 @@ impl Session<'_> {
                 outcome.recorder.counters.acked_records
             ));
         }
-        let workload = self.load.to_workload(spec);
+        let transactions = self.load.transactions(target)?;
+        let workload = Workload { transactions, ..self.load.to_workload(spec) };
         if let Some(pid) = self.broker_pid
             && broker_process::command_line(pid).is_none()
         {
@@ -151,7 +153,7 @@ impl Session<'_> {
                 kind: broker_pid.and_then(broker_process::broker_kind).map(str::to_owned),
                 command: broker_pid.and_then(broker_process::command_line).map(truncate),
                 brokers: target.partitions_by_leader.len(),
-                produce_version: target.produce_version,
+                produce_version: workload.produce_version(target.produce_version),
                 fetch_version: target.fetch_version,
                 durability: durability::read(target, workload.acks, &broker_pids),
                 disk_limit: self.disk_limit,

@@ -1,5 +1,7 @@
 //! The workload of a run, and its description in the result.
 
+use millrace::protocol::ApiKey;
+use millrace_client::transaction_requests::TransactionProtocol;
 use serde::{Deserialize, Serialize};
 
 use crate::batch::compression::CompressionType;
@@ -37,6 +39,13 @@ pub enum LoadModel {
     Open(Vec<RateStep>),
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionSpec {
+    /// Records per transaction.
+    pub records: u64,
+    pub protocol: TransactionProtocol,
+}
+
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub topic: String,
@@ -55,6 +64,7 @@ pub struct Workload {
     /// -1 (all), 0 or 1.
     pub acks: i16,
     pub idempotent: bool,
+    pub transactions: Option<TransactionSpec>,
     pub consumers: usize,
     /// Number of consumer groups. With 0, consumers divide the partitions without the group protocol.
     pub groups: usize,
@@ -81,6 +91,12 @@ impl Workload {
     pub fn total_consumers(&self) -> usize {
         self.consumers * self.groups.max(1)
     }
+
+    /// The version of Produce requests, if the target supports those up to `newest`.
+    pub fn produce_version(&self, newest: i16) -> i16 {
+        self.transactions
+            .map_or(newest, |spec| spec.protocol.version_max(ApiKey::Produce).min(newest))
+    }
 }
 
 /// The workload as described in the result file.
@@ -105,6 +121,10 @@ pub struct WorkloadSummary {
     pub linger_us: f64,
     pub acks: i16,
     pub idempotent: bool,
+    /// Records per transaction. Null without transactions.
+    pub transaction_records: Option<u64>,
+    /// The version of the transaction protocol, 1 or 2. Null without transactions.
+    pub transaction_version: Option<u8>,
     pub consumers: usize,
     pub groups: usize,
     pub consume_rate: Option<f64>,

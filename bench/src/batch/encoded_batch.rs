@@ -13,6 +13,8 @@ use super::record;
 use super::stamp::{STAMP_BYTES, Stamp};
 use super::{CRC_COVERAGE_START, CRC_OFFSET, HEADER_BYTES};
 
+const TRANSACTIONAL_ATTRIBUTE: u8 = 0x10;
+
 /// The fields that differ each time a batch is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct VariableFields {
@@ -24,6 +26,7 @@ pub struct VariableFields {
     pub producer_epoch: i16,
     /// -1 for none.
     pub base_sequence: i32,
+    pub is_transactional: bool,
     pub stamp: Stamp,
 }
 
@@ -91,7 +94,8 @@ impl EncodedBatch {
             producer_epoch: fields.producer_epoch,
             base_sequence: fields.base_sequence,
             count: self.count as i32,
-            attributes: self.compression.attribute_bits(),
+            attributes: self.compression.attribute_bits()
+                | if fields.is_transactional { TRANSACTIONAL_ATTRIBUTE } else { 0 },
         };
         out.extend_from_slice(&header.encode(self.records_end));
         out.extend_from_slice(&self.bytes[..self.mutable_bytes]);
@@ -123,6 +127,7 @@ pub mod tests {
         producer_id: 7,
         producer_epoch: 1,
         base_sequence: 40,
+        is_transactional: false,
         stamp: Stamp { run_id: 9, producer: 3, first_number: 40, scheduled_ns: 123_456_789 },
     };
 

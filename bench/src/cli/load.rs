@@ -4,17 +4,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use millrace_client::transaction_requests::TransactionProtocol;
 
 use crate::batch::compression::CompressionType;
 use crate::batch::key::KeyDistribution;
 use crate::batch::payload::Payload;
 use crate::batch::size::SizeDistribution;
 use crate::client::client_kind::ClientKind;
+use crate::client::run_error::RunError;
 use crate::client::schedule::{RateStep, with_warmup};
 use crate::client::setup::{Target, TopicSpec};
+use crate::client::transaction;
 use crate::clock::Clock;
 use crate::units::parse::{self, Rate};
-use crate::workload::{LoadModel, ReadFrom, Workload, WorkloadSummary};
+use crate::workload::{LoadModel, ReadFrom, TransactionSpec, Workload, WorkloadSummary};
 
 const RAMP_STEPS: u32 = 20;
 
@@ -102,6 +105,12 @@ pub struct LoadArgs {
     /// Use idempotent producers.
     #[arg(long)]
     pub idempotent: bool,
+    /// Write in transactions of this many records, spread over the partitions. Consumers then read only committed records.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub transaction_records: Option<u32>,
+    /// Version of the transaction protocol: 1 (classic) or 2 (KIP-890) [default: the newest that the target has enabled].
+    #[arg(long, value_name = "1|2", value_parser = clap::value_parser!(u8).range(1..=2))]
+    pub transaction_version: Option<u8>,
     /// Content of record values.
     #[arg(long, value_enum, default_value = "json")]
     pub payload: Payload,
@@ -197,6 +206,33 @@ impl LoadArgs {
         Ok(())
     }
 
+    fn check_transactions(&self) -> Result<(), String> {
+        if self.transaction_records.is_none() {
+            let error = |_| Err("--transaction-version needs --transaction-records".into());
+            return self.transaction_version.map_or(Ok(()), error);
+        }
+        let needs = [
+            (self.producers > 0, "needs producers"),
+            (matches!(self.acks, Acks::All), "needs --acks all"),
+            (self.in_flight <= 5, "needs --in-flight 5 or less"),
+            (self.client == ClientKind::Builtin, "needs --client builtin"),
+            (!self.reconnect, "cannot be used with --reconnect"),
+        ];
+        let unmet = needs.iter().find(|(is_met, _)| !is_met);
+        unmet.map_or(Ok(()), |(_, text)| Err(format!("--transaction-records {text}")))
+    }
+
+    /// The transactions of the workload, in a protocol that the target supports.
+    pub fn transactions(&self, target: &Target) -> Result<Option<TransactionSpec>, RunError> {
+        let Some(records) = self.transaction_records else { return Ok(None) };
+        let wanted = self.transaction_version.map(|version| match version {
+            1 => TransactionProtocol::V1,
+            _ => TransactionProtocol::V2,
+        });
+        let protocol = transaction::negotiate(wanted, target)?;
+        Ok(Some(TransactionSpec { records: records.into(), protocol }))
+    }
+
     /// Fails if the flags contradict each other.
     pub fn check(&self) -> Result<(), String> {
         let error = |text: &str| Err(text.to_owned());
@@ -232,6 +268,7 @@ impl LoadArgs {
         if self.batch_size > 1 << 30 {
             return error("--batch-size must not exceed 1 GiB");
         }
+        self.check_transactions()?;
         self.check_client()
     }
 
@@ -286,6 +323,7 @@ impl LoadArgs {
         }
     }
 
+    /// The workload without its [`transactions`](Self::transactions), which depend on the target.
     pub fn to_workload(&self, topic: &TopicSpec) -> Workload {
         let rates = self.rate_steps();
         let load_model = if rates.is_empty() {
@@ -312,6 +350,7 @@ impl LoadArgs {
                 Acks::None => 0,
             },
             idempotent: self.idempotent,
+            transactions: None,
             consumers: self.consumers,
             groups: self.groups,
             consume_rate: self.consume_rate,
@@ -371,7 +410,12 @@ impl LoadArgs {
             batch_records: workload.batch_records,
             linger_us: workload.linger_ns as f64 / 1e3,
             acks: workload.acks,
-            idempotent: workload.idempotent,
+            idempotent: workload.idempotent || workload.transactions.is_some(),
+            transaction_records: workload.transactions.map(|spec| spec.records),
+            transaction_version: workload.transactions.map(|spec| match spec.protocol {
+                TransactionProtocol::V1 => 1,
+                TransactionProtocol::V2 => 2,
+            }),
             consumers: workload.consumers,
             groups: workload.groups,
             consume_rate: workload.consume_rate,

@@ -69,6 +69,8 @@ pub struct AccumulatorConfig {
 pub struct RecordAccumulator {
     config: AccumulatorConfig,
     next_number: u64,
+    /// `drain` creates no record with this number or a higher one.
+    number_limit: u64,
     next_partition: usize,
     keyed: Option<KeyedQueues>,
 }
@@ -85,7 +87,7 @@ struct KeyedQueues {
 
 impl RecordAccumulator {
     pub fn round_robin(config: AccumulatorConfig, next_partition: usize) -> Self {
-        Self { config, next_number: 0, next_partition, keyed: None }
+        Self { config, next_number: 0, number_limit: u64::MAX, next_partition, keyed: None }
     }
 
     /// Starts at a random position of `key_partitions`.
@@ -93,12 +95,21 @@ impl RecordAccumulator {
         let queues = vec![VecDeque::new(); config.batch_cursors.len()];
         let position = prng.below(key_partitions.len() as u64) as usize;
         let keyed = KeyedQueues { key_partitions, position, queues, unsent: 0 };
-        Self { config, next_number: 0, next_partition: 0, keyed: Some(keyed) }
+        Self { keyed: Some(keyed), ..Self::round_robin(config, 0) }
     }
 
     /// Number of records returned by `drain` so far.
     pub fn drained_records(&self) -> u64 {
         self.next_number - self.keyed.as_ref().map_or(0, |keyed| keyed.unsent)
+    }
+
+    /// Lets `drain` return only `records` more records. The last batches need not be full.
+    pub fn limit_to(&mut self, records: u64) {
+        self.number_limit = self.drained_records() + records;
+    }
+
+    pub fn is_at_limit(&self) -> bool {
+        self.drained_records() == self.number_limit
     }
 
     /// The batches of the next request. Without a schedule, batches are always full.
@@ -108,10 +119,11 @@ impl RecordAccumulator {
         }
         let mut batches = Vec::with_capacity(self.config.batches_max);
         let mut ready_ns = now_ns;
-        while batches.len() < self.config.batches_max {
+        while batches.len() < self.config.batches_max && !self.is_at_limit() {
             let partition_index = self.next_partition % self.config.batch_cursors.len();
             let cursor = &self.config.batch_cursors[partition_index];
-            let full_count = cursor.full_batch_records() as u64;
+            let full_count =
+                (cursor.full_batch_records() as u64).min(self.number_limit - self.next_number);
             let (count, since_ns) = match self.ready_records(now_ns, full_count, schedule) {
                 Ok(ready) => ready,
                 Err(at_ns) if batches.is_empty() => return Drained::WaitUntil(at_ns),
@@ -158,7 +170,9 @@ impl RecordAccumulator {
         // An open loop queues all records that are due. A closed loop creates records until one batch is full.
         let due = schedule.map_or(u64::MAX, |schedule| schedule.scheduled_count(now_ns));
         let mut has_full_batch = false;
-        while self.next_number < due && !(schedule.is_none() && has_full_batch) {
+        while self.next_number < due.min(self.number_limit)
+            && !(schedule.is_none() && has_full_batch)
+        {
             let partition_index = keyed.key_partitions[keyed.position] as usize;
             keyed.position = (keyed.position + 1) % keyed.key_partitions.len();
             keyed.queues[partition_index].push_back(self.next_number);
@@ -167,7 +181,8 @@ impl RecordAccumulator {
             self.next_number += 1;
             keyed.unsent += 1;
         }
-        let has_ended = schedule.is_some_and(|schedule| now_ns >= schedule.end_ns());
+        let has_ended = self.next_number == self.number_limit
+            || schedule.is_some_and(|schedule| now_ns >= schedule.end_ns());
         let mut batches = Vec::new();
         let (mut ready_ns, mut wake_ns) = (now_ns, u64::MAX);
         for step in 0..partition_count {

@@ -16,6 +16,7 @@ use super::producer::{IdempotenceState, Producer, ProducerConfig};
 use super::read_position::{ReadPosition, start_positions};
 use super::run_error::RunError;
 use super::setup::{REQUEST_TIMEOUT, Target, retry};
+use super::transaction::Transactions;
 use crate::batch::batch_cache::{BatchCache, BatchCursor};
 use crate::batch::key::{self, Key, KeyDistribution};
 use crate::batch::payload::Prng;
@@ -23,7 +24,7 @@ use crate::batch::record_spec::RecordSpec;
 use crate::clock::Clock;
 use crate::sys::Poll;
 use crate::wire::{self, fetch, produce};
-use crate::workload::Workload;
+use crate::workload::{TransactionSpec, Workload};
 
 /// Length of the precomputed sequence of keys, which repeats.
 const KEY_SAMPLES: usize = 1 << 16;
@@ -88,11 +89,14 @@ impl ClientFactory<'_> {
 
     fn producer_payload(&self, partitions: &[i32]) -> ProducerPayload {
         let workload = self.workload;
+        // A transaction writes to all partitions, however large batches may be.
+        let share = |spec: TransactionSpec| (spec.records as usize).div_ceil(partitions.len());
+        let share = workload.transactions.map_or(usize::MAX, share);
         let spec = RecordSpec {
             sizes: workload.sizes.clone(),
             payload: workload.payload,
             batch_bytes: workload.batch_bytes,
-            batch_records: workload.batch_records,
+            batch_records: workload.batch_records.min(share),
             compression: workload.compression,
             seed: workload.seed,
         };
@@ -142,7 +146,7 @@ impl ClientFactory<'_> {
     fn connect_producers(&self, pool: &mut ClientPool) -> Result<(), RunError> {
         let workload = self.workload;
         let codec = produce::ProduceCodec {
-            version: self.target.produce_version,
+            version: workload.produce_version(self.target.produce_version),
             acks: workload.acks,
             timeout_ms: (workload.timeout_ns / 1_000_000) as i32,
             topic: workload.topic.clone(),
@@ -176,12 +180,19 @@ impl ClientFactory<'_> {
                 let key_partitions = Rc::clone(&payload.key_partitions);
                 RecordAccumulator::keyed(accumulator_config, key_partitions, &mut prng)
             };
-            let idempotence = if workload.idempotent {
-                let (id, epoch) = retry(|| admin_client.init_producer_id())?;
-                Some(IdempotenceState { id, epoch, sequences: vec![0; partition_count] })
-            } else {
-                None
+            let connect_coordinator =
+                |spec| Transactions::connect(self, spec, index, Rc::clone(&payload.partitions));
+            let transactions = workload.transactions.map(connect_coordinator).transpose()?;
+            let id = match &transactions {
+                Some(transactions) => Some((transactions.id.producer_id, transactions.id.epoch)),
+                None if workload.idempotent => Some(retry(|| admin_client.init_producer_id())?),
+                None => None,
             };
+            let idempotence = id.map(|(id, epoch)| IdempotenceState {
+                id,
+                epoch,
+                sequences: vec![0; partition_count],
+            });
             let connection = connect(self.poll, address, index)?;
             pool.producers.push(Producer::new(
                 config.clone(),
@@ -190,6 +201,7 @@ impl ClientFactory<'_> {
                 Rc::clone(&payload.partitions),
                 accumulator,
                 idempotence,
+                transactions,
             ));
             pool.addresses.push(address.to_owned());
         }
@@ -204,6 +216,7 @@ impl ClientFactory<'_> {
             min_bytes: workload.fetch_min_bytes,
             max_bytes: workload.fetch_bytes,
             partition_max_bytes: workload.fetch_bytes,
+            is_read_committed: workload.transactions.is_some(),
             topic: workload.topic.clone(),
         })
     }

@@ -6,8 +6,15 @@ use std::io::{self, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::ops::Range;
 
+use bytes::Bytes;
+use millrace::protocol::frame::request_frame;
+use millrace::protocol::header::get_response_header;
+use millrace::protocol::messages::Request;
+use millrace_engine::codec::{Message, Reader};
+
 use super::outgoing_request::OutgoingRequest;
 use crate::sys::Poll;
+use crate::wire::CLIENT_ID;
 
 const FRAME_BYTES_MAX: usize = 512 << 20;
 const WRITE_SLICES_MAX: usize = 64;
@@ -56,6 +63,28 @@ impl Connection {
     pub fn enqueue(&mut self, mut request: OutgoingRequest) {
         request.finish();
         self.send_queue.push_back(request);
+    }
+
+    /// Queues a request that is rare enough to be encoded with the broker's message types.
+    pub fn enqueue_message<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        correlation_id: i32,
+    ) -> io::Result<()> {
+        let frame = request_frame(request, version, correlation_id, Some(CLIENT_ID))
+            .map_err(io::Error::other)?;
+        let mut outgoing = self.new_request();
+        outgoing.buffer.extend_from_slice(&frame.into_bytes());
+        self.enqueue(outgoing);
+        Ok(())
+    }
+
+    /// Decodes a range that `next_frame` returned as the response to an `R`.
+    pub fn decode<R: Request>(&self, range: Range<usize>, version: i16) -> io::Result<R::Response> {
+        let mut reader = Reader::trusted(Bytes::copy_from_slice(self.frame(range)));
+        get_response_header(R::API, version, &mut reader).map_err(io::Error::other)?;
+        R::Response::decode(version, &mut reader).map_err(io::Error::other)
     }
 
     /// Whether all requests have been written to the socket.

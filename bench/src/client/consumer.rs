@@ -210,6 +210,9 @@ impl ArrivalContext {
                 continue; // The first batch may start before the requested offset.
             }
             position.offset = batch.next_offset();
+            if batch.is_control() {
+                continue;
+            }
             let count = u64::from(batch.record_count().unsigned_abs());
             let batch_bytes = batch.bytes().len() as u64;
             recorder.record_consumed(count, value_bytes(&batch), batch_bytes, self.now_ns);

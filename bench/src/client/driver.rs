@@ -118,7 +118,9 @@ impl<'w> Driver<'w> {
                 RunAction::Continue => {}
                 RunAction::EndLoad => self.end_load(),
                 RunAction::StopSending => {
-                    self.clients.producers.iter_mut().for_each(Producer::stop)
+                    self.clients.producers.iter_mut().for_each(Producer::stop);
+                    // The producers still have to commit their open transactions.
+                    self.producer_wake_ns.fill(0);
                 }
             }
             if progress.end_ns().is_some_and(|end_ns| self.is_finished(now_ns, end_ns)) {
@@ -342,8 +344,10 @@ impl<'w> Driver<'w> {
         let seconds = Duration::from_nanos(timeout_ns).as_secs_f64();
         let producers = self.clients.producers.len();
         for index in 0..producers {
-            if is_late(self.clients.producers[index].oldest_sent_ns(), 0) {
-                let text = format!("no response to a produce request within {seconds} s");
+            if let Some((sent_ns, request)) = self.clients.producers[index].oldest_request()
+                && is_late(Some(sent_ns), 0)
+            {
+                let text = format!("no response to a {request} within {seconds} s");
                 self.handle_disconnect(index, &text)?;
             }
         }

@@ -3,22 +3,17 @@
 use std::collections::VecDeque;
 use std::io;
 
-use bytes::Bytes;
-use millrace::protocol::frame::request_frame;
-use millrace::protocol::header::get_response_header;
 use millrace::protocol::messages::Request;
 use millrace::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use millrace::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use millrace_client::error_code;
 use millrace_client::offsets::commit_request;
 use millrace_client::partition::NamedPartition;
-use millrace_engine::codec::{Message, Reader};
 
 use super::connection::Connection;
 use super::group_join::JoinedMember;
 use crate::measure::recorder::Recorder;
 use crate::sys::Poll;
-use crate::wire::CLIENT_ID;
 
 const HEARTBEAT_VERSION: i16 = 1;
 const OFFSET_COMMIT_VERSION: i16 = 5;
@@ -103,11 +98,7 @@ impl GroupMember {
         poll: &Poll,
     ) -> io::Result<()> {
         self.correlation_id += 1;
-        let frame = request_frame(request, version, self.correlation_id, Some(CLIENT_ID))
-            .map_err(io::Error::other)?;
-        let mut outgoing = self.connection.new_request();
-        outgoing.buffer.extend_from_slice(&frame.into_bytes());
-        self.connection.enqueue(outgoing);
+        self.connection.enqueue_message(request, version, self.correlation_id)?;
         self.in_flight.push_back(kind);
         self.connection.flush(poll)
     }
@@ -118,16 +109,16 @@ impl GroupMember {
             return Ok(false);
         }
         while let Some(range) = self.connection.next_frame()? {
-            let bytes = Bytes::copy_from_slice(self.connection.frame(range));
             let codes = match self.in_flight.pop_front() {
                 Some(InFlightRequest::Heartbeat) => {
                     let response: HeartbeatResponse =
-                        decode::<HeartbeatRequest>(HEARTBEAT_VERSION, bytes)?;
+                        self.connection.decode::<HeartbeatRequest>(range, HEARTBEAT_VERSION)?;
                     vec![response.error_code]
                 }
                 Some(InFlightRequest::Commit) => {
-                    let response: OffsetCommitResponse =
-                        decode::<OffsetCommitRequest>(OFFSET_COMMIT_VERSION, bytes)?;
+                    let response: OffsetCommitResponse = self
+                        .connection
+                        .decode::<OffsetCommitRequest>(range, OFFSET_COMMIT_VERSION)?;
                     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
                     partitions.map(|partition| partition.error_code).collect()
                 }
@@ -139,10 +130,4 @@ impl GroupMember {
         }
         Ok(true)
     }
-}
-
-fn decode<R: Request>(version: i16, bytes: Bytes) -> io::Result<R::Response> {
-    let mut reader = Reader::trusted(bytes);
-    get_response_header(R::API, version, &mut reader).map_err(io::Error::other)?;
-    R::Response::decode(version, &mut reader).map_err(io::Error::other)
 }

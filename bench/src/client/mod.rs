@@ -30,3 +30,4 @@ pub mod run_window;
 pub mod schedule;
 pub mod second_timer;
 pub mod setup;
+pub mod transaction;

@@ -10,6 +10,7 @@ use super::accumulator::{Drained, ProducerBatch, RecordAccumulator};
 use super::connection::Connection;
 use super::end_to_end::EndToEndTracker;
 use super::schedule::Schedule;
+use super::transaction::Transactions;
 use crate::batch::encoded_batch::VariableFields;
 use crate::batch::stamp::Stamp;
 use crate::clock::Clock;
@@ -59,6 +60,7 @@ pub struct Producer {
     retries: VecDeque<(ProducerBatch, i32)>,
     retry_at_ns: u64,
     idempotence: Option<IdempotenceState>,
+    transactions: Option<Transactions>,
     correlation_id: i32,
     lateness: Lateness,
     is_stopped: bool,
@@ -73,6 +75,7 @@ impl Producer {
         partitions: Rc<[i32]>,
         accumulator: RecordAccumulator,
         idempotence: Option<IdempotenceState>,
+        transactions: Option<Transactions>,
     ) -> Self {
         Self {
             config,
@@ -85,6 +88,7 @@ impl Producer {
             retries: VecDeque::new(),
             retry_at_ns: 0,
             idempotence,
+            transactions,
             correlation_id: 0,
             lateness: Lateness::default(),
             is_stopped: false,
@@ -99,13 +103,17 @@ impl Producer {
 
     pub fn stop(&mut self) {
         self.is_stopped = true;
+        if let Some(transactions) = &mut self.transactions {
+            transactions.complete();
+        }
     }
 
     /// Whether all requests are complete and no record scheduled up to `now_ns` remains to be sent.
     pub fn is_idle(&self, now_ns: u64) -> bool {
         let is_drained =
             self.in_flight.is_empty() && self.retries.is_empty() && self.connection.is_flushed();
-        is_drained && (self.is_stopped || self.unsent(now_ns) == 0)
+        let is_committed = !self.transactions.as_ref().is_some_and(Transactions::is_open);
+        is_drained && is_committed && (self.is_stopped || self.unsent(now_ns) == 0)
     }
 
     pub fn in_flight_records(&self) -> u64 {
@@ -113,8 +121,11 @@ impl Producer {
         batches.map(|(batch, _)| batch.encoded.count as u64).sum()
     }
 
-    pub fn oldest_sent_ns(&self) -> Option<u64> {
-        self.in_flight.front().map(|sent| sent.sent_ns)
+    /// When a request that has no response yet was sent, and its name.
+    pub fn oldest_request(&self) -> Option<(u64, &'static str)> {
+        let produce = self.in_flight.front().map(|sent| (sent.sent_ns, "produce request"));
+        let sent_ns = || self.transactions.as_ref()?.oldest_sent_ns();
+        produce.or_else(|| Some((sent_ns()?, "request to the transaction coordinator")))
     }
 
     /// Number of records scheduled up to `now_ns` that have not been sent.
@@ -135,12 +146,9 @@ impl Producer {
         }
         let mut wake_ns = self.send_retries();
         let mut is_queued = wake_ns == 0;
-        while !self.is_stopped
-            && self.retries.is_empty()
-            && self.in_flight.len() < self.config.in_flight_max
-        {
+        while self.retries.is_empty() && self.in_flight.len() < self.config.in_flight_max {
             let now_ns = self.config.clock.now_ns();
-            let (batches, ready_ns) = match self.accumulator.drain(now_ns, self.schedule.as_ref()) {
+            let (batches, ready_ns) = match self.next_batches(now_ns) {
                 Drained::Send(batches, ready_ns) => (batches, ready_ns),
                 Drained::WaitUntil(at_ns) => {
                     wake_ns = at_ns;
@@ -161,6 +169,11 @@ impl Producer {
         if is_queued || !self.connection.is_flushed() {
             self.connection.flush(poll)?;
         }
+        if let Some(transactions) = &mut self.transactions {
+            let is_acknowledged = self.in_flight.is_empty() && self.retries.is_empty();
+            let now_ns = self.config.clock.now_ns();
+            wake_ns = wake_ns.min(transactions.send_due(is_acknowledged, now_ns, poll)?);
+        }
         if self.config.codec.acks == 0 && self.connection.is_flushed() {
             let now_ns = self.config.clock.now_ns();
             while let Some(sent) = self.in_flight.pop_front() {
@@ -172,6 +185,26 @@ impl Producer {
             }
         }
         Ok(wake_ns)
+    }
+
+    fn next_batches(&mut self, now_ns: u64) -> Drained {
+        let schedule = self.schedule.as_ref();
+        match &mut self.transactions {
+            None if self.is_stopped => Drained::WaitUntil(u64::MAX),
+            None => self.accumulator.drain(now_ns, schedule),
+            Some(transactions) => {
+                let wake_ns = if self.is_stopped {
+                    u64::MAX
+                } else {
+                    transactions.fill(&mut self.accumulator, schedule, now_ns)
+                };
+                transactions
+                    .next_batches()
+                    .map_or(Drained::WaitUntil(wake_ns), |(batches, ready_ns)| {
+                        Drained::Send(batches, ready_ns)
+                    })
+            }
+        }
     }
 
     /// Retries one batch per request once nothing is in flight. Returns when to call this again, or 0 if a batch was
@@ -209,7 +242,14 @@ impl Producer {
             .as_ref()
             .map_or((-1, -1), |idempotence| (idempotence.id, idempotence.epoch));
         let mut request = self.connection.new_request();
-        codec.begin_request(self.correlation_id, batches.len(), &mut request.buffer);
+        let transactional_id =
+            self.transactions.as_ref().map(|all| all.id.transactional_id.as_str());
+        codec.begin_request(
+            self.correlation_id,
+            transactional_id,
+            batches.len(),
+            &mut request.buffer,
+        );
         for (batch, base_sequence) in &batches {
             let encoded = &batch.encoded;
             let first_number = batch.first_number();
@@ -222,6 +262,7 @@ impl Producer {
                 producer_id,
                 producer_epoch,
                 base_sequence: *base_sequence,
+                is_transactional: transactional_id.is_some(),
                 stamp: Stamp {
                     run_id: self.config.run_id,
                     producer: self.index,
@@ -264,6 +305,9 @@ impl Producer {
             return Ok(false);
         }
         let now_ns = self.config.clock.now_ns();
+        if !self.receive_from_coordinator(now_ns, recorder)? {
+            return Ok(false);
+        }
         let mut outcomes: Vec<(i32, i16, i64)> = Vec::new();
         while let Some(range) = self.connection.next_frame()? {
             outcomes.clear();
@@ -285,9 +329,35 @@ impl Producer {
                 self.lateness.record_capacity(now_ns);
             }
             recorder.record_produce_response(now_ns);
-            self.complete_request(sent, &outcomes, now_ns, (recorder, tracker));
+            self.complete_request(sent, &outcomes, now_ns, (recorder, tracker))?;
         }
         Ok(true)
+    }
+
+    fn receive_from_coordinator(
+        &mut self,
+        now_ns: u64,
+        recorder: &mut Recorder,
+    ) -> io::Result<bool> {
+        let (Some(transactions), Some(state)) = (&mut self.transactions, &mut self.idempotence)
+        else {
+            return Ok(true);
+        };
+        // Both connections have the same epoll token. This saves a system call for most Produce responses.
+        if !self.in_flight.is_empty() && transactions.oldest_sent_ns().is_none() {
+            return Ok(true);
+        }
+        let was_waiting = transactions.oldest_sent_ns().is_some();
+        let is_open = transactions.receive(now_ns, recorder)?;
+        if was_waiting && transactions.oldest_sent_ns().is_none() {
+            self.lateness.record_capacity(now_ns);
+        }
+        let id = (transactions.id.producer_id, transactions.id.epoch);
+        if id != (state.id, state.epoch) {
+            (state.id, state.epoch) = id;
+            state.sequences.fill(0);
+        }
+        Ok(is_open)
     }
 
     fn complete_request(
@@ -296,7 +366,7 @@ impl Producer {
         outcomes: &[(i32, i16, i64)],
         now_ns: u64,
         (recorder, tracker): (&mut Recorder, &mut EndToEndTracker),
-    ) {
+    ) -> io::Result<()> {
         for (batch, sequence) in sent.batches {
             let partition = self.partitions[batch.partition_index];
             let outcome = outcomes.iter().find(|outcome| outcome.0 == partition);
@@ -309,6 +379,11 @@ impl Producer {
                 }
                 continue;
             }
+            if let Some(transactions) = &mut self.transactions {
+                self.retry_at_ns = transactions.retry_at_ns("produce", code, now_ns, recorder)?;
+                self.retries.push_back((batch, sequence));
+                continue;
+            }
             recorder.record_error(format!("produce: {}", error_code::name(code)));
             // Batches after a rejected one are out of sequence until that one has been retried.
             let follows_rejected = !self.retries.is_empty() && error_code::is_sequence_error(code);
@@ -317,6 +392,7 @@ impl Producer {
                 self.retry_at_ns = now_ns + RETRY_BACKOFF_NS;
             }
         }
+        Ok(())
     }
 
     fn scheduled_times(&self, batch: &ProducerBatch, sent_ns: u64) -> Vec<(u64, u64)> {

@@ -40,6 +40,9 @@ pub const RUN_METRICS: &[RunMetric] = &[
         let is_closed = run.workload.load_model == "closed";
         run.produce.as_ref().filter(|_| is_closed).map(|produce| produce.traffic.requests_per_s)
     }),
+    run_metric!("transactions.committed_per_s", "transactions/s", true, |run| {
+        run.transactions.as_ref().map(|transactions| transactions.committed_per_s)
+    }),
     run_metric!("consume.bytes_per_s", "bytes/s", true, |run| {
         run.consume.as_ref().map(|consume| consume.bytes_per_s)
     }),
@@ -54,6 +57,18 @@ pub const RUN_METRICS: &[RunMetric] = &[
     }),
     run_metric!("produce.latency_us.max", "us", false, |run| {
         run.produce.as_ref().and_then(|p| if_recorded(&p.latency_us, p.latency_us.max))
+    }),
+    run_metric!("transactions.commit_latency_us.p50", "us", false, |run| {
+        let latency = &run.transactions.as_ref()?.commit_latency_us;
+        if_recorded(latency, latency.p50)
+    }),
+    run_metric!("transactions.commit_latency_us.p99", "us", false, |run| {
+        let latency = &run.transactions.as_ref()?.commit_latency_us;
+        if_recorded(latency, latency.p99)
+    }),
+    run_metric!("transactions.duration_us.p50", "us", false, |run| {
+        let latency = &run.transactions.as_ref()?.duration_us;
+        if_recorded(latency, latency.p50)
     }),
     run_metric!("end_to_end.latency_us.p50", "us", false, |run| {
         if_recorded(&run.end_to_end.latency_us, run.end_to_end.latency_us.p50)

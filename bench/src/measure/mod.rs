@@ -12,3 +12,4 @@ pub mod process;
 pub mod recorder;
 pub mod resource_usage;
 pub mod second_stats;
+pub mod transactions;

@@ -22,5 +22,6 @@ pub fn count_records(
     }
     let acked: u64 = outcome.recorder.seconds.iter().map(|second| second.produced_records).sum();
     let in_topic = after.growth_since(before, |name| name == topic);
-    Some(elsewhere.saturating_add(in_topic.saturating_sub(acked + outcome.unacknowledged)))
+    let own = acked + outcome.unacknowledged + outcome.recorder.transactions.markers;
+    Some(elsewhere.saturating_add(in_topic.saturating_sub(own)))
 }

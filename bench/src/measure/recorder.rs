@@ -10,6 +10,7 @@ use super::histogram_log::HistogramLog;
 use super::latency::{LatencySummary, heatmap, new_histogram};
 use super::lateness::{LATE_THRESHOLD_NS, Lateness, STALL_THRESHOLD_NS};
 use super::second_stats::SecondStats;
+use super::transactions::TransactionRecorder;
 
 /// A part of the run with its own rate.
 pub struct Phase {
@@ -32,6 +33,7 @@ pub struct Recorder {
     pub end_to_end: Histogram<u64>,
     /// How late the event loop of the load generator woke up.
     pub wakeup_latency: Histogram<u64>,
+    pub transactions: TransactionRecorder,
     /// By name, including those outside the measured window.
     pub errors: BTreeMap<String, u64>,
     pub phases: Vec<Phase>,
@@ -76,6 +78,7 @@ impl Recorder {
             service_time: new_histogram(),
             end_to_end: new_histogram(),
             wakeup_latency: new_histogram(),
+            transactions: TransactionRecorder::new(),
             errors: BTreeMap::new(),
             phases: phases.iter().map(phase).collect(),
             second_produce: new_histogram(),
@@ -225,6 +228,7 @@ impl Recorder {
     /// Appends another run. Its time series follows this one.
     pub fn merge(&mut self, other: &Self) {
         self.counters.add(&other.counters);
+        self.transactions.merge(&other.transactions);
         for (mine, theirs) in [
             (&mut self.produce, &other.produce),
             (&mut self.service_time, &other.service_time),

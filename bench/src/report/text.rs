@@ -109,6 +109,15 @@ fn traffic_lines(result: &RunResult) -> Vec<String> {
     let mut lines = Vec::new();
     lines.extend(result.produce.iter().map(|produce| rates("produced", &produce.traffic)));
     lines.extend(result.consume.iter().map(|consume| rates("consumed", consume)));
+    if let Some(transactions) = &result.transactions {
+        lines.push(format!(
+            "committed {} transactions/s; {} repeated because the previous transaction was not complete",
+            format::rate(transactions.committed_per_s),
+            format::count(transactions.retries, "request"),
+        ));
+        lines.push(format_percentiles("commit latency", &transactions.commit_latency_us));
+        lines.push(format_percentiles("transaction duration", &transactions.duration_us));
+    }
     if let Some(produce) = &result.produce {
         lines.push(format_percentiles("latency", &produce.latency_us));
         lines.push(format_percentiles("service time", &produce.service_time_us));

@@ -64,7 +64,11 @@ fn producer_settings(workload: &WorkloadSummary) -> String {
     if workload.compression != CompressionType::None {
         parts.push(format!("{} compression", workload.compression));
     }
-    if workload.idempotent {
+    if let Some((records, version)) = workload.transaction_records.zip(workload.transaction_version)
+    {
+        let records = format::count(records, "record");
+        parts.push(format!("transactions of {records} (protocol version {version})"));
+    } else if workload.idempotent {
         parts.push("idempotent".to_owned());
     }
     parts.join(", ")

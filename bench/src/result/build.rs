@@ -4,7 +4,7 @@ use super::client_limit::is_client_limited;
 use super::notes::notes;
 use super::{
     BrokerStats, ClientStats, DiskStats, EndToEndStats, LatencyQuantiles, PhaseSummary,
-    ProduceStats, RunContext, RunResult, SCHEMA, TrafficStats,
+    ProduceStats, RunContext, RunResult, SCHEMA, TrafficStats, TransactionStats,
 };
 use crate::client::client_kind::ClientKind;
 use crate::client::outcome::RunOutcome;
@@ -72,6 +72,9 @@ impl RunResult {
             target,
             measured_s: round(measured_s),
             produce,
+            transactions: workload
+                .transaction_records
+                .map(|_| transaction_stats(recorder, measured_s)),
             end_to_end: EndToEndStats { latency_us: LatencySummary::of(&recorder.end_to_end) },
             consume,
             client,
@@ -110,6 +113,18 @@ impl RunResult {
         };
         result.notes = notes(&result, outcome);
         result
+    }
+}
+
+fn transaction_stats(recorder: &Recorder, measured_s: f64) -> TransactionStats {
+    let transactions = &recorder.transactions;
+    let committed = transactions.commit.len();
+    TransactionStats {
+        committed,
+        committed_per_s: ratio(committed as f64, measured_s).map_or(0.0, round),
+        commit_latency_us: LatencySummary::of(&transactions.commit),
+        duration_us: LatencySummary::of(&transactions.duration),
+        retries: transactions.retries,
     }
 }
 

@@ -36,6 +36,8 @@ pub struct RunResult {
     pub target: TargetSummary,
     pub measured_s: f64,
     pub produce: Option<ProduceStats>,
+    /// Null without transactions.
+    pub transactions: Option<TransactionStats>,
     pub end_to_end: EndToEndStats,
     pub consume: Option<TrafficStats>,
     pub client: ClientStats,
@@ -114,6 +116,19 @@ pub struct ProduceStats {
     pub service_time_us: LatencySummary,
     #[serde(flatten)]
     pub traffic: TrafficStats,
+}
+
+/// The transactions that were committed in the measured window.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TransactionStats {
+    pub committed: u64,
+    pub committed_per_s: f64,
+    /// From the request to commit to its response.
+    pub commit_latency_us: LatencySummary,
+    /// From the first batch to the same response.
+    pub duration_us: LatencySummary,
+    /// Requests that were repeated because the previous transaction was not complete.
+    pub retries: u64,
 }
 
 /// What producers sent, or consumers received, in the measured window.

@@ -20,6 +20,7 @@ pub struct FetchCodec {
     /// For the whole response.
     pub max_bytes: i32,
     pub partition_max_bytes: i32,
+    pub is_read_committed: bool,
     pub topic: String,
 }
 
@@ -72,7 +73,7 @@ impl FetchCodec {
         writer.i32(self.max_wait_ms);
         writer.i32(self.min_bytes);
         writer.i32(self.max_bytes);
-        writer.i8(0); // read uncommitted
+        writer.i8(self.is_read_committed.into());
         if self.supports_sessions() {
             writer.i32(session.id);
             writer.i32(session.epoch);

@@ -26,10 +26,19 @@ impl ProduceCodec {
     }
 
     /// Writes everything before the first partition. Exactly `partitions` partitions must follow.
-    pub fn begin_request(&self, correlation: i32, partitions: usize, out: &mut Vec<u8>) {
+    pub fn begin_request(
+        &self,
+        correlation: i32,
+        transactional_id: Option<&str>,
+        partitions: usize,
+        out: &mut Vec<u8>,
+    ) {
         let mut writer =
             Writer::request(out, key::PRODUCE, self.version, correlation, self.is_flexible());
-        writer.null_string(); // transactional id
+        match transactional_id {
+            Some(id) => writer.string(id),
+            None => writer.null_string(),
+        }
         writer.i16(self.acks);
         writer.i32(self.timeout_ms);
         writer.array_len(1);

@@ -46,6 +46,35 @@ fn openmessaging_workload_runs_unchanged() {
 }
 
 #[test]
+fn transactions_are_committed_in_both_protocol_versions() {
+    for (version, keys) in [("1", "none"), ("2", "uniform:1k")] {
+        let flags = [
+            ["--transaction-records", "20"],
+            ["--transaction-version", version],
+            ["--keys", keys],
+            ["--partitions", "3"],
+            ["--producers", "2"],
+            ["--rate", "max"],
+            ["--warmup", "0s"],
+            ["--duration", "1s"],
+        ];
+        let run = || broker::run_with_broker("transactions", flags.as_flattened());
+        repeat_after_stall(run, |result, text| {
+            assert_eq!(result["errors"], 0, "{text}");
+            assert!(text.contains(&format!("20 records (protocol version {version})")), "{text}");
+            let committed = result["transactions"]["committed"].as_u64().expect("a count");
+            let records = result["produce"]["records"].as_u64().expect("a count");
+            // Each producer may have one open transaction at the end of the window.
+            assert!((committed * 20..=(committed + 2) * 20).contains(&records), "{text}");
+            // Markers have values of 6 bytes.
+            let consumed = |name: &str| result["consume"][name].as_u64().expect("a count");
+            assert_eq!(consumed("bytes"), consumed("records") * 1024, "{text}");
+            assert!(committed > 0 && text.contains("commit latency"), "{text}");
+        });
+    }
+}
+
+#[test]
 fn ramps_and_steps_are_reported_as_phases() {
     let stub = StubBroker::start(&[]);
     let base = ["--warmup", "0s", "--consumers", "0"];

@@ -123,11 +123,24 @@ impl BlockingClient {
 
     /// The coordinator of a group, without its rack.
     pub fn find_coordinator(&mut self, group: &str) -> Result<Node, RequestError> {
-        let request =
-            FindCoordinatorRequest { key: group.into(), key_type: 0, ..Default::default() };
+        self.find_coordinator_of(0, "group", group)
+    }
+
+    /// The coordinator of a transactional id, without its rack.
+    pub fn find_transaction_coordinator(&mut self, id: &str) -> Result<Node, RequestError> {
+        self.find_coordinator_of(1, "transactional id", id)
+    }
+
+    fn find_coordinator_of(
+        &mut self,
+        key_type: i8,
+        kind: &str,
+        key: &str,
+    ) -> Result<Node, RequestError> {
+        let request = FindCoordinatorRequest { key: key.into(), key_type, ..Default::default() };
         let response = self.request(&request)?;
         check_error_code(
-            &format!("finding the coordinator of group `{group}`"),
+            &format!("finding the coordinator of {kind} `{key}`"),
             response.error_code,
             response.error_message.as_ref(),
         )?;

@@ -17,3 +17,4 @@ pub mod partition;
 pub mod producer;
 pub mod properties;
 pub mod request_error;
+pub mod transaction_requests;

@@ -47,6 +47,8 @@ const METRICS = {
   "produce.requests_per_s": "produce requests/s", "consume.bytes_per_s": "consumed bytes/s",
   "produce.latency_us.p50": "latency p50", "produce.latency_us.p99": "latency p99",
   "produce.latency_us.p999": "latency p99.9", "produce.latency_us.max": "maximum latency",
+  "transactions.committed_per_s": "transactions/s", "transactions.duration_us.p50": "transaction duration p50",
+  "transactions.commit_latency_us.p50": "commit latency p50", "transactions.commit_latency_us.p99": "commit latency p99",
   "end_to_end.latency_us.p50": "end-to-end latency p50", "end_to_end.latency_us.p99": "end-to-end latency p99",
   "end_to_end.latency_us.p999": "end-to-end latency p99.9", "broker.cpu_s_per_gb": "broker CPU per GB",
   "broker.cpu_us_per_request": "broker CPU per request", "broker.rss_bytes": "broker memory",

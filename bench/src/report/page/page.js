@@ -34,6 +34,7 @@ function summary() {
   const tiles = [
     ["produced", ({ produce }) => rate(produce)],
     ["consumed", ({ consume }) => rate(consume)],
+    ["transactions", ({ transactions }) => transactions && [`${count(transactions.committed_per_s)}/s`, `commit p50 ${time(transactions.commit_latency_us.p50)}`]],
     ["latency p50", latency("p50")],
     ["latency p99", latency("p99")],
     ["latency p99.9", latency("p999")],
@@ -74,6 +75,9 @@ function metrics() {
     ["produced", ...value(produce((p) => `${bytes(p.bytes_per_s)}/s`))],
     ["consumed", ...value(consume((c) => `${bytes(c.bytes_per_s)}/s`))],
   ];
+  if (runs.some((run) => run.result.transactions)) {
+    rows.push(["transactions/s", ...value(({ transactions }) => (transactions ? count(transactions.committed_per_s) : "–"))]);
+  }
   const latency = (name, read) => {
     const known = runs.some((run) => read(run.result) && read(run.result).count > 0);
     if (!known) return;
@@ -83,6 +87,8 @@ function metrics() {
   };
   latency("latency", (result) => result.produce && result.produce.latency_us);
   latency("service time", (result) => result.produce && result.produce.service_time_us);
+  latency("commit latency", (result) => result.transactions && result.transactions.commit_latency_us);
+  latency("transaction duration", (result) => result.transactions && result.transactions.duration_us);
   latency("end-to-end latency", (result) => result.end_to_end.latency_us);
   rows.push(
     ["broker CPU per GB", ...value((result) => plain(result.broker.cpu_s_per_gb, "s"))],
@@ -129,7 +135,7 @@ function comparisonTable() {
   if (ordered(comparison).length === 0) return null;
   const rows = ordered(comparison).map(([name, v]) => {
     const show = {
-      us: time, bytes, "bytes/s": bytes, "records/s": count, "requests/s": count, "us/request": time,
+      us: time, bytes, "bytes/s": bytes, "records/s": count, "requests/s": count, "transactions/s": count, "us/request": time,
     }[v.unit] || ((value) => plain(value, v.unit.split("/")[0].replace("bytes", "")));
     const words = make("td", { class: "words " + (v.better === "a" ? "good" : v.better === "b" ? "bad" : "soft") }, v.text);
     return [name, show(v.median_a), show(v.median_b), ratio(v.ratio), `${ratio(v.ci_low)} – ${ratio(v.ci_high)}`, words];

@@ -1,6 +1,7 @@
 //! Disk space that is reserved for recovery. Start-up releases it first, so that the broker can start on a full disk, and reserves it
 //! again as soon as possible.
 
+use std::io;
 use std::path::Path;
 
 use super::recovery::RecoveredBrokerState;
@@ -17,6 +18,9 @@ use crate::storage::write::wal_file::reserve_recovery_space;
 use crate::storage::write::wal_file::wal_file_name;
 use crate::types::ShardId;
 
+/// Space for the small files that every start writes, such as `quorum-state`.
+const START_BYTES: u64 = WAL_FILE_BYTES / 32;
+
 /// Frees the space that the previous start reserved, and that of WAL files which it did not complete.
 pub(super) async fn release_reserved_space<E: Env>(
     env: &E,
@@ -26,13 +30,42 @@ pub(super) async fn release_reserved_space<E: Env>(
     let is_unused = |name| is_reserve_file_name(name) || is_temporary_wal_file_name(name);
     for entry in entries.iter().filter(|entry| is_unused(&entry.name)) {
         let path = entry.path.clone();
-        env.remove_file(&path).await.map_err(|source| BootError::Io { path, source })?;
+        empty_and_remove(env, &path).await.map_err(|source| BootError::Io { path, source })?;
     }
     let path = log_dir.to_owned();
     env.sync_dir(log_dir).await.map_err(|source| BootError::Io { path, source })
 }
 
-/// Reserves recovery space for the write-ahead log files that will be reused. Discards the files if the disk is full.
+/// Removing alone frees nothing while the file is open, and the kernel closes the files of a killed process in the background.
+async fn empty_and_remove<E: Env>(env: &E, path: &Path) -> io::Result<()> {
+    let opened = env.open(path, OpenMode::ReadWrite).await;
+    env.remove_file(path).await?;
+    match opened {
+        // With another name, it is part of a copy too.
+        Ok(file) if file.link_count()? == 0 => file.truncate(0).await,
+        _ => Ok(()),
+    }
+}
+
+/// Reserves space for the next start, which needs some even if there is no write-ahead log. Takes less if the disk is nearly full.
+async fn reserve_for_start<E: Env>(
+    env: &E,
+    log_dir: &Path,
+    shard: ShardId,
+) -> Result<(), BootError> {
+    for bytes in [START_BYTES, START_BYTES / 2, START_BYTES / 8] {
+        match reserve_recovery_space(env, log_dir, shard, bytes).await {
+            Ok(_) => return Ok(()),
+            Err(failure) if failure.is_full => {}
+            Err(failure) => return Err(failure.into()),
+        }
+    }
+    tracing::warn!(log_dir = %log_dir.display(), "disk full: the next start may fail unless space is freed");
+    Ok(())
+}
+
+/// Reserves space for the next start, and recovery space for the write-ahead log files that will be reused. Discards the files if the
+/// disk is full.
 pub(super) async fn reserve_for_wal_files<E: Env>(
     env: &E,
     settings: &EngineSettings,
@@ -41,6 +74,11 @@ pub(super) async fn reserve_for_wal_files<E: Env>(
 ) -> Result<(), BootError> {
     for (shard, recovered) in (0 as ShardId..).zip(shards) {
         let log_dir = settings.log_dir_of(shard);
+        // Only the first shard of each log directory.
+        let index = usize::from(shard);
+        if index < settings.log_dirs.len() && !broker.failed_log_dirs.contains(&index) {
+            reserve_for_start(env, log_dir, shard).await?;
+        }
         let bytes = recovered.reusable_wal_files.len() as u64 * WAL_FILE_BYTES;
         if bytes == 0 {
             continue;
@@ -68,7 +106,7 @@ pub(super) async fn reserve_after_metadata_log<E: Env>(
     let path = dir.join(LogFileName::live(active.base_offset, FileKind::Log).to_string());
     let io_error = |source| BootError::Io { path: path.clone(), source };
     let file = match env.open(&path, OpenMode::ReadWrite).await {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened.map_err(io_error)?,
     };
     if file.link_count().map_err(io_error)? > 1 {
@@ -78,8 +116,8 @@ pub(super) async fn reserve_after_metadata_log<E: Env>(
     let len = align_up(active.bytes()) + METADATA_RESERVED_BYTES;
     match file.allocate(len).await {
         Ok(()) => active.allocated_bytes = len,
-        Err(error) if error.kind() == std::io::ErrorKind::Unsupported => {}
-        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
             tracing::warn!(path = %path.display(), %error,
                 "cannot reserve space for the metadata log: deleting topics may fail while the disk is full");
         }

@@ -3,6 +3,7 @@
 import os
 import random
 import time
+from contextlib import ExitStack
 
 from check import FRESH, check, expect
 from loop_disk import LoopDisk, run
@@ -196,6 +197,27 @@ def full_xfs(context):
        needs=("venv", "loop"), stage=FRESH, seconds=180, targets=("millrace",), quick=False, long=True)
 def full_btrfs(context):
     fill_and_free(context, "btrfs", 400, 3)
+
+
+@check("full disk, ext4: the broker starts again although it never had room for a write-ahead log",
+       needs=("venv", "loop"), stage=FRESH, seconds=120, targets=("millrace",), quick=False)
+def restart_without_wal(context):
+    with LoopDisk(context.work, "ext4", 16) as disk:
+        broker = context.broker = context.fresh(SMALL)
+        broker.data = disk.path / "data"
+        with broker:
+            confluent.create(context, "small", 1)
+            filler = Filler(context, "small")
+            expect(filler.probe()[0] is None, "an append fails before the disk is full")
+            for _ in range(3):
+                broker.kill()
+                # The kernel may keep the files of a killed process open for a while.
+                with ExitStack() as held, disk.filled():
+                    for file in broker.data.glob("millrace-reserve-*"):
+                        held.enter_context(open(file, "rb"))
+                    broker.start()
+                    expect_acknowledged(context, "small", filler.acked)
+        disk.unmount()
 
 
 def overwrite_on_full_disk(context, kind: str) -> None:

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::boot::first_release::is_first_release_file_name;
 use millrace_engine::boot::lock::RESTORE_MARKER;
-use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::file_names::{
     DirectoryKind, PartitionDirectoryName, renamed_directory_name,
 };
@@ -106,16 +105,9 @@ impl Source {
                     || name.starts_with("millrace-");
                 let is_of_this_run = name.ends_with(".tmp")
                     || parse_wal_file_name(&name).is_some()
+                    || is_reserve_file_name(&name)
                     || is_segment_checkpoints_file_name(&name);
-                // One of the reserve files is a small marker.
-                let has_content = |found: fs::Metadata| {
-                    found.is_file()
-                        && !(is_reserve_file_name(&name) && found.len() >= WAL_FILE_BYTES)
-                };
-                if is_known
-                    && !is_of_this_run
-                    && fs::metadata(dir.join(&name)).is_ok_and(has_content)
-                {
+                if is_known && !is_of_this_run && dir.join(&name).is_file() {
                     files.push(FileName { log_dir, path: name });
                 }
             }

@@ -30,10 +30,6 @@ from check import Failed
 from provision import say
 
 KINDS = ("millrace", "kafka")
-# Features that millrace brokers do not support yet, with the first version of Kafka that has them. A quorum that uses them would
-# refuse these brokers.
-DISABLED_FEATURES = {"eligible.leader.replicas.version": (4, 0), "group.version": (4, 0), "share.version": (4, 1),
-                     "streams.version": (4, 1), "transaction.version": (3, 9)}
 FIRST_CONTROLLER = 101
 # Controllers listen on ports this far above those of the brokers.
 CONTROLLER_PORTS = 100
@@ -134,17 +130,17 @@ class BrokerNode(Node):
 
 class Cluster:
     """Controllers and brokers by node id. `overrides` are settings of all nodes. `ports` are those of the brokers, then those
-    of the controllers. With `for_millrace=False`, the quorum uses all features of Kafka. In a `network`, each node has its own
+    of the controllers. `features` are levels that differ from Kafka's defaults, as NAME=LEVEL. In a `network`, each node has its own
     address, otherwise all listen on loopback."""
 
     has_admin_ports = False
     # The heap of Kafka's brokers, which then have the options of its start script. Without it, they start faster and run slower.
     heap = None
 
-    def __init__(self, directory, kind="millrace", brokers=3, controllers=3, overrides=None, ports=None, for_millrace=True,
+    def __init__(self, directory, kind="millrace", brokers=3, controllers=3, overrides=None, ports=None, features=(),
                  network=None):
         self.directory, self.overrides = Path(directory), dict(overrides or {})
-        self.for_millrace, self.network = for_millrace, network
+        self.features, self.network = features, network
         self.directory.mkdir(parents=True, exist_ok=True)
         self.id = random_id()
         ports = ports or kafka_node.free_ports(brokers + controllers)
@@ -185,12 +181,9 @@ class Cluster:
         file.write_text(f"node.id={first.id}\nlog.dirs={first.data}\nprocess.roles=controller\n"
                         f"listeners=CONTROLLER://{first.bootstrap}\ncontroller.listener.names=CONTROLLER\n"
                         f"controller.quorum.bootstrap.servers={self.controller_addresses}\n")
-        major, minor, _ = provision.CONTROLLER_VERSION.split(".")
-        known = [name for name, since in DISABLED_FEATURES.items() if since <= (int(major), int(minor))]
-        disabled = known if self.for_millrace else ()
-        features = [option for name in disabled for option in ("--feature", f"{name}=0")]
+        features = [f"--feature={feature}" for feature in self.features]
         client.tool("kafka.tools.StorageTool", "format", "--cluster-id", self.id, "--initial-controllers", voters,
-                    "--release-version", f"{major}.{minor}", *features, "--config", file, seconds=60, jars=provision.CONTROLLER_JARS)
+                    *features, "--config", file, seconds=60, jars=provision.CONTROLLER_JARS)
         file.unlink()
         first.write_meta_properties(ids[first.id])
         # The directories of controllers differ only in this file, and copies save the time to start more JVMs.
@@ -250,6 +243,8 @@ def options():
                         help="the program of the brokers (default: build it from this checkout)")
     parser.add_argument("--override", action="append", default=[], metavar="KEY=VALUE",
                         help="a setting for all nodes (can be repeated)")
+    parser.add_argument("--feature", action="append", default=[], metavar="NAME=LEVEL",
+                        help="the level of a feature in a new cluster (can be repeated; default: Kafka's)")
     parser.add_argument("--heap", metavar="SIZE",
                         help="start brokers of Apache Kafka with the options of its start script and a heap of this size, such as 1G "
                              "(default: options for short tests)")
@@ -345,7 +340,7 @@ def run(arguments):
     if used := [str(port) for port in ports + admin_ports if not kafka_node.is_free(port)]:
         raise Failed(f"port {', '.join(used)} is in use: stop the program that uses it, or choose other ports with --port")
     cluster = Cluster(arguments.data.resolve(), arguments.broker, count, arguments.controllers,
-                      dict(each.split("=", 1) for each in arguments.override), ports)
+                      dict(each.split("=", 1) for each in arguments.override), ports, arguments.feature)
     cluster.has_admin_ports, cluster.heap = True, arguments.heap
     load_identity(cluster, arguments)
     try:

@@ -20,14 +20,6 @@ const CONTROLLER_ID: u16 = 101;
 /// The controller has little to do, and should leave the processors to the brokers.
 const CONTROLLER_JVM_OPTIONS: [&str; 3] =
     ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"];
-/// A controller with these features refuses millrace brokers. Clusters of Kafka lack them too, so that both do the same work.
-const DISABLED_FEATURES: [&str; 5] = [
-    "eligible.leader.replicas.version",
-    "group.version",
-    "share.version",
-    "streams.version",
-    "transaction.version",
-];
 
 pub enum BrokerKind {
     Kafka,
@@ -58,7 +50,7 @@ impl Cluster<'_> {
         let role =
             format!("process.roles=controller\nlisteners=CONTROLLER://{controller_address}\n");
         let settings = self.write_settings(CONTROLLER_ID, &controller_address, &role)?;
-        kafka::format_storage(self.libraries, &settings, &cluster_id, &DISABLED_FEATURES)?;
+        kafka::format_storage(self.libraries, &settings, &cluster_id)?;
         let controller = kafka::server_command(self.libraries, &CONTROLLER_JVM_OPTIONS, &settings);
         let broker = |id| self.broker_command(id, port + id - 1, &controller_address, &cluster_id);
         let overrides = self.overrides.iter().map(|(name, value)| format!(" {name}={value}"));

@@ -82,7 +82,7 @@ impl Kafka<'_> {
         let settings = directory.join("server.properties");
         let written = fs::write(&settings, self.server_properties(&directory, port, controller));
         written.map_err(io_error(format!("cannot write {}", settings.display())))?;
-        format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ", &[])?;
+        format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ")?;
         let command = server_command(&libraries, &JVM_OPTIONS, &settings);
         let mut label = self.flush_policy.label();
         for (name, value) in self.overrides {
@@ -134,11 +134,9 @@ pub fn format_storage(
     libraries: &Path,
     settings: &Path,
     cluster_id: &str,
-    disabled_features: &[&str],
 ) -> Result<(), StartError> {
     let format = java(libraries, &["-Xmx256M"], "kafka.tools.StorageTool")
         .args(["format", "--standalone", "-t", cluster_id])
-        .args(disabled_features.iter().map(|name| format!("--feature={name}=0")))
         .arg("-c")
         .arg(settings)
         .output()

@@ -9,9 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import target as targets
 from check import FRESH, check, expect
 from client import run, tools
-from cluster import DISABLED_FEATURES, Cluster
+from cluster import Cluster
 from . import confluent
-from .cluster_members import Candidate
 from .expected_state import ExpectedState
 from .files import DUMP
 from .idempotent_producers import JavaProducer
@@ -148,13 +147,6 @@ def compare_replicas(context, cluster):
     expect(dumps[0] and all(dump == dumps[0] for dump in dumps), "kafka-dump-log shows different batches")
 
 
-def disable_features(context):
-    """Disables the features that millrace does not support, as docs/CLUSTER.md describes."""
-    results = tools([(FEATURES, "--bootstrap-server", context.bootstrap, "downgrade", "--feature", f"{name}=0")
-                     for name in DISABLED_FEATURES])
-    expect(all(code == 0 for code, _ in results), f"kafka-features downgrade: {results}")
-
-
 def elect_preferred(context):
     """Gives every broker its share of the leaders again."""
     def is_elected():
@@ -193,16 +185,11 @@ def replace_brokers(context, brokers, load, kind):
 @check("cluster: the brokers of a running Apache Kafka cluster are replaced by millrace one by one, and back; clients only "
        "reconnect", needs=NEEDS, stage=FRESH, seconds=900 if ROUNDS else 420, quick=False)
 def migration(context):
-    with Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS, for_millrace=False) as cluster:
+    with Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS) as cluster:
         context.broker = cluster
         keys, load = Keys(context), Load(context, 1)
         keys.start()
         load.expect_progress("start")
-        if context.target.name == "millrace":
-            early = Candidate(cluster, "before-downgrade", 11, {})
-            early.launch()
-            early.expect_refusal("transaction.version", "kafka-features")
-        disable_features(context)
         brokers = list(cluster.brokers.values())
         # Apache Kafka takes long to start, so short runs go back with one broker only.
         for kind, chosen in ((context.target.name, brokers), ("kafka", brokers if ROUNDS else brokers[:1])):

@@ -184,7 +184,7 @@ def transactions(context):
        long=True, **ONLY_MILLRACE)
 def failing_leaders(context):
     settings = {**SETTINGS, "transaction.state.log.num.partitions": 1}
-    with Cluster(context.work / "cluster", "kafka", 3, 1, settings, kafka_node.free_ports(4), for_millrace=False) as context.broker:
+    with Cluster(context.work / "cluster", "kafka", 3, 1, settings, kafka_node.free_ports(4)) as context.broker:
         brokers = context.broker.brokers
         confluent.until(lambda: command(context, "broker-api-versions", code=None)[0].count("(id: ") == 3, "brokers are missing", 90)
         transactions(context)

@@ -8,8 +8,6 @@ from check import FRESH, check, expect
 from target import TEST_SETTINGS, Kafka, segments
 from . import confluent, wire
 from .corruption import tools
-from .kafka_log_dirs import FEATURES, UNSUPPORTED_FEATURES
-from .kafka_tools import on
 
 INVALID_RECORD = 87
 CLEANER_SETTINGS = {**TEST_SETTINGS, "log.cleaner.backoff.ms": "100"}
@@ -153,8 +151,6 @@ def moving(context):
         context.broker = owner
         with owner:
             if generation == 0:
-                features = [part for name in sorted(UNSUPPORTED_FEATURES) for part in ("--feature", f"{name}=0")]
-                on(context, FEATURES, "downgrade", *features)
                 confluent.create(context, topic, config=COMPACTED)
             expect_values(context, topic, expected)
             write_and_clean(context, topic, expected, generation)

@@ -10,10 +10,6 @@ from .corruption import tools
 
 TOPICS, PARTITIONS, RECORDS = ("pair.a", "pair.b"), 2, 500
 GROUP = "pair-readers"
-FEATURES = "org.apache.kafka.tools.FeatureCommand"
-# Features that a new Kafka 4.3 cluster finalizes and millrace does not support yet.
-UNSUPPORTED_FEATURES = {"group.version", "transaction.version", "eligible.leader.replicas.version", "share.version",
-             "streams.version"}
 
 
 def value(topic, number):
@@ -64,21 +60,8 @@ def startup_error(broker):
     return done.stdout
 
 
-def disable_features(context, kafka, error):
-    """Follows the instructions in the error message: disables the named features with Apache Kafka."""
-    named = error.split("has finalized ")[1].split(", which this version")[0]
-    found = {each.split("=")[0] for each in named.split(", ")}
-    expect(found <= UNSUPPORTED_FEATURES, f"millrace rejects the features {found}")
-    context.broker = kafka
-    with kafka:
-        for feature in sorted(found):
-            on(context, FEATURES, "downgrade", "--feature", f"{feature}=0")
-        kafka.stop()
-    return found
-
-
-@check("log directories of Apache Kafka 4.3.1: millrace names unsupported features, and serves the data once they are "
-       "disabled", needs=("venv", "jars"), stage=FRESH, seconds=180, targets=("millrace",), quick=False)
+@check("log directories of Apache Kafka 4.3.1 with its default features: millrace serves the data", needs=("venv", "jars"),
+       stage=FRESH, seconds=180, targets=("millrace",), quick=False)
 def pair(context):
     broker = context.fresh(TEST_SETTINGS, name="first")
     dirs = [broker.data, broker.data.with_name("second")]
@@ -91,9 +74,6 @@ def pair(context):
     expect(all(partitions) and sum(map(len, partitions)) == len(TOPICS) * PARTITIONS, f"Kafka created {partitions}")
     for each in dirs:
         tools(context, "verify", "--deep", each, code=0)
-    error = startup_error(broker)
-    expect("has finalized " in error and "kafka-features.sh downgrade" in error, f"startup error: {error[-800:]}")
-    features = disable_features(context, kafka, error)
 
     context.broker = broker
     with broker:
@@ -112,5 +92,4 @@ def pair(context):
            "partitions have moved to another log directory")
     for each in dirs:
         tools(context, "verify", "--deep", each, code=0)
-    context.note(f"{partitions[0]} and {partitions[1]}, {len(commits)} committed offsets; "
-                 f"disabled: {', '.join(sorted(features))}")
+    context.note(f"{partitions[0]} and {partitions[1]}, {len(commits)} committed offsets")

@@ -146,7 +146,8 @@ def going_back(context):
 @check("releases: a cluster of dc4b4bf is upgraded one broker at a time under load, and one broker goes back", needs=NEEDS,
        seconds=BUILD_SECONDS + 600, long=True, **OURS)
 def rolling_upgrade(context):
-    cluster = context.broker = Cluster(context.work, controllers=1, overrides=SETTINGS)
+    lacking = [f"{name}.version=0" for name in ("transaction", "group", "share", "streams", "eligible.leader.replicas")]
+    cluster = context.broker = Cluster(context.work, controllers=1, overrides=SETTINGS, features=lacking)
     with contextlib.ExitStack() as running:
         with program_of(FIRST_WITH_CLUSTERS):
             running.enter_context(cluster)

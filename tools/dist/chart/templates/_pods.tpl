@@ -50,7 +50,7 @@ containers:
       timeoutSeconds: 2
 {{- end }}
 
-{{/* The image's own start script cannot format a quorum without the features that millrace lacks, and writes to the root file system. */}}
+{{/* The image's own start script writes to the root file system. */}}
 {{- define "millrace.containers.controller" -}}
 {{- $role := list . "controller" -}}
 {{- $derivedId := include "millrace.name" $role | printf "%s/%s" .Release.Namespace | sha256sum | trunc 21 | printf "%sA" -}}
@@ -64,9 +64,6 @@ initContainers:
       - --ignore-formatted
       - --config=/mnt/shared/config/$(POD_NAME).properties
       - --cluster-id={{ .Values.controller.clusterId | default $derivedId }}
-      {{- range list "transaction" "group" "share" "streams" "eligible.leader.replicas" }}
-      - --feature={{ . }}.version=0
-      {{- end }}
 containers:
   - name: controller
     {{- include "millrace.container" $role | nindent 4 }}

@@ -4,6 +4,7 @@
 //! ([`partition_for`]). It runs on the [`crate::coordinator::CoordinatorRuntime`].
 
 mod admin;
+pub mod assignor;
 pub mod call;
 mod classic;
 mod config;

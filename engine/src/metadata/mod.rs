@@ -20,6 +20,7 @@ pub mod controller;
 pub mod delta;
 pub mod dir_assignments;
 pub mod features;
+pub mod group_config;
 pub mod image;
 pub mod image_builder;
 pub mod loader;

@@ -52,7 +52,7 @@ pub const ENGINE: &[Layer] = &[
     ),
     layer(
         "group",
-        &["codec", "coordinator", "limits", "metadata", "record", "typed_call", "types"],
+        &["codec", "coordinator", "limits", "metadata", "record", "text", "typed_call", "types"],
         &[],
     ),
     layer(

@@ -49,6 +49,7 @@ use crate::metadata::record::Endpoint;
 use crate::metadata::snapshot_schedule::SnapshotSettings;
 use crate::shard::ShardSettings;
 use crate::topic_config::TopicConfig;
+use crate::transaction::TransactionConfig;
 use crate::types::{NodeId, ShardId};
 
 /// Directory of the metadata log, in the first log directory.
@@ -91,6 +92,8 @@ pub struct EngineSettings {
     pub validate_records: bool,
     /// Settings of group coordinators.
     pub group: GroupConfig,
+    /// Settings of transaction coordinators.
+    pub transaction: TransactionConfig,
     /// `producer.id.expiration.check.interval.ms`.
     pub producer_expiration_check_ms: u64,
     /// `log.retention.check.interval.ms`.
@@ -140,6 +143,7 @@ impl EngineSettings {
             fsync: true,
             validate_records: false,
             group: GroupConfig::default(),
+            transaction: TransactionConfig::default(),
             producer_expiration_check_ms: 600_000,
             retention_check_ms: 300_000,
             checkpoint_interval_ms: 60_000,
@@ -174,6 +178,7 @@ impl EngineSettings {
             wal_files_max: usize::try_from(files).unwrap_or(usize::MAX),
             broker_config: Arc::clone(&self.broker_config),
             group: self.group.clone(),
+            transaction: self.transaction,
             producer_expiration_check_ms: self.producer_expiration_check_ms,
             retention_check_ms: self.retention_check_ms,
             checkpoint_interval_ms: self.checkpoint_interval_ms,

@@ -3,10 +3,8 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use bytes::Bytes;
 use futures_lite::future;
 
-use crate::coordinator::SendError;
 use crate::disk_health::DiskMonitor;
 use crate::io::Env;
 use crate::io::shard_queue::ShardQueueReceiver;
@@ -18,11 +16,11 @@ use crate::partition::append::Clock;
 use crate::prefault::Prefaulter;
 use crate::rpc::{Message, ShardClient};
 use crate::shard::Shard;
-use crate::shard::call::{Acks, Append, AppendItem, AppendOrigin, ApplyMetadata, Reply};
+use crate::shard::call::{ApplyMetadata, Reply};
 use crate::shard::event::{Effect, Event, Job};
 use crate::shard::housekeeping::NamedOffset;
 use crate::storage::Storage;
-use crate::types::{Nanos, ShardId, TopicPartition};
+use crate::types::{Nanos, ShardId};
 
 /// Creates the server's task on a shard.
 pub type ServerTask<E> = Box<dyn FnOnce(ShardClient<E>) -> Pin<Box<dyn Future<Output = ()>>>>;
@@ -232,13 +230,7 @@ impl<E: Env> Driver<E> {
                     storage.run_queued(queued, &|event| client.push(event)).await;
                 });
             }
-            Effect::Send { id, partition, batch } => {
-                let client = self.client.clone();
-                self.env.spawn(async move {
-                    let result = send_batch(&client, partition, batch).await;
-                    client.push(Event::Sent { id, result });
-                });
-            }
+            Effect::Send { id, markers } => self.client.queue_markers(id, markers),
             Effect::PublishMetadata(update) => {
                 let client = self.client.clone();
                 self.env.spawn(async move {
@@ -289,17 +281,4 @@ impl<E: Env> Driver<E> {
             }
         }
     }
-}
-
-/// Appends the batch of a coordinator to a partition of any shard, and waits for its commit.
-async fn send_batch<E: Env>(
-    client: &ShardClient<E>,
-    partition: TopicPartition,
-    records: Bytes,
-) -> Result<(), SendError> {
-    let items = vec![AppendItem { partition, records }];
-    let origin = AppendOrigin::Coordinator;
-    let append = Append { items, acks: Acks::All, timeout_ms: u64::MAX, origin };
-    let reply = client.call(client.owner(partition), append).await;
-    if reply.results.iter().all(Result::is_ok) { Ok(()) } else { Err(SendError) }
 }

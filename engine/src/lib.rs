@@ -26,6 +26,7 @@ mod signals;
 pub mod storage;
 pub mod text;
 pub mod topic_config;
+pub mod transaction;
 pub mod typed_call;
 pub mod types;
 mod wakers;

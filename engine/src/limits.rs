@@ -169,7 +169,19 @@ pub const INVENTORY_SLICE_ITEMS: usize = bound(64, 4);
 /// An active segment that retention has rolled is deleted after this many milliseconds, when it is sealed.
 pub const ROLLED_SEGMENT_CHECK_MS: u64 = 1_000;
 
-/// Calls that wait for a group coordinator to be loaded. Further calls are rejected with a retriable error.
+/// Calls that wait in one transaction coordinator for the markers of previous transactions. Further calls get a retriable error.
+pub const TRANSACTION_WAITING_CALLS_MAX: usize = 1_000;
+
+/// Memory of one transaction coordinator. New transactional ids are refused from half of it on, which is about 150,000 ids. Bytes.
+pub const TRANSACTION_STATE_BYTES_MAX: usize = 64 << 20;
+
+/// The first pause before markers are sent again. It doubles with each attempt. Milliseconds.
+pub const MARKER_RETRY_MS_MIN: u64 = 10;
+
+/// The longest pause before markers are sent again. Milliseconds.
+pub const MARKER_RETRY_MS_MAX: u64 = 500;
+
+/// Calls that wait for a coordinator to be loaded. Further calls are rejected with a retriable error.
 pub const LOADING_CALLS_MAX: usize = 10_000;
 
 /// How many partitions are flushed concurrently to free WAL files, as pairs of a fill level of the WAL in

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use crate::coordinator::Token;
+use crate::coordinator::{Markers, SendError, SendId, Token};
 use crate::group::GroupCall;
 use crate::io::Env;
 use crate::io::shard_queue::ShardQueueSender;
@@ -20,9 +20,12 @@ use crate::metadata::MetadataImage;
 use crate::metadata::controller::ControllerCall;
 use crate::metadata::placement::LogDirs;
 use crate::shard::RecoveredState;
-use crate::shard::call::{Call, CallGroup, Caller, CoordinatorError, LogDirOffline, Reply};
+use crate::shard::call::{
+    Call, CallGroup, CallTransaction, Caller, CoordinatorError, LogDirOffline, Reply,
+};
 use crate::shard::event::Event;
 use crate::signals::{BrokerSignals, ShardWakeUp};
+use crate::transaction::TransactionCall;
 use crate::typed_call::TypedCall;
 use crate::types::{Nanos, ShardId, TopicPartition, Uuid};
 
@@ -95,6 +98,12 @@ struct OutgoingQueue {
     is_dirty: bool,
 }
 
+#[derive(Debug, Default)]
+struct QueuedMarkers {
+    queue: Vec<(SendId, Markers)>,
+    receiver: Option<Waker>,
+}
+
 struct Inner<E: Env> {
     env: E,
     shard: ShardId,
@@ -109,6 +118,8 @@ struct Inner<E: Env> {
     signals: BrokerSignals,
     may_serve: Cell<bool>,
     wake_up: ShardWakeUp,
+    /// Markers of this shard's coordinators that the server has not taken yet.
+    markers: RefCell<QueuedMarkers>,
 }
 
 /// A handle for calls from one shard to all shards. Cheap to clone.
@@ -143,6 +154,7 @@ impl<E: Env> ShardClient<E> {
             log_dirs: RefCell::default(),
             stats: Cell::default(),
             may_serve: Cell::new(false),
+            markers: RefCell::default(),
             wake_up: ShardWakeUp::new(shard, signals.watchdog.clone()),
             signals,
         }))
@@ -272,6 +284,46 @@ impl<E: Env> ShardClient<E> {
         let call = CallGroup { partition: partition.partition, call: call.into_call() };
         let reply = self.call(self.owner(partition), call);
         async move { reply.await.map(C::unwrap_reply) }
+    }
+
+    /// Calls the transaction coordinator whose log is `partition`, a partition of `__transaction_state`.
+    pub fn call_transaction<C: TypedCall<TransactionCall>>(
+        &self,
+        partition: TopicPartition,
+        call: C,
+    ) -> impl Future<Output = Result<C::Reply, CoordinatorError>> + use<E, C> {
+        let call = CallTransaction { partition, call: call.into_call() };
+        let reply = self.call(self.owner(partition), call);
+        async move { reply.await.map(C::unwrap_reply) }
+    }
+
+    /// Waits until the coordinators of this shard have markers to write. One task per shard calls this, and reports the result
+    /// of each item to [`ShardClient::finish_markers`].
+    pub async fn next_markers(&self) -> Vec<(SendId, Markers)> {
+        std::future::poll_fn(|cx| {
+            let mut markers = self.0.markers.borrow_mut();
+            if markers.queue.is_empty() {
+                markers.receiver = Some(cx.waker().clone());
+                return Poll::Pending;
+            }
+            Poll::Ready(std::mem::take(&mut markers.queue))
+        })
+        .await
+    }
+
+    /// Tells a coordinator the result of one attempt to write its markers.
+    pub fn finish_markers(&self, id: SendId, result: Result<(), SendError>) {
+        self.push(Event::Sent { id, result });
+    }
+
+    pub(crate) fn queue_markers(&self, id: SendId, markers: Markers) {
+        let mut queued = self.0.markers.borrow_mut();
+        queued.queue.push((id, markers));
+        let receiver = queued.receiver.take();
+        drop(queued);
+        if let Some(receiver) = receiver {
+            receiver.wake();
+        }
     }
 
     fn take_slot(&self) -> usize {

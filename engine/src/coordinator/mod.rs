@@ -3,6 +3,7 @@
 //! A [`Coordinator`] does no I/O. It returns [`Action`]s, and the [`CoordinatorRuntime`] that hosts it appends the
 //! records, replays them when the partition is opened, and releases replies when the records are committed.
 
+mod markers;
 mod runtime;
 #[cfg(test)]
 mod runtime_tests;
@@ -11,11 +12,12 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
+pub use markers::{Markers, NamedPartition, ProducerIdAndEpoch, SendError};
 pub use runtime::{CoordinatorRuntime, LoadId, Operation, SendId};
 
 use crate::record::batches::RecordBatch;
 use crate::record::builder::{BatchBuilder, BatchOptions};
-use crate::types::{Clock, Nanos, TimestampMs, TopicPartition};
+use crate::types::{Clock, Nanos, ProducerId, TimestampMs};
 
 /// Identifies a request. The caller chooses it, and gets it back with the reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +40,20 @@ pub struct CoordinatorRecord {
 /// If the records exceed the 2 GiB that a batch can hold.
 #[must_use]
 pub fn to_batch(records: &[CoordinatorRecord]) -> Bytes {
-    let mut builder = BatchBuilder::new(BatchOptions::default());
+    to_batch_of(None, records)
+}
+
+/// Builds one batch of `records`, which belongs to the transaction of `producer` if there is one.
+fn to_batch_of(producer: Option<ProducerIdAndEpoch>, records: &[CoordinatorRecord]) -> Bytes {
+    let options = producer.map_or_else(BatchOptions::default, |producer| BatchOptions {
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        // As in Kafka. Partitions do not check the sequence numbers of coordinators.
+        base_sequence: 0,
+        transactional: true,
+        ..BatchOptions::default()
+    });
+    let mut builder = BatchBuilder::new(options);
     for record in records {
         builder
             .push(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &[])
@@ -52,6 +67,8 @@ pub fn to_batch(records: &[CoordinatorRecord]) -> Bytes {
 pub enum Action<R> {
     /// Reply at once.
     Reply(Token, R),
+    /// Reply when all appends so far are committed, because the reply depends on one of them.
+    ReplyWhenCommitted(Token, R),
     /// Append records to the coordinator's log as one batch, and send the replies when it is committed.
     ///
     /// The coordinator has already changed its state as if the append had succeeded. If it fails, the callers get
@@ -59,25 +76,20 @@ pub enum Action<R> {
     Append {
         /// The records; never empty.
         records: Vec<CoordinatorRecord>,
+        /// The producer to whose transaction the records belong, if they wait for a marker.
+        producer: Option<ProducerIdAndEpoch>,
         /// The replies that must not be sent before the records are committed.
         replies: Vec<(Token, R)>,
     },
-    /// Append a batch to another partition, such as the marker that ends a transaction there, and call
-    /// [`Coordinator::on_sent`] when that partition has committed it.
+    /// Have the markers that end a transaction written, on this broker or others, and call [`Coordinator::on_sent`] after one
+    /// attempt.
     Send {
-        /// The partition, which may be on another shard.
-        partition: TopicPartition,
-        /// One record batch.
-        batch: Bytes,
+        /// The markers.
+        markers: Markers,
         /// Returned with the result.
         token: Token,
     },
 }
-
-/// The partition did not commit a batch that was sent to it. The coordinator decides when to send it again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the partition did not commit the batch")]
-pub struct SendError;
 
 /// Why a coordinator cannot handle a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -106,6 +118,8 @@ pub trait Coordinator {
     type Reply: Debug;
     /// The cluster metadata that the coordinator consults.
     type Metadata: ?Sized;
+    /// What an update of the metadata has changed.
+    type Delta;
 
     /// What log messages call the coordinator, such as `group coordinator`.
     const NAME: &'static str;
@@ -125,6 +139,19 @@ pub trait Coordinator {
         actions: &mut Vec<Action<Self::Reply>>,
     );
 
+    /// The metadata have changed since [`Coordinator::on_loaded`] or the last call of this method.
+    fn on_metadata(
+        &mut self,
+        clock: Clock,
+        metadata: &Self::Metadata,
+        delta: &Self::Delta,
+        actions: &mut Vec<Action<Self::Reply>>,
+    );
+
+    /// The marker that ends the transaction of a producer has been appended to the coordinator's log. It counts as an
+    /// append of the coordinator, so [`Coordinator::on_committed`] follows for it in log order.
+    fn on_marker(&mut self, producer_id: ProducerId, is_commit: bool);
+
     /// Handles a call.
     fn call(
         &mut self,
@@ -137,8 +164,8 @@ pub trait Coordinator {
     /// The oldest append that was not committed yet is committed. Its replies are sent after this returns.
     fn on_committed(&mut self, clock: Clock, actions: &mut Vec<Action<Self::Reply>>);
 
-    /// A partition has committed the batch of an [`Action::Send`], or could not. Only coordinators that send batches
-    /// implement this.
+    /// The partitions have committed the markers of an [`Action::Send`], or some could not. Only coordinators that send
+    /// markers implement this.
     fn on_sent(
         &mut self,
         _clock: Clock,

@@ -7,14 +7,18 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use super::{Action, Coordinator, CoordinatorError, SendError, Token, to_batch};
+use super::{Action, Coordinator, CoordinatorError, Markers, SendError, Token, to_batch_of};
 use crate::limits::{LOADING_CALLS_MAX, STALLED_WRITE_MS};
 use crate::record::batches::RecordBatches;
-use crate::types::{Clock, Nanos, TopicPartition};
+use crate::types::{Clock, Nanos, ProducerId, TopicPartition};
 
-/// Identifies a batch that a coordinator sent to another partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SendId(u64);
+/// Identifies the markers that a coordinator has sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SendId {
+    sender: TopicPartition,
+    load: LoadId,
+    token: Token,
+}
 
 /// Identifies one load of a coordinator, from the read of its log until it is unloaded. The default identifies none.
 ///
@@ -35,14 +39,12 @@ pub enum Operation<R> {
         /// One record batch.
         batch: Bytes,
     },
-    /// Append a batch to a partition of any shard, then call [`CoordinatorRuntime::on_sent`].
+    /// Have markers written to their partitions, then call [`CoordinatorRuntime::on_sent`].
     Send {
-        /// Identifies the batch in the result.
+        /// Identifies the markers in the result.
         id: SendId,
-        /// The target.
-        partition: TopicPartition,
-        /// One record batch.
-        batch: Bytes,
+        /// The markers.
+        markers: Markers,
     },
 }
 
@@ -50,9 +52,6 @@ pub enum Operation<R> {
 #[derive(Debug)]
 pub struct CoordinatorRuntime<C: Coordinator> {
     hosted: BTreeMap<TopicPartition, Hosted<C>>,
-    /// Batches sent to other partitions that have no result yet: the sender's partition, and its token.
-    sends: BTreeMap<SendId, (TopicPartition, Token)>,
-    next_send: u64,
     last_load: LoadId,
     status: Status,
 }
@@ -127,13 +126,7 @@ impl<C: Coordinator> Hosted<C> {
 
 impl<C: Coordinator> Default for CoordinatorRuntime<C> {
     fn default() -> Self {
-        Self {
-            hosted: BTreeMap::new(),
-            sends: BTreeMap::new(),
-            next_send: 0,
-            last_load: LoadId::default(),
-            status: Status::Running,
-        }
+        Self { hosted: BTreeMap::new(), last_load: LoadId::default(), status: Status::Running }
     }
 }
 
@@ -162,6 +155,12 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     #[must_use]
     pub fn current_load(&self, partition: TopicPartition) -> Option<LoadId> {
         self.hosted.get(&partition).map(|hosted| hosted.load)
+    }
+
+    /// Whether a partition has a coordinator that is still replaying its log.
+    #[must_use]
+    pub fn is_loading(&self, partition: TopicPartition) -> bool {
+        self.hosted.get(&partition).is_some_and(|hosted| hosted.loading.is_some())
     }
 
     /// The partitions that have a coordinator, loaded or not.
@@ -279,6 +278,20 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         self.update_where(clock, operations, |hosted| hosted.loading.is_none(), &mut update);
     }
 
+    /// A marker has been appended to the log of a loaded coordinator. The shard reports its commit like that of an
+    /// [`Operation::Append`].
+    pub fn on_marker(
+        &mut self,
+        clock: Clock,
+        partition: TopicPartition,
+        producer_id: ProducerId,
+        is_commit: bool,
+    ) {
+        let Some(hosted) = self.hosted.get_mut(&partition) else { return };
+        hosted.appends.push_back(PendingAppend { since: clock.monotonic, replies: Vec::new() });
+        hosted.coordinator.on_marker(producer_id, is_commit);
+    }
+
     /// Handles the deadlines that have passed.
     pub fn tick(&mut self, clock: Clock, operations: &mut Vec<Operation<C::Reply>>) {
         let now = clock.monotonic;
@@ -347,7 +360,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         self.unload(partition, operations);
     }
 
-    /// A partition committed a batch that was sent to it, or could not. Ignored if the sender has been unloaded.
+    /// Partitions have committed the markers that were sent to them, or some could not. Ignored if the sender has been unloaded.
     pub fn on_sent(
         &mut self,
         clock: Clock,
@@ -355,8 +368,9 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         result: Result<(), SendError>,
         operations: &mut Vec<Operation<C::Reply>>,
     ) {
-        let Some((partition, token)) = self.sends.remove(&id) else { return };
-        let Some(hosted) = self.hosted.get_mut(&partition) else { return };
+        let SendId { sender: partition, load, token } = id;
+        let hosted = self.hosted.get_mut(&partition).filter(|hosted| hosted.load == load);
+        let Some(hosted) = hosted else { return };
         let mut actions = Vec::new();
         hosted.coordinator.on_sent(clock, token, result, &mut actions);
         self.execute(clock, partition, actions, operations);
@@ -365,7 +379,6 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// The partition leaves this shard, or its log cannot be read.
     pub fn unload(&mut self, partition: TopicPartition, operations: &mut Vec<Operation<C::Reply>>) {
         let Some(mut hosted) = self.hosted.remove(&partition) else { return };
-        self.sends.retain(|_, (sender, _)| *sender != partition);
         let mut actions = Vec::new();
         hosted.coordinator.unload(&mut actions);
         for action in actions {
@@ -451,15 +464,23 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         for action in actions {
             operations.push(match action {
                 Action::Reply(token, reply) => Operation::Reply(token, Ok(reply)),
-                Action::Append { records, replies } => {
-                    hosted.appends.push_back(PendingAppend { since: clock.monotonic, replies });
-                    Operation::Append { partition, batch: to_batch(&records) }
+                Action::ReplyWhenCommitted(token, reply) => {
+                    match (hosted.refusal(), hosted.appends.back_mut()) {
+                        (_, None) => Operation::Reply(token, Ok(reply)),
+                        (Some(error), Some(_)) => Operation::Reply(token, Err(error)),
+                        (None, Some(last)) => {
+                            last.replies.push((token, reply));
+                            continue;
+                        }
+                    }
                 }
-                Action::Send { partition: target, batch, token } => {
-                    let id = SendId(self.next_send);
-                    self.next_send += 1;
-                    self.sends.insert(id, (partition, token));
-                    Operation::Send { id, partition: target, batch }
+                Action::Append { records, producer, replies } => {
+                    hosted.appends.push_back(PendingAppend { since: clock.monotonic, replies });
+                    Operation::Append { partition, batch: to_batch_of(producer, &records) }
+                }
+                Action::Send { markers, token } => {
+                    let id = SendId { sender: partition, load: hosted.load, token };
+                    Operation::Send { id, markers }
                 }
             });
         }

@@ -8,13 +8,13 @@ use super::*;
 use crate::limits::{LOADING_CALLS_MAX, STALLED_WRITE_MS};
 use crate::record::builder::BatchOptions;
 use crate::record::control::{ControlRecord, EndTransactionMarker, end_transaction_batch};
-use crate::types::{ProducerId, Uuid};
+use crate::types::{TopicPartition, Uuid};
 
 const RETRY_MS: u64 = 100;
 const HOME: TopicPartition = TopicPartition { topic_id: Uuid(50), partition: 0 };
 
-const fn data_partition(partition: i32) -> TopicPartition {
-    TopicPartition { topic_id: Uuid(60), partition }
+fn data_partition(partition: i32) -> NamedPartition {
+    ("data".into(), partition)
 }
 
 #[derive(Debug, Clone)]
@@ -25,6 +25,8 @@ enum TestCall {
     Wait(u64),
     /// Reads how many transactions have partitions without a marker.
     CountOpen,
+    /// The same, but answered when the state is committed.
+    CountCommitted,
 }
 
 /// Stores the decision to commit a transaction, sends a marker to each of its partitions, and stores that the
@@ -52,9 +54,10 @@ impl TestCoordinator {
             self.next_token += 1;
             self.sends.insert(token, (producer_id, *partition));
             let end = EndTransactionMarker { commit: true, coordinator_epoch: 1 };
-            let batch = end_transaction_batch(producer_id, 0, 0, end).unwrap();
-            let partition = data_partition(*partition);
-            actions.push(Action::Send { partition, batch, token });
+            let producer = ProducerIdAndEpoch { id: producer_id, epoch: 0 };
+            let partitions = vec![data_partition(*partition)];
+            let markers = Markers { producer, end, transaction_version: 0, partitions };
+            actions.push(Action::Send { markers, token });
         }
     }
 }
@@ -63,6 +66,7 @@ impl Coordinator for TestCoordinator {
     type Call = TestCall;
     type Reply = usize;
     type Metadata = ();
+    type Delta = ();
 
     const NAME: &'static str = "test coordinator";
 
@@ -100,6 +104,12 @@ impl Coordinator for TestCoordinator {
         }
     }
 
+    fn on_metadata(&mut self, _clock: Clock, (): &(), (): &(), _actions: &mut Vec<Action<usize>>) {}
+
+    fn on_marker(&mut self, _producer_id: ProducerId, _is_commit: bool) {
+        self.appends.push_back(None);
+    }
+
     fn call(
         &mut self,
         clock: Clock,
@@ -114,10 +124,13 @@ impl Coordinator for TestCoordinator {
                 let replies = vec![(token, partitions.len())];
                 self.open.insert(producer_id, partitions);
                 self.appends.push_back(Some(producer_id));
-                actions.push(Action::Append { records, replies });
+                actions.push(Action::Append { records, producer: None, replies });
             }
             TestCall::Wait(ms) => self.waiting.push((clock.monotonic.plus_ms(ms), token)),
             TestCall::CountOpen => actions.push(Action::Reply(token, self.open.len())),
+            TestCall::CountCommitted => {
+                actions.push(Action::ReplyWhenCommitted(token, self.open.len()));
+            }
         }
     }
 
@@ -146,7 +159,7 @@ impl Coordinator for TestCoordinator {
             self.open.remove(&producer_id);
             self.appends.push_back(None);
             let records = vec![record(producer_id, None)];
-            actions.push(Action::Append { records, replies: Vec::new() });
+            actions.push(Action::Append { records, producer: None, replies: Vec::new() });
         }
     }
 
@@ -191,8 +204,8 @@ struct Host {
     log: Vec<Bytes>,
     /// Appended batches that are not committed yet.
     appends: VecDeque<Bytes>,
-    /// Batches sent to other partitions without a result.
-    sends: Vec<(SendId, TopicPartition, Bytes)>,
+    /// Markers without a result.
+    sends: Vec<(SendId, Markers)>,
     replies: Vec<(u64, Result<usize, CoordinatorError>)>,
 }
 
@@ -217,7 +230,7 @@ impl Host {
                     assert_eq!(partition, HOME);
                     self.appends.push_back(batch);
                 }
-                Operation::Send { id, partition, batch } => self.sends.push((id, partition, batch)),
+                Operation::Send { id, markers } => self.sends.push((id, markers)),
             }
         }
     }
@@ -287,6 +300,26 @@ fn replies_wait_for_the_commit() {
     assert_eq!(host.take_replies(), [(1, Ok(2))]);
     host.commit_append();
     assert_eq!(host.take_replies(), [(2, Ok(1))]);
+}
+
+#[test]
+fn reply_that_depends_on_earlier_appends_waits_for_them_and_for_markers() {
+    let mut host = Host::loaded();
+    host.call(1, TestCall::CountCommitted);
+    assert_eq!(host.take_replies(), [(1, Ok(0))]);
+    host.runtime.on_marker(host.clock, HOME, 9, true);
+    host.appends.push_back(Bytes::new());
+    host.commit_transaction(2, 7, &[0]);
+    host.call(3, TestCall::CountCommitted);
+    host.commit_append();
+    assert_eq!(host.take_replies(), [], "only the marker is committed");
+    host.commit_append();
+    assert_eq!(host.take_replies(), [(2, Ok(1)), (3, Ok(1))]);
+    host.commit_transaction(4, 8, &[0]);
+    host.update(|runtime, _, operations| runtime.on_replicas_changed(HOME, false, operations));
+    host.call(5, TestCall::CountCommitted);
+    let refused = Err(CoordinatorError::NotReplicated);
+    assert_eq!(host.take_replies(), [(4, refused), (5, refused)]);
 }
 
 #[test]
@@ -425,13 +458,17 @@ fn sends_complete_when_the_partitions_have_committed_them() {
     host.commit_transaction(1, 7, &[0, 1]);
     assert_eq!(host.sends, [], "the decision is not stored yet");
     host.commit_append();
-    let targets = host.sends.iter().map(|(_, partition, _)| *partition).collect::<Vec<_>>();
+    let targets = host.sends.iter().map(|(_, sent)| sent.partitions[0].clone()).collect::<Vec<_>>();
     assert_eq!(targets, [data_partition(0), data_partition(1)]);
     host.complete_send(1, Ok(()));
-    host.complete_send(0, Err(SendError));
+    host.complete_send(0, Err(SendError { partitions: vec![data_partition(0)] }));
     assert_eq!((host.sends.len(), host.appends.len()), (0, 0));
     host.advance(RETRY_MS);
-    assert_eq!(host.sends[0].1, data_partition(0), "only the failed one is sent again");
+    assert_eq!(
+        host.sends[0].1.partitions,
+        [data_partition(0)],
+        "only the failed one is sent again"
+    );
     host.complete_send(0, Ok(()));
     host.commit_append();
     assert_eq!(host.inspect(|c| c.open.len()), [0]);

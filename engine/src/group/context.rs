@@ -46,7 +46,7 @@ impl<'a> Context<'a> {
     pub(super) fn append(&mut self, records: Vec<CoordinatorRecord>, on_commit: OnCommit) {
         if !records.is_empty() {
             self.last_append = Some(self.actions.len());
-            self.actions.push(Action::Append { records, replies: Vec::new() });
+            self.actions.push(Action::Append { records, producer: None, replies: Vec::new() });
             self.appends.push(on_commit);
         }
     }

@@ -1,13 +1,14 @@
 //! The state machine: dispatches calls, deadlines and commits to groups and offsets.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::call::{JoinCall, LeaveResult};
 use super::classic::ClassicGroup;
 use super::context::Context;
-use super::in_flight::InFlightAppends;
+use super::in_flight::{InFlightAppends, OnCommit};
 use super::offsets::OffsetStore;
 use super::record::{self, GroupRecord};
 use super::timers::{TimerKey, Timers};
@@ -17,6 +18,7 @@ use super::{
 };
 use crate::coordinator::{Action, Coordinator, Token};
 use crate::metadata::MetadataImage;
+use crate::metadata::delta::MetadataDelta;
 use crate::record::batches::RecordBatch;
 use crate::record::control::ControlRecord;
 use crate::record::records::Record;
@@ -50,7 +52,8 @@ pub struct GroupCoordinator {
 impl Coordinator for GroupCoordinator {
     type Call = GroupCall;
     type Reply = GroupReply;
-    type Metadata = MetadataImage;
+    type Metadata = Arc<MetadataImage>;
+    type Delta = MetadataDelta;
 
     const NAME: &'static str = "group coordinator";
 
@@ -83,7 +86,7 @@ impl Coordinator for GroupCoordinator {
     fn on_loaded(
         &mut self,
         clock: Clock,
-        metadata: &MetadataImage,
+        metadata: &Arc<MetadataImage>,
         actions: &mut Vec<Action<GroupReply>>,
     ) {
         self.resume(clock, actions);
@@ -94,16 +97,25 @@ impl Coordinator for GroupCoordinator {
         };
         let deleted: Vec<_> = self.offsets.topics().into_iter().filter(is_deleted).collect();
         self.on_topics_deleted(clock, &deleted, actions);
-        let unstable = self.offsets.transactional().groups();
-        if let Some(first) = unstable.first() {
-            tracing::warn!(
-                groups = unstable.len(),
-                first = &***first,
-                "groups have offsets in open transactions, which this broker cannot end, so their \
-                consumers wait (move the partition of __consumer_offsets to a Kafka broker until \
-                the transactions have ended, or delete the offsets with kafka-consumer-groups)"
-            );
+    }
+
+    fn on_metadata(
+        &mut self,
+        clock: Clock,
+        _metadata: &Arc<MetadataImage>,
+        delta: &MetadataDelta,
+        actions: &mut Vec<Action<GroupReply>>,
+    ) {
+        let deleted = delta.topics_deleted().map(|topic| (topic.name.to_string(), topic.id));
+        let deleted: Vec<_> = deleted.collect();
+        if !deleted.is_empty() {
+            self.on_topics_deleted(clock, &deleted, actions);
         }
+    }
+
+    fn on_marker(&mut self, producer_id: ProducerId, is_commit: bool) {
+        self.offsets.replay_marker(producer_id, is_commit);
+        self.appends.push(OnCommit::default());
     }
 
     fn call(

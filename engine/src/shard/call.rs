@@ -33,6 +33,7 @@ use crate::partition::AppendError;
 pub use crate::partition::epochs::EpochEnd;
 pub use crate::partition::reading::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 pub use crate::partition::replication::{ReplicaPosition, ReplicationError};
+use crate::transaction::{TransactionCall, TransactionReply};
 use crate::typed_call::{TypedCall, typed_calls};
 use crate::types::{
     LeaderEpoch, Nanos, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, TimestampMs,
@@ -139,6 +140,8 @@ typed_calls! {
     EstimateTimestamps(EstimateTimestamps) -> Vec<Option<TimestampMs>>,
     /// Goes to a group coordinator of this shard.
     Group(CallGroup) -> Result<GroupReply, CoordinatorError>,
+    /// Goes to a transaction coordinator of this shard.
+    Transaction(CallTransaction) -> Result<TransactionReply, CoordinatorError>,
     /// Goes to the controller, which is on shard 0.
     Controller(ControllerCall) -> Result<ControllerReply, LogDirOffline>,
     /// Waits until there are changes of in-sync replicas to propose to the controller.
@@ -221,6 +224,15 @@ pub struct CallGroup {
     pub partition: i32,
     /// What the coordinator shall do.
     pub call: GroupCall,
+}
+
+/// A call to the transaction coordinator behind one partition of `__transaction_state`.
+#[derive(Debug)]
+pub struct CallTransaction {
+    /// The partition of `__transaction_state`.
+    pub partition: TopicPartition,
+    /// What the coordinator shall do.
+    pub call: TransactionCall,
 }
 
 /// Waits until every partition of the shard is open or has failed.

@@ -10,7 +10,7 @@ use super::call::{Call, Caller, Reply};
 use super::log_dir_moves::{CompleteCopy, StartedMove};
 use crate::compaction::LastRecord;
 use crate::compaction::settings::CleanerLimits;
-use crate::coordinator::{SendError, SendId};
+use crate::coordinator::{Markers, SendError, SendId};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::AbortedTransaction;
@@ -98,7 +98,7 @@ pub enum Event {
     Sent {
         /// As in the effect.
         id: SendId,
-        /// Whether the partition has committed the batch.
+        /// Whether all partitions have committed their marker.
         result: Result<(), SendError>,
     },
     /// Recovery points that a caller waits for have been written.
@@ -191,14 +191,12 @@ pub enum Effect {
     Run(Job),
     /// Send the update to every shard, then report [`Event::MetadataApplied`].
     PublishMetadata(MetadataUpdate),
-    /// A coordinator sends a batch to a partition of any shard. Ends in [`Event::Sent`].
+    /// Hand the markers of a coordinator to the server, which reaches all brokers. Ends in [`Event::Sent`].
     Send {
-        /// Identifies the batch in the result.
+        /// Identifies the markers in the result.
         id: SendId,
-        /// The target.
-        partition: TopicPartition,
-        /// One record batch.
-        batch: Bytes,
+        /// The markers.
+        markers: Markers,
     },
     /// Let the server on this shard use the new metadata.
     ApplyImage(Arc<MetadataImage>),

@@ -73,6 +73,7 @@ use crate::metadata::publisher::MetadataPublisher;
 use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
+use crate::transaction::TransactionConfig;
 use crate::types::{Nanos, NodeId, ShardId, TopicPartition};
 use crate::wal::allocator::{Wal, WalFileId};
 use crate::wal::replay::RedoByPartition;
@@ -100,6 +101,8 @@ pub struct ShardSettings {
     pub broker_config: Arc<dyn DynamicBrokerConfig>,
     /// Settings of group coordinators.
     pub group: GroupConfig,
+    /// Settings of transaction coordinators.
+    pub transaction: TransactionConfig,
     /// `producer.id.expiration.check.interval.ms`.
     pub producer_expiration_check_ms: u64,
     /// `log.retention.check.interval.ms`.
@@ -364,9 +367,7 @@ impl Shard {
             Call::DeleteRecords(call) => {
                 self.on_queries(now, caller.of(&call), call.0, &DELETE_RECORDS, effects);
             }
-            Call::TruncateLog(call) => {
-                self.on_truncate_log(now, caller.of(&call), call, effects);
-            }
+            Call::TruncateLog(call) => self.on_truncate_log(now, caller.of(&call), call, effects),
             Call::Replicate(call) => {
                 self.on_queries(now, caller.of(&call), call.items, &REPLICATE, effects);
             }
@@ -374,9 +375,7 @@ impl Shard {
             Call::GetReplicaPositions(call) => {
                 self.on_queries(now, caller.of(&call), call.0, &REPLICA_POSITIONS, effects);
             }
-            Call::MovePartition(call) => {
-                self.on_move_partition(caller.of(&call), call, effects);
-            }
+            Call::MovePartition(call) => self.on_move_partition(caller.of(&call), call, effects),
             Call::ContinueMove(call) => {
                 let step = self.continue_move(now, call, effects);
                 effects.push(caller.of(&call).with(step));
@@ -399,19 +398,16 @@ impl Shard {
             Call::GetProducers(call) => {
                 self.on_queries(now, caller.of(&call), call.0, &PRODUCERS, effects);
             }
-            Call::GetStats(call) => {
-                effects.push(caller.of(&call).with(Box::new(self.stats())));
-            }
+            Call::GetStats(call) => effects.push(caller.of(&call).with(Box::new(self.stats()))),
             Call::ListPartitions(call) => {
                 effects.push(caller.of(&call).with(self.list_partitions(&call)));
             }
-            Call::ListGroups(call) => {
-                effects.push(caller.of(&call).with(self.list_groups(&call)));
-            }
+            Call::ListGroups(call) => effects.push(caller.of(&call).with(self.list_groups(&call))),
             Call::EstimateTimestamps(call) => {
                 effects.push(caller.of(&call).with(self.estimate_timestamps(&call)));
             }
-            Call::Group(call) => self.on_group_call(now, caller.of(&call), call, effects),
+            Call::Group(call) => self.on_group_call(now, caller, call, effects),
+            Call::Transaction(call) => self.on_transaction_call(now, caller, call, effects),
             Call::Controller(call) => self.on_controller(now, caller.of(&call), call, effects),
             Call::AwaitInSyncChanges(call) => {
                 self.on_await_in_sync_changes(caller.of(&call), effects);

@@ -2,6 +2,7 @@
 
 use super::cleaner::CleanerStats;
 use super::{PartitionState, Shard};
+use crate::transaction::TransactionStats;
 use crate::types::TimestampMs;
 
 /// How well the partitions that this broker leads are replicated.
@@ -57,6 +58,8 @@ pub struct ShardStats {
     pub cleaner: CleanerStats,
     /// The replicas of the partitions.
     pub replication: ReplicationStats,
+    /// The transactions of the coordinators on this shard.
+    pub transactions: TransactionStats,
 }
 
 impl Shard {
@@ -72,6 +75,7 @@ impl Shard {
             last_scrub_ms: self.scrubbing.last_pass_ms(),
             cleaner: self.cleaner.stats(),
             replication: self.replication_stats(),
+            transactions: self.coordinators.transaction_stats(),
             ..ShardStats::default()
         };
         for slot in self.partitions.values() {

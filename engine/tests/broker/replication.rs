@@ -32,6 +32,7 @@ use millrace_engine::storage::write::checkpoint_files::read_offsets;
 use millrace_engine::storage::write::wal_file::{list_wal_files, read_wal_file};
 use millrace_engine::storage::{Storage, StorageSettings};
 use millrace_engine::topic_config::TopicConfig;
+use millrace_engine::transaction::TransactionConfig;
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{NodeId, Offset, TopicPartition, Uuid};
 use millrace_engine::wal::replay;
@@ -121,6 +122,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
         wal_files_max: 4,
         broker_config: Arc::new(FixedBrokerConfig::new(config)),
         group: GroupConfig::default(),
+        transaction: TransactionConfig::default(),
         producer_expiration_check_ms: 600_000,
         retention_check_ms: 300_000,
         checkpoint_interval_ms: 500,

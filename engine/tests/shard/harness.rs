@@ -28,6 +28,7 @@ use millrace_engine::shard::event::{
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::{RecoveredState, Shard, ShardSettings};
 use millrace_engine::topic_config::TopicConfig;
+use millrace_engine::transaction::TransactionConfig;
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{Nanos, Offset, TopicPartition, Uuid};
 
@@ -105,6 +106,7 @@ impl TestShard {
             wal_files_max: 4,
             broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
             group: GroupConfig::default(),
+            transaction: TransactionConfig::default(),
             producer_expiration_check_ms: 600_000,
             retention_check_ms: 300_000,
             checkpoint_interval_ms: 60_000,

@@ -83,11 +83,13 @@ impl Harness {
         for action in actions {
             match action {
                 Action::Reply(token, reply) => self.deliver(token, reply),
-                Action::Append { records, replies } => {
+                Action::Append { records, replies, .. } => {
                     assert!(!records.is_empty(), "an append has records");
                     self.in_flight.push_back((records, replies));
                 }
-                Action::Send { .. } => panic!("the group coordinator sends nothing"),
+                Action::Send { .. } | Action::ReplyWhenCommitted(..) => {
+                    panic!("unexpected {action:?}")
+                }
             }
         }
         assert_eq!(self.coordinator.appends_in_flight(), self.in_flight.len());

@@ -115,9 +115,13 @@ impl Shard {
         }
         let records = &append.item.records;
         let result = match (append.origin, append.converted.as_deref()) {
+            (AppendOrigin::Coordinator, _) if self.coordinators.is_loading(id) => {
+                Err(AppendError::NotLeader)
+            }
             (AppendOrigin::Coordinator, _) => self
                 .memory
-                .track(partition, |log| log.append_from_coordinator(&self.pool, now, records, 0)),
+                .track(partition, |log| log.append_from_coordinator(&self.pool, now, records, 0))
+                .inspect(|_| self.coordinators.note_marker(now, partition, records)),
             (AppendOrigin::Client { .. }, Some(Err(error))) => Err(error.clone()),
             (AppendOrigin::Client { .. }, Some(Ok(ConvertedBatch { records, validated }))) => self
                 .memory

@@ -1,6 +1,7 @@
 //! The coordinators of this shard: reads and appends to their logs on behalf of their runtime.
 
 pub mod controller_host;
+mod kinds;
 pub mod metadata_follower;
 
 use std::collections::BTreeMap;
@@ -9,23 +10,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::coordinator::{CoordinatorRuntime, LoadId, Operation, SendError, SendId, Token};
-use crate::group::{GroupCoordinator, GroupReply};
+pub use kinds::GroupCoordinators;
+use kinds::{Kind, Runtimes, each_runtime, update_runtimes};
+
+use crate::coordinator::{
+    Coordinator, CoordinatorRuntime, LoadId, Operation, SendError, SendId, Token,
+};
+use crate::group::GroupCoordinator;
 use crate::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use crate::metadata::delta::MetadataDelta;
+use crate::partition::Partition;
 use crate::partition::append::produce_rules;
-use crate::shard::call::{CallGroup, Caller, CoordinatorError, ReplyTo};
+use crate::record::batch::BatchHeader;
+use crate::record::control::EndTransactionMarker;
+use crate::shard::call::{CallGroup, CallTransaction, Caller, CoordinatorError};
 use crate::shard::event::{Effect, Job, StorageError};
 use crate::shard::opening::QueuedItem;
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::{Clock, Nanos, ShardId, TopicId, TopicPartition};
-
-/// The group coordinators of a shard.
-pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinator>;
+use crate::transaction::{TransactionCoordinator, TransactionStats};
+use crate::types::{Clock, Nanos, ShardId, TopicPartition};
 
 /// The coordinators of a shard. Other parts of the shard tell them about partitions, and do not know their kinds.
 #[derive(Debug, Default)]
 pub(super) struct Coordinators {
-    groups: GroupCoordinators,
+    runtimes: Runtimes,
     /// The load for which the log of a partition is being read, which may have been cancelled. Its successor reads afterwards, so
     /// a leader that changes back and forth cannot pile up reads.
     reads: BTreeMap<TopicPartition, LoadId>,
@@ -34,7 +42,9 @@ pub(super) struct Coordinators {
 impl Coordinators {
     /// The partitions that have a coordinator.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.groups.partitions()
+        each_runtime!(&self.runtimes, |runtime| runtime.partitions().collect::<Vec<_>>())
+            .into_iter()
+            .flatten()
     }
 
     /// The group coordinators that are loaded, from that of partition `first` on.
@@ -42,31 +52,55 @@ impl Coordinators {
         &self,
         first: Option<TopicPartition>,
     ) -> impl Iterator<Item = (TopicPartition, &GroupCoordinator)> {
-        self.groups.loaded_from(first)
+        self.runtimes.groups.loaded_from(first)
+    }
+
+    /// The transactions of all coordinators that are loaded.
+    pub fn transaction_stats(&self) -> TransactionStats {
+        let loaded = self.runtimes.transactions.loaded_from(None);
+        loaded.fold(TransactionStats::default(), |all, (_, it)| all.merge(it.stats()))
+    }
+
+    /// Whether the coordinator of a partition is replaying its log. It would miss a marker that is appended now.
+    pub fn is_loading(&self, id: TopicPartition) -> bool {
+        each_runtime!(&self.runtimes, |runtime| runtime.is_loading(id)).contains(&true)
+    }
+
+    /// Tells the coordinator of a partition, if it has one, about the batch that was just appended, if that is a marker.
+    pub fn note_marker(&mut self, now: Clock, log: &mut Partition<PendingAppend>, batch: &[u8]) {
+        let Some(load) = self.runtimes.current_load(log.id) else { return };
+        let Ok(header) = BatchHeader::parse(batch) else { return };
+        let Some(end) = EndTransactionMarker::from_batch(&header, batch) else { return };
+        each_runtime!(&mut self.runtimes, |runtime| {
+            runtime.on_marker(now, log.id, header.producer_id, end.commit);
+        });
+        log.acks.wait_for_all(log.offsets.log_end(), PendingAppend::Coordinator(load));
     }
 
     pub fn next_deadline(&self, now: Nanos) -> Nanos {
-        self.groups.next_deadline(now)
+        each_runtime!(&self.runtimes, |runtime| runtime.next_deadline(now))
+            .into_iter()
+            .fold(Nanos::NEVER, Ord::min)
     }
 
     /// A partition that a full disk blocked has been written.
     pub fn on_disk_available(&mut self, id: TopicPartition) {
-        self.groups.on_disk_available(id);
+        each_runtime!(&mut self.runtimes, |runtime| runtime.on_disk_available(id));
     }
 
     /// Refuses calls from now on, because the log directory has failed.
     pub fn go_offline(&mut self) {
-        self.groups.go_offline();
+        each_runtime!(&mut self.runtimes, |runtime| runtime.go_offline());
     }
 
     /// Refuses calls from now on, because the broker is shutting down.
     pub fn close(&mut self) {
-        self.groups.close();
+        each_runtime!(&mut self.runtimes, |runtime| runtime.close());
     }
 
     /// Whether the coordinator that started a read or an append is still there to get its result.
     fn is_current(&self, id: TopicPartition, load: LoadId) -> bool {
-        self.groups.current_load(id) == Some(load)
+        self.runtimes.current_load(id) == Some(load)
     }
 }
 
@@ -83,12 +117,6 @@ fn caller_of(token: Token) -> Caller {
 }
 
 impl Shard {
-    /// The partition of `__consumer_offsets` with this index.
-    fn consumer_offsets_partition(&self, partition: i32) -> Option<TopicPartition> {
-        let topic = self.image.topics.by_name(CONSUMER_OFFSETS)?;
-        Some(TopicPartition { topic_id: topic.id, partition })
-    }
-
     /// Loads the coordinators once the controllers have replaced the registration of the previous run.
     ///
     /// Until then, the metadata may name this broker as the leader in an epoch whose last records it has lost in a crash, while followers
@@ -114,14 +142,13 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let Some(PartitionState::Open(partition)) = self.partitions.get(&id) else { return };
-        if &*partition.topic != CONSUMER_OFFSETS
-            || !partition.is_leader()
+        if !partition.is_leader()
             || self.recovery.has_old_registration()
             || self.moves.is_closed(id)
+            || self.coordinators.runtimes.load(&partition.topic, id, &self.settings).is_none()
         {
             return;
         }
-        self.coordinators.groups.load(id, GroupCoordinator::new(self.settings.group.clone()));
         self.read_coordinator_log(id, effects);
         self.configure_coordinator(id);
         self.update_coordinator_replicas(now, id, effects);
@@ -130,7 +157,7 @@ impl Shard {
     /// Starts to read the log for a new coordinator, unless the read of a cancelled load is still running.
     fn read_coordinator_log(&mut self, id: TopicPartition, effects: &mut Vec<Effect>) {
         let Some(PartitionState::Open(partition)) = self.partitions.get(&id) else { return };
-        let Some(load) = self.coordinators.groups.current_load(id) else { return };
+        let Some(load) = self.coordinators.runtimes.current_load(id) else { return };
         let Entry::Vacant(read) = self.coordinators.reads.entry(id) else { return };
         read.insert(load);
         let sealed = partition.sealed().iter().map(|segment| (segment.base_offset, segment.bytes));
@@ -150,12 +177,13 @@ impl Shard {
 
     /// Passes the settings of its topic on to the coordinator of a partition, if it has one.
     pub(super) fn configure_coordinator(&mut self, id: TopicPartition) {
-        if let Some(PartitionState::Open(partition)) = self.partitions.get(&id)
-            && let Some(coordinator) = self.coordinators.groups.coordinator_mut(id)
-        {
-            coordinator
-                .set_batch_bytes_max(produce_rules(&partition.config, false, true).batch_bytes_max);
-        }
+        let Some(partition) = self.partition(id) else { return };
+        let bytes_max = produce_rules(&partition.config, false, true).batch_bytes_max;
+        each_runtime!(&mut self.coordinators.runtimes, |runtime| {
+            if let Some(coordinator) = runtime.coordinator_mut(id) {
+                coordinator.set_batch_bytes_max(bytes_max);
+            }
+        });
     }
 
     /// Tells the coordinator of a partition, if it has one, whether enough replicas of its log are in sync.
@@ -167,8 +195,8 @@ impl Shard {
     ) {
         let Some(partition) = self.partition(id) else { return };
         let has_enough = partition.has_enough_in_sync();
-        self.update_groups(now, effects, |groups, operations| {
-            groups.on_replicas_changed(id, has_enough, operations);
+        update_runtimes!(self, now, effects, |runtime, operations| {
+            runtime.on_replicas_changed(id, has_enough, operations);
         });
     }
 
@@ -192,11 +220,14 @@ impl Shard {
             return;
         }
         match result {
-            Ok(Some(batches)) => self.coordinators.groups.replay(id, &batches),
+            Ok(Some(batches)) => {
+                each_runtime!(&mut self.coordinators.runtimes, |runtime| runtime
+                    .replay(id, &batches));
+            }
             Ok(None) => {
                 let image = Arc::clone(&self.image);
-                self.update_groups(now, effects, |groups, operations| {
-                    groups.on_loaded(now, id, &image, operations);
+                update_runtimes!(self, now, effects, |runtime, operations| {
+                    runtime.on_loaded(now, id, &image, operations);
                 });
             }
             Err(error) => {
@@ -210,22 +241,44 @@ impl Shard {
     pub(super) fn on_group_call(
         &mut self,
         now: Clock,
-        reply: ReplyTo<CallGroup>,
+        caller: Caller,
         call: CallGroup,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(partition) = self.consumer_offsets_partition(call.partition) else {
-            return effects.push(reply.with(Err(CoordinatorError::NotCoordinator)));
+        let Some(topic_id) = self.image.topics.id_of(CONSUMER_OFFSETS) else {
+            let refusal = Err(CoordinatorError::NotCoordinator);
+            return effects.push(GroupCoordinator::reply(caller, refusal));
         };
+        let partition = TopicPartition { topic_id, partition: call.partition };
+        self.call_coordinator::<GroupCoordinator>(now, caller, partition, call.call, effects);
+    }
+
+    pub(super) fn on_transaction_call(
+        &mut self,
+        now: Clock,
+        caller: Caller,
+        CallTransaction { partition, call }: CallTransaction,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.call_coordinator::<TransactionCoordinator>(now, caller, partition, call, effects);
+    }
+
+    fn call_coordinator<C: Kind>(
+        &mut self,
+        now: Clock,
+        caller: Caller,
+        partition: TopicPartition,
+        call: C::Call,
+        effects: &mut Vec<Effect>,
+    ) {
         if self.is_opening(partition) {
             let retry = move |shard: &mut Self, now, effects: &mut _| {
-                shard.on_group_call(now, reply, call, effects);
+                shard.call_coordinator::<C>(now, caller, partition, call, effects);
             };
             return self.wait_until_open(partition, QueuedItem::other(retry), effects);
         }
-        let token = coordinator_token(reply.caller);
-        self.update_groups(now, effects, |groups, operations| {
-            groups.call(now, partition, token, call.call, operations);
+        self.update_runtime::<C>(now, effects, |runtime, operations| {
+            runtime.call(now, partition, coordinator_token(caller), call, operations);
         });
     }
 
@@ -240,16 +293,16 @@ impl Shard {
         if !self.coordinators.is_current(id, load) {
             return;
         }
-        self.update_groups(now, effects, |groups, operations| {
+        update_runtimes!(self, now, effects, |runtime, operations| {
             if is_committed {
-                groups.on_committed(now, id, operations);
+                runtime.on_committed(now, id, operations);
             } else {
-                groups.on_append_failed(id, operations);
+                runtime.on_append_failed(id, operations);
             }
         });
     }
 
-    /// Another partition has committed a batch of a coordinator, or could not.
+    /// Partitions have committed the markers of a coordinator, or some could not.
     pub(super) fn on_coordinator_sent(
         &mut self,
         now: Clock,
@@ -257,8 +310,8 @@ impl Shard {
         result: Result<(), SendError>,
         effects: &mut Vec<Effect>,
     ) {
-        self.update_groups(now, effects, |groups, operations| {
-            groups.on_sent(now, id, result, operations);
+        update_runtimes!(self, now, effects, |runtime, operations| {
+            runtime.on_sent(now, id, result.clone(), operations);
         });
     }
 
@@ -269,7 +322,8 @@ impl Shard {
         id: TopicPartition,
         effects: &mut Vec<Effect>,
     ) {
-        self.update_groups(now, effects, |groups, operations| groups.on_disk_full(id, operations));
+        update_runtimes!(self, now, effects, |runtime, operations| runtime
+            .on_disk_full(id, operations));
     }
 
     /// Fails the calls to the coordinator of a partition that have waited too long for followers.
@@ -280,26 +334,27 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let timeout_ms = self.settings.group.commit_timeout_ms;
-        self.update_groups(now, effects, |groups, operations| {
-            groups.time_out(now, id, timeout_ms, operations);
+        update_runtimes!(self, now, effects, |runtime, operations| {
+            runtime.time_out(now, id, timeout_ms, operations);
         });
     }
 
     /// Handles the deadlines of coordinators that have passed.
     pub(super) fn tick_coordinators(&mut self, now: Clock, effects: &mut Vec<Effect>) {
-        self.update_groups(now, effects, |groups, operations| groups.tick(now, operations));
+        update_runtimes!(self, now, effects, |runtime, operations| runtime.tick(now, operations));
     }
 
-    /// Deletes the offsets that groups have committed for deleted topics.
-    pub(super) fn delete_topic_offsets(
+    /// Tells the coordinators that are loaded about an update of the metadata.
+    pub(super) fn update_coordinator_metadata(
         &mut self,
         now: Clock,
-        topics: &[(String, TopicId)],
+        delta: &MetadataDelta,
         effects: &mut Vec<Effect>,
     ) {
-        self.update_groups(now, effects, |groups, operations| {
-            groups.update_all(now, operations, |coordinator, actions| {
-                coordinator.on_topics_deleted(now, topics, actions);
+        let image = Arc::clone(&self.image);
+        update_runtimes!(self, now, effects, |runtime, operations| {
+            runtime.update_all(now, operations, |coordinator, actions| {
+                coordinator.on_metadata(now, &image, delta, actions);
             });
         });
     }
@@ -311,31 +366,27 @@ impl Shard {
         id: TopicPartition,
         effects: &mut Vec<Effect>,
     ) {
-        self.update_groups(now, effects, |groups, operations| groups.unload(id, operations));
+        update_runtimes!(self, now, effects, |runtime, operations| runtime.unload(id, operations));
     }
 
-    /// Calls the runtime and does what it returns.
-    fn update_groups(
+    /// Calls the runtime of one kind and does what it returns.
+    fn update_runtime<C: Kind>(
         &mut self,
         now: Clock,
         effects: &mut Vec<Effect>,
-        update: impl FnOnce(&mut GroupCoordinators, &mut Vec<Operation<GroupReply>>),
+        update: impl FnOnce(&mut CoordinatorRuntime<C>, &mut Vec<Operation<C::Reply>>),
     ) {
         let mut operations = Vec::new();
-        update(&mut self.coordinators.groups, &mut operations);
+        update(C::runtime(&mut self.coordinators.runtimes), &mut operations);
         for operation in operations {
             match operation {
-                Operation::Reply(token, result) => {
-                    effects.push(ReplyTo::<CallGroup>::new(caller_of(token)).with(result));
-                }
+                Operation::Reply(token, result) => effects.push(C::reply(caller_of(token), result)),
                 Operation::Append { partition, batch } => {
-                    let load = self.coordinators.groups.current_load(partition);
+                    let load = self.coordinators.runtimes.current_load(partition);
                     let pending = PendingAppend::Coordinator(load.unwrap_or_default());
                     self.append_internal(now, partition, &batch, pending);
                 }
-                Operation::Send { id, partition, batch } => {
-                    effects.push(Effect::Send { id, partition, batch });
-                }
+                Operation::Send { id, markers } => effects.push(Effect::Send { id, markers }),
             }
         }
     }

@@ -100,11 +100,7 @@ impl Shard {
             }
         }
         self.load_coordinators_if_registered(now, effects);
-        let deleted = delta.topics_deleted().map(|topic| (topic.name.to_string(), topic.id));
-        let deleted: Vec<_> = deleted.collect();
-        if !deleted.is_empty() {
-            self.delete_topic_offsets(now, &deleted, effects);
-        }
+        self.update_coordinator_metadata(now, &delta, effects);
     }
 
     /// Whether this shard has a replica of the partition.

@@ -1,0 +1,97 @@
+//! The kinds of coordinators, and the topic that has the logs of each.
+
+use crate::coordinator::{Coordinator, CoordinatorRuntime, LoadId};
+use crate::group::GroupCoordinator;
+use crate::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use crate::shard::ShardSettings;
+use crate::shard::call::{CallGroup, CallTransaction, Caller, CoordinatorError, ReplyTo};
+use crate::shard::event::Effect;
+use crate::transaction::TransactionCoordinator;
+use crate::types::TopicPartition;
+
+/// The group coordinators of a shard.
+pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinator>;
+
+/// One runtime for each kind. A runtime ignores what it is told about partitions that it does not host.
+#[derive(Debug, Default)]
+pub(super) struct Runtimes {
+    pub(super) groups: GroupCoordinators,
+    pub(super) transactions: CoordinatorRuntime<TransactionCoordinator>,
+}
+
+/// Evaluates an expression for the runtime of each kind, and returns an array of the results.
+macro_rules! each_runtime {
+    ($runtimes:expr, |$runtime:ident| $body:expr) => {{
+        let Runtimes { groups, transactions } = $runtimes;
+        [
+            {
+                let $runtime = groups;
+                $body
+            },
+            {
+                let $runtime = transactions;
+                $body
+            },
+        ]
+    }};
+}
+
+/// Calls the runtime of each kind, and does what it returns.
+macro_rules! update_runtimes {
+    ($shard:expr, $now:expr, $effects:expr, $update:expr) => {{
+        $shard.update_runtime::<GroupCoordinator>($now, $effects, $update);
+        $shard.update_runtime::<TransactionCoordinator>($now, $effects, $update);
+    }};
+}
+
+pub(super) use {each_runtime, update_runtimes};
+
+/// A coordinator that the shard hosts.
+pub(super) trait Kind: Coordinator<Call: Send> + Sized + 'static {
+    fn runtime(runtimes: &mut Runtimes) -> &mut CoordinatorRuntime<Self>;
+
+    fn reply(caller: Caller, result: Result<Self::Reply, CoordinatorError>) -> Effect;
+}
+
+impl Kind for GroupCoordinator {
+    fn runtime(runtimes: &mut Runtimes) -> &mut CoordinatorRuntime<Self> {
+        &mut runtimes.groups
+    }
+
+    fn reply(caller: Caller, result: Result<Self::Reply, CoordinatorError>) -> Effect {
+        ReplyTo::<CallGroup>::new(caller).with(result)
+    }
+}
+
+impl Kind for TransactionCoordinator {
+    fn runtime(runtimes: &mut Runtimes) -> &mut CoordinatorRuntime<Self> {
+        &mut runtimes.transactions
+    }
+
+    fn reply(caller: Caller, result: Result<Self::Reply, CoordinatorError>) -> Effect {
+        ReplyTo::<CallTransaction>::new(caller).with(result)
+    }
+}
+
+impl Runtimes {
+    /// Hosts a new coordinator, if the partitions of `topic` are the logs of coordinators.
+    pub(super) fn load(
+        &mut self,
+        topic: &str,
+        id: TopicPartition,
+        settings: &ShardSettings,
+    ) -> Option<LoadId> {
+        Some(match topic {
+            CONSUMER_OFFSETS => self.groups.load(id, GroupCoordinator::new(settings.group.clone())),
+            TRANSACTION_STATE => {
+                self.transactions.load(id, TransactionCoordinator::new(settings.transaction, id))
+            }
+            _ => return None,
+        })
+    }
+
+    /// The load of the coordinator that a partition has now, if it has one.
+    pub(super) fn current_load(&self, id: TopicPartition) -> Option<LoadId> {
+        each_runtime!(self, |runtime| runtime.current_load(id)).into_iter().flatten().next()
+    }
+}

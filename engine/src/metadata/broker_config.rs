@@ -47,6 +47,15 @@ pub struct DynamicSettings {
     pub cordoned_log_dirs: Vec<usize>,
 }
 
+/// Why the values of a group or of a subscription to client metrics are refused, with a message for the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ResourceConfigError {
+    /// Kafka returns `INVALID_REQUEST`.
+    InvalidRequest(String),
+    /// Kafka returns `INVALID_CONFIG`.
+    InvalidConfig(String),
+}
+
 /// Interprets the dynamic configuration of brokers, whose names and values only the server knows.
 pub trait DynamicBrokerConfig: fmt::Debug + Send + Sync {
     /// Validates changes for this broker, or for all brokers if `is_default` is set. `overrides` are
@@ -63,6 +72,24 @@ pub trait DynamicBrokerConfig: fmt::Debug + Send + Sync {
 
     /// Looks up the default value of a list; `None` if the configuration is unknown or not a list.
     fn list_default(&self, name: &str) -> Option<String>;
+
+    /// Validates all values of a group or of a subscription to client metrics. `overrides` are those of the broker.
+    ///
+    /// # Errors
+    /// If a name is unknown or a value is invalid.
+    fn validate_resource(
+        &self,
+        _kind: ResourceKind,
+        _values: &ConfigMap,
+        _overrides: &BrokerOverrides,
+    ) -> Result<(), ResourceConfigError> {
+        Ok(())
+    }
+
+    /// Like [`Self::list_default`], for a group or a subscription to client metrics.
+    fn resource_list_default(&self, _kind: ResourceKind, _name: &str) -> Option<String> {
+        None
+    }
 
     /// The engine's settings with these overrides. Invalid ones have no effect.
     fn settings(&self, overrides: &BrokerOverrides) -> DynamicSettings;

@@ -1,6 +1,6 @@
 //! AlterConfigs, versions 0 to 2.
 //!
-//! Replaces the complete configuration of topics and brokers. Deprecated in favor of IncrementalAlterConfigs (KIP-339), which has
+//! Replaces the complete configuration of resources. Deprecated in favor of IncrementalAlterConfigs (KIP-339), which has
 //! the same restrictions.
 
 use millrace_engine::io::Env;

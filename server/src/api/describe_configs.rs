@@ -1,15 +1,15 @@
 //! DescribeConfigs, versions 1 to 4.
 //!
-//! Describes the configuration of topics and of this broker with the source of each value, optionally with synonyms
-//! (KIP-226), and from version 3 with types and documentation (KIP-569). An empty broker name requests the dynamic
-//! default configuration of all brokers.
+//! Describes the configuration of topics, groups, client metrics subscriptions and this broker with the source of each
+//! value, optionally with synonyms (KIP-226), and from version 3 with types and documentation (KIP-569). An empty broker
+//! name requests the dynamic default configuration of all brokers.
 //!
-//! Not supported: loggers, client metrics subscriptions and groups, whose configuration is empty.
+//! Not supported: loggers, whose configuration is empty.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::configs::{ConfigMap, ResourceKind};
+use millrace_engine::metadata::configs::{ConfigResource, ResourceKind};
 use millrace_engine::metadata::controller::topic_name;
 use millrace_engine::types::NodeId;
 
@@ -18,7 +18,8 @@ use super::authorization::Operation;
 use super::{Broker, RequestContext};
 use crate::config::BrokerConfig;
 use crate::config::describe::{
-    ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_topic,
+    ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_client_metrics,
+    describe_group, describe_topic,
 };
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_configs::{
@@ -101,16 +102,17 @@ fn describe(
     let response = |entries: Vec<ConfigEntry>| {
         entries.into_iter().map(|entry| response_entry(entry, options)).collect()
     };
-    match ResourceKind(resource.resource_type) {
+    let kind = ResourceKind(resource.resource_type);
+    let own = image.configs.get(&ConfigResource { kind, name: name.into() });
+    let own = own.cloned().unwrap_or_default();
+    match kind {
         ResourceKind::TOPIC => {
             topic_name::check(name).map_err(|error| ApiError::from(&error))?;
             image
                 .topics
                 .id_of(name)
                 .ok_or_else(|| ApiError::from_code(ErrorCode::UnknownTopicOrPartition))?;
-            let none = ConfigMap::new();
-            let overrides = image.configs.get_topic(name).map_or(&none, AsRef::as_ref);
-            Ok(response(describe_topic(config, overrides)))
+            Ok(response(describe_topic(config, &own)))
         }
         ResourceKind::BROKER if name.is_empty() => Ok(response(describe_broker_defaults(config))),
         ResourceKind::BROKER => {
@@ -126,6 +128,8 @@ fn describe(
             Err(empty_name_error("Client metrics subscription name"))
         }
         ResourceKind::GROUP if name.is_empty() => Err(empty_name_error("Group name")),
+        ResourceKind::CLIENT_METRICS => Ok(response(describe_client_metrics(&own))),
+        ResourceKind::GROUP => Ok(response(describe_group(config, &own))),
         _ => Ok(Vec::new()),
     }
 }

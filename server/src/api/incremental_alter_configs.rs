@@ -1,10 +1,10 @@
 //! IncrementalAlterConfigs, versions 0 to 1.
 //!
-//! Changes individual configuration entries of topics and brokers (KIP-339): set, delete, append or subtract, or with
-//! `validate_only` only checks the changes. The response is sent when the changes are durable in the metadata log
-//! and known to every shard.
+//! Changes individual configuration entries of topics, brokers, groups and client metrics subscriptions (KIP-339): set,
+//! delete, append or subtract, or with `validate_only` only checks the changes. The response is sent when the changes are
+//! durable in the metadata log and known to every shard.
 //!
-//! Not supported: changing the configuration of loggers, client metrics subscriptions and groups.
+//! Not supported: changing the configuration of loggers.
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::configs::ResourceKind;
@@ -75,13 +75,10 @@ pub(super) fn check_resource<E: Env>(
 ) -> Result<(), ApiError> {
     let kind = ResourceKind(resource_type);
     broker.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
-    let what = match kind {
-        ResourceKind::BROKER_LOGGER => "Log levels",
-        ResourceKind::CLIENT_METRICS => "Client metrics subscriptions",
-        ResourceKind::GROUP => "Group configurations",
-        _ => return Ok(()),
-    };
-    let message = format!("{what} cannot be changed dynamically.");
+    if kind != ResourceKind::BROKER_LOGGER {
+        return Ok(());
+    }
+    let message = "Log levels cannot be changed dynamically.";
     Err(ApiError::with_message(ErrorCode::InvalidRequest, message))
 }
 
@@ -108,6 +105,8 @@ pub(super) fn log_changes<'a>(
     let resource_type = match ResourceKind(resource_type) {
         ResourceKind::TOPIC => "topic",
         ResourceKind::BROKER => "broker",
+        ResourceKind::GROUP => "group",
+        ResourceKind::CLIENT_METRICS => "client-metrics",
         _ => "other",
     };
     tracing::info!(resource_type, name, changes, requested_by = %context, "settings changed");

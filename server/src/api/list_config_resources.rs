@@ -1,7 +1,7 @@
 //! ListConfigResources, versions 0 to 1.
 //!
 //! Lists resources that have a configuration, by type; an empty list of types requests all (KIP-1142). Version 0
-//! lists client metrics subscriptions only, which this broker does not have. Groups have no configuration either.
+//! lists client metrics subscriptions only.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
@@ -30,10 +30,10 @@ pub(super) async fn handle<E: Env>(
     if let Err(error) = broker.authorize(context, Operation::DescribeConfigs, Resource::Cluster) {
         return error_response(error);
     }
-    if context.version() == 0 {
-        return ListConfigResourcesResponse::default();
-    }
-    let requested = request.resource_types;
+    let requested = match context.version() {
+        0 => vec![ResourceKind::CLIENT_METRICS.0],
+        _ => request.resource_types,
+    };
     if requested.iter().any(|kind| !RESOURCE_TYPES.contains(&ResourceKind(*kind))) {
         return error_response(ErrorCode::UnsupportedVersion);
     }
@@ -46,7 +46,10 @@ pub(super) async fn handle<E: Env>(
             ResourceKind::BROKER | ResourceKind::BROKER_LOGGER => {
                 image.cluster.brokers.values().map(|broker| broker.id.to_string().into()).collect()
             }
-            _ => Vec::new(),
+            _ => {
+                let configured = image.configs.iter().filter(|(resource, _)| resource.kind == kind);
+                configured.map(|(resource, _)| (&*resource.name).into()).collect()
+            }
         };
         config_resources.extend(names.into_iter().map(|resource_name| {
             ListConfigResourcesResponseConfigResource { resource_name, resource_type: kind.0 }

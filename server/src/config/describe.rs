@@ -1,12 +1,13 @@
-//! The configurations of brokers and topics as `DescribeConfigs` returns them.
+//! The configurations of brokers, topics, groups and subscriptions to client metrics as `DescribeConfigs` returns them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::topic_config::{self, TopicConfig, TopicConfigDef};
 
-use super::BrokerConfig;
 use super::definitions::{self, Definition};
 use super::dynamic::{self, UpdateMode};
+use super::group_settings::{self, ResourceSetting};
+use super::{BrokerConfig, client_metrics};
 
 /// The source of a value, with the numbers of `DescribeConfigs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +22,10 @@ pub enum ConfigSource {
     StaticBroker = 4,
     /// The default.
     Default = 5,
+    /// A value of a subscription to client metrics.
+    ClientMetrics = 7,
+    /// A value of a group.
+    Group = 8,
 }
 
 impl ConfigSource {
@@ -149,9 +154,8 @@ fn broker_synonyms(config: &BrokerConfig, name: &str) -> Vec<ConfigSynonym> {
         ConfigSource::DynamicBroker => overrides.broker.get(name).cloned(),
         ConfigSource::DynamicDefault => overrides.default.get(name).cloned(),
         ConfigSource::StaticBroker => settings.configured(name).map(ToOwned::to_owned),
-        ConfigSource::Topic | ConfigSource::Default => {
-            definitions::find(name)?.default_value().text()
-        }
+        ConfigSource::Default => definitions::find(name)?.default_value().text(),
+        ConfigSource::Topic | ConfigSource::ClientMetrics | ConfigSource::Group => None,
     };
     let sources = [
         ConfigSource::DynamicBroker,
@@ -207,6 +211,64 @@ fn topic_entry(
         synonyms,
         config_type: def.config_type.number(),
         documentation: Some(def.doc),
+    }
+}
+
+/// Describes all settings of a group with these overrides.
+#[must_use]
+pub fn describe_group(
+    config: &BrokerConfig,
+    overrides: &BTreeMap<String, String>,
+) -> Vec<ConfigEntry> {
+    let internal = group_settings::INTERNAL.iter().filter(|it| overrides.contains_key(it.name));
+    let entry = |setting: &ResourceSetting| {
+        let (value, synonyms) = match group_settings::broker_synonym(setting.name) {
+            Some(broker) => {
+                (config.settings.display_value(broker), broker_synonyms(config, broker.name))
+            }
+            None => {
+                let value = Some(setting.default.to_owned());
+                let (name, source) = (setting.name.to_owned(), ConfigSource::Default);
+                (value.clone(), vec![ConfigSynonym { name, value, source }])
+            }
+        };
+        resource_entry(setting, overrides, ConfigSource::Group, value, synonyms)
+    };
+    group_settings::PUBLIC.iter().chain(internal).map(entry).collect()
+}
+
+/// Describes all settings of a subscription to client metrics that has these values.
+#[must_use]
+pub fn describe_client_metrics(values: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
+    let entry = |setting: &ResourceSetting| {
+        let default = Some(setting.default.to_owned());
+        resource_entry(setting, values, ConfigSource::ClientMetrics, default, Vec::new())
+    };
+    client_metrics::SETTINGS.iter().map(entry).collect()
+}
+
+/// `value` and `synonyms` are those without the resource's own value, which takes precedence and has this `source`.
+fn resource_entry(
+    setting: &ResourceSetting,
+    own: &BTreeMap<String, String>,
+    source: ConfigSource,
+    mut value: Option<String>,
+    mut synonyms: Vec<ConfigSynonym>,
+) -> ConfigEntry {
+    let name = setting.name.to_owned();
+    if let Some(text) = own.get(&name) {
+        value = setting.parse(text).map_or_else(|_| Some(text.clone()), |parsed| parsed.text());
+        synonyms.insert(0, ConfigSynonym { name: name.clone(), value: value.clone(), source });
+    }
+    ConfigEntry {
+        name,
+        value,
+        read_only: false,
+        sensitive: false,
+        source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
+        synonyms,
+        config_type: setting.config_type.number(),
+        documentation: Some(setting.doc),
     }
 }
 

@@ -8,16 +8,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use millrace_engine::metadata::broker_config::{
-    BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings,
+    BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings, ResourceConfigError,
 };
-use millrace_engine::metadata::configs::ConfigMap;
+use millrace_engine::metadata::configs::{ConfigMap, ResourceKind};
 use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
 
-use super::BrokerConfig;
 use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
 use super::providers::PROVIDERS;
 use super::settings::listener_setting;
+use super::{BrokerConfig, client_metrics, group_settings};
 
 /// Where Kafka allows a setting to change, apart from `server.properties`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -256,6 +256,27 @@ impl DynamicBrokerConfig for ServerProperties {
         let definition = definitions::find(name)?;
         let is_list = definition.config_type == ConfigType::List;
         is_list.then(|| definition.default.unwrap_or_default().to_owned())
+    }
+
+    fn validate_resource(
+        &self,
+        kind: ResourceKind,
+        values: &ConfigMap,
+        overrides: &BrokerOverrides,
+    ) -> Result<(), ResourceConfigError> {
+        if kind == ResourceKind::CLIENT_METRICS {
+            return client_metrics::validate(values);
+        }
+        group_settings::validate(values, &self.current(overrides).settings)
+            .map_err(ResourceConfigError::InvalidConfig)
+    }
+
+    fn resource_list_default(&self, kind: ResourceKind, name: &str) -> Option<String> {
+        let setting = match kind {
+            ResourceKind::CLIENT_METRICS => client_metrics::find(name)?,
+            _ => group_settings::find(name)?,
+        };
+        (setting.config_type == ConfigType::List).then(|| setting.default.to_owned())
     }
 
     fn settings(&self, overrides: &BrokerOverrides) -> DynamicSettings {

@@ -3,6 +3,7 @@
 mod log_cleaner;
 mod metadata_snapshots;
 mod offsets_topic;
+mod resources;
 
 use std::future::Future;
 use std::path::Path;
@@ -128,21 +129,7 @@ impl Client {
 
     /// Sets a dynamic broker setting, or removes it.
     async fn alter(&self, broker: &str, name: &str, value: Option<&str>) -> (ErrorCode, String) {
-        let config = m::incremental_alter_configs::IncrementalAlterConfigsRequestConfig {
-            name: name.into(),
-            config_operation: i8::from(value.is_none()),
-            value: value.map(Into::into),
-        };
-        let resource = m::incremental_alter_configs::IncrementalAlterConfigsRequestResource {
-            resource_type: 4,
-            resource_name: broker.into(),
-            configs: vec![config],
-        };
-        let request =
-            m::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        let result = self.send(&request).await.responses.remove(0);
-        let message = result.error_message.map(|message| message.to_string());
-        (code(result.error_code), message.unwrap_or_default())
+        self.alter_resource((4, broker), i8::from(value.is_none()), name, value).await
     }
 
     async fn join(&self, session_timeout_ms: i32) -> m::JoinGroupResponse {

@@ -9,7 +9,7 @@ use super::error::ControllerError;
 use super::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use super::topic_name;
 use super::write_batch::WriteBatch;
-use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates};
+use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError};
 use crate::metadata::configs::{ConfigMap, ConfigResource, ResourceKind};
 use crate::metadata::record;
 use crate::topic_config::value::ConfigType;
@@ -100,10 +100,12 @@ impl Controller {
                 Some(value) => values.insert(name.clone(), value.clone()),
             };
         }
-        if resource.kind == ResourceKind::TOPIC {
-            self.check_topic_values(&values)?;
-        } else {
-            self.check_broker_changes(batch, &resource, &changes, values)?;
+        match resource.kind {
+            ResourceKind::TOPIC => self.check_topic_values(&values)?,
+            ResourceKind::BROKER => {
+                self.check_broker_changes(batch, &resource, &changes, values)?
+            }
+            kind => self.check_other_values(batch, kind, &values)?,
         }
         check_exists(batch, &resource)?;
         // Writing a value of a broker again makes it reload files such as key stores (KAFKA-14136).
@@ -142,8 +144,14 @@ impl Controller {
                     }
                 }
             }
-            // Log levels are not in the metadata. Client metrics and groups have no configurations
-            // yet.
+            ResourceKind::GROUP if resource.name.is_empty() => {
+                Err(invalid("Default group resources are not allowed."))
+            }
+            ResourceKind::CLIENT_METRICS if resource.name.is_empty() => {
+                Err(invalid("Subscription name can't be empty"))
+            }
+            ResourceKind::GROUP | ResourceKind::CLIENT_METRICS => Ok(()),
+            // Log levels are not in the metadata.
             ResourceKind(kind) => Err(invalid(&format!("Unknown resource type {kind}"))),
         }
     }
@@ -165,6 +173,22 @@ impl Controller {
         self.broker_config
             .validate(changes, is_default, &overrides)
             .map_err(ControllerError::InvalidRequest)
+    }
+
+    /// Checks the values of a group or of a subscription to client metrics.
+    fn check_other_values(
+        &self,
+        batch: &WriteBatch,
+        kind: ResourceKind,
+        values: &ConfigMap,
+    ) -> Result<(), ControllerError> {
+        let overrides = BrokerOverrides::of(&batch.image().configs, self.settings.node_id);
+        self.broker_config.validate_resource(kind, values, &overrides).map_err(
+            |error| match error {
+                ResourceConfigError::InvalidRequest(text) => ControllerError::InvalidRequest(text),
+                ResourceConfigError::InvalidConfig(text) => ControllerError::InvalidConfig(text),
+            },
+        )
     }
 
     pub(super) fn check_topic_values(&self, values: &ConfigMap) -> Result<(), ControllerError> {
@@ -211,8 +235,10 @@ impl Controller {
 
     /// The default value of a list; `None` if the configuration is unknown or not a list.
     fn list_default(&self, resource: &ConfigResource, name: &str) -> Option<String> {
-        if resource.kind != ResourceKind::TOPIC {
-            return self.broker_config.list_default(name);
+        match resource.kind {
+            ResourceKind::TOPIC => {}
+            ResourceKind::BROKER => return self.broker_config.list_default(name),
+            kind => return self.broker_config.resource_list_default(kind, name),
         }
         let is_list = topic_config::definition(name)?.config_type == ConfigType::List;
         let default = self.topic_defaults.get(name)?;

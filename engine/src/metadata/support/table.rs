@@ -72,8 +72,8 @@ const RECORDS: &[Row] = &[
 #[rustfmt::skip]
 const CONFIG_RESOURCES: &[Row] = &[
     (&["topic", "broker"], HonouredOrRefused("See the settings below.")),
-    (&["group"], NoEffect("Its settings apply only to the kinds of groups whose features are refused.")),
-    (&["client-metrics"], NoEffect("Clients send metrics only to brokers that offer the APIs of KIP-714.")),
+    (&["group"], Honoured("The settings of consumer groups apply. Those of share and streams groups are stored and described.")),
+    (&["client-metrics"], NoEffect("Subscriptions are stored and described. Clients send metrics only to brokers that offer the APIs of KIP-714.")),
 ];
 
 #[rustfmt::skip]

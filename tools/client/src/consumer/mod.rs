@@ -2,6 +2,8 @@
 
 mod fetched;
 mod fetcher;
+pub mod heartbeat;
+mod incremental;
 mod membership;
 mod settings;
 
@@ -13,6 +15,7 @@ use millrace::protocol::ErrorCode;
 
 pub use self::fetched::{ConsumerRecord, FetchedRecords};
 use self::fetcher::{FetchOutcome, Fetcher};
+use self::incremental::{IncrementalMembership, Reassignment};
 use self::membership::Membership;
 pub use self::settings::ConsumerSettings;
 use crate::clock::now;
@@ -54,12 +57,43 @@ pub enum Subscription {
     Partition(NamedPartition, Option<i64>),
 }
 
+/// Membership in a group, by protocol.
+enum Member {
+    Classic(Membership),
+    Incremental(IncrementalMembership),
+}
+
+impl Member {
+    fn new(settings: &ConsumerSettings) -> Option<Self> {
+        let group = settings.group.as_ref()?;
+        Some(if settings.is_incremental {
+            Self::Incremental(IncrementalMembership::new(group, settings))
+        } else {
+            Self::Classic(Membership::new(group.clone()))
+        })
+    }
+
+    fn commit(&self, cluster: &mut Cluster, offsets: &Offsets) -> Result<(), RequestError> {
+        match self {
+            Self::Classic(membership) => membership.commit(cluster, offsets),
+            Self::Incremental(membership) => membership.commit(cluster, offsets),
+        }
+    }
+
+    fn leave(&mut self, cluster: &mut Cluster) -> Result<(), RequestError> {
+        match self {
+            Self::Classic(membership) => membership.leave(cluster),
+            Self::Incremental(membership) => membership.leave(cluster),
+        }
+    }
+}
+
 /// Reads records, and follows leaders, coordinators and rebalances.
 pub struct Consumer {
     cluster: Cluster,
     settings: ConsumerSettings,
     subscription: Subscription,
-    membership: Option<Membership>,
+    membership: Option<Member>,
     fetcher: Fetcher,
     assigned: BTreeSet<NamedPartition>,
     /// The next offset to read, for those assigned partitions for which it is known.
@@ -84,7 +118,7 @@ impl Consumer {
         }
         Self {
             cluster,
-            membership: settings.group.clone().map(Membership::new),
+            membership: Member::new(&settings),
             settings,
             subscription,
             fetcher: Fetcher::new(),
@@ -173,11 +207,12 @@ impl Consumer {
     }
 
     fn refresh_metadata(&mut self) -> Result<(), RequestError> {
-        let mut names: BTreeSet<String> = self
-            .membership
-            .iter()
-            .flat_map(|membership| membership.assigned_topics.keys().cloned())
-            .collect();
+        let mut names: BTreeSet<String> = match &self.membership {
+            Some(Member::Classic(membership)) => {
+                membership.assigned_topics.keys().cloned().collect()
+            }
+            _ => BTreeSet::new(),
+        };
         names.extend(self.subscribed_topics());
         let names = Vec::from_iter(names);
         self.cluster.refresh_metadata(match self.subscription {
@@ -233,15 +268,14 @@ impl Consumer {
         {
             self.cluster.last_metadata().topic(topic)?;
         }
-        if self
-            .membership
-            .as_ref()
-            .is_some_and(|member| member.must_join(&topics, self.cluster.last_metadata()))
-        {
+        let Some(Member::Classic(membership)) = &self.membership else {
+            return self.follow_coordinator(topics);
+        };
+        if membership.must_join(&topics, self.cluster.last_metadata()) {
             self.commit();
             self.assigned.clear();
             self.previous_positions.append(&mut self.positions);
-            let Some(membership) = &mut self.membership else { return Ok(()) };
+            let Some(Member::Classic(membership)) = &mut self.membership else { return Ok(()) };
             let Some(partitions) = membership.join(&mut self.cluster, &self.settings, &topics)?
             else {
                 self.retry_at = now() + Duration::from_millis(1);
@@ -253,13 +287,37 @@ impl Consumer {
         Ok(())
     }
 
+    /// Takes the assignment that the coordinator has sent, if there is a new one. Partitions that stay keep their positions.
+    fn follow_coordinator(&mut self, topics: Vec<String>) -> Result<(), ConsumerError> {
+        let Some(Member::Incremental(membership)) = &mut self.membership else { return Ok(()) };
+        match membership.poll(&self.cluster, topics)? {
+            None => return Ok(()),
+            Some(Reassignment::Lost) => {
+                self.assigned.clear();
+                self.previous_positions.append(&mut self.positions);
+                return Ok(());
+            }
+            Some(Reassignment::To(partitions)) => {
+                self.commit();
+                self.assigned = partitions;
+            }
+        }
+        self.positions.retain(|partition, _| self.assigned.contains(partition));
+        self.needs_committed_offsets = true;
+        if let Some(Member::Incremental(membership)) = &mut self.membership {
+            membership.acknowledge();
+        }
+        Ok(())
+    }
+
     fn find_positions(&mut self) -> Result<(), ConsumerError> {
         if self.needs_committed_offsets
-            && let Some(membership) = &self.membership
+            && let Some(group) = &self.settings.group
         {
-            let assigned = Vec::from_iter(self.assigned.iter().cloned());
-            let committed = self.cluster.committed_offsets(&membership.group, Some(&assigned))?;
-            self.positions = std::mem::take(&mut self.previous_positions);
+            let new = self.assigned.iter().filter(|it| !self.positions.contains_key(it));
+            let new = Vec::from_iter(new.cloned());
+            let committed = self.cluster.committed_offsets(group, Some(&new))?;
+            self.positions.append(&mut self.previous_positions);
             self.positions.extend(
                 committed.into_iter().map(|(partition, committed)| (partition, committed.offset)),
             );

@@ -11,6 +11,10 @@ use crate::properties::{ClientProperties, SettingError};
 pub struct ConsumerSettings {
     /// Without a group, the consumer reads all partitions and commits nothing.
     pub(super) group: Option<String>,
+    /// Whether `group.protocol` is `consumer` (KIP-848), in which the coordinator assigns the partitions.
+    pub(super) is_incremental: bool,
+    /// `group.remote.assignor`.
+    pub(super) remote_assignor: Option<String>,
     /// `None` if offsets are not committed.
     pub(super) commit_interval: Option<Duration>,
     /// Where to start without a valid offset. `None` is an error.
@@ -30,7 +34,21 @@ pub struct ConsumerSettings {
 impl ConsumerSettings {
     /// Takes the settings of a consumer from `properties`.
     pub fn new(properties: &mut ClientProperties) -> Result<Self, SettingError> {
-        properties.take_choice("group.protocol", &[("classic", ())])?;
+        let protocols = [("classic", false), ("consumer", true)];
+        let is_incremental = properties.take_choice("group.protocol", &protocols)?.unwrap_or(false);
+        let (protocol, of_other_protocol): (_, &[&str]) = if is_incremental {
+            (
+                "consumer",
+                &["partition.assignment.strategy", "session.timeout.ms", "heartbeat.interval.ms"],
+            )
+        } else {
+            ("classic", &["group.remote.assignor"])
+        };
+        if let Some(key) = of_other_protocol.iter().find(|key| properties.take(key).is_some()) {
+            return Err(SettingError(format!(
+                "{key} cannot be set when group.protocol={protocol}"
+            )));
+        }
         let range = [("org.apache.kafka.clients.consumer.RangeAssignor", ())];
         properties.take_choice("partition.assignment.strategy", &range)?;
         // An upper limit: the caller gets one record at a time.
@@ -62,6 +80,8 @@ impl ConsumerSettings {
                 .min(RESPONSE_BYTES_MAX as i32 / 2),
             partition_bytes_max: number("max.partition.fetch.bytes", 1 << 20)?,
             group: properties.take("group.id"),
+            is_incremental,
+            remote_assignor: properties.take("group.remote.assignor"),
             commit_interval: commits.then_some(interval),
             offset_reset: properties.take_choice("auto.offset.reset", &resets)?.unwrap_or(latest),
             is_read_committed,

@@ -9,6 +9,7 @@ use crate::batch::key::KeyDistribution;
 use crate::batch::payload::Payload;
 use crate::batch::size::SizeDistribution;
 use crate::client::client_kind::ClientKind;
+use crate::client::group_protocol::GroupProtocol;
 use crate::client::schedule::RateStep;
 
 /// Where consumers start reading.
@@ -68,6 +69,7 @@ pub struct Workload {
     pub consumers: usize,
     /// Number of consumer groups. With 0, consumers divide the partitions without the group protocol.
     pub groups: usize,
+    pub group_protocol: GroupProtocol,
     /// Maximum rate of each consumer, bytes per second.
     pub consume_rate: Option<f64>,
     pub read_from: ReadFrom,
@@ -127,6 +129,8 @@ pub struct WorkloadSummary {
     pub transaction_version: Option<u8>,
     pub consumers: usize,
     pub groups: usize,
+    #[serde(default)]
+    pub group_protocol: GroupProtocol,
     pub consume_rate: Option<f64>,
     /// `latest`, `earliest` or `window`. Null in results that do not state it.
     pub read_from: Option<String>,

@@ -11,6 +11,7 @@ use crate::batch::key::KeyDistribution;
 use crate::batch::payload::Payload;
 use crate::batch::size::SizeDistribution;
 use crate::client::client_kind::ClientKind;
+use crate::client::group_protocol::GroupProtocol;
 use crate::client::run_error::RunError;
 use crate::client::schedule::{RateStep, with_warmup};
 use crate::client::setup::{Target, TopicSpec};
@@ -117,10 +118,13 @@ pub struct LoadArgs {
     /// Number of consumers, which divide the partitions among themselves.
     #[arg(long, default_value_t = 1)]
     pub consumers: usize,
-    /// Number of consumer groups (classic protocol, with heartbeats and offset commits). Each has --consumers members
+    /// Number of consumer groups (with heartbeats and offset commits). Each has --consumers members
     /// and reads all records. 0 means consumers without a group.
     #[arg(long, default_value_t = 0)]
     pub groups: usize,
+    /// Protocol of the consumer groups.
+    #[arg(long, value_enum, default_value = "classic")]
+    pub group_protocol: GroupProtocol,
     /// Maximum rate of each consumer (10MiB/s), to simulate slow consumers.
     #[arg(long, value_parser = parse::byte_rate)]
     pub consume_rate: Option<f64>,
@@ -259,6 +263,9 @@ impl LoadArgs {
         if self.measured_duration().is_zero() {
             return error("--duration must be positive");
         }
+        if self.groups == 0 && self.group_protocol != GroupProtocol::Classic {
+            return error("--group-protocol needs --groups");
+        }
         if self.groups > 0 && self.consumers == 0 {
             return error("--groups needs --consumers, the number of members per group");
         }
@@ -353,6 +360,7 @@ impl LoadArgs {
             transactions: None,
             consumers: self.consumers,
             groups: self.groups,
+            group_protocol: self.group_protocol,
             consume_rate: self.consume_rate,
             read_from: self.read_from,
             fetch_bytes: self.fetch_size,
@@ -418,6 +426,7 @@ impl LoadArgs {
             }),
             consumers: workload.consumers,
             groups: workload.groups,
+            group_protocol: workload.group_protocol,
             consume_rate: workload.consume_rate,
             read_from: Some(workload.read_from.name().into()),
             fetch_bytes: workload.fetch_bytes,

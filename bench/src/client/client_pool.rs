@@ -10,13 +10,14 @@ use millrace_client::partition::partition_for_key;
 use super::accumulator::{AccumulatorConfig, RecordAccumulator};
 use super::connection::Connection;
 use super::consumer::Consumer;
-use super::group_join;
 use super::group_member::GroupMember;
+use super::group_protocol::GroupProtocol;
 use super::producer::{IdempotenceState, Producer, ProducerConfig};
 use super::read_position::{ReadPosition, start_positions};
 use super::run_error::RunError;
 use super::setup::{REQUEST_TIMEOUT, Target, retry};
 use super::transaction::Transactions;
+use super::{consumer_group_join, group_join};
 use crate::batch::batch_cache::{BatchCache, BatchCursor};
 use crate::batch::key::{self, Key, KeyDistribution};
 use crate::batch::payload::Prng;
@@ -272,8 +273,15 @@ impl ClientFactory<'_> {
         for index in 0..workload.groups {
             let group = format!("{}-{:08x}-{index}", workload.topic, self.run_id);
             let (bootstrap, topic) = (&target.bootstrap, &workload.topic);
-            let members =
-                group_join::join_members(bootstrap, &group, topic, partitions, workload.consumers)?;
+            let count = workload.consumers;
+            let members = match workload.group_protocol {
+                GroupProtocol::Classic => {
+                    group_join::join_members(bootstrap, &group, topic, partitions, count)?
+                }
+                GroupProtocol::Consumer => {
+                    consumer_group_join::join_members(bootstrap, &group, topic, count)?
+                }
+            };
             for (member, assignment) in members {
                 let assigned =
                     assignment.iter().filter_map(|id| Some((*id, *positions.get(id)?))).collect();

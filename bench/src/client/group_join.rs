@@ -19,25 +19,26 @@ const JOIN_GROUP_VERSION: i16 = 3;
 const SYNC_GROUP_VERSION: i16 = 1;
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 /// Time for all members of a group to reach the same generation.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+pub const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct JoinedMember {
     pub client: BlockingClient,
     pub member_id: String,
+    /// In the consumer protocol, the epoch of the member.
     pub generation: i32,
+    /// Set in the consumer protocol, in which the coordinator chooses it.
+    pub heartbeat_interval_ms: Option<i32>,
     is_join_in_flight: bool,
     /// All members of the group. Only the leader receives them.
     members: Vec<String>,
 }
 
-/// Joins `count` members to `group`, each on its own connection. Returns them with their partitions.
-pub fn join_members(
+/// Connects `count` future members to the coordinator of `group`.
+pub fn connect_members(
     bootstrap: &str,
     group: &str,
-    topic: &str,
-    partitions: &[i32],
     count: usize,
-) -> Result<Vec<(JoinedMember, Vec<i32>)>, RequestError> {
+) -> Result<Vec<JoinedMember>, RequestError> {
     let address = retry(|| {
         BlockingClient::connect(bootstrap, &wire::settings(REQUEST_TIMEOUT))?
             .find_coordinator(group)
@@ -49,10 +50,23 @@ pub fn join_members(
             client: BlockingClient::connect(&address, &wire::settings(REQUEST_TIMEOUT))?,
             member_id: String::new(),
             generation: -1,
+            heartbeat_interval_ms: None,
             is_join_in_flight: false,
             members: Vec::new(),
         });
     }
+    Ok(members)
+}
+
+/// Joins `count` members to `group`, each on its own connection. Returns them with their partitions.
+pub fn join_members(
+    bootstrap: &str,
+    group: &str,
+    topic: &str,
+    partitions: &[i32],
+    count: usize,
+) -> Result<Vec<(JoinedMember, Vec<i32>)>, RequestError> {
+    let mut members = connect_members(bootstrap, group, count)?;
     join_all(&mut members, group, topic)?;
     // Member n gets every `count`th partition from the nth on.
     let shares: Vec<Vec<i32>> = (0..count)

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use millrace::protocol::messages::Request;
+use millrace::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use millrace::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use millrace::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use millrace_client::error_code;
@@ -12,11 +13,15 @@ use millrace_client::partition::NamedPartition;
 
 use super::connection::Connection;
 use super::group_join::JoinedMember;
+use super::group_protocol::GroupProtocol;
 use crate::measure::recorder::Recorder;
 use crate::sys::Poll;
 
 const HEARTBEAT_VERSION: i16 = 1;
 const OFFSET_COMMIT_VERSION: i16 = 5;
+const CONSUMER_HEARTBEAT_VERSION: i16 = 1;
+/// The first version that members with the consumer protocol may use.
+const CONSUMER_OFFSET_COMMIT_VERSION: i16 = 9;
 /// Defaults of the Java consumer.
 const HEARTBEAT_INTERVAL_NS: u64 = 3_000_000_000;
 const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
@@ -29,6 +34,8 @@ pub struct GroupMember {
     connection: Connection,
     member_id: String,
     generation: i32,
+    protocol: GroupProtocol,
+    heartbeat_interval_ns: u64,
     next_heartbeat_ns: u64,
     next_commit_ns: u64,
     correlation_id: i32,
@@ -38,7 +45,8 @@ pub struct GroupMember {
 #[derive(Clone, Copy)]
 enum InFlightRequest {
     Heartbeat,
-    Commit,
+    ConsumerHeartbeat,
+    Commit { version: i16 },
 }
 
 impl GroupMember {
@@ -49,13 +57,19 @@ impl GroupMember {
         token: u64,
         poll: &Poll,
     ) -> io::Result<Self> {
+        let (protocol, heartbeat_interval_ns) = match joined.heartbeat_interval_ms {
+            Some(ms) => (GroupProtocol::Consumer, u64::from(ms.max(1).unsigned_abs()) * 1_000_000),
+            None => (GroupProtocol::Classic, HEARTBEAT_INTERVAL_NS),
+        };
         Ok(Self {
             group: group.into(),
             topic: topic.into(),
             connection: Connection::new(joined.client.into_stream()?, token, poll)?,
             member_id: joined.member_id,
             generation: joined.generation,
-            next_heartbeat_ns: HEARTBEAT_INTERVAL_NS,
+            protocol,
+            heartbeat_interval_ns,
+            next_heartbeat_ns: heartbeat_interval_ns,
             next_commit_ns: COMMIT_INTERVAL_NS,
             correlation_id: FIRST_CORRELATION_ID,
             in_flight: VecDeque::new(),
@@ -70,14 +84,8 @@ impl GroupMember {
         poll: &Poll,
     ) -> io::Result<u64> {
         if now_ns >= self.next_heartbeat_ns {
-            self.next_heartbeat_ns = now_ns + HEARTBEAT_INTERVAL_NS;
-            let request = HeartbeatRequest {
-                group_id: self.group.as_str().into(),
-                generation_id: self.generation,
-                member_id: self.member_id.as_str().into(),
-                ..Default::default()
-            };
-            self.send(HEARTBEAT_VERSION, &request, InFlightRequest::Heartbeat, poll)?;
+            self.next_heartbeat_ns = now_ns + self.heartbeat_interval_ns;
+            self.send_heartbeat(poll)?;
         }
         if now_ns >= self.next_commit_ns {
             self.next_commit_ns = now_ns + COMMIT_INTERVAL_NS;
@@ -85,9 +93,40 @@ impl GroupMember {
                 offsets.map(|(index, offset)| (NamedPartition::new(&self.topic, index), offset));
             let request =
                 commit_request(&self.group, (self.generation, &self.member_id), &offsets.collect());
-            self.send(OFFSET_COMMIT_VERSION, &request, InFlightRequest::Commit, poll)?;
+            let version = match self.protocol {
+                GroupProtocol::Classic => OFFSET_COMMIT_VERSION,
+                GroupProtocol::Consumer => CONSUMER_OFFSET_COMMIT_VERSION,
+            };
+            self.send(version, &request, InFlightRequest::Commit { version }, poll)?;
         }
         Ok(self.next_heartbeat_ns.min(self.next_commit_ns))
+    }
+
+    fn send_heartbeat(&mut self, poll: &Poll) -> io::Result<()> {
+        let (group_id, member_id) = (self.group.as_str().into(), self.member_id.as_str().into());
+        match self.protocol {
+            GroupProtocol::Classic => {
+                let generation_id = self.generation;
+                let request =
+                    HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
+                self.send(HEARTBEAT_VERSION, &request, InFlightRequest::Heartbeat, poll)
+            }
+            GroupProtocol::Consumer => {
+                let member_epoch = self.generation;
+                let request = ConsumerGroupHeartbeatRequest {
+                    group_id,
+                    member_id,
+                    member_epoch,
+                    ..Default::default()
+                };
+                self.send(
+                    CONSUMER_HEARTBEAT_VERSION,
+                    &request,
+                    InFlightRequest::ConsumerHeartbeat,
+                    poll,
+                )
+            }
+        }
     }
 
     fn send<R: Request>(
@@ -115,10 +154,19 @@ impl GroupMember {
                         self.connection.decode::<HeartbeatRequest>(range, HEARTBEAT_VERSION)?;
                     vec![response.error_code]
                 }
-                Some(InFlightRequest::Commit) => {
-                    let response: OffsetCommitResponse = self
-                        .connection
-                        .decode::<OffsetCommitRequest>(range, OFFSET_COMMIT_VERSION)?;
+                Some(InFlightRequest::ConsumerHeartbeat) => {
+                    let response = self.connection.decode::<ConsumerGroupHeartbeatRequest>(
+                        range,
+                        CONSUMER_HEARTBEAT_VERSION,
+                    )?;
+                    if response.error_code == 0 {
+                        self.generation = response.member_epoch;
+                    }
+                    vec![response.error_code]
+                }
+                Some(InFlightRequest::Commit { version }) => {
+                    let response: OffsetCommitResponse =
+                        self.connection.decode::<OffsetCommitRequest>(range, version)?;
                     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
                     partitions.map(|partition| partition.error_code).collect()
                 }

@@ -13,10 +13,12 @@ pub mod client_kind;
 pub mod client_pool;
 pub mod connection;
 pub mod consumer;
+mod consumer_group_join;
 pub mod driver;
 pub mod end_to_end;
 pub mod group_join;
 pub mod group_member;
+pub mod group_protocol;
 #[cfg(feature = "librdkafka")]
 pub mod librdkafka;
 pub mod outcome;

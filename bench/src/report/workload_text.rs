@@ -1,6 +1,7 @@
 //! Describes the workload of a result in words, for the terminal and the HTML page.
 
 use crate::batch::compression::CompressionType;
+use crate::client::group_protocol::GroupProtocol;
 use crate::result::RunResult;
 use crate::units::format;
 use crate::workload::WorkloadSummary;
@@ -83,6 +84,9 @@ fn consumers(workload: &WorkloadSummary) -> String {
         0 => {}
         1 => text += " in a group",
         groups => text += &format!(" in each of {groups} groups"),
+    }
+    if workload.group_protocol == GroupProtocol::Consumer {
+        text += " with the consumer protocol";
     }
     text += " reading";
     if workload.producers == 0 {

@@ -2,6 +2,7 @@
 
 use rdkafka::ClientConfig;
 
+use crate::client::group_protocol::GroupProtocol;
 use crate::client::setup::Target;
 use crate::workload::{LoadModel, ReadFrom, Workload};
 
@@ -78,5 +79,8 @@ pub fn consumer(workload: &Workload, target: &Target, group: &str) -> ClientConf
         .set("receive.message.max.bytes", (fetch_bytes.max(100_000_000) + 512).to_string())
         .set("fetch.min.bytes", workload.fetch_min_bytes.to_string())
         .set("fetch.wait.max.ms", workload.fetch_wait_ms.to_string());
+    if workload.group_protocol == GroupProtocol::Consumer {
+        config.set("group.protocol", "consumer");
+    }
     config
 }

@@ -38,11 +38,9 @@ impl ClientContext for ConsumerCallbacks {
 }
 
 impl ConsumerContext for ConsumerCallbacks {
-    fn post_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        let partitions = match rebalance {
-            Rebalance::Assign(list) => list.count(),
-            Rebalance::Revoke(_) | Rebalance::Error(_) => 0,
-        };
+    fn post_rebalance(&self, consumer: &BaseConsumer<Self>, _: &Rebalance<'_>) {
+        // In the consumer protocol, the argument has only the partitions that were added or removed.
+        let partitions = consumer.assignment().map_or(0, |list| list.count());
         self.0.send(Event::Assigned { consumer: self.0.instance, partitions });
     }
 }

@@ -17,6 +17,7 @@ use super::producer::{Producer, ProducerConfig, Values};
 use super::request_counter::RequestCounter;
 use crate::batch::stamp::{STAMP_BYTES, new_run_id};
 use crate::client::end_to_end::EndToEndTracker;
+use crate::client::group_protocol::GroupProtocol;
 use crate::client::outcome::RunOutcome;
 use crate::client::read_position::start_positions;
 use crate::client::run_error::RunError;
@@ -110,7 +111,9 @@ fn wait_for_groups(
     events: &Receiver<Event>,
 ) -> Result<(), RunError> {
     let deadline_ns = clock.now_ns() + JOIN_TIMEOUT_NS;
-    let mut assigned = vec![None; workload.consumers * workload.groups];
+    // In the consumer protocol, a member that gets no partition may have no rebalance.
+    let initial = (workload.group_protocol == GroupProtocol::Consumer).then_some(0);
+    let mut assigned = vec![initial; workload.consumers * workload.groups];
     let (share_min, share_max) =
         (partitions / workload.consumers, partitions.div_ceil(workload.consumers));
     let is_balanced = |group: &[Option<usize>]| {

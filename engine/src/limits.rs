@@ -259,6 +259,12 @@ pub const TOPIC_NAME_CHARS_MAX: usize = 249;
 /// Partitions of one topic in a request, and of the whole broker.
 pub const PARTITIONS_MAX: i32 = 100_000;
 
+/// Maximum number of producers whose first write of a transaction a partition expects.
+pub const VERIFICATIONS_MAX: usize = 4_096;
+
+/// How many of its last transaction markers a partition remembers, to leave them out of the lag of consumers.
+pub const RECENT_MARKERS_MAX: usize = 512;
+
 const _: () = assert!(BLOCK_BYTES.is_power_of_two());
 const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(CHUNK_BYTES.is_power_of_two());

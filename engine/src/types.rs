@@ -151,6 +151,23 @@ pub struct TopicPartition {
     pub partition: i32,
 }
 
+/// What a transactional write presents to its partition, to show that the coordinator of the transaction knows the partition (KIP-890).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verification {
+    /// Nothing is verified (`transaction.partition.verification.enable=false`).
+    Disabled,
+    /// The transaction was open in the partition, and has to be still.
+    Open,
+    /// The write starts the transaction in the partition. The coordinator was asked after the log had reached this point, and no marker of
+    /// the producer may have followed.
+    Guard {
+        /// The leader epoch at that time.
+        leader_epoch: LeaderEpoch,
+        /// The log end offset at that time.
+        log_end: Offset,
+    },
+}
+
 /// One generation of a partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId {

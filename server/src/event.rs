@@ -111,6 +111,37 @@ impl Event {
     }
 }
 
+/// A value that one task provides and one other task waits for.
+#[derive(Debug)]
+pub struct Slot<T> {
+    value: RefCell<Option<T>>,
+    is_full: Event,
+}
+
+impl<T> Default for Slot<T> {
+    fn default() -> Self {
+        Self { value: RefCell::new(None), is_full: Event::default() }
+    }
+}
+
+impl<T> Slot<T> {
+    /// Provides the value and wakes the waiter.
+    pub fn put(&self, value: T) {
+        *self.value.borrow_mut() = Some(value);
+        self.is_full.raise();
+    }
+
+    /// Waits for the value and removes it.
+    pub async fn take(&self) -> T {
+        loop {
+            if let Some(value) = self.value.take() {
+                return value;
+            }
+            self.is_full.wait().await;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

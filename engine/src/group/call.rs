@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 
+use crate::coordinator::ProducerIdAndEpoch;
 use crate::typed_call::typed_calls;
-use crate::types::{LeaderEpoch, Offset, TopicId};
+use crate::types::{LeaderEpoch, Offset, TopicId, Verification};
 
 typed_calls! {
     /// A call to a group coordinator. [`super::partition_for`] says which coordinator a group has.
@@ -25,6 +26,8 @@ typed_calls! {
     Leave(LeaveCall) -> Result<Vec<LeaveResult>, GroupError>,
     /// Stores offsets. The results have the order of the call.
     OffsetCommit(OffsetCommitCall) -> Result<Vec<TopicResults>, GroupError>,
+    /// Stores offsets that take effect when their transaction commits.
+    TxnOffsetCommit(TxnOffsetCommitCall) -> Result<Vec<TopicResults>, TxnOffsetCommitError>,
     /// Reads committed offsets of one group.
     OffsetFetch(OffsetFetchCall) -> Result<Vec<TopicOffsets>, GroupError>,
     /// Deletes committed offsets. The results have the order of the call.
@@ -42,7 +45,10 @@ impl GroupCall {
     #[must_use]
     pub fn is_write(&self) -> bool {
         match self {
-            Self::OffsetCommit(_) | Self::OffsetDelete(_) | Self::Delete(_) => true,
+            Self::OffsetCommit(_)
+            | Self::TxnOffsetCommit(_)
+            | Self::OffsetDelete(_)
+            | Self::Delete(_) => true,
             Self::Join(_)
             | Self::Sync(_)
             | Self::Heartbeat(_)
@@ -260,6 +266,31 @@ pub struct OffsetCommitCall {
     pub retention_ms: Option<i64>,
     /// The offsets by topic.
     pub topics: Vec<OffsetCommitTopic>,
+}
+
+/// `TxnOffsetCommit`. The shard checks the producer before the coordinator gets the call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TxnOffsetCommitCall {
+    /// The offsets, and the member that has consumed up to them.
+    pub commit: OffsetCommitCall,
+    /// The producer of the transaction.
+    pub producer: ProducerIdAndEpoch,
+    /// Shows that the transaction includes the coordinator's partition.
+    pub verification: Verification,
+}
+
+/// Why a [`TxnOffsetCommitCall`] is rejected.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TxnOffsetCommitError {
+    /// A newer instance of the transactional producer has taken over.
+    #[error("the epoch of the producer is not current")]
+    InvalidProducerEpoch,
+    /// The transaction has ended, or does not include the group.
+    #[error("the commit is outside of an open transaction")]
+    InvalidTxnState,
+    /// The group rejects it.
+    #[error(transparent)]
+    Group(#[from] GroupError),
 }
 
 /// The offsets of one topic in [`OffsetCommitCall`].

@@ -3,7 +3,7 @@
 use super::in_flight::{InFlightAppends, OnCommit};
 use super::timers::Timers;
 use super::{GroupConfig, GroupReply};
-use crate::coordinator::{Action, CoordinatorRecord, Token};
+use crate::coordinator::{Action, CoordinatorRecord, ProducerIdAndEpoch, Token};
 use crate::record::builder::{BatchBuilder, BatchOptions};
 use crate::types::Clock;
 
@@ -44,9 +44,19 @@ impl<'a> Context<'a> {
 
     /// Appends `records`, if there are any, as one batch.
     pub(super) fn append(&mut self, records: Vec<CoordinatorRecord>, on_commit: OnCommit) {
+        self.append_for(None, records, on_commit);
+    }
+
+    /// The same, within the transaction of `producer` if there is one.
+    pub(super) fn append_for(
+        &mut self,
+        producer: Option<ProducerIdAndEpoch>,
+        records: Vec<CoordinatorRecord>,
+        on_commit: OnCommit,
+    ) {
         if !records.is_empty() {
             self.last_append = Some(self.actions.len());
-            self.actions.push(Action::Append { records, producer: None, replies: Vec::new() });
+            self.actions.push(Action::Append { records, producer, replies: Vec::new() });
             self.appends.push(on_commit);
         }
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::call::{JoinCall, LeaveResult};
 use super::classic::ClassicGroup;
 use super::context::Context;
-use super::in_flight::{InFlightAppends, OnCommit};
+use super::in_flight::InFlightAppends;
 use super::offsets::OffsetStore;
 use super::record::{self, GroupRecord};
 use super::timers::{TimerKey, Timers};
@@ -114,8 +114,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn on_marker(&mut self, producer_id: ProducerId, is_commit: bool) {
-        self.offsets.replay_marker(producer_id, is_commit);
-        self.appends.push(OnCommit::default());
+        self.offsets.on_marker(producer_id, is_commit, &mut self.appends);
     }
 
     fn call(
@@ -154,6 +153,9 @@ impl Coordinator for GroupCoordinator {
                 Err(error) => ctx.reply(token, GroupReply::Leave(Err(error))),
             },
             GroupCall::OffsetCommit(call) => offsets.commit(groups, &call, token, ctx),
+            GroupCall::TxnOffsetCommit(call) => {
+                offsets.commit_in_transaction(groups, &call, token, ctx)
+            }
             GroupCall::OffsetFetch(call) => offsets.fetch(&call, token, ctx),
             GroupCall::OffsetDelete(call) => offsets.delete(groups, call, token, ctx),
             GroupCall::Describe(call) => admin::describe(groups, call.group_id, token, ctx),

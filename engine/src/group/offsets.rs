@@ -1,5 +1,7 @@
 //! Offsets that consumers commit. An offset becomes visible to readers when the record that stores it is committed.
 
+mod in_transaction;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -147,24 +149,31 @@ impl OffsetStore {
         token: Token,
         ctx: &mut Context<'_>,
     ) {
-        let prepared = validate_commit(groups, call, ctx)
-            .and_then(|()| self.prepare_commit(call, ctx))
-            .and_then(|(changes, results)| {
-                let records = changes.iter().map(|change| &change.record);
-                let fit = ctx.fits_in_batch(records);
-                if fit { Ok((changes, results)) } else { Err(GroupError::InvalidCommitOffsetSize) }
-            });
-        match prepared {
-            Ok((changes, results)) => {
-                if !changes.is_empty() && !groups.contains_key(call.group_id.as_str()) {
-                    let id = GroupId::from(call.group_id.as_str());
-                    groups.insert(id.clone(), ClassicGroup::new(id, ctx.clock.wall_ms));
-                }
-                self.append(changes, ctx);
-                ctx.reply_when_committed(token, GroupReply::OffsetCommit(Ok(results)));
-            }
-            Err(error) => ctx.reply(token, GroupReply::OffsetCommit(Err(error))),
+        let result = self.accept_commit(groups, call, false, ctx).map(|(changes, results)| {
+            self.append(changes, ctx);
+            results
+        });
+        ctx.reply_when_committed(token, GroupReply::OffsetCommit(result));
+    }
+
+    /// Validates a commit, and creates its group if necessary. Returns the records to append, which fit into one batch, and the results.
+    fn accept_commit(
+        &self,
+        groups: &mut Groups,
+        call: &OffsetCommitCall,
+        is_transactional: bool,
+        ctx: &mut Context<'_>,
+    ) -> Result<(Vec<Change>, Vec<TopicResults>), GroupError> {
+        validate_commit(groups, call, is_transactional, ctx)?;
+        let (changes, results) = self.prepare_commit(call, ctx)?;
+        if !ctx.fits_in_batch(changes.iter().map(|change| &change.record)) {
+            return Err(GroupError::InvalidCommitOffsetSize);
         }
+        if !changes.is_empty() && !groups.contains_key(call.group_id.as_str()) {
+            let id = GroupId::from(call.group_id.as_str());
+            groups.insert(id.clone(), ClassicGroup::new(id, ctx.clock.wall_ms));
+        }
+        Ok((changes, results))
     }
 
     /// Builds the records of a commit and the results to reply with.
@@ -481,6 +490,7 @@ fn offset_change(
 fn validate_commit(
     groups: &Groups,
     call: &OffsetCommitCall,
+    is_transactional: bool,
     ctx: &mut Context<'_>,
 ) -> Result<(), GroupError> {
     if call.group_id.len() > NAME_BYTES_MAX {
@@ -501,8 +511,12 @@ fn validate_commit(
         if call.generation != group.generation() {
             return Err(GroupError::IllegalGeneration);
         }
-    } else if !is_empty {
+    } else if !is_empty && !is_transactional {
         return Err(GroupError::UnknownMemberId);
+    }
+    if is_transactional {
+        // The producer sends the commit, so it neither waits for the assignment nor shows that the member is alive.
+        return Ok(());
     }
     if group.state() == GroupState::CompletingRebalance {
         return Err(GroupError::RebalanceInProgress);

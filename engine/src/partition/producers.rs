@@ -2,10 +2,16 @@
 //!
 //! An append calls [`ProducerStates::check`] first. If the batch is new, it calls [`ProducerStates::update`] once
 //! the batch has its offset. Control batches use [`ProducerStates::check_end`] and
-//! [`ProducerStates::end_transaction`] instead. The caller decides whether a producer may start a transaction at
-//! all (KIP-890).
+//! [`ProducerStates::end_transaction`] instead. `first_batch` has the rules for starting a transaction (KIP-890).
+
+mod first_batch;
+mod recent_markers;
+mod snapshot_entries;
 
 use std::collections::BTreeMap;
+
+pub use first_batch::TransactionalWrite;
+pub use recent_markers::RecentMarkers;
 
 use super::unreplicated::UnreplicatedTransactions;
 use crate::record::batch::{BatchHeader, decrement_sequence};
@@ -154,6 +160,8 @@ pub struct ProducerState {
     /// When it last wrote, or -1 if that was before the partition was opened.
     last_append_ms: TimestampMs,
     transaction_first_offset: Option<Offset>,
+    /// When its last transaction wrote its first batch, or -1.
+    transaction_start_ms: TimestampMs,
     batches: RecentBatches,
 }
 
@@ -174,6 +182,7 @@ impl ProducerState {
             last_timestamp: -1,
             last_append_ms: -1,
             transaction_first_offset: None,
+            transaction_start_ms: -1,
             batches,
         }
     }
@@ -270,6 +279,9 @@ pub struct ProducerStates {
     /// Open transactions: first offset and producer id.
     open: BTreeMap<Offset, ProducerId>,
     unreplicated: UnreplicatedTransactions,
+    verifications: first_batch::Verifications,
+    /// The last markers of the log.
+    pub recent_markers: RecentMarkers,
 }
 
 impl ProducerStates {
@@ -387,7 +399,9 @@ impl ProducerStates {
         producer.last_append_ms = now_ms;
         if header.is_transactional() && producer.transaction_first_offset.is_none() {
             producer.transaction_first_offset = Some(base_offset);
+            producer.transaction_start_ms = if now_ms < 0 { timestamp } else { now_ms };
             self.open.insert(base_offset, header.producer_id);
+            self.verifications.transaction_started(header.producer_id);
         }
     }
 
@@ -431,6 +445,8 @@ impl ProducerStates {
         timestamp: TimestampMs,
     ) -> Option<EndedTransaction> {
         let id = header.producer_id;
+        self.verifications.transaction_ended(id, header.producer_epoch);
+        self.recent_markers.push(offset);
         let producer = self.by_id.entry(id).or_insert(const { ProducerState::new() });
         producer.enter_epoch(header.producer_epoch);
         producer.coordinator_epoch = end.coordinator_epoch;
@@ -492,6 +508,7 @@ impl ProducerStates {
     /// Removes producers that have written nothing for `expiration_ms` and have no open transaction
     /// (`producer.id.expiration.ms`). Returns how many.
     pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
+        self.verifications.expire(now, expiration_ms);
         let before = self.by_id.len();
         self.by_id.retain(|_, producer| !producer.is_expired(now, expiration_ms));
         before - self.by_id.len()
@@ -500,58 +517,6 @@ impl ProducerStates {
     /// Removes all producers, before a snapshot is loaded and the log is replayed.
     pub fn clear(&mut self) {
         *self = Self::default();
-    }
-
-    /// Loads the producers of a snapshot.
-    pub fn load(&mut self, entries: &[ProducerSnapshotEntry]) {
-        for entry in entries {
-            if let Some(known) = self.by_id.get_mut(&entry.producer_id)
-                && known.epoch == entry.epoch
-                && let Some(mark) = entry.batch
-            {
-                // This entry is another batch of the same producer.
-                known.batches.push(mark);
-                known.last_timestamp = entry.last_timestamp;
-                continue;
-            }
-            let mut producer = ProducerState::new();
-            producer.epoch = entry.epoch;
-            producer.coordinator_epoch = entry.coordinator_epoch;
-            producer.last_timestamp = entry.last_timestamp;
-            producer.transaction_first_offset = entry.transaction_first_offset;
-            if let Some(mark) = entry.batch {
-                producer.batches.push(mark);
-            }
-            if let Some(offset) = entry.transaction_first_offset {
-                self.open.insert(offset, entry.producer_id);
-            }
-            self.by_id.insert(entry.producer_id, producer);
-        }
-    }
-
-    /// The entries of a snapshot at the end of the log: one for each remembered batch of a producer, oldest first. Kafka
-    /// writes only the last batch, and refuses to repeat an earlier one after a restart, although its producer may not
-    /// have got the response. When Kafka reads these entries, the last one of a producer counts.
-    #[must_use]
-    pub fn snapshot(&self) -> Vec<ProducerSnapshotEntry> {
-        let mut entries = Vec::with_capacity(self.by_id.len());
-        for (producer_id, producer) in self.iter() {
-            let entry = |batch, last_timestamp| ProducerSnapshotEntry {
-                producer_id,
-                epoch: producer.epoch,
-                batch,
-                last_timestamp,
-                coordinator_epoch: producer.coordinator_epoch,
-                transaction_first_offset: producer.transaction_first_offset,
-            };
-            let (last, earlier) = match producer.batches() {
-                [earlier @ .., last] => (Some(*last), earlier),
-                [] => (None, &[][..]),
-            };
-            entries.extend(earlier.iter().map(|batch| entry(Some(*batch), batch.timestamp)));
-            entries.push(entry(last, producer.last_timestamp));
-        }
-        entries
     }
 }
 

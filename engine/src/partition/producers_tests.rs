@@ -284,3 +284,41 @@ fn producers_that_copy_old_records_are_not_idle() {
     assert_eq!(p.expire(now + 999, 1_000), 0);
     assert_eq!(p.expire(now + 1_000, 1_000), 1);
 }
+
+#[test]
+fn a_marker_that_overtakes_a_verification_invalidates_it() {
+    use crate::types::Verification;
+    let guard = |log_end| Verification::Guard { leader_epoch: 0, log_end };
+    // In transaction version 2, a marker with the epoch of the write ends the previous transaction.
+    for (adds_partition, marker_epoch, is_valid) in
+        [(false, 3, false), (true, 3, true), (true, 4, false)]
+    {
+        let mut producers = ProducerStates::default();
+        let write =
+            TransactionalWrite { producer_id: PRODUCER, epoch: 3, sequence: 0, adds_partition };
+        let batch = transactional(PRODUCER, 3, 0, 1);
+        assert!(producers.check_verified_batch(&batch, Verification::Open).is_err());
+        assert_eq!(producers.begin_verification(write, guard(0), 0), Ok(guard(0)));
+        assert_eq!(producers.check_verified_batch(&batch, guard(0)), Ok(()));
+        producers.end_transaction(&marker(PRODUCER, marker_epoch), end(false, 0), 0, 0);
+        // A later verification does not revive the earlier one.
+        let later = producers.begin_verification(write, guard(1), 0);
+        assert_eq!(later.is_ok(), marker_epoch == 3);
+        assert_eq!(producers.check_verified_batch(&batch, guard(0)).is_ok(), is_valid);
+    }
+}
+
+#[test]
+fn an_unknown_producer_starts_with_the_lowest_sequence_that_was_verified() {
+    let guard = crate::types::Verification::Guard { leader_epoch: 0, log_end: 9 };
+    let mut producers = ProducerStates::default();
+    for sequence in [6, 5] {
+        let write =
+            TransactionalWrite { producer_id: PRODUCER, epoch: 0, sequence, adds_partition: false };
+        assert_eq!(producers.begin_verification(write, guard, 0), Ok(guard));
+    }
+    let check =
+        |sequence| producers.check_verified_batch(&transactional(PRODUCER, 0, sequence, 1), guard);
+    assert!(matches!(check(6), Err(ProducerError::OutOfOrderSequence { .. })));
+    assert_eq!(check(5), Ok(()));
+}

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use super::event::Effect;
 use super::in_sync::{AwaitInSyncChanges, FinishInSyncChanges, InSyncChange};
 use super::inventory::{
-    EstimateTimestamps, GroupCursor, ListGroups, ListPartitions, PartitionStats, Slice,
+    CountMarkers, EstimateTimestamps, GroupCursor, ListGroups, ListPartitions, PartitionStats,
+    Slice,
 };
 use super::log_dir_moves::{
     AbandonMove, AnnouncePartition, ContinueMove, FutureReplica, MoveError, MovePartition,
@@ -31,13 +32,14 @@ use crate::metadata::delta::MetadataUpdate;
 use crate::metadata::observer::CommittedMetadata;
 use crate::partition::AppendError;
 pub use crate::partition::epochs::EpochEnd;
+pub use crate::partition::producers::TransactionalWrite;
 pub use crate::partition::reading::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 pub use crate::partition::replication::{ReplicaPosition, ReplicationError};
 use crate::transaction::{TransactionCall, TransactionReply};
 use crate::typed_call::{TypedCall, typed_calls};
 use crate::types::{
     LeaderEpoch, Nanos, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, TimestampMs,
-    TopicPartition, Uuid,
+    TopicPartition, Uuid, Verification,
 };
 
 /// A caller that waits for a reply.
@@ -97,6 +99,8 @@ typed_calls! {
 
     /// Appends batches. The reply comes when each of them is durable or refused.
     Append(Append) -> AppendReply,
+    /// Prepares partitions for transactional writes. Each result is what the write has to present, if it is not refused.
+    BeginVerification(BeginVerification) -> Vec<Result<Verification, AppendError>>,
     /// Reads records without waiting for new ones. The results have the order of the items.
     Read(Read) -> Vec<Result<ReadPart, ReadError>>,
     /// Waits until there is enough to read.
@@ -138,6 +142,8 @@ typed_calls! {
     ListGroups(ListGroups) -> Slice<GroupStats, GroupCursor>,
     /// Estimates when records were written, for monitoring.
     EstimateTimestamps(EstimateTimestamps) -> Vec<Option<TimestampMs>>,
+    /// Counts transaction markers, for monitoring.
+    CountMarkers(CountMarkers) -> Vec<usize>,
     /// Goes to a group coordinator of this shard.
     Group(CallGroup) -> Result<GroupReply, CoordinatorError>,
     /// Goes to a transaction coordinator of this shard.
@@ -172,6 +178,10 @@ pub struct AppendReply {
     /// When the append reached which stage; none if nothing of it had to become durable.
     pub times: Option<AppendTimes>,
 }
+
+/// Announces transactional writes. The caller then asks the coordinator about the partitions that return a [`Verification::Guard`].
+#[derive(Debug)]
+pub struct BeginVerification(pub Vec<(TopicPartition, TransactionalWrite)>);
 
 /// Looks up one offset per query.
 #[derive(Debug)]
@@ -305,8 +315,18 @@ pub enum AppendOrigin {
         /// Whether the version of the Produce request supports zstd (version 7, KIP-110).
         zstd_allowed: bool,
     },
-    /// A coordinator of this broker, which sends the markers that end transactions.
-    Coordinator,
+    /// The same for a transactional batch, which also needs its verification.
+    Transaction {
+        /// As for other batches of clients.
+        zstd_allowed: bool,
+        /// The result of [`BeginVerification`].
+        verification: Verification,
+    },
+    /// The coordinator of a transaction, which sends the marker that ends it.
+    Coordinator {
+        /// The version of the protocol, which determines the epoch that the marker needs (KIP-890).
+        transaction_version: i16,
+    },
 }
 
 /// One batch for one partition.

@@ -2,7 +2,7 @@
 //!
 //! A shard can have thousands of them, so each call copies a slice of limited size, and the reply says where the next one continues.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use super::{PartitionState, Shard};
@@ -45,6 +45,8 @@ pub struct LogStats {
     pub log_start: Offset,
     /// The offset after the last record that consumers can read.
     pub high_watermark: Offset,
+    /// The offset after the last record that `read_committed` consumers can read.
+    pub last_stable: Offset,
     /// Size of all segments. Bytes.
     pub bytes: u64,
     /// Records that were appended since the partition was opened.
@@ -63,7 +65,7 @@ pub struct ListGroups {
     pub after: Option<GroupCursor>,
 }
 
-/// Estimates when records were written. The result is `None` if the partition is not open here, or its records have no timestamps.
+/// Estimates when the first records from these offsets on were written. The result is `None` if the partition is not open here, or its records have no timestamps.
 #[derive(Debug)]
 pub struct EstimateTimestamps(pub Vec<(TopicPartition, Offset)>);
 
@@ -72,7 +74,19 @@ impl EstimateTimestamps {
     pub const ITEMS_MAX: usize = INVENTORY_SLICE_ITEMS;
 }
 
+/// Counts the transaction markers in ranges of offsets, as far as their partitions remember them.
+#[derive(Debug)]
+pub struct CountMarkers(pub Vec<(TopicPartition, Range<Offset>)>);
+
 impl Shard {
+    pub(super) fn markers(&self, call: &CountMarkers) -> Vec<usize> {
+        let count = |(id, offsets): &(TopicPartition, Range<Offset>)| {
+            let markers = self.partition(*id).map(|partition| &partition.producers.recent_markers);
+            markers.map_or(0, |markers| markers.count_in(offsets.clone()))
+        };
+        call.0.iter().map(count).collect()
+    }
+
     pub(super) fn list_partitions(
         &self,
         call: &ListPartitions,
@@ -89,6 +103,7 @@ impl Shard {
                 PartitionState::Open(partition) => Some(LogStats {
                     log_start: partition.offsets.log_start(),
                     high_watermark: partition.offsets.high_watermark(),
+                    last_stable: partition.offsets.last_stable(),
                     bytes: partition.bytes(),
                     appended_records: partition.appended_records,
                     appended_bytes: partition.appended_bytes,
@@ -123,7 +138,8 @@ impl Shard {
         call: &EstimateTimestamps,
     ) -> Vec<Option<TimestampMs>> {
         let estimate = |(id, offset): &(TopicPartition, Offset)| {
-            self.partition(*id)?.estimate_timestamp(*offset)
+            let partition = self.partition(*id)?;
+            partition.estimate_timestamp(partition.producers.recent_markers.skip(*offset))
         };
         call.0.iter().map(estimate).collect()
     }

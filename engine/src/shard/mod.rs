@@ -38,6 +38,7 @@ use call::{Acks, Call, Caller};
 use checkpoint::Checkpointing;
 use cleaner::LogCleaner;
 use commit::CommitPipeline;
+use commit::verification::VERIFICATIONS;
 use controller_host::ControllerHost;
 use coordinators::Coordinators;
 use event::{Effect, Event, StorageError};
@@ -354,6 +355,9 @@ impl Shard {
     fn on_call(&mut self, now: Clock, caller: Caller, call: Call, effects: &mut Vec<Effect>) {
         match call {
             Call::Append(call) => self.on_append(now, caller.of(&call), call, effects),
+            Call::BeginVerification(call) => {
+                self.on_queries(now, caller.of(&call), call.0, &VERIFICATIONS, effects);
+            }
             Call::Read(call) => self.on_read(now, caller.of(&call), call, effects),
             Call::DelayedFetch(call) => {
                 self.on_delayed_fetch(now, caller.of(&call), call, effects);
@@ -406,6 +410,7 @@ impl Shard {
             Call::EstimateTimestamps(call) => {
                 effects.push(caller.of(&call).with(self.estimate_timestamps(&call)));
             }
+            Call::CountMarkers(call) => effects.push(caller.of(&call).with(self.markers(&call))),
             Call::Group(call) => self.on_group_call(now, caller, call, effects),
             Call::Transaction(call) => self.on_transaction_call(now, caller, call, effects),
             Call::Controller(call) => self.on_controller(now, caller.of(&call), call, effects),

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::call::{
-    Append, Appended, DeleteRecords, EpochEnd, FindEpochEnds, GetPartitionSizes, GetProducers,
-    GetReplicaPositions, ListOffsets, OffsetAndTimestamp, PartitionSize, ProducerInfo, Read,
-    ReadError, ReadPart, ReplicaPosition, Replicate, ReplicationError, ReplyTo,
+    Append, Appended, BeginVerification, DeleteRecords, EpochEnd, FindEpochEnds, GetPartitionSizes,
+    GetProducers, GetReplicaPositions, ListOffsets, OffsetAndTimestamp, PartitionSize,
+    ProducerInfo, Read, ReadError, ReadPart, ReplicaPosition, Replicate, ReplicationError, ReplyTo,
 };
 use super::read::PendingDiskRead;
 use super::stages::AppendTimes;
 use crate::partition::AppendError;
-use crate::types::Offset;
+use crate::types::{Offset, Verification};
 
 /// The place of an item's result: the number of its call and the index in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +62,8 @@ pub struct PendingQueries {
         PendingCalls<GetReplicaPositions, Result<ReplicaPosition, ReplicationError>>,
     /// Idempotent producers of partitions.
     pub producers: PendingCalls<GetProducers, Result<Vec<ProducerInfo>, ReadError>>,
+    /// Beginnings of the verification of transactional writes.
+    pub verifications: PendingCalls<BeginVerification, Result<Verification, AppendError>>,
 }
 
 impl<C, T, X> Default for PendingCalls<C, T, X> {

@@ -5,8 +5,11 @@ use millrace_engine::io::sim::Sim;
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
+use millrace_engine::shard::inventory::CountMarkers;
 
-use crate::broker::harness::{SimClient, create_topic, partition, read_part, with_broker};
+use crate::broker::harness::{
+    SimClient, create_topic, partition, read_part, start, stop, with_broker,
+};
 
 const PRODUCER_ID: i64 = 7;
 
@@ -21,6 +24,12 @@ async fn append(client: &SimClient, records: Bytes, origin: AppendOrigin) {
 async fn last_stable_offset(client: &SimClient) -> i64 {
     let part = read_part(client, "orders", 0).await;
     part.expect("the partition can be read").last_stable_offset
+}
+
+async fn known_markers(client: &SimClient) -> Vec<usize> {
+    last_stable_offset(client).await;
+    let partition = partition(client, "orders");
+    client.call(client.owner(partition), CountMarkers(vec![(partition, 0..2)])).await
 }
 
 #[test]
@@ -40,11 +49,15 @@ fn marker_ends_the_transaction_when_it_is_committed() {
         assert_eq!(last_stable_offset(&client).await, 0);
         let end = EndTransactionMarker { commit: true, coordinator_epoch: 1 };
         let marker = end_transaction_batch(PRODUCER_ID, 0, 0, end).expect("it fits");
-        append(&client, marker, AppendOrigin::Coordinator).await;
+        append(&client, marker, AppendOrigin::Coordinator { transaction_version: 0 }).await;
         assert_eq!(last_stable_offset(&client).await, 2);
     });
     sim.power_cut();
-    with_broker(&sim, |client| async move {
+    let ((), signals, ended) = start(&sim, |client| async move {
         assert_eq!(last_stable_offset(&client).await, 2);
+        assert_eq!(known_markers(&client).await, [1]);
     });
+    stop(&sim, &signals, &ended, 2);
+    // After a clean shutdown, only the end of the log is read.
+    assert_eq!(with_broker(&sim, |client| async move { known_markers(&client).await }), [1]);
 }

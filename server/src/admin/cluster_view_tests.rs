@@ -13,6 +13,7 @@ fn partition(partition: i32, log: Option<(Offset, Offset)>) -> PartitionStats {
     let log = log.map(|(log_start, high_watermark)| LogStats {
         log_start,
         high_watermark,
+        last_stable: high_watermark,
         bytes: 100,
         appended_records: 5,
         appended_bytes: 50,

@@ -15,10 +15,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use millrace_engine::codec::{DecodeError, EncodeError, Message, Reader};
 use millrace_engine::io::Env;
 use millrace_engine::io::network::{SocketOptions, StreamSocket};
+use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::features::METADATA_VERSION;
+use millrace_engine::types::NodeId;
 
+use crate::config::cluster::ClusterConfig;
 pub use crate::config::listeners::Endpoint as HostPort;
-use crate::event::{Event, race};
+use crate::event::{Event, Slot, race};
 use crate::limits::{NODE_RESPONSE_BYTES_MAX, NODE_RESPONSE_STEP_BYTES};
 use crate::protocol::frame::{SIZE_BYTES, frame_size, request_frame, split_frame};
 use crate::protocol::header::get_response_header;
@@ -108,27 +111,7 @@ impl NodeErrorCause {
 }
 
 /// Where the task of the connection puts a response.
-#[derive(Default)]
-struct ResponseSlot {
-    response: RefCell<Option<Result<Bytes, NodeErrorCause>>>,
-    is_complete: Event,
-}
-
-impl ResponseSlot {
-    fn complete(&self, response: Result<Bytes, NodeErrorCause>) {
-        *self.response.borrow_mut() = Some(response);
-        self.is_complete.raise();
-    }
-
-    async fn wait(&self) -> Result<Bytes, NodeErrorCause> {
-        loop {
-            if let Some(response) = self.response.borrow_mut().take() {
-                return response;
-            }
-            self.is_complete.wait().await;
-        }
-    }
-}
+type ResponseSlot = Slot<Result<Bytes, NodeErrorCause>>;
 
 /// The state that callers share with the task of the connection.
 struct Shared<S> {
@@ -149,7 +132,7 @@ impl<S: StreamSocket> Shared<S> {
         drop(self.stream.shutdown(Shutdown::Both));
         let pending = std::mem::take(&mut *self.pending.borrow_mut());
         for slot in pending.iter().filter_map(|(_, slot)| slot.upgrade()) {
-            slot.complete(Err(cause.clone()));
+            slot.put(Err(cause.clone()));
         }
     }
 
@@ -224,7 +207,7 @@ impl<S: StreamSocket> Shared<S> {
         };
         let error = result.as_ref().err().cloned();
         if let Some(slot) = slot.upgrade() {
-            slot.complete(result);
+            slot.put(result);
         }
         error.map_or(Ok(()), Err)
     }
@@ -351,6 +334,11 @@ impl<E: Env> NodeConnection<E> {
         self.versions.get(&api).copied()
     }
 
+    /// Sends requests of this API in `version_max` at most.
+    pub fn limit_version(&mut self, api: ApiKey, version_max: i16) {
+        self.versions.entry(api).and_modify(|version| *version = version_max.min(*version));
+    }
+
     /// The lowest and the highest version that the node supports, by API.
     #[must_use]
     pub fn offered_versions(&self) -> &BTreeMap<ApiKey, (i16, i16)> {
@@ -406,7 +394,7 @@ impl<E: Env> NodeConnection<E> {
         self.shared.unsent.borrow_mut().extend(frame.parts);
         self.shared.has_unsent.raise();
         let deadline = self.env.now().plus_ms(timeout_ms);
-        let response = race(slot.wait(), async {
+        let response = race(slot.take(), async {
             self.env.sleep_until(deadline).await;
             let cause = NodeErrorCause::Timeout { api, timeout_ms };
             self.shared.close(cause.clone());
@@ -429,6 +417,20 @@ impl<E: Env> std::fmt::Debug for NodeConnection<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NodeConnection").field("node", &self.node).finish_non_exhaustive()
     }
+}
+
+/// The address on which another broker accepts the connections of brokers.
+pub(super) fn broker_address(
+    image: &MetadataImage,
+    config: &ClusterConfig,
+    node: NodeId,
+) -> Result<HostPort, String> {
+    let listener = &config.inter_broker_listener;
+    let broker = image.cluster.broker(node).ok_or("the broker is not registered")?;
+    let endpoint = broker.endpoint(listener).ok_or_else(|| {
+        format!("the broker has no listener {listener}, which inter.broker.listener.name names")
+    })?;
+    Ok(HostPort { host: endpoint.host.to_string(), port: endpoint.port })
 }
 
 /// Tries the addresses of the host until one accepts the connection.

@@ -18,7 +18,7 @@ use millrace_engine::shard::call::{
 };
 use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition};
 
-use super::connection::{HostPort, NodeConnection, NodeError};
+use super::connection::{NodeConnection, NodeError, broker_address};
 use super::fetched_partitions::{FetchedPartitions, PartitionFetch};
 use super::throttle::ReplicationThrottle;
 use crate::config::cluster::ClusterConfig;
@@ -179,13 +179,7 @@ impl<E: Env> Fetcher<E> {
     }
 
     async fn connect(&self) -> Result<NodeConnection<E>, String> {
-        let image = self.client.image();
-        let listener = &self.config.inter_broker_listener;
-        let broker = image.cluster.broker(self.leader).ok_or("the broker is not registered")?;
-        let endpoint = broker.endpoint(listener).ok_or_else(|| {
-            format!("the broker has no listener {listener}, which inter.broker.listener.name names")
-        })?;
-        let address = HostPort { host: endpoint.host.to_string(), port: endpoint.port };
+        let address = broker_address(&self.client.image(), &self.config, self.leader)?;
         let client_id = format!("broker-{}-fetcher-{}", self.node_id, self.client.shard());
         let timeout_ms = self.config.connect_timeout_ms;
         let connected =

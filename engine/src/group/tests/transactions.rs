@@ -177,3 +177,18 @@ fn an_open_transaction_keeps_its_offset_and_group_from_expiring() {
         assert!(!host.describe().exists);
     }
 }
+
+#[test]
+fn offsets_of_a_transaction_are_visible_when_its_marker_is_committed() {
+    let mut host = loaded(&[Plain(5), InTransaction(1, 10)]);
+    host.coordinator.on_marker(1, true);
+    host.in_flight.push_back(Default::default());
+    host.auto_commit = false;
+    assert_eq!(fetch(&mut host, false), Some(5));
+    let call = OffsetFetchCall { group_id: "g".into(), topics: None, require_stable: true };
+    let stable = host.send(GroupCall::OffsetFetch(call));
+    assert_eq!(host.take(stable), None);
+    host.commit_one();
+    let Some(GroupReply::OffsetFetch(Ok(topics))) = host.take(stable) else { panic!("no offsets") };
+    assert_eq!((topics[0].partitions[0].offset, fetch(&mut host, false)), (10, Some(10)));
+}

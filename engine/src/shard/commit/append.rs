@@ -2,8 +2,9 @@
 //! durability.
 
 use super::stages::AppendTimes;
-use crate::partition::AppendError;
 use crate::partition::append::{Clock, produce_rules, stored_compression};
+use crate::partition::{AppendError, Partition};
+use crate::record::batch::BatchHeader;
 use crate::shard::call::{Acks, Append, AppendItem, AppendOrigin, AppendReply, Appended, ReplyTo};
 use crate::shard::event::{Conversion, ConvertedBatch, Effect};
 use crate::shard::opening::QueuedItem;
@@ -22,6 +23,24 @@ pub struct QueuedAppend {
     origin: AppendOrigin,
     /// The batch with the compression of its topic, if that differs from the producer's.
     pub(super) converted: Option<Box<Result<ConvertedBatch, AppendError>>>,
+}
+
+impl QueuedAppend {
+    /// Checks what does not depend on the validation of the batch.
+    fn check(&self, partition: &Partition<PendingAppend>) -> Result<(), AppendError> {
+        if partition.unrecoverable_tail.is_some() {
+            return Err(AppendError::Storage);
+        }
+        if self.acks == Acks::All && !partition.has_enough_in_sync() {
+            return Err(AppendError::NotEnoughReplicas);
+        }
+        if let AppendOrigin::Transaction { verification, .. } = self.origin
+            && let Ok(header) = BatchHeader::parse(&self.item.records)
+        {
+            partition.producers.check_verified_batch(&header, verification)?;
+        }
+        Ok(())
+    }
 }
 
 impl Shard {
@@ -107,26 +126,29 @@ impl Shard {
             Some(_) => return Some(Err(AppendError::Storage)),
             None => return Some(Err(AppendError::NotLeader)),
         };
-        if partition.unrecoverable_tail.is_some() {
-            return Some(Err(AppendError::Storage));
-        }
-        if append.acks == Acks::All && !partition.has_enough_in_sync() {
-            return Some(Err(AppendError::NotEnoughReplicas));
+        if let Err(error) = append.check(partition) {
+            return Some(Err(error));
         }
         let records = &append.item.records;
         let result = match (append.origin, append.converted.as_deref()) {
-            (AppendOrigin::Coordinator, _) if self.coordinators.is_loading(id) => {
+            (AppendOrigin::Coordinator { .. }, _) if self.coordinators.is_loading(id) => {
                 Err(AppendError::NotLeader)
             }
-            (AppendOrigin::Coordinator, _) => self
+            (AppendOrigin::Coordinator { transaction_version: version }, _) => self
                 .memory
-                .track(partition, |log| log.append_from_coordinator(&self.pool, now, records, 0))
+                .track(partition, |log| {
+                    log.append_from_coordinator(&self.pool, now, records, version)
+                })
                 .inspect(|_| self.coordinators.note_marker(now, partition, records)),
-            (AppendOrigin::Client { .. }, Some(Err(error))) => Err(error.clone()),
-            (AppendOrigin::Client { .. }, Some(Ok(ConvertedBatch { records, validated }))) => self
+            (_, Some(Err(error))) => Err(error.clone()),
+            (_, Some(Ok(ConvertedBatch { records, validated }))) => self
                 .memory
                 .track(partition, |log| log.append_validated(&self.pool, now, records, validated)),
-            (AppendOrigin::Client { zstd_allowed }, None) => {
+            (
+                AppendOrigin::Client { zstd_allowed }
+                | AppendOrigin::Transaction { zstd_allowed, .. },
+                None,
+            ) => {
                 let validate_records = self.settings.validate_records;
                 let rules = produce_rules(&partition.config, validate_records, zstd_allowed);
                 let target = stored_compression(&partition.config);

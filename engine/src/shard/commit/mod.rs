@@ -5,6 +5,7 @@ mod commit_strategy;
 pub mod conversion;
 pub(super) mod flush;
 pub mod stages;
+pub(super) mod verification;
 mod wal_files;
 pub mod write_path;
 

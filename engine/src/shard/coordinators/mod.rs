@@ -16,7 +16,7 @@ use kinds::{Kind, Runtimes, each_runtime, update_runtimes};
 use crate::coordinator::{
     Coordinator, CoordinatorRuntime, LoadId, Operation, SendError, SendId, Token,
 };
-use crate::group::GroupCoordinator;
+use crate::group::{GroupCall, GroupCoordinator, GroupReply};
 use crate::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use crate::metadata::delta::MetadataDelta;
 use crate::partition::Partition;
@@ -250,6 +250,17 @@ impl Shard {
             return effects.push(GroupCoordinator::reply(caller, refusal));
         };
         let partition = TopicPartition { topic_id, partition: call.partition };
+        if let GroupCall::TxnOffsetCommit(commit) = &call.call {
+            // The call must not be queued, because a marker could overtake it after the check.
+            if self.is_opening(partition) || self.coordinators.is_loading(partition) {
+                let refusal = Err(CoordinatorError::LoadInProgress);
+                return effects.push(GroupCoordinator::reply(caller, refusal));
+            }
+            if let Err(error) = self.check_transactional_commit(partition, commit) {
+                let refusal = Ok(GroupReply::TxnOffsetCommit(Err(error)));
+                return effects.push(GroupCoordinator::reply(caller, refusal));
+            }
+        }
         self.call_coordinator::<GroupCoordinator>(now, caller, partition, call.call, effects);
     }
 

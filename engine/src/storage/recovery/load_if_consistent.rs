@@ -8,6 +8,7 @@ use crate::log::index::{IndexRules, SealedIndex, SegmentIndex};
 use crate::log::scan::{ScanRules, SegmentScanner, StopReason};
 use crate::log::segment::SealedSegment;
 use crate::partition::epochs::LeaderEpochs;
+use crate::partition::producers::RecentMarkers;
 use crate::record::batch::BatchHeader;
 use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
@@ -28,6 +29,7 @@ struct UnindexedBatches {
     max_timestamp: TimestampMs,
     /// Their leader epochs, each with its first offset.
     epochs: Vec<(LeaderEpoch, Offset)>,
+    markers: RecentMarkers,
 }
 
 impl UnindexedBatches {
@@ -94,14 +96,14 @@ impl<E: Env> Storage<E> {
         }))
     }
 
-    /// Loads the last segment after a clean shutdown, under the same conditions.
+    /// Loads the last segment after a clean shutdown, under the same conditions. Also returns the transaction markers near its end.
     pub(crate) async fn load_active_if_consistent(
         &self,
         dir: &PartitionDir,
         base: Offset,
         rules: IndexRules,
         epochs: &LeaderEpochs,
-    ) -> Result<Option<ScannedSegment<E::File>>, StorageError> {
+    ) -> Result<Option<(ScannedSegment<E::File>, RecentMarkers)>, StorageError> {
         let Some((offsets, times)) = self.read_index_files(dir, base).await? else {
             return Ok(None);
         };
@@ -125,7 +127,7 @@ impl<E: Env> Storage<E> {
             SegmentIndex::resume(base, rules, (offsets, times), bytes - rest.begin, None);
         segment.max_timestamp = max_timestamp;
         segment.first_timestamp = first_timestamp;
-        Ok(Some(segment))
+        Ok(Some((segment, rest.markers)))
     }
 
     async fn open_segment_file(
@@ -164,6 +166,7 @@ impl<E: Env> Storage<E> {
         });
         let (mut first_bytes, mut max_timestamp) = (None, -1);
         let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
+        let mut markers = RecentMarkers::default();
         let mut at = begin;
         while at < bytes {
             let chunk = read_chunk(file, &log_path(dir, base), at, bytes).await?;
@@ -171,6 +174,9 @@ impl<E: Env> Storage<E> {
             scanner.feed(&chunk, |batch| {
                 first_bytes.get_or_insert(batch.header.size_bytes() as u64);
                 max_timestamp = max_timestamp.max(batch.header.max_timestamp);
+                if batch.header.is_control() && batch.header.has_producer_id() {
+                    markers.push(batch.header.base_offset);
+                }
                 let epoch = batch.header.partition_leader_epoch;
                 if epochs.last().is_none_or(|last| last.0 != epoch) {
                     epochs.push((epoch, batch.header.base_offset));
@@ -183,6 +189,12 @@ impl<E: Env> Storage<E> {
         let is_whole =
             end.stop == StopReason::CleanEnd && end.position == bytes && is_index_complete;
         let next_offset = end.next_offset;
-        Ok(is_whole.then_some(UnindexedBatches { begin, next_offset, max_timestamp, epochs }))
+        Ok(is_whole.then_some(UnindexedBatches {
+            begin,
+            next_offset,
+            max_timestamp,
+            epochs,
+            markers,
+        }))
     }
 }

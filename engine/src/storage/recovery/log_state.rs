@@ -53,6 +53,9 @@ impl LogState {
         self.check_epoch(header.partition_leader_epoch, header.base_offset);
         self.update_epochs(header.partition_leader_epoch, header.base_offset);
         if header.base_offset < self.producer_snapshot_offset {
+            if header.is_control() && header.has_producer_id() {
+                self.producers.recent_markers.push(header.base_offset);
+            }
             return None;
         }
         let end = EndTransactionMarker::from_batch(header, batch.bytes);

@@ -244,7 +244,7 @@ impl<E: Env> Storage<E> {
             return Ok(None);
         };
         let segment = self.load_active_if_consistent(dir, last, input.index_rules, &epochs).await?;
-        let Some(mut segment) = segment else { return Ok(None) };
+        let Some((mut segment, markers)) = segment else { return Ok(None) };
         let next_offset = segment.next_offset;
         if input.recovery_point.is_some_and(|point| point > next_offset) {
             return Ok(None);
@@ -256,7 +256,8 @@ impl<E: Env> Storage<E> {
         if !self.load_active_transaction_index(dir, files, &mut segment, &entries).await? {
             return Ok(None);
         }
-        let producers = self.load_producers(&entries);
+        let mut producers = self.load_producers(&entries);
+        producers.recent_markers = markers;
         let state = LogState {
             next_offset,
             producers,

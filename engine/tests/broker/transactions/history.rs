@@ -115,7 +115,7 @@ pub async fn append_all(
 ) -> Vec<Result<Offset, AppendError>> {
     let partition = partition(client, TOPIC);
     let items = batches.map(|records| AppendItem { partition, records }).collect();
-    let origin = AppendOrigin::Coordinator;
+    let origin = AppendOrigin::Coordinator { transaction_version: 0 };
     let append = Append { items, acks: Acks::All, timeout_ms: 30_000, origin };
     let results = client.call(client.owner(partition), append).await.results;
     results.into_iter().map(|result| result.map(|appended| appended.base_offset)).collect()

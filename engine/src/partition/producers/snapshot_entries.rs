@@ -1,0 +1,58 @@
+//! Converts between the state of producers and the entries of a snapshot file.
+
+use super::{ProducerSnapshotEntry, ProducerState, ProducerStates};
+
+impl ProducerStates {
+    /// Loads the producers of a snapshot.
+    pub fn load(&mut self, entries: &[ProducerSnapshotEntry]) {
+        for entry in entries {
+            if let Some(known) = self.by_id.get_mut(&entry.producer_id)
+                && known.epoch == entry.epoch
+                && let Some(mark) = entry.batch
+            {
+                // This entry is another batch of the same producer.
+                known.batches.push(mark);
+                known.last_timestamp = entry.last_timestamp;
+                continue;
+            }
+            let mut producer = ProducerState::new();
+            producer.epoch = entry.epoch;
+            producer.coordinator_epoch = entry.coordinator_epoch;
+            producer.last_timestamp = entry.last_timestamp;
+            producer.transaction_first_offset = entry.transaction_first_offset;
+            producer.transaction_start_ms = entry.last_timestamp;
+            if let Some(mark) = entry.batch {
+                producer.batches.push(mark);
+            }
+            if let Some(offset) = entry.transaction_first_offset {
+                self.open.insert(offset, entry.producer_id);
+            }
+            self.by_id.insert(entry.producer_id, producer);
+        }
+    }
+
+    /// The entries of a snapshot at the end of the log: one for each remembered batch of a producer, oldest first. Kafka
+    /// writes only the last batch, and refuses to repeat an earlier one after a restart, although its producer may not
+    /// have got the response. When Kafka reads these entries, the last one of a producer counts.
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<ProducerSnapshotEntry> {
+        let mut entries = Vec::with_capacity(self.by_id.len());
+        for (producer_id, producer) in self.iter() {
+            let entry = |batch, last_timestamp| ProducerSnapshotEntry {
+                producer_id,
+                epoch: producer.epoch,
+                batch,
+                last_timestamp,
+                coordinator_epoch: producer.coordinator_epoch,
+                transaction_first_offset: producer.transaction_first_offset,
+            };
+            let (last, earlier) = match producer.batches() {
+                [earlier @ .., last] => (Some(*last), earlier),
+                [] => (None, &[][..]),
+            };
+            entries.extend(earlier.iter().map(|batch| entry(Some(*batch), batch.timestamp)));
+            entries.push(entry(last, producer.last_timestamp));
+        }
+        entries
+    }
+}

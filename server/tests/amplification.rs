@@ -21,7 +21,7 @@ const FILLS: [u8; 2] = [0, 1];
 const SHARED_BYTES: usize = 64;
 
 /// Requests without an array, up to this version.
-const WITHOUT_ARRAYS: [(ApiKey, i16); 19] = [
+const WITHOUT_ARRAYS: [(ApiKey, i16); 20] = [
     (ApiKey::FindCoordinator, 3),
     (ApiKey::Heartbeat, 4),
     (ApiKey::LeaveGroup, 2),
@@ -41,6 +41,7 @@ const WITHOUT_ARRAYS: [(ApiKey, i16); 19] = [
     (ApiKey::UnregisterBroker, 0),
     (ApiKey::AllocateProducerIds, 0),
     (ApiKey::ListConfigResources, 0),
+    (ApiKey::UnregisterController, 0),
 ];
 
 /// The memory that any frame may use in addition. Bytes.
@@ -63,7 +64,7 @@ fn decode<R: Request>(version: i16, frame: &Bytes) -> Decoded {
         };
     });
     let peak = usize::try_from(info.bytes_max).expect("a number of bytes");
-    let bound = 4 * frame.len() + CONSTANT_BYTES;
+    let bound = 4 * frame.len() + CONSTANT_BYTES + R::API.extra_budget();
     let all = frame.len() + peak;
     assert!(all <= bound, "{} {version}: {all} bytes for {}", R::API, frame.len());
     Decoded { outcome, peak }
@@ -220,4 +221,24 @@ fn large_but_valid_requests_are_accepted() {
         5,
         &DeleteTopicsRequest { topic_names: (0..10_000).map(name).collect(), ..Default::default() },
     );
+}
+
+#[test]
+fn requests_with_as_many_changes_as_a_controller_accepts_are_decoded() {
+    use millrace::protocol::messages::{
+        CreatePartitionsRequest, CreateTopicsRequest,
+        create_partitions::{CreatePartitionsRequestAssignment, CreatePartitionsRequestTopic},
+        create_topics::{CreateTopicsRequestAssignment, CreateTopicsRequestTopic},
+    };
+    let assignment =
+        |partition_index| CreateTopicsRequestAssignment { partition_index, broker_ids: vec![1] };
+    let assignments = (0..10_000).map(assignment).collect();
+    let assigned = vec![CreateTopicsRequestTopic { assignments, ..Default::default() }];
+    let named = |i| CreateTopicsRequestTopic { name: format!("{i}").into(), ..Default::default() };
+    for topics in [assigned, (0..10_000).map(named).collect()] {
+        is_read(7, &CreateTopicsRequest { topics, ..Default::default() });
+    }
+    let assignments = Some(vec![CreatePartitionsRequestAssignment { broker_ids: vec![1] }; 10_000]);
+    let topics = vec![CreatePartitionsRequestTopic { assignments, ..Default::default() }];
+    is_read(3, &CreatePartitionsRequest { topics, ..Default::default() });
 }

@@ -16,14 +16,16 @@ use std::collections::BTreeSet;
 const SAMPLES: u64 = 60;
 
 /// Versions that `kafka-protocol` 0.18 does not support. Only the round trip through our codec is tested.
-const NOT_IN_ORACLE: [(ApiKey, i16); 7] = [
+const NOT_IN_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::ListOffsets, 11),
     (ApiKey::OffsetCommit, 10),
     (ApiKey::OffsetFetch, 10),
     (ApiKey::InitProducerId, 6),
     (ApiKey::WriteTxnMarkers, 2),
     (ApiKey::DescribeLogDirs, 5),
+    (ApiKey::DeleteGroups, 3),
     (ApiKey::BrokerHeartbeat, 2),
+    (ApiKey::UnregisterController, 0),
 ];
 
 fn oracle_key(api: ApiKey) -> OracleKey {
@@ -32,6 +34,7 @@ fn oracle_key(api: ApiKey) -> OracleKey {
 
 /// Decodes our bytes with `kafka-protocol` and encodes them again. Returns `None` if it does not support the version.
 fn through_oracle(api: ApiKey, is_request: bool, version: i16, bytes: &Bytes) -> Option<Bytes> {
+    OracleKey::try_from(api.code()).ok()?;
     let mut left = bytes.clone();
     let mut again = BytesMut::new();
     let outcome = if is_request {
@@ -94,7 +97,9 @@ fn check_table<R: Request>(seen: &mut Vec<ApiKey>) {
     // InitProducerId 6 (KIP-939) is declared, but not stable in Kafka 4.3.
     let unstable = i16::from(api == ApiKey::InitProducerId);
     assert_eq!(*R::VERSIONS.end(), spec.max + unstable, "{api}");
-    assert_eq!(format!("{:?}", oracle_key(api)), spec.name);
+    if !NOT_IN_ORACLE.contains(&(api, spec.min)) {
+        assert_eq!(format!("{:?}", oracle_key(api)), spec.name);
+    }
     assert_eq!(R::NAME, format!("{api}Request"));
     assert_eq!(R::Response::NAME, format!("{api}Response"));
     for version in spec.min..=spec.max {
@@ -126,7 +131,7 @@ fn api_versions_match_the_message_types() {
 
 #[test]
 fn headers_are_encoded_like_in_kafka_protocol() {
-    for &api in ApiKey::ALL {
+    for &api in ApiKey::ALL.iter().filter(|api| !NOT_IN_ORACLE.contains(&(**api, 0))) {
         for version in api.spec().min..=api.spec().max {
             for client_id in [None, Some(""), Some("client-ü")] {
                 let header = RequestHeader {

@@ -15,6 +15,7 @@ use abort_markers::AbortMarkers;
 use blocking_file::{BlockingFile, block_on};
 use millrace_engine::boot::first_release::is_first_release_checkpoints_name;
 use millrace_engine::boot::lock::DirLock;
+use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::partition::epochs::{self, LeaderEpochs};
@@ -96,6 +97,9 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
             }
         }
     }
+    if summary.repaired_ranges > 0 && dir.is_clean {
+        forget_broker_epoch(&dir)?;
+    }
     match summary.corrupt_ranges - summary.repaired_ranges {
         0 if summary.corrupt_ranges == 0 => {
             writeln!(out, "no corrupt records; nothing was changed")?
@@ -133,6 +137,18 @@ fn remove_segment_checkpoints(dir: &LogDirectory) -> io::Result<()> {
     for name in dir.other_files.iter().filter(is_checkpoints) {
         remove_if_present(&dir.path.join(name))?;
     }
+    fs::File::open(&dir.path)?.sync_all()
+}
+
+/// With the epoch of its clean shutdown, the broker would tell the controllers that it still has all records (KIP-966).
+fn forget_broker_epoch(dir: &LogDirectory) -> io::Result<()> {
+    let path = dir.path.join(CLEAN_SHUTDOWN);
+    let temporary = dir.path.join(format!("{CLEAN_SHUTDOWN}.tmp"));
+    remove_if_present(&temporary)?;
+    let mut file = fs::File::create_new(&temporary)?;
+    file.write_all(format_clean_shutdown(-1).as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&temporary, path)?;
     fs::File::open(&dir.path)?.sync_all()
 }
 

@@ -11,14 +11,17 @@ use futures_lite::future::BoxedLocal;
 use super::load_metadata::load_snapshot;
 use super::lost_replicas::{mark_lost_replicas, record_unplaced_replicas};
 use super::recovery::LogDirContents;
-use super::refusals::{check_first_metadata, check_update};
+use super::refusals::{check_first_metadata, check_foreign_groups, check_update};
 use super::{BootError, EngineSettings};
+use crate::group::foreign::ForeignGroupType;
 use crate::io::Env;
 use crate::metadata::broker_config::BrokerOverrides;
+use crate::metadata::cluster::BrokerImage;
 use crate::metadata::dir_assignments::DirAssignments;
 use crate::metadata::observer::{CommittedMetadata, Observer, ObserverFetch, ObserverReply};
 use crate::metadata::placement::LogDirs;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
+use crate::metadata::topics::DIRECTORY_LOST;
 use crate::metadata::{MetadataImage, bootstrap};
 use crate::rpc::{BrokerIdentity, CONTROLLER_SHARD, ShardClient};
 use crate::shard::call::CommitMetadata;
@@ -44,7 +47,7 @@ pub type JoinError = Box<dyn Error + Send + Sync>;
 pub struct JoinContext {
     /// The cluster and the log directories.
     pub identity: BrokerIdentity,
-    /// The broker epoch before the last shutdown, or -1 if that was not clean (KIP-966).
+    /// The broker epoch before the last shutdown, or -1 if that was not clean or records were lost since (KIP-966).
     pub previous_broker_epoch: i64,
 }
 
@@ -68,6 +71,11 @@ pub trait Quorum {
         observer: &ObserverIdentity,
         request: ObserverFetch,
     ) -> BoxedLocal<Result<ObserverReply, QuorumError>>;
+
+    /// Asks another broker for the ids of its share groups and streams groups. There are none if it does not respond.
+    fn list_foreign_groups(&self, _: &BrokerImage) -> BoxedLocal<Vec<(String, ForeignGroupType)>> {
+        Box::pin(async { Vec::new() })
+    }
 }
 
 /// A request to the quorum failed.
@@ -99,6 +107,7 @@ pub(super) struct ClusterMetadata {
     saved: Offset,
     /// The log directories of this broker's replicas, once they are known.
     assignments: Option<DirAssignments>,
+    has_lost_replicas: bool,
 }
 
 /// Repeats requests until the quorum replies, and logs that the broker waits.
@@ -200,10 +209,20 @@ impl ClusterMetadata {
                     return Err(BootError::UnsupportedClusterFeatures { features });
                 }
                 check_first_metadata(env, settings, &first.update.image).await?;
+                if !seen.iter().any(LogDirContents::has_own_files) {
+                    check_foreign_groups(env, settings, &first.update.image, Some(quorum)).await?;
+                }
                 record_unplaced_replicas(env, settings, seen, &first.update.image).await?;
                 return Ok((
                     cluster_id,
-                    Self { identity, observer, first, saved, assignments: None },
+                    Self {
+                        identity,
+                        observer,
+                        first,
+                        saved,
+                        assignments: None,
+                        has_lost_replicas: false,
+                    },
                 ));
             }
         }
@@ -225,6 +244,16 @@ impl ClusterMetadata {
     ) -> Result<(), BootError> {
         let (image, node_id) = (&self.first.update.image, settings.node_id);
         mark_lost_replicas(env, settings, log_dirs, image, moved).await?;
+        let is_lost = |at: TopicPartition, recorded: Uuid| match moved.get(&at) {
+            Some(actual) => *actual == DIRECTORY_LOST,
+            None => log_dirs.index_of(recorded).is_none(),
+        };
+        self.has_lost_replicas = image.topics.iter_by_id().any(|topic| {
+            topic.partitions.iter().any(|partition| {
+                let at = TopicPartition { topic_id: topic.id, partition: partition.index };
+                partition.directory_on(node_id).is_some_and(|recorded| is_lost(at, recorded))
+            })
+        });
         let dynamic =
             settings.broker_config.settings(&BrokerOverrides::of(&image.configs, node_id));
         let (log_dirs, cordoned) = (log_dirs.clone(), &dynamic.cordoned_log_dirs);
@@ -246,8 +275,12 @@ impl ClusterMetadata {
         settings: Arc<EngineSettings>,
         member: ClusterMember<E>,
         client: ShardClient<E>,
-        context: JoinContext,
+        mut context: JoinContext,
     ) -> Result<(), BootError> {
+        if self.has_lost_replicas {
+            // The controllers would keep them as eligible leader replicas.
+            context.previous_broker_epoch = -1;
+        }
         let ClusterMember { quorum, join } = member;
         client.call(CONTROLLER_SHARD, commit_call(&client, self.first)).await;
         let follower = client.clone();

@@ -210,14 +210,17 @@ impl Replica<'_> {
     }
 }
 
-fn is_segment(entry: &DirEntry) -> bool {
+pub(super) fn is_segment(entry: &DirEntry) -> bool {
     // Opening the partition completes Kafka's swap of segments.
     LogFileName::parse(&entry.name).is_some_and(|file| {
         file.kind == FileKind::Log && matches!(file.state, FileState::Live | FileState::Swap)
     })
 }
 
-async fn list_if_present<E: Env>(env: &E, dir: &Path) -> Result<Vec<DirEntry>, BootError> {
+pub(super) async fn list_if_present<E: Env>(
+    env: &E,
+    dir: &Path,
+) -> Result<Vec<DirEntry>, BootError> {
     match env.list_dir(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed.map_err(|source| BootError::Io { path: dir.to_owned(), source }),

@@ -20,7 +20,7 @@ use super::partition_dirs::locate_partitions;
 use super::recovery::{
     LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
 };
-use super::refusals::check_first_metadata;
+use super::refusals::{check_first_metadata, check_foreign_groups};
 use super::unfinished_moves::{complete_moves, restart_moves};
 use super::{BootError, EngineSettings};
 use crate::driver::{Driver, ShardShutdown};
@@ -463,6 +463,9 @@ async fn open_metadata_log<E: Env>(
         return Err(BootError::UnsupportedFeatures { features: unsupported.join(", ") });
     }
     check_first_metadata(env, settings, &loaded.image).await?;
+    if broker.common.is_from_kafka {
+        check_foreign_groups(env, settings, &loaded.image, None).await?;
+    }
     let now_ms = env.wall_ms();
     let state = read_quorum_state(env, &dir).await?;
     let is_new = state.is_none() && !loaded.has_records;

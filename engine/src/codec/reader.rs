@@ -157,6 +157,11 @@ impl Reader {
         Ok(())
     }
 
+    /// Raises the memory limit of the input by `bytes`.
+    pub const fn extend_budget(&mut self, bytes: usize) {
+        self.budget = self.budget.saturating_add(bytes);
+    }
+
     /// Charges the memory limit of the input for an allocation. Call it before the allocation.
     ///
     /// # Errors

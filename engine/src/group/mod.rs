@@ -11,6 +11,7 @@ mod config;
 mod context;
 mod coordinator;
 mod expiration;
+pub mod foreign;
 mod in_flight;
 mod offsets;
 mod partition_for;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::features::{
     ELR_VERSION, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
-    TRANSACTION_VERSION,
+    SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
 };
 use super::image::{MetadataImage, Provenance};
 use super::image_builder::{ApplyError, ImageBuilder};
@@ -35,8 +35,8 @@ pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
     (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, 1),
-    ("share.version", 0, 2),
-    ("streams.version", 0, 1),
+    (SHARE_VERSION, 0, 2),
+    (STREAMS_VERSION, 0, 1),
     (TRANSACTION_VERSION, 0, 2),
 ];
 

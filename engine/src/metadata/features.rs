@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The feature whose level determines the versions of metadata records.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The feature of the Raft protocol. Its level is in control records and not part of an image.
+/// The feature of the Raft protocol. Its level is in control records, see [`Features::kraft_version`].
 pub const KRAFT_VERSION: &str = "kraft.version";
 /// The feature of transactions: level 1 has flexible records, level 2 the protocol of KIP-890.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -12,6 +12,10 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const GROUP_VERSION: &str = "group.version";
 /// The feature of eligible leader replicas (KIP-966).
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
+/// The feature of share groups (KIP-932).
+pub const SHARE_VERSION: &str = "share.version";
+/// The feature of streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 
 /// The lowest supported `metadata.version`: 3.3-IV3, the first that is ready for production.
 pub const METADATA_VERSION_MIN: i16 = 7;
@@ -23,6 +27,7 @@ pub const METADATA_VERSION_MAX: i16 = 33;
 pub struct Features {
     levels: BTreeMap<String, i16>,
     implied: BTreeSet<&'static str>,
+    pub(super) kraft_version: i16,
 }
 
 impl Features {
@@ -48,6 +53,12 @@ impl Features {
     #[must_use]
     pub fn group_version(&self) -> i16 {
         self.level(GROUP_VERSION)
+    }
+
+    /// The level of `kraft.version`, which the other methods do not know.
+    #[must_use]
+    pub const fn kraft_version(&self) -> i16 {
+        self.kraft_version
     }
 
     /// Whether the level of a feature applies although the log does not have it.

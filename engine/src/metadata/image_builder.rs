@@ -99,6 +99,12 @@ impl ImageBuilder {
         self.before_transaction.is_some()
     }
 
+    pub(super) fn set_kraft_version(&mut self, level: i16) {
+        if self.image.features.kraft_version != level {
+            Arc::make_mut(&mut self.image.features).kraft_version = level;
+        }
+    }
+
     /// Discards the records of the open metadata transaction, if there is one.
     pub(super) fn abort_transaction(&mut self) {
         if let Some(before) = self.before_transaction.take() {

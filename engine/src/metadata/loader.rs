@@ -123,8 +123,10 @@ impl MetadataLoader {
     /// Starts after a snapshot.
     #[must_use]
     pub fn from_snapshot(id: SnapshotId, snapshot: Snapshot) -> Self {
+        let mut builder = ImageBuilder::new(&snapshot.image);
+        builder.set_kraft_version(snapshot.kraft_version);
         Self {
-            builder: ImageBuilder::new(&snapshot.image),
+            builder,
             next_offset: id.end_offset,
             epoch: id.epoch,
             timestamp_ms: snapshot.image.provenance.timestamp_ms,
@@ -212,7 +214,10 @@ impl MetadataLoader {
 
     fn apply_control_record(&mut self, record: ControlRecord) {
         match record {
-            ControlRecord::KraftVersion(level) => self.kraft_version = level,
+            ControlRecord::KraftVersion(level) => {
+                self.kraft_version = level;
+                self.builder.set_kraft_version(level);
+            }
             ControlRecord::KraftVoters(voters) => self.voters = voters,
             _ => {}
         }

@@ -61,6 +61,20 @@ pub enum Refusal {
         /// Names and levels.
         features: String,
     },
+    /// Share groups or streams groups exist.
+    #[error(
+        "the cluster has share groups or streams groups ({count}, such as the {group_type} group {group_id:?}), which millrace cannot \
+         serve: keep using Apache Kafka, or delete them with `kafka-share-groups --delete` and `kafka-streams-groups --delete`, \
+         which a running Kafka broker has to process"
+    )]
+    ForeignGroups {
+        /// The number of groups.
+        count: usize,
+        /// One of them.
+        group_id: String,
+        /// Its type.
+        group_type: &'static str,
+    },
     /// The dynamic configuration of the broker cannot be applied.
     #[error("{0}")]
     BrokerSetting(String),

@@ -9,7 +9,7 @@ pub mod integrity;
 pub mod limits;
 mod lru_cache;
 mod open_files;
-mod read;
+pub(crate) mod read;
 pub mod recovery;
 mod scheduler;
 mod sealed_files;

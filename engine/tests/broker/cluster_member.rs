@@ -1,6 +1,6 @@
 //! A broker that starts in a cluster, against a scripted quorum: with lost disks, and with metadata that it has to refuse.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -12,6 +12,7 @@ use millrace_engine::boot::cluster::{
 use millrace_engine::boot::{BrokerSignals, EngineSettings};
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Sim, SimEnv};
+use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use millrace_engine::metadata::features::METADATA_VERSION;
 use millrace_engine::metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
@@ -37,12 +38,14 @@ const WITH_DIRECTORIES: i16 = 25;
 struct Controllers {
     level: i16,
     log: Rc<RefCell<Vec<Bytes>>>,
+    /// What the broker has last said about its previous registration.
+    previous_epoch: Rc<Cell<i64>>,
 }
 
 impl Controllers {
     /// A cluster with the topic `t`, whose partition broker 1 leads in the directory `log_dir` and broker 2 follows.
     fn new(level: i16, log_dir: Uuid) -> Self {
-        let controllers = Self { level, log: Rc::default() };
+        let controllers = Self { level, log: Rc::default(), previous_epoch: Rc::default() };
         controllers.append(feature(METADATA_VERSION, level));
         controllers.append(record::Topic { name: "t".into(), topic_id: TOPIC });
         let directories = vec![log_dir, Uuid(900)];
@@ -107,7 +110,8 @@ impl Controllers {
         work: impl FnOnce(SimClient) -> F + 'static,
     ) -> Result<BrokerSignals, String> {
         let controllers = self.clone();
-        let join = move |client: SimClient, _: JoinContext| -> BoxedLocal<_> {
+        let join = move |client: SimClient, context: JoinContext| -> BoxedLocal<_> {
+            controllers.previous_epoch.set(context.previous_broker_epoch);
             Box::pin(async move {
                 if before_registration(&controllers) {
                     let (broker_epoch, log_dirs) = (controllers.end(), client.online_log_dirs());
@@ -363,4 +367,73 @@ fn single_node_does_not_start_on_a_metadata_log_with_acls() {
     let error = start_with_settings(&sim, settings(2), |_| async {}).err().unwrap();
     assert!(error.contains("ACLs"), "{error}");
     assert!(!has_replica(&sim));
+}
+
+fn write_file(sim: &Sim, path: PathBuf, bytes: Bytes) {
+    let env = sim.env(0);
+    let write = async move {
+        env.create_dir(path.parent().unwrap()).await?;
+        env.write_file_atomically(&path, bytes).await
+    };
+    sim.run(write).unwrap().unwrap();
+}
+
+#[test]
+fn previous_epoch_is_reported_only_if_no_replica_is_lost() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.append(record::RemoveTopic { topic_id: TOPIC });
+    let restart = |is_clean| {
+        sim.kill();
+        if is_clean {
+            let marker = Path::new(LOG_DIR).join(CLEAN_SHUTDOWN);
+            write_file(&sim, marker, format_clean_shutdown(7).into());
+        }
+        controllers.start(&sim, settings(2), |_| true).unwrap();
+        controllers.previous_epoch.get()
+    };
+    assert_eq!([restart(false), restart(true), restart(false)], [-1, 7, -1]);
+    sim.kill();
+    let topic_id = Uuid(701);
+    controllers.append(record::Topic { name: "t".into(), topic_id });
+    controllers.append(record::Partition {
+        partition_id: 0,
+        topic_id,
+        replicas: vec![1],
+        eligible_leader_replicas: Some(vec![1]),
+        directories: vec![Uuid(400)],
+        ..Default::default()
+    });
+    assert_eq!(restart(true), -1, "the directory of the replica is gone");
+}
+
+#[test]
+fn broker_does_not_join_with_a_share_group_in_a_log_of_kafka() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.append(feature("share.version", 1));
+    let topic_id = Uuid(701);
+    controllers.append(record::Topic { name: "__consumer_offsets".into(), topic_id });
+    controllers.append(record::Partition {
+        partition_id: 0,
+        topic_id,
+        replicas: vec![2],
+        leader: NO_LEADER,
+        directories: vec![Uuid(900)],
+        ..Default::default()
+    });
+    let store = |values: &[Option<&[u8]>]| {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        for value in values {
+            batch.push(1_000, Some(b"\0\x0b\0\x05queue"), *value, &[]).unwrap();
+        }
+        let path = Path::new(LOG_DIR).join("__consumer_offsets-0/00000000000000000000.log");
+        write_file(&sim, path, batch.finish());
+    };
+    store(&[Some(b"epoch")]);
+    for _ in 0..2 {
+        let error = controllers.start(&sim, settings(2), |_| true).err().unwrap();
+        assert!(error.contains("1, such as the share group \"queue\""), "{error}");
+        sim.kill();
+    }
+    store(&[Some(b"epoch"), None]);
+    controllers.start(&sim, settings(2), |_| true).expect("the group is deleted");
 }

@@ -11,7 +11,6 @@ use millrace_engine::metadata::bootstrap::feature_ranges;
 use millrace_engine::metadata::features::KRAFT_VERSION;
 
 use super::{Broker, Outcome, RequestContext, RequestError, ResponseFuture, SERVED, forwarding};
-use crate::cluster::forwarding::Controllers;
 use crate::protocol::messages::api_versions::{
     ApiVersionsRequest, ApiVersionsResponse, ApiVersionsResponseApiKey,
     ApiVersionsResponseFinalizedFeature, ApiVersionsResponseSupportedFeature,
@@ -23,18 +22,15 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    let has_valid_names = is_valid_software_name(request.client_software_name.as_str())
-        && is_valid_software_name(request.client_software_version.as_str());
-    if context.version() >= 3 && !has_valid_names {
-        let error_code = ErrorCode::InvalidRequest.code();
-        return ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
+    if let Err(error) = check(context, &request) {
+        return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
     let image = broker.image();
     let registration = image.cluster.broker(broker.node_id());
     let registered = registration.iter().flat_map(|broker| &broker.features);
     let mut supported = feature_ranges();
     supported.extend(registered.filter(|feature| feature.name == *KRAFT_VERSION).cloned());
-    let kraft_version = broker.controllers.as_ref().map_or(0, Controllers::kraft_version);
+    let kraft_version = image.features.kraft_version();
     let quorum_feature = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
     ApiVersionsResponse {
         api_keys: SERVED
@@ -69,6 +65,15 @@ pub(super) async fn handle<E: Env>(
             .collect(),
         ..ApiVersionsResponse::default()
     }
+}
+
+fn check(context: &RequestContext, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    let has_valid_names = is_valid_software_name(request.client_software_name.as_str())
+        && is_valid_software_name(request.client_software_version.as_str());
+    if context.version() >= 3 && !has_valid_names {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    Ok(())
 }
 
 fn versions_of(api: ApiKey) -> ApiVersionsResponseApiKey {

@@ -252,6 +252,7 @@ async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
         DescribeUserScramCredentialsRequest {}
         AlterUserScramCredentialsRequest {}
         UnregisterBrokerRequest { broker_id: 9 }
+        UnregisterControllerRequest { controller_id: 9 }
         DescribeTransactionsRequest {}
         ListTransactionsRequest {}
     }

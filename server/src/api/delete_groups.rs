@@ -1,4 +1,4 @@
-//! DeleteGroups, versions 0 to 2.
+//! DeleteGroups, versions 0 to 3.
 //!
 //! Deletes empty groups and their committed offsets. The response is sent when all deletions are durable. A group
 //! that the request contains twice has one result.
@@ -56,7 +56,7 @@ pub(super) async fn handle<E: Env>(
     let results = request.groups_names.into_iter().map(|group_id| {
         let error = errors.get(group_id.as_str()).copied();
         let error = error.unwrap_or(ErrorCode::UnknownServerError);
-        DeleteGroupsResponseGroup { error_code: error.code(), group_id }
+        DeleteGroupsResponseGroup { error_code: error.code(), group_id, error_message: None }
     });
     DeleteGroupsResponse { results: results.collect(), ..DeleteGroupsResponse::default() }
 }

@@ -157,6 +157,7 @@ impl From<&ControllerError> for ErrorCode {
             ControllerError::PolicyViolation(_) => Self::PolicyViolation,
             ControllerError::TopicDeletionDisabled(_) => Self::TopicDeletionDisabled,
             ControllerError::BrokerNotRegistered(_) => Self::BrokerIdNotRegistered,
+            ControllerError::ControllerNotRegistered(_) => Self::ControllerIdNotRegistered,
             ControllerError::StaleBrokerEpoch(_) => Self::StaleBrokerEpoch,
             ControllerError::InvalidRegistration(_) => Self::InvalidRegistration,
             ControllerError::UnsupportedVersion(_) => Self::UnsupportedVersion,

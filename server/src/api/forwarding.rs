@@ -37,8 +37,8 @@ use crate::protocol::messages::{
     DescribeQuorumRequest, DescribeQuorumResponse, ElectLeadersRequest, ElectLeadersResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, Request,
-    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
+    UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::protocol::{ApiKey, ErrorCode, HeaderError};
 
@@ -100,6 +100,7 @@ forwarded! {
     IncrementalAlterConfigsRequest,
     ListPartitionReassignmentsRequest,
     UnregisterBrokerRequest,
+    UnregisterControllerRequest,
     UpdateFeaturesRequest,
 }
 
@@ -110,6 +111,10 @@ pub(super) fn common_versions(
     (min, max): (i16, i16),
 ) -> Option<(i16, i16)> {
     let theirs = controllers.filter(|_| FORWARDED.contains(&api)).and_then(|c| c.versions_of(api));
+    // Controllers have all other APIs since Kafka 4.0.
+    if api == ApiKey::UnregisterController && controllers.is_some() && theirs.is_none() {
+        return None;
+    }
     let (their_min, their_max) = theirs.unwrap_or((min, max));
     let common = (min.max(their_min), max.min(their_max));
     (common.0 <= common.1).then_some(common)
@@ -293,6 +298,7 @@ fail_as_a_whole! {
     DescribeQuorumRequest DescribeQuorumResponse;
     ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse;
     UnregisterBrokerRequest UnregisterBrokerResponse;
+    UnregisterControllerRequest UnregisterControllerResponse;
     UpdateFeaturesRequest UpdateFeaturesResponse;
 }
 

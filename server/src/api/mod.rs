@@ -65,6 +65,7 @@ mod produce;
 mod renew_delegation_token;
 mod sync_group;
 mod unregister_broker;
+mod unregister_controller;
 mod update_features;
 
 use std::future::Future;
@@ -235,6 +236,7 @@ served! {
     list_transactions ListTransactionsRequest [],
     list_config_resources ListConfigResourcesRequest [DescribeConfigs Cluster],
     describe_topic_partitions DescribeTopicPartitionsRequest [Describe Topic],
+    unregister_controller UnregisterControllerRequest [Alter Cluster],
 }
 
 /// The permissions that the handler of an API checks.

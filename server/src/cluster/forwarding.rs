@@ -6,7 +6,6 @@ use bytes::Bytes;
 use millrace_engine::codec::{Message, Reader, Str};
 use millrace_engine::io::Env;
 use millrace_engine::message;
-use millrace_engine::metadata::features::KRAFT_VERSION;
 use millrace_engine::types::{NodeId, ProducerId};
 
 use super::connection::{NodeError, NodeErrorCause};
@@ -104,12 +103,6 @@ impl<E: Env> Controllers<E> {
     #[must_use]
     pub fn versions_of(&self, api: ApiKey) -> Option<(i16, i16)> {
         self.channel.versions_of(api)
-    }
-
-    /// The finalized `kraft.version` when the broker last connected to a controller. The metadata do not contain it.
-    #[must_use]
-    pub fn kraft_version(&self) -> i16 {
-        self.channel.features().get(KRAFT_VERSION).copied().unwrap_or_default()
     }
 
     /// Forwards the header and body of a client's request. Returns the header and body of the response.

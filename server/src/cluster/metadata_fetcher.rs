@@ -11,7 +11,9 @@ use bytes::{Bytes, BytesMut};
 use futures_lite::future::BoxedLocal;
 use millrace_engine::boot::cluster::{ObserverIdentity, Quorum, QuorumError};
 use millrace_engine::codec::Records;
+use millrace_engine::group::foreign::ForeignGroupType;
 use millrace_engine::io::Env;
+use millrace_engine::metadata::cluster::BrokerImage;
 use millrace_engine::metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
@@ -19,6 +21,7 @@ use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::types::{NodeId, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
+use super::foreign_groups;
 use super::lifecycle::JoinError;
 use crate::config::BrokerConfig;
 use crate::config::cluster::{ClusterConfig, QuorumConfig};
@@ -54,6 +57,7 @@ struct State<E: Env> {
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     config: QuorumConfig,
+    inter_broker_listener: String,
     /// Index of the next address to use while the leader is unknown.
     next: Cell<usize>,
     /// The addresses of leaders, as controllers have reported them.
@@ -74,6 +78,7 @@ impl<E: Env> MetadataFetcher<E> {
             node_id: config.node_id,
             controllers: cluster.controllers.clone(),
             config: cluster.quorum,
+            inter_broker_listener: cluster.inter_broker_listener.clone(),
             next: Cell::new(0),
             endpoints: RefCell::default(),
             connection: RefCell::default(),
@@ -113,6 +118,31 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
                 state.sleep(state.config.retry_backoff_ms).await;
             }
             result
+        })
+    }
+
+    fn list_foreign_groups(
+        &self,
+        broker: &BrokerImage,
+    ) -> BoxedLocal<Vec<(String, ForeignGroupType)>> {
+        let (state, id) = (Rc::clone(&self.0), broker.id);
+        let endpoint = broker.endpoint(&state.inter_broker_listener);
+        let address = endpoint.map(|it| HostPort { host: it.host.to_string(), port: it.port });
+        Box::pin(async move {
+            let listed = match address {
+                Some(address) => {
+                    foreign_groups::list(&state.env, &address, &state.node_id.to_string()).await
+                }
+                None => Err(format!("it has no listener {}", state.inter_broker_listener)),
+            };
+            listed.unwrap_or_else(|error| {
+                tracing::warn!(
+                    broker = id,
+                    error,
+                    "cannot ask a broker for its share groups and streams groups: joining anyway"
+                );
+                Vec::new()
+            })
         })
     }
 }

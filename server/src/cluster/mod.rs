@@ -12,6 +12,7 @@ pub mod connection;
 pub mod controlled_shutdown;
 pub mod controller_channel;
 mod fetched_partitions;
+mod foreign_groups;
 pub mod forwarding;
 mod full_disk;
 pub mod in_sync_replicas;

@@ -1,4 +1,4 @@
-//! API keys and their versions, as of Kafka 4.3.
+//! API keys and their versions, as of Kafka 4.4.
 
 use std::fmt;
 
@@ -137,7 +137,7 @@ apis! {
     RenewDelegationToken = 39, (1, 2), Some(2);
     ExpireDelegationToken = 40, (1, 2), Some(2);
     DescribeDelegationToken = 41, (1, 3), Some(2);
-    DeleteGroups = 42, (0, 2), Some(2);
+    DeleteGroups = 42, (0, 3), Some(2);
     ElectLeaders = 43, (0, 2), Some(2);
     IncrementalAlterConfigs = 44, (0, 1), Some(1);
     AlterPartitionReassignments = 45, (0, 1), Some(0);
@@ -165,6 +165,26 @@ apis! {
     AssignReplicasToDirs = 73, (0, 0), Some(0);
     ListConfigResources = 74, (0, 1), Some(0);
     DescribeTopicPartitions = 75, (0, 0), Some(0);
+    UnregisterController = 94, (0, 0), Some(0);
+}
+
+impl ApiKey {
+    /// The memory that a decoded request may take beyond the usual limit for its size. Bytes.
+    ///
+    /// A controller accepts 10,000 changes in one request. One with a short name or a single replica takes ten bytes on the wire,
+    /// and about a hundred in memory.
+    #[must_use]
+    pub const fn extra_budget(self) -> usize {
+        match self {
+            Self::CreateTopics
+            | Self::DeleteTopics
+            | Self::CreatePartitions
+            | Self::AlterPartitionReassignments
+            | Self::AlterConfigs
+            | Self::IncrementalAlterConfigs => 10_000 * 128,
+            _ => 0,
+        }
+    }
 }
 
 impl fmt::Display for ApiKey {

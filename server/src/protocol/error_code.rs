@@ -4,7 +4,7 @@ use std::fmt;
 
 macro_rules! error_codes {
     ($($(#[$meta:meta])* $variant:ident = $code:literal, $name:literal, $message:literal;)*) => {
-        /// An error code, as of Kafka 4.3.
+        /// An error code, as of Kafka 4.4.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -19,7 +19,7 @@ macro_rules! error_codes {
             /// All error codes in numerical order.
             pub const ALL: &[Self] = &[$(Self::$variant),*];
 
-            /// The error with this number, or `None` if Kafka 4.3 has none.
+            /// The error with this number, or `None` if Kafka 4.4 has none.
             #[must_use]
             pub const fn from_code(code: i16) -> Option<Self> {
                 match code {
@@ -278,6 +278,10 @@ error_codes! {
     StreamsTopologyFenced = 132, "STREAMS_TOPOLOGY_FENCED", "The topology epoch is out of date.";
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED",
         "The maximum number of share sessions has been reached.";
+    GroupDeletionFailed = 134, "GROUP_DELETION_FAILED", "The group could not be deleted.";
+    StreamsTopologyDescriptionUpdateFailed = 135, "STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED",
+        "The description of the topology could not be updated.";
+    ControllerIdNotRegistered = 136, "CONTROLLER_ID_NOT_REGISTERED", "The controller is not registered.";
 }
 
 impl ErrorCode {
@@ -315,7 +319,7 @@ mod tests {
             assert_eq!(error.code(), code);
             assert_eq!(ErrorCode::from_code(code), Some(error));
         }
-        assert_eq!(ErrorCode::ALL.len(), 135);
+        assert_eq!(ErrorCode::ALL.len(), 138);
         assert_eq!(ErrorCode::from_code(134), None);
         assert_eq!(ErrorCode::RebootstrapRequired.to_string(), "REBOOTSTRAP_REQUIRED");
     }

@@ -129,10 +129,17 @@ def run_kafkas(context, bootstrap, lines):
     return [(int(code), text) for text, code in re.findall(r"(.*?)\0(\d+)\n", out, re.DOTALL)]
 
 
+def comparable(result):
+    """Kafka's tools are those of 4.3, so they do not know the APIs and versions that 4.4 added."""
+    code, text = result
+    text = re.sub(r",\n\t\w+\(9[34]\): [^,\n]*", "", text)
+    return code, VARYING.sub("", re.sub(r"(\((?:18|28|42)\): 0 to \d) \[usable: \d\]", r"\1", text))
+
+
 def differences(lines, ours, kafkas):
     expect(len(ours) == len(kafkas) == len(lines), f"{len(kafkas)} of {len(lines)} of Kafka's tools finished")
     return [f"{line}\n  ours:    {one!r}\n  Kafka's: {other!r}" for line, one, other in zip(lines, ours, kafkas)
-            if (one[0], VARYING.sub("", one[1])) != (other[0], VARYING.sub("", other[1]))]
+            if comparable(one) != comparable(other)]
 
 
 def compare(context, broker, member_config):

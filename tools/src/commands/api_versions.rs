@@ -28,7 +28,7 @@ const CONTROLLER_APIS: [ApiKey; 7] = [
 ];
 
 /// Key, name and versions of the APIs of Kafka's brokers that [`ApiKey`] lacks.
-const OTHER_APIS: [(i16, &str, (i16, i16)); 18] = [
+const OTHER_APIS: [(i16, &str, (i16, i16)); 19] = [
     (71, "GetTelemetrySubscriptions", (0, 0)),
     (72, "PushTelemetry", (0, 0)),
     (76, "ShareGroupHeartbeat", (1, 1)),
@@ -42,11 +42,12 @@ const OTHER_APIS: [(i16, &str, (i16, i16)); 18] = [
     (85, "WriteShareGroupState", (0, 1)),
     (86, "DeleteShareGroupState", (0, 0)),
     (87, "ReadShareGroupStateSummary", (0, 1)),
-    (88, "StreamsGroupHeartbeat", (0, 0)),
-    (89, "StreamsGroupDescribe", (0, 0)),
+    (88, "StreamsGroupHeartbeat", (0, 1)),
+    (89, "StreamsGroupDescribe", (0, 1)),
     (90, "DescribeShareGroupOffsets", (0, 1)),
     (91, "AlterShareGroupOffsets", (0, 0)),
     (92, "DeleteShareGroupOffsets", (0, 0)),
+    (93, "StreamsGroupTopologyDescriptionUpdate", (0, 0)),
 ];
 
 pub(super) fn run(

@@ -49,7 +49,11 @@ fn repair_keeps_the_wrapper_after_a_corrupt_one() {
     segment[40] ^= 1;
     let log_dir = kafka_log_dir(&segment);
     let mut out = Vec::new();
+    let marker = log_dir.path.join(".kafka_cleanshutdown");
+    std::fs::write(&marker, r#"{"version":0,"brokerEpoch":7}"#).unwrap();
     assert_eq!(repair(&log_dir.path, true, &mut out).unwrap().repaired_ranges, 1);
+    let marker = std::fs::read_to_string(marker).unwrap();
+    assert!(marker.contains(r#""brokerEpoch":-1"#), "the broker has lost records: {marker}");
     let text = String::from_utf8(out).unwrap();
     assert!(text.contains("offsets 0 to 5 at"), "the next wrapper begins at 6: {text}");
 }

@@ -45,6 +45,8 @@ typed_calls! {
     ReassignPartitions(ReassignPartitions) -> Vec<Result<(), ControllerError>>,
     /// Removes the registration of a broker that was shut down for good.
     UnregisterBroker(UnregisterBroker) -> Result<(), ControllerError>,
+    /// Removes the registration of a controller that was shut down for good.
+    UnregisterController(UnregisterController) -> Result<(), ControllerError>,
 }
 
 /// Creates topics.
@@ -144,6 +146,13 @@ pub struct ReassignPartitions(pub Vec<PartitionReassignment>);
 pub struct UnregisterBroker {
     /// The broker.
     pub broker_id: NodeId,
+}
+
+/// Removes the registration of a controller.
+#[derive(Debug, Clone, PartialEq)]
+pub struct UnregisterController {
+    /// The controller.
+    pub controller_id: NodeId,
 }
 
 /// The new replicas of a partition.

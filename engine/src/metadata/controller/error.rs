@@ -40,6 +40,9 @@ pub enum ControllerError {
     /// The broker is not registered.
     #[error("{0}")]
     BrokerNotRegistered(String),
+    /// The controller is not registered.
+    #[error("{0}")]
+    ControllerNotRegistered(String),
     /// The broker has registered again in the meantime.
     #[error("{0}")]
     StaleBrokerEpoch(String),

@@ -25,6 +25,7 @@ mod producer_ids;
 mod reassign_partitions;
 mod register_broker;
 pub mod topic_name;
+mod unregister_controller;
 mod update_features;
 mod write_batch;
 
@@ -210,6 +211,11 @@ impl Controller {
                 let partitions = partitions.iter();
                 let results = partitions.map(|at| reassign_partitions::reassign(&self.image, at));
                 (ControllerReply::ReassignPartitions(results.collect()), false)
+            }
+            ControllerCall::UnregisterController(call::UnregisterController { controller_id }) => {
+                let own_id = self.settings.node_id;
+                let result = unregister_controller::unregister(&mut batch, controller_id, own_id);
+                (ControllerReply::UnregisterController(result), false)
             }
             ControllerCall::UnregisterBroker(call::UnregisterBroker { broker_id }) => {
                 let result =

@@ -93,6 +93,9 @@ impl Controller {
         if *level < 0 {
             return Err("A feature version cannot be less than 0.".to_owned());
         }
+        if name == KRAFT_VERSION && *level == image.features.kraft_version() {
+            return Ok(());
+        }
         let node_id = self.settings.node_id;
         let mut supported = self.settings.supported_features.iter();
         let local = supported.find(|(known, ..)| known == name).map(|(_, min, max)| (*min, *max));
@@ -101,6 +104,9 @@ impl Controller {
             let range = broker.features.iter().find(|range| range.name == **name);
             let range = range.map(|it| (it.min_supported_version, it.max_supported_version));
             check_range(&format!("Broker {}", broker.id), range, *level)?;
+        }
+        if name == KRAFT_VERSION {
+            return Err("Can't downgrade the version of this feature.".to_owned());
         }
         let current = image.features.level(name);
         if *level < current && *upgrade_type == UPGRADE {
@@ -111,7 +117,7 @@ impl Controller {
         if *level > current && *upgrade_type != UPGRADE {
             return Err("Can't downgrade to a newer version.".to_owned());
         }
-        if local.is_none() && name != KRAFT_VERSION {
+        if local.is_none() {
             return Err(format!("Feature {name} not found."));
         }
         if name == ELR_VERSION && *level > 0 && metadata_version < ELR_RECORDS_LEVEL {

@@ -132,6 +132,7 @@ fn the_log_of_another_quorum_is_rejected() {
     assert_eq!(begin(vec![voter(1), voter(2)]), Err(BeginEpochError::Voters(vec![1, 2])));
     assert_eq!(begin(vec![voter(2)]), Err(BeginEpochError::Voters(vec![2])));
     let own = begin(vec![voter(1)]).unwrap();
+    assert_eq!(own.image.features.kraft_version(), 1);
     assert!(own.quorum_state.contains("\"data_version\":1"), "{}", own.quorum_state);
     assert_eq!((own.epoch, own.next_offset), (2, 6));
 }

@@ -1,16 +1,18 @@
-//! DeleteGroups, API key 42. Versions 0 to 2, flexible from 2.
+//! DeleteGroups, API key 42. Versions 0 to 3, flexible from 2.
+//!
+//! - 3: error messages (KIP-1331).
 
 use millrace_engine::codec::Str;
 use millrace_engine::message;
 
 message! {
     /// Deletes groups.
-    pub struct DeleteGroupsRequest(0..=2, flexible 2..) {
+    pub struct DeleteGroupsRequest(0..=3, flexible 2..) {
         groups_names: Vec<Str>,
     }
 
     /// The result for each group.
-    pub struct DeleteGroupsResponse(0..=2, flexible 2..) {
+    pub struct DeleteGroupsResponse(0..=3, flexible 2..) {
         /// How long the client was throttled because of a quota violation, in milliseconds.
         throttle_time_ms: i32,
         results: Vec<DeleteGroupsResponseGroup>,
@@ -20,5 +22,6 @@ message! {
     pub struct DeleteGroupsResponseGroup {
         group_id: Str,
         error_code: i16,
+        error_message: Option<Str> [3.., null 3..],
     }
 }

@@ -64,6 +64,7 @@ pub mod sasl_handshake;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
+pub mod unregister_controller;
 pub mod update_features;
 pub mod write_txn_markers;
 
@@ -166,4 +167,5 @@ requests! {
     AssignReplicasToDirs assign_replicas_to_dirs AssignReplicasToDirsRequest AssignReplicasToDirsResponse,
     ListConfigResources list_config_resources ListConfigResourcesRequest ListConfigResourcesResponse,
     DescribeTopicPartitions describe_topic_partitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
+    UnregisterController unregister_controller UnregisterControllerRequest UnregisterControllerResponse,
 }

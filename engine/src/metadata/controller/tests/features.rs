@@ -3,7 +3,7 @@
 use super::*;
 use crate::metadata::controller::ControllerReply;
 use crate::metadata::controller::call::{
-    AlterConfigs, FeatureUpdate, ResourceValues, StoreFeature, UpdateFeatures,
+    AlterConfigs, FeatureUpdate, ResourceValues, StoreFeature, UnregisterController, UpdateFeatures,
 };
 use crate::metadata::features::{
     ELR_VERSION, GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION,
@@ -159,5 +159,21 @@ fn eligible_leader_replicas_need_their_records_and_one_minimum_for_the_cluster()
         let call = AlterConfigs { resources, validate_only: false };
         let reply = format!("{:?}", node.call(ControllerCall::AlterConfigs(call)));
         assert!(reply.contains("InvalidConfig") && reply.contains(problem), "{reply}");
+    }
+}
+
+#[test]
+fn controller_is_unregistered_from_the_metadata_version_of_kafka_4_4() {
+    let mut records = Node::after_release(32, 1).controller.image().to_records();
+    records.push(record::RegisterController { controller_id: 7, ..Default::default() }.into());
+    let mut node = Node::start(records);
+    let unregister = |node: &mut Node, controller_id| {
+        let call = ControllerCall::UnregisterController(UnregisterController { controller_id });
+        format!("{:?}", node.call(call))
+    };
+    assert!(unregister(&mut node, 7).contains("UnsupportedVersion"));
+    assert_eq!(node.update(&[(METADATA_VERSION, 33, UP)], false), "");
+    for (id, result) in [(1, "InvalidRequest"), (7, "Ok"), (7, "ControllerNotRegistered")] {
+        assert!(unregister(&mut node, id).contains(result), "{id}: {result}");
     }
 }

@@ -1,0 +1,77 @@
+//! Share groups (KIP-932) and streams groups (KIP-1071). Brokers of Apache Kafka store them in `__consumer_offsets`, and this
+//! broker cannot serve them. It has to know their ids, because its own records would replace them.
+
+use std::collections::BTreeMap;
+
+use super::GroupId;
+use crate::metadata::features::{SHARE_VERSION, STREAMS_VERSION};
+
+/// The key types of the records with the epoch of a group. A group exists as long as this record does.
+const SHARE_GROUP_KEY: i16 = 11;
+const STREAMS_GROUP_KEY: i16 = 17;
+
+/// A type of group that only Apache Kafka serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ForeignGroupType {
+    /// A share group.
+    Share,
+    /// A streams group.
+    Streams,
+}
+
+impl ForeignGroupType {
+    /// Both types.
+    pub const ALL: [Self; 2] = [Self::Share, Self::Streams];
+
+    /// The name in ListGroups.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Share => "share",
+            Self::Streams => "streams",
+        }
+    }
+
+    /// The feature that enables such groups.
+    #[must_use]
+    pub const fn feature(self) -> &'static str {
+        match self {
+            Self::Share => SHARE_VERSION,
+            Self::Streams => STREAMS_VERSION,
+        }
+    }
+}
+
+/// The share groups and streams groups in a partition of `__consumer_offsets`.
+#[derive(Debug, Default)]
+pub struct ForeignGroups(BTreeMap<GroupId, ForeignGroupType>);
+
+impl ForeignGroups {
+    /// Applies a record of the log. Those that neither create nor delete such a group have no effect.
+    pub fn replay(&mut self, key: &[u8], has_value: bool) {
+        let Some((group_type, group_id)) = parse_key(key) else { return };
+        if has_value {
+            self.0.insert(group_id, group_type);
+        } else if self.0.get(&group_id) == Some(&group_type) {
+            self.0.remove(&group_id);
+        }
+    }
+
+    /// The ids and types, in the order of the ids.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, ForeignGroupType)> {
+        self.0.iter().map(|(group_id, group_type)| (&**group_id, *group_type))
+    }
+}
+
+/// A key consists of its type, the length of the group id, and that id.
+fn parse_key(key: &[u8]) -> Option<(ForeignGroupType, GroupId)> {
+    let (key_type, rest) = key.split_first_chunk()?;
+    let group_type = match i16::from_be_bytes(*key_type) {
+        SHARE_GROUP_KEY => ForeignGroupType::Share,
+        STREAMS_GROUP_KEY => ForeignGroupType::Streams,
+        _ => return None,
+    };
+    let (length, rest) = rest.split_first_chunk()?;
+    let group_id = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
+    Some((group_type, String::from_utf8_lossy(group_id).into()))
+}

@@ -1,0 +1,29 @@
+//! Removes the registration of a controller (KIP-1312).
+
+use super::error::ControllerError;
+use super::write_batch::WriteBatch;
+use crate::metadata::record;
+use crate::types::NodeId;
+
+/// The `metadata.version` that has the record: 4.4-IV2.
+const LEVEL: i16 = 33;
+
+pub(super) fn unregister(
+    batch: &mut WriteBatch,
+    controller_id: NodeId,
+    own_id: NodeId,
+) -> Result<(), ControllerError> {
+    if controller_id == own_id {
+        let message = "Controller cannot unregister itself while it is active.";
+        return Err(ControllerError::InvalidRequest(message.to_owned()));
+    }
+    if batch.image().features.metadata_version() < LEVEL {
+        let message = "Unregistering a controller needs metadata.version 4.4-IV2.";
+        return Err(ControllerError::UnsupportedVersion(message.to_owned()));
+    }
+    if !batch.image().cluster.controllers.contains_key(&controller_id) {
+        let message = format!("Controller ID {controller_id} is not currently registered.");
+        return Err(ControllerError::ControllerNotRegistered(message));
+    }
+    batch.push(vec![record::UnregisterController { controller_id }.into()])
+}

@@ -1,0 +1,29 @@
+//! UnregisterController, version 0.
+//!
+//! Removes the registration of a controller that was shut down for good, which can be in a metadata log that Kafka has written.
+
+use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::call::UnregisterController;
+
+use super::api_error::ApiError;
+use super::authorization::{Operation, Resource};
+use super::{Broker, RequestContext};
+use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+
+pub(super) async fn handle<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: UnregisterControllerRequest,
+) -> UnregisterControllerResponse {
+    let unregister = async {
+        broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+        let call = UnregisterController { controller_id: request.controller_id };
+        Ok(ApiError::from(&broker.client.call_controller(call).await?))
+    };
+    let error = unregister.await.unwrap_or_else(|error: ApiError| error);
+    UnregisterControllerResponse {
+        error_code: error.code,
+        error_message: error.message,
+        ..UnregisterControllerResponse::default()
+    }
+}

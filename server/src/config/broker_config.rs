@@ -14,6 +14,7 @@ use super::cluster::{self, ClusterConfig};
 use super::listeners::{self, Listener};
 use super::log_cleaner;
 use super::settings::Settings;
+use super::transactions::{self, TransactionsConfig};
 use super::{HostEnvironment, Notice, Problem};
 
 /// The broker's configuration: `server.properties`, and the dynamic values at some time.
@@ -43,6 +44,8 @@ pub struct BrokerConfig {
     pub groups: GroupsConfig,
     /// Committed offsets and their topic.
     pub offsets: OffsetsConfig,
+    /// Transactions and their topic.
+    pub transactions: TransactionsConfig,
     /// The metadata log.
     pub metadata: MetadataConfig,
     /// `log.retention.check.interval.ms`.
@@ -212,7 +215,7 @@ pub struct MillraceConfig {
 /// Maximum of `millrace.shards`.
 pub(crate) const SHARDS_MAX: usize = 64;
 /// Minimum of a topic's `segment.bytes`.
-const SEGMENT_BYTES_MIN: u32 = 1 << 20;
+pub(super) const SEGMENT_BYTES_MIN: u32 = 1 << 20;
 
 impl BrokerConfig {
     /// Validates combinations of settings and converts them to types. The result must not be used if there are problems.
@@ -286,6 +289,7 @@ impl BrokerConfig {
                 retention_check_interval_ms: s.count("offsets.retention.check.interval.ms"),
                 commit_timeout_ms: s.count("offsets.commit.timeout.ms"),
             },
+            transactions: transactions::read(s),
             metadata: MetadataConfig {
                 segment_bytes: s.count_u32("metadata.log.segment.bytes"),
                 segment_ms: s.count("metadata.log.segment.ms"),
@@ -347,10 +351,13 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
             refuse(key, "it must be at least 1, or -1 for no limit".to_owned());
         }
     }
-    // Kafka starts with a lower value too, but then fails to create the topic, so that no group works.
-    if s.count_u32("offsets.topic.segment.bytes") < SEGMENT_BYTES_MIN {
-        let message = format!("using {SEGMENT_BYTES_MIN}, the least segment.bytes of any topic");
-        notices.push(Notice::warning("offsets.topic.segment.bytes", message));
+    // Kafka starts with a lower value too, but then fails to create the topic, so that no group or transaction works.
+    for key in ["offsets.topic.segment.bytes", "transaction.state.log.segment.bytes"] {
+        if s.count_u32(key) < SEGMENT_BYTES_MIN {
+            let message =
+                format!("using {SEGMENT_BYTES_MIN}, the least segment.bytes of any topic");
+            notices.push(Notice::warning(key, message));
+        }
     }
     let queued = s.integer("queued.max.request.bytes");
     let request = s.integer("socket.request.max.bytes");
@@ -374,10 +381,15 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
         return;
     }
     // Every configuration for several brokers has these, so one warning is enough.
-    let replicated =
-        ["default.replication.factor", "offsets.topic.replication.factor", "min.insync.replicas"]
-            .into_iter()
-            .filter(|key| s.is_explicit(key) && s.integer(key) > 1);
+    let replicated = [
+        "default.replication.factor",
+        "offsets.topic.replication.factor",
+        "min.insync.replicas",
+        "transaction.state.log.replication.factor",
+        "transaction.state.log.min.isr",
+    ]
+    .into_iter()
+    .filter(|key| s.is_explicit(key) && s.integer(key) > 1);
     let replicated: Vec<&str> = replicated.collect();
     if let [first, others @ ..] = &replicated[..] {
         notices.retain(|notice| !replicated.contains(&notice.key.as_str()));

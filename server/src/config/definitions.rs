@@ -193,6 +193,7 @@ const TLS: &str = "TLS is not implemented yet";
 const TOKENS: &str = "delegation tokens are not implemented yet";
 const GROUP_COMMIT: &str = "each shard batches concurrent writes automatically";
 const TXN: &str = "transactions are not implemented yet";
+const TWO_PHASE: &str = "as in Kafka, only an unstable version of InitProducerId can ask for it";
 const UNSTABLE: &str = "there are no unstable versions";
 
 /// All settings by area, with the titles for the documentation.
@@ -258,6 +259,11 @@ pub const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         name: "offsets.topic.replication.factor",
+        kafka_default: None,
+        why: "A single node creates the topic with one replica if the value is higher. Kafka does not create it.",
+    },
+    Difference {
+        name: "transaction.state.log.replication.factor",
         kafka_default: None,
         why: "A single node creates the topic with one replica if the value is higher. Kafka does not create it.",
     },

@@ -25,6 +25,7 @@ mod providers;
 pub mod resource_limits;
 pub mod settings;
 mod suggest;
+pub mod transactions;
 
 pub use broker_config::BrokerConfig;
 pub use millrace_engine::text::properties;

@@ -55,6 +55,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         fsync: millrace.durability == Durability::Fsync,
         validate_records: millrace.validation == RecordValidation::Deep,
         group: group_config(config),
+        transaction: config.transactions.coordinator,
         producer_expiration_check_ms: config.producer_id_expiration_check_interval_ms,
         retention_check_ms: config.retention_check_interval_ms,
         checkpoint_interval_ms: config.checkpoint_interval_ms,

@@ -1,0 +1,39 @@
+//! The settings of transaction coordinators and of `__transaction_state`.
+
+use millrace_engine::metadata::controller::internal_topics::InternalTopicConfig;
+use millrace_engine::transaction::TransactionConfig;
+
+use super::broker_config::SEGMENT_BYTES_MIN;
+use super::settings::Settings;
+
+/// Transactions and their topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TransactionsConfig {
+    /// The coordinators.
+    pub coordinator: TransactionConfig,
+    /// `transaction.state.log.*`. A single node caps the replication factor.
+    pub topic: InternalTopicConfig,
+}
+
+pub(super) fn read(s: &Settings) -> TransactionsConfig {
+    let int = |name| i32::try_from(s.integer(name)).unwrap_or(i32::MAX);
+    let replication_factor = s.integer("transaction.state.log.replication.factor");
+    TransactionsConfig {
+        coordinator: TransactionConfig {
+            timeout_ms_max: int("transaction.max.timeout.ms"),
+            timeout_check_ms: s
+                .count("transaction.abort.timed.out.transaction.cleanup.interval.ms"),
+            id_expiration_ms: s.integer("transactional.id.expiration.ms"),
+            id_expiration_check_ms: s
+                .count("transaction.remove.expired.transaction.cleanup.interval.ms"),
+            wait_ms_max: s.count("add.partitions.to.txn.retry.backoff.max.ms"),
+        },
+        topic: InternalTopicConfig {
+            partitions: int("transaction.state.log.num.partitions"),
+            replication_factor: i16::try_from(replication_factor).unwrap_or(i16::MAX),
+            segment_bytes: int("transaction.state.log.segment.bytes")
+                .max(SEGMENT_BYTES_MIN.cast_signed()),
+            min_insync_replicas: int("transaction.state.log.min.isr"),
+        },
+    }
+}

@@ -73,8 +73,8 @@ kafka_apis! {
     29 DescribeAcls 1 3 NO_ACLS;
     30 CreateAcls 1 3 NO_ACLS;
     31 DeleteAcls 1 3 NO_ACLS;
-    32 DescribeConfigs 1 4 "loggers, groups and client metrics have no settings";
-    33 AlterConfigs 0 2 "topics and brokers only";
+    32 DescribeConfigs 1 4 "loggers have no settings";
+    33 AlterConfigs 0 2 "not loggers";
     34 AlterReplicaLogDirs 1 2 "";
     35 DescribeLogDirs 1 5 "";
     36 SaslAuthenticate 0 2 SASL;
@@ -85,7 +85,7 @@ kafka_apis! {
     41 DescribeDelegationToken 1 3 NO_TOKENS;
     42 DeleteGroups 0 3 "";
     43 ElectLeaders 0 2 "";
-    44 IncrementalAlterConfigs 0 1 "topics and brokers only";
+    44 IncrementalAlterConfigs 0 1 "not loggers";
     45 AlterPartitionReassignments 0 1 "";
     46 ListPartitionReassignments 0 0 "";
     47 OffsetDelete 0 0 "";
@@ -223,7 +223,7 @@ A check sends requests of every API to clusters of Kafka and of millrace in seve
 | `DescribeGroups`, `DeleteGroups`, `OffsetCommit`, `OffsetDelete` | `group of the deleted topic*`, `old topic id*` | `*` | A group that never had members disappears with its last offset. Kafka keeps it until its next check for expired offsets. |
 | `DescribeConfigs` | `broker` | `*[listeners].Synonyms*`, `*[node.id].Synonyms*` | The defaults differ: the broker starts without settings, and listens on loopback. |
 | `DescribeConfigs` | `documentation` | `*Documentation` | The descriptions are those of [CONFIGURATION.md](CONFIGURATION.md). |
-| `DescribeConfigs`, `IncrementalAlterConfigs` | `logger`, `group`, `client metrics` | `*` | Loggers, groups and client metrics have no settings. |
+| `DescribeConfigs`, `IncrementalAlterConfigs` | `logger` | `*` | Loggers have no settings. |
 | `DescribeConfigs` | `all brokers` | `*[millrace.offsets.topic.partitions.*` | The cluster records the number of partitions by which groups are assigned to coordinators. |
 | `AlterConfigs`, `IncrementalAlterConfigs` | `null value`, `undefined type` | `*ErrorCode` | The controllers decide: a null value removes the setting, and an undefined type is `UNSUPPORTED_VERSION`. Kafka's brokers return `INVALID_REQUEST` first. |
 | `AlterClientQuotas`, `DescribeClientQuotas` | `set`, `remove`, `undefined entity` | `*ErrorCode`, `Entries` | There are no quotas. |
@@ -240,13 +240,13 @@ const TOOLS: &str = "
 | `kafka-console-producer`, `kafka-console-consumer` | everything except transactions and `group.protocol=consumer` |
 | `kafka-consumer-groups` | everything: list, describe (offsets, members, state), reset and delete offsets, delete |
 | `kafka-groups` | list |
-| `kafka-configs` | topics and brokers: everything; users, clients, groups and client metrics: describe |
+| `kafka-configs` | topics, brokers, groups and client metrics: everything; users and clients: describe |
 | `kafka-get-offsets`, `kafka-delete-records`, `kafka-log-dirs` | everything |
 | `kafka-leader-election`, `kafka-features`, `kafka-cluster`, `kafka-reassign-partitions` | everything |
 | `kafka-metadata-quorum` | describe |
 | `kafka-transactions` | `describe-producers`, `find-hanging`, and `list`, which is always empty |
 | `kafka-acls`, `kafka-delegation-tokens` | the same error as from a Kafka broker without security |
-| `kafka-client-metrics` | list and describe, which are always empty |
+| `kafka-client-metrics` | everything; subscriptions are stored, but the broker does not ask clients for metrics |
 | `kafka-broker-api-versions`, `kafka-dump-log` and the performance tools | everything |
 | `kafka-share-groups`, `kafka-streams-groups` | nothing yet |
 ";

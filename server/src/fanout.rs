@@ -1,11 +1,13 @@
-//! Splits requests into calls to several shards, and routes calls to group coordinators.
+//! Splits requests into calls to several shards, and routes calls to coordinators.
 
 use millrace_engine::group::call::GroupError;
 use millrace_engine::group::{GroupCall, partition_for};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
+use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
 use millrace_engine::rpc::{PendingReply, ShardClient};
 use millrace_engine::shard::call::{Call, CoordinatorError};
+use millrace_engine::transaction::{TransactionCall, TransactionError};
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{ShardId, TopicId, TopicPartition};
 
@@ -143,6 +145,47 @@ pub async fn call_all_groups<E: Env, C: TypedCall<GroupCall> + Clone>(
 #[must_use]
 pub fn coordinator_partition<E: Env>(client: &ShardClient<E>, group_id: &str) -> Option<i32> {
     offsets_topic(client).map(|(_, partitions)| partition_for(group_id, partitions))
+}
+
+/// The partition of `__transaction_state` that stores a transactional id, if the topic exists. Its leader is the coordinator.
+#[must_use]
+pub fn transaction_partition<E: Env>(client: &ShardClient<E>, id: &str) -> Option<TopicPartition> {
+    let image = client.image();
+    let topic = image.topics.by_name(TRANSACTION_STATE)?;
+    // Kafka spreads transactional ids like groups.
+    let partition = partition_for(id, i32::try_from(topic.partitions.len()).ok()?);
+    Some(TopicPartition { topic_id: topic.id, partition })
+}
+
+/// Calls the coordinator of a transactional id.
+///
+/// # Errors
+/// If the id is empty, or its coordinator is not available on this broker.
+pub async fn call_transaction<E: Env, C: TypedCall<TransactionCall>>(
+    client: &ShardClient<E>,
+    id: &str,
+    call: C,
+) -> Result<C::Reply, ErrorCode> {
+    if id.is_empty() {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let partition = transaction_partition(client, id).ok_or(ErrorCode::NotCoordinator)?;
+    client.call_transaction(partition, call).await.map_err(|error| ErrorCode::from(&error))
+}
+
+/// Like [`call_transaction`], with the refusals of the coordinator as error codes too.
+///
+/// # Errors
+/// The error code for the [`CoordinatorError`] or [`TransactionError`].
+pub async fn try_call_transaction<E: Env, C, T>(
+    client: &ShardClient<E>,
+    id: &str,
+    call: C,
+) -> Result<T, ErrorCode>
+where
+    C: TypedCall<TransactionCall, Reply = Result<T, TransactionError>>,
+{
+    call_transaction(client, id, call).await?.map_err(|error| ErrorCode::from(&error))
 }
 
 fn offsets_topic<E: Env>(client: &ShardClient<E>) -> Option<(TopicId, i32)> {

@@ -39,6 +39,8 @@ pub enum Resource<'a> {
     Topic(&'a str),
     /// At least one topic, whatever its name. Idempotent producers need this (KIP-679).
     AnyTopic,
+    /// This transactional id.
+    TransactionalId(&'a str),
 }
 
 /// The type of a [`Resource`].
@@ -48,6 +50,7 @@ pub enum ResourceType {
     Cluster,
     Group,
     Topic,
+    TransactionalId,
 }
 
 /// An operation on resources of a type.
@@ -65,6 +68,7 @@ impl Resource<'_> {
             Self::Cluster => ResourceType::Cluster,
             Self::Group(_) => ResourceType::Group,
             Self::Topic(_) | Self::AnyTopic => ResourceType::Topic,
+Self::TransactionalId(_) => ResourceType::TransactionalId,
         }
     }
 
@@ -73,6 +77,7 @@ impl Resource<'_> {
             ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         }
     }
 
@@ -93,6 +98,7 @@ impl Resource<'_> {
                 IdempotentWrite,
             ],
             ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+ResourceType::TransactionalId => &[Write, Describe],
             ResourceType::Topic => {
                 &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
             }

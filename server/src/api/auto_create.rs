@@ -7,7 +7,7 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
 use millrace_engine::metadata::controller::internal_topics::{self, InternalTopicConfig};
-use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, is_internal};
+use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 
 use super::create_topics::log_created_topic;
 use super::{Broker, RequestContext, forwarding};
@@ -28,6 +28,13 @@ pub(super) async fn create<E: Env>(
     match &broker.controllers {
         Some(controllers) => create_in_cluster(broker, controllers, context, topics).await,
         None => create_in_single_node(broker, context, topics).await,
+    }
+}
+
+/// Creates an internal topic, unless it exists.
+pub(super) async fn create_if_missing<E: Env>(broker: &Broker<E>, context: &RequestContext, name: &str) {
+    if broker.image().topics.by_name(name).is_none() {
+        create(broker, context, &BTreeSet::from([name.to_owned()])).await;
     }
 }
 
@@ -123,6 +130,13 @@ fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> Option<NewTopic> {
     if name == CONSUMER_OFFSETS {
         return Some(consumer_offsets(broker));
     }
+    if name == TRANSACTION_STATE {
+        let topic = broker.config.transactions.topic;
+        let wanted = u32::from(topic.replication_factor.unsigned_abs());
+        let replication_factor = replication_factor(broker, wanted);
+        let topic = InternalTopicConfig { replication_factor, ..topic };
+        return Some(internal_topics::transaction_state(&topic));
+    }
     if is_internal(name) {
         return None;
     }
@@ -138,19 +152,22 @@ fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> Option<NewTopic> {
     })
 }
 
-/// `__consumer_offsets`, as configured by `offsets.topic.*`.
-fn consumer_offsets<E: Env>(broker: &Broker<E>) -> NewTopic {
-    let offsets = &broker.config.offsets;
+/// The replication factor of an internal topic.
+fn replication_factor<E: Env>(broker: &Broker<E>, wanted: u32) -> i16 {
     // Like Kafka, a cluster creates the topic only when there are enough brokers.
     let brokers = match broker.controllers {
         Some(_) => usize::MAX,
         None => broker.image().cluster.active_brokers().count(),
     };
+    broker.config.replication_factor_for(wanted, brokers)
+}
+
+/// `__consumer_offsets`, as configured by `offsets.topic.*`.
+fn consumer_offsets<E: Env>(broker: &Broker<E>) -> NewTopic {
+    let offsets = &broker.config.offsets;
     internal_topics::consumer_offsets(&InternalTopicConfig {
         partitions: i32::try_from(offsets.topic_partitions).unwrap_or(i32::MAX),
-        replication_factor: broker
-            .config
-            .replication_factor_for(offsets.topic_replication_factor, brokers),
+        replication_factor: replication_factor(broker, offsets.topic_replication_factor),
         segment_bytes: i32::try_from(offsets.topic_segment_bytes).unwrap_or(i32::MAX),
         min_insync_replicas: 1,
     })

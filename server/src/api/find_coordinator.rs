@@ -1,21 +1,20 @@
 //! FindCoordinator, versions 0 to 6.
 //!
-//! Finds the broker that coordinates a group. The first request creates `__consumer_offsets`. Kafka responds to it with
-//! `COORDINATOR_NOT_AVAILABLE`, so that the client has to retry; this broker waits until the topic has been created.
+//! Finds the broker that coordinates a group or a transactional id. The first request creates `__consumer_offsets` or
+//! `__transaction_state`. Kafka responds to it with `COORDINATOR_NOT_AVAILABLE`, so that the client has to retry; this broker waits until
+//! the topic has been created.
 //!
-//! Not supported: transactions and share groups. Their coordinators have the error `UNSUPPORTED_VERSION`, so that
-//! clients fail immediately instead of retrying until they time out.
-
-use std::collections::BTreeSet;
+//! Not supported: share groups. Their coordinators have the error `UNSUPPORTED_VERSION`, so that clients fail immediately instead of
+//! retrying until they time out.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, auto_create};
-use crate::fanout::coordinator_partition;
+use crate::fanout::{coordinator_partition, transaction_partition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::find_coordinator::{
     FindCoordinatorRequest, FindCoordinatorResponse, FindCoordinatorResponseCoordinator,
@@ -57,7 +56,7 @@ async fn find<E: Env>(
     let unsupported = |message| Err(ApiError::with_message(ErrorCode::UnsupportedVersion, message));
     let found = match key_type {
         GROUP => find_group_coordinator(broker, context, key).await,
-        TRANSACTION => unsupported("Transactions are not supported."),
+        TRANSACTION => find_transaction_coordinator(broker, context, key).await,
         SHARE if context.version() >= 6 => unsupported("Share groups are not supported."),
         _ => {
             let message = format!("The coordinator key type {key_type} is not supported.");
@@ -80,17 +79,37 @@ async fn find_group_coordinator<E: Env>(
     group_id: &Str,
 ) -> Result<FindCoordinatorResponseCoordinator, ApiError> {
     broker.authorize(context, Operation::Describe, Resource::Group(group_id))?;
-    if broker.image().topics.by_name(CONSUMER_OFFSETS).is_none() {
-        let names = BTreeSet::from([CONSUMER_OFFSETS.to_owned()]);
-        auto_create::create(broker, context, &names).await;
-    }
+    auto_create::create_if_missing(broker, context, CONSUMER_OFFSETS).await;
+    let partition = coordinator_partition(&broker.client, group_id);
+    leader(broker, context, group_id, CONSUMER_OFFSETS, partition)
+}
+
+async fn find_transaction_coordinator<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    id: &Str,
+) -> Result<FindCoordinatorResponseCoordinator, ApiError> {
+    broker.authorize(context, Operation::Describe, Resource::TransactionalId(id))?;
+    auto_create::create_if_missing(broker, context, TRANSACTION_STATE).await;
+    let partition = transaction_partition(&broker.client, id).map(|found| found.partition);
+    leader(broker, context, id, TRANSACTION_STATE, partition)
+}
+
+/// The leader of the partition that stores `key`.
+fn leader<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    key: &Str,
+    topic: &str,
+    partition: Option<i32>,
+) -> Result<FindCoordinatorResponseCoordinator, ApiError> {
     let image = broker.image();
-    let coordinator = image.topics.by_name(CONSUMER_OFFSETS).and_then(|topic| {
-        let partition = topic.partition(coordinator_partition(&broker.client, group_id)?)?;
+    let coordinator = image.topics.by_name(topic).and_then(|topic| {
+        let partition = topic.partition(partition?)?;
         let leader = image.cluster.broker(partition.leader).filter(|node| !node.fenced)?;
         let endpoint = broker.endpoint(leader, &context.peer)?;
         Some(FindCoordinatorResponseCoordinator {
-            key: group_id.clone(),
+            key: key.clone(),
             node_id: leader.id,
             host: endpoint.host.clone(),
             port: i32::from(endpoint.port),

@@ -3,15 +3,21 @@
 //! Assigns a producer id to an idempotent producer (KIP-98). The controller allocates producer ids in blocks of
 //! 1,000. Each shard has its own block; ids left in it when the broker stops are never assigned.
 //!
-//! Not supported: transactions. Requests with a transactional id fail with `UNSUPPORTED_VERSION`.
+//! A producer with a transactional id gets its producer id and epoch from the coordinator of that id.
 
+use millrace_engine::coordinator::ProducerIdAndEpoch;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::{AllocateProducerIds, ProducerIdBlock};
+use millrace_engine::transaction::call::InitProducer;
+use millrace_engine::transaction::{TransactionCall, TransactionError};
+use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::ProducerId;
 
 use super::authorization::{Operation, Resource};
+use super::error_mapping::fenced_before;
 use super::{Broker, RequestContext};
 use crate::cluster::forwarding::Controllers;
+use crate::fanout::call_transaction;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
@@ -48,11 +54,11 @@ pub(super) async fn handle<E: Env>(
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     match init(broker, context, &request).await {
-        Ok(producer_id) => {
-            InitProducerIdResponse { producer_id, ..InitProducerIdResponse::default() }
+        Ok(ProducerIdAndEpoch { id: producer_id, epoch: producer_epoch }) => {
+            InitProducerIdResponse { producer_id, producer_epoch, ..InitProducerIdResponse::default() }
         }
         Err(error) => InitProducerIdResponse {
-            error_code: error.code(),
+            error_code: fenced_before(4, context.version(), error).code(),
             producer_id: NO_PRODUCER_ID,
             producer_epoch: NO_PRODUCER_EPOCH,
             ..InitProducerIdResponse::default()
@@ -64,23 +70,47 @@ async fn init<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     request: &InitProducerIdRequest,
-) -> Result<ProducerId, ErrorCode> {
-    let has_id = request.producer_id != NO_PRODUCER_ID;
-    let has_epoch = request.producer_epoch != NO_PRODUCER_EPOCH;
-    if has_id != has_epoch {
-        return Err(ErrorCode::InvalidRequest);
-    }
+) -> Result<ProducerIdAndEpoch, ErrorCode> {
     match &request.transactional_id {
-        Some(id) if id.is_empty() => return Err(ErrorCode::InvalidRequest),
-        Some(_) => return Err(ErrorCode::UnsupportedVersion),
-        None => {}
+        Some(id) => broker.authorize(context, Operation::Write, Resource::TransactionalId(id)),
+        // The permission to write to any topic is sufficient (KIP-679), but the error names the cluster.
+        None => broker.authorize(context, Operation::IdempotentWrite, Resource::Cluster).or_else(|error| {
+            broker.authorize(context, Operation::Write, Resource::AnyTopic).map_err(|_| error)
+        }),
+    }?;
+    let expected = match (request.producer_id, request.producer_epoch) {
+        (NO_PRODUCER_ID, NO_PRODUCER_EPOCH) => None,
+        (NO_PRODUCER_ID, _) | (_, NO_PRODUCER_EPOCH) => return Err(ErrorCode::InvalidRequest),
+        (id, epoch) => Some(ProducerIdAndEpoch { id, epoch }),
+    };
+    let Some(id) = request.transactional_id.as_deref() else {
+        // Like in Kafka, a producer without a transactional id gets a new producer id even if it already has one.
+        return Ok(ProducerIdAndEpoch { id: next_producer_id(broker).await?, epoch: 0 });
+    };
+    let call = |new_producer_id| InitProducer {
+        transactional_id: id.into(),
+        timeout_ms: request.transaction_timeout_ms,
+        expected,
+        new_producer_id,
+    };
+    call_with_producer_id(broker, id, call).await
+}
+
+/// Calls the coordinator of a transactional id, and once more with an unused producer id if it asks for one.
+pub(super) async fn call_with_producer_id<E: Env, C>(
+    broker: &Broker<E>,
+    transactional_id: &str,
+    call: impl Fn(Option<ProducerId>) -> C,
+) -> Result<ProducerIdAndEpoch, ErrorCode>
+where
+    C: TypedCall<TransactionCall, Reply = Result<ProducerIdAndEpoch, TransactionError>>,
+{
+    let mut reply = call_transaction(&broker.client, transactional_id, call(None)).await?;
+    if reply == Err(TransactionError::NeedsProducerId) {
+        let call = call(Some(next_producer_id(broker).await?));
+        reply = call_transaction(&broker.client, transactional_id, call).await?;
     }
-    // The permission to write to any topic is sufficient (KIP-679), but the error names the cluster.
-    broker.authorize(context, Operation::IdempotentWrite, Resource::Cluster).or_else(|error| {
-        broker.authorize(context, Operation::Write, Resource::AnyTopic).map_err(|_| error)
-    })?;
-    // Like in Kafka, a producer without a transactional id gets a new producer id even if it already has one.
-    next_producer_id(broker).await
+    reply.map_err(|error| ErrorCode::from(&error))
 }
 
 async fn next_producer_id<E: Env>(broker: &Broker<E>) -> Result<ProducerId, ErrorCode> {

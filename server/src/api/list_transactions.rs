@@ -1,32 +1,93 @@
 //! ListTransactions, versions 0 to 2.
 //!
-//! There are no transactions, so the list is empty.
+//! Lists the transactional ids that this broker coordinates and that the client may describe (KIP-664).
 
+use std::sync::Arc;
+
+use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
+use millrace_engine::shard::call::CoordinatorError;
+use millrace_engine::text::pattern::NamePattern;
+use millrace_engine::transaction::TransactionState;
+use millrace_engine::transaction::call::ListTransactions;
+use millrace_engine::types::TopicPartition;
 
+use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::event::yield_now;
+use crate::limits::PATTERN_COST_PER_YIELD;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::list_transactions::ListTransactionsResponseTransaction;
 use crate::protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 
-/// The states that a client can ask for.
-const STATES: [&str; 8] = [
-    "Empty",
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "CompleteCommit",
-    "CompleteAbort",
-    "Dead",
-    "PrepareEpochFence",
-];
+/// States that a client can ask for, although no transactional id is ever seen in them.
+const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+fn state_named(name: &str) -> Option<TransactionState> {
+    TransactionState::ALL.into_iter().find(|state| state.name() == name)
+}
 
 pub(super) async fn handle<E: Env>(
-    _broker: &Broker<E>,
-    _context: &RequestContext,
+    broker: &Broker<E>,
+    context: &RequestContext,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    let states = request.state_filters.into_iter();
-    ListTransactionsResponse {
-        unknown_state_filters: states.filter(|state| !STATES.contains(&&**state)).collect(),
-        ..ListTransactionsResponse::default()
+    let mut response = ListTransactionsResponse::default();
+    match list(broker, context, &request).await {
+        Ok(listed) => {
+            let is_unknown =
+                |name: &Str| state_named(name).is_none() && !TRANSIENT_STATES.contains(&&**name);
+            response.transaction_states = listed;
+            response.unknown_state_filters =
+                request.state_filters.into_iter().filter(is_unknown).collect();
+        }
+        Err(error) => response.error_code = error.code(),
     }
+    response
+}
+
+async fn list<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<ListTransactionsResponseTransaction>, ErrorCode> {
+    let expression = request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty());
+    let pattern = expression.map(NamePattern::compile).transpose();
+    let pattern = pattern.map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    let (states, producer_ids) = (&request.state_filters, &request.producer_id_filters);
+    let filter = ListTransactions {
+        states: (!states.is_empty()).then(|| states.iter().filter_map(|it| state_named(it)).collect()),
+        producer_ids: (!producer_ids.is_empty())
+            .then(|| Arc::new(producer_ids.iter().copied().collect())),
+        older_than_ms: Some(request.duration_filter).filter(|age_ms| *age_ms >= 0),
+    };
+    let image = broker.image();
+    let Some(topic) = image.topics.by_name(TRANSACTION_STATE) else { return Ok(Vec::new()) };
+    let (mut listed, mut cost) = (Vec::new(), 0);
+    for (partition, _) in (0..).zip(0..topic.partitions.len()) {
+        let partition = TopicPartition { topic_id: topic.id, partition };
+        let found = match broker.client.call_transaction(partition, filter.clone()).await {
+            Err(CoordinatorError::NotCoordinator) => continue,
+            found => found.map_err(|error| ErrorCode::from(&error))?,
+        };
+        for transaction in found {
+            let id = &*transaction.transactional_id;
+            cost += pattern.as_ref().map_or(0, |pattern| pattern.cost(id));
+            if cost >= PATTERN_COST_PER_YIELD {
+                cost = 0;
+                yield_now().await;
+            }
+            if broker.authorize(context, Operation::Describe, Resource::TransactionalId(id)).is_ok()
+                && pattern.as_ref().is_none_or(|pattern| pattern.matches(id))
+            {
+                listed.push(ListTransactionsResponseTransaction {
+                    transactional_id: id.to_owned().into(),
+                    producer_id: transaction.producer_id,
+                    transaction_state: Str::from_static(transaction.state.name()),
+                });
+            }
+        }
+    }
+    Ok(listed)
 }

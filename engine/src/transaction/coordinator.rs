@@ -229,7 +229,7 @@ impl TransactionCoordinator {
     }
 
     fn read_metadata(&mut self, metadata: &MetadataImage) {
-        self.level = metadata.features.level("transaction.version");
+        self.level = metadata.features.transaction_version();
         if let Some(partition) = metadata.topics.partition(self.partition) {
             self.epoch = partition.leader_epoch;
         }

@@ -11,6 +11,9 @@ mod state;
 mod store;
 mod transitions;
 
+#[cfg(test)]
+mod tests;
+
 pub use call::{TransactionCall, TransactionError, TransactionReply};
 pub use config::TransactionConfig;
 pub use coordinator::TransactionCoordinator;

@@ -68,7 +68,7 @@ impl Resource<'_> {
             Self::Cluster => ResourceType::Cluster,
             Self::Group(_) => ResourceType::Group,
             Self::Topic(_) | Self::AnyTopic => ResourceType::Topic,
-Self::TransactionalId(_) => ResourceType::TransactionalId,
+            Self::TransactionalId(_) => ResourceType::TransactionalId,
         }
     }
 
@@ -77,7 +77,7 @@ Self::TransactionalId(_) => ResourceType::TransactionalId,
             ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
             ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
             ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
-ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+            ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         }
     }
 
@@ -98,7 +98,7 @@ ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
                 IdempotentWrite,
             ],
             ResourceType::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
-ResourceType::TransactionalId => &[Write, Describe],
+            ResourceType::TransactionalId => &[Write, Describe],
             ResourceType::Topic => {
                 &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
             }

@@ -7,7 +7,9 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
 use millrace_engine::metadata::controller::internal_topics::{self, InternalTopicConfig};
-use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
+use millrace_engine::metadata::controller::topic_name::{
+    CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal,
+};
 
 use super::create_topics::log_created_topic;
 use super::{Broker, RequestContext, forwarding};
@@ -32,7 +34,11 @@ pub(super) async fn create<E: Env>(
 }
 
 /// Creates an internal topic, unless it exists.
-pub(super) async fn create_if_missing<E: Env>(broker: &Broker<E>, context: &RequestContext, name: &str) {
+pub(super) async fn create_if_missing<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    name: &str,
+) {
     if broker.image().topics.by_name(name).is_none() {
         create(broker, context, &BTreeSet::from([name.to_owned()])).await;
     }

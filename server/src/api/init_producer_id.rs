@@ -55,7 +55,11 @@ pub(super) async fn handle<E: Env>(
 ) -> InitProducerIdResponse {
     match init(broker, context, &request).await {
         Ok(ProducerIdAndEpoch { id: producer_id, epoch: producer_epoch }) => {
-            InitProducerIdResponse { producer_id, producer_epoch, ..InitProducerIdResponse::default() }
+            InitProducerIdResponse {
+                producer_id,
+                producer_epoch,
+                ..InitProducerIdResponse::default()
+            }
         }
         Err(error) => InitProducerIdResponse {
             error_code: fenced_before(4, context.version(), error).code(),
@@ -74,9 +78,11 @@ async fn init<E: Env>(
     match &request.transactional_id {
         Some(id) => broker.authorize(context, Operation::Write, Resource::TransactionalId(id)),
         // The permission to write to any topic is sufficient (KIP-679), but the error names the cluster.
-        None => broker.authorize(context, Operation::IdempotentWrite, Resource::Cluster).or_else(|error| {
-            broker.authorize(context, Operation::Write, Resource::AnyTopic).map_err(|_| error)
-        }),
+        None => broker.authorize(context, Operation::IdempotentWrite, Resource::Cluster).or_else(
+            |error| {
+                broker.authorize(context, Operation::Write, Resource::AnyTopic).map_err(|_| error)
+            },
+        ),
     }?;
     let expected = match (request.producer_id, request.producer_epoch) {
         (NO_PRODUCER_ID, NO_PRODUCER_EPOCH) => None,

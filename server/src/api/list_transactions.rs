@@ -57,7 +57,8 @@ async fn list<E: Env>(
     let pattern = pattern.map_err(|_| ErrorCode::InvalidRegularExpression)?;
     let (states, producer_ids) = (&request.state_filters, &request.producer_id_filters);
     let filter = ListTransactions {
-        states: (!states.is_empty()).then(|| states.iter().filter_map(|it| state_named(it)).collect()),
+        states: (!states.is_empty())
+            .then(|| states.iter().filter_map(|it| state_named(it)).collect()),
         producer_ids: (!producer_ids.is_empty())
             .then(|| Arc::new(producer_ids.iter().copied().collect())),
         older_than_ms: Some(request.duration_filter).filter(|age_ms| *age_ms >= 0),

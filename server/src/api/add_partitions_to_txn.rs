@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use millrace_engine::io::{Env, join_all};
+use millrace_engine::io::Env;
+use millrace_engine::io::join_all::join_all;
 use millrace_engine::metadata::controller::topic_name::is_internal;
 use millrace_engine::transaction::call::{AddPartitions, VerifyPartitions};
 use millrace_engine::coordinator::ProducerIdAndEpoch;

@@ -181,6 +181,12 @@ pub const ASSIGNED_REPLICAS_MAX: usize = 2_250;
 /// How long a shutdown waits until other brokers lead the partitions of this one, as in Kafka. Seconds.
 pub const CONTROLLED_SHUTDOWN_TIMEOUT_S: u64 = 300;
 
+/// Transactions of one AddPartitionsToTxn request that are passed to their coordinators at the same time.
+pub const CONCURRENT_TRANSACTION_CALLS_MAX: usize = 1_024;
+
+/// How much work ListTransactions spends on a regular expression before other requests get a turn, in the units of `NamePattern::cost`.
+pub const PATTERN_COST_PER_YIELD: usize = 200_000;
+
 const _: () = assert!(DIRECT_RECEIVE_BYTES <= FRAME_INITIAL_BYTES);
 const _: () = assert!(FRAME_GROWTH_FACTOR >= 2);
 

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use millrace_engine::coordinator::ProducerIdAndEpoch;
 use millrace_engine::io::Env;
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::metadata::controller::topic_name::is_internal;
 use millrace_engine::transaction::call::{AddPartitions, VerifyPartitions};
-use millrace_engine::coordinator::ProducerIdAndEpoch;
 
 use super::authorization::{Operation, Resource};
 use super::error_mapping::fenced_before;
@@ -77,7 +77,10 @@ async fn add_for_client<E: Env>(
         false => broker.authorize(context, Operation::Write, Resource::Topic(topic)),
     };
     let errors = add_or_verify(broker, &transaction, 0, authorize).await;
-    by_topic(&transaction, errors.into_iter().map(|error| fenced_before(2, context.version(), error)))
+    by_topic(
+        &transaction,
+        errors.into_iter().map(|error| fenced_before(2, context.version(), error)),
+    )
 }
 
 /// Returns the result of each partition, in the order of the request. If one is refused, none is added.

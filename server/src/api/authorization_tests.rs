@@ -44,6 +44,7 @@ impl Authorizer for TestAuthorizer {
             Resource::Cluster => ResourceType::Cluster,
             Resource::Group(_) => ResourceType::Group,
             Resource::Topic(_) | Resource::AnyTopic => ResourceType::Topic,
+            Resource::TransactionalId(_) => ResourceType::TransactionalId,
         };
         self.checked.borrow_mut().insert((operation, resource_type));
         let is_denied_cluster = self.denies_cluster.get() && resource == Resource::Cluster;
@@ -164,6 +165,7 @@ async fn checked_permissions<R: Request>(client: &Client, request: R) -> BTreeSe
         ApiKey::Metadata => 10,
         ApiKey::OffsetCommit | ApiKey::OffsetFetch => 9,
         ApiKey::DeleteTopics => 5,
+        ApiKey::AddPartitionsToTxn => 3,
         api => api.spec().max,
     };
     client.authorizer.checked.borrow_mut().clear();
@@ -253,9 +255,34 @@ async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
         AlterUserScramCredentialsRequest {}
         UnregisterBrokerRequest { broker_id: 9 }
         UnregisterControllerRequest { controller_id: 9 }
-        DescribeTransactionsRequest {}
+    }
+}
+
+/// Sends the requests for transaction coordinators.
+async fn check_transaction_coordinator(client: &Client, seen: &mut CheckedPermissions) {
+    let id = || Str::from("payments");
+    check! {
+        (client, seen)
+        FindCoordinatorRequest { key_type: 1, coordinator_keys: vec![id()] }
+        InitProducerIdRequest { transactional_id: Some(id()), transaction_timeout_ms: 60_000 }
+        EndTxnRequest { transactional_id: id(), producer_id: -1 }
+        AddOffsetsToTxnRequest { transactional_id: id(), producer_id: -1 }
+    }
+    let describe = m::DescribeTransactionsRequest { transactional_ids: vec![id()] };
+    let producer = client.send(&describe).await.transaction_states.remove(0);
+    check! {
+        (client, seen)
+        AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: id(),
+            v3_and_below_producer_id: producer.producer_id,
+            v3_and_below_producer_epoch: producer.producer_epoch,
+            v3_and_below_topics: topics!(add_partitions_to_txn::AddPartitionsToTxnRequestTopic { name, partitions: vec![0] })
+        }
+        DescribeTransactionsRequest { transactional_ids: vec![id()] }
         ListTransactionsRequest {}
     }
+    client.send(&m::AddPartitionsToTxnRequest::default()).await;
+    seen.entry(ApiKey::AddPartitionsToTxn).or_default().extend(client.authorizer.checked.take());
 }
 
 #[test]
@@ -264,6 +291,7 @@ fn handlers_check_the_permissions_that_their_apis_declare() {
         client.create_topic(TOPIC).await;
         create_group(&client).await;
         let mut seen = CheckedPermissions::new();
+        check_transaction_coordinator(&client, &mut seen).await;
         let group = || Str::from(GROUP);
         let new_topic = vec![m::create_topics::CreateTopicsRequestTopic {
             name: "new".into(),

@@ -20,9 +20,11 @@ pub(super) async fn handle<E: Env>(
     request: EndTxnRequest,
 ) -> EndTxnResponse {
     match end(broker, context, &request).await {
-        Ok(next) => {
-            EndTxnResponse { producer_id: next.id, producer_epoch: next.epoch, ..Default::default() }
-        }
+        Ok(next) => EndTxnResponse {
+            producer_id: next.id,
+            producer_epoch: next.epoch,
+            ..Default::default()
+        },
         Err(error) => EndTxnResponse {
             error_code: fenced_before(2, context.version(), error).code(),
             ..EndTxnResponse::default()

@@ -8,6 +8,7 @@ use millrace_engine::partition::producers::ProducerError;
 use millrace_engine::record::validate::{BatchValidationError, RejectedRecord};
 use millrace_engine::shard::call::{CoordinatorError, LogDirOffline, ReadError};
 use millrace_engine::shard::log_dir_moves::MoveError;
+use millrace_engine::transaction::TransactionError;
 
 use crate::protocol::ErrorCode;
 
@@ -109,6 +110,35 @@ impl From<&CoordinatorError> for ErrorCode {
             CoordinatorError::NotReplicated => Self::CoordinatorNotAvailable,
             CoordinatorError::LoadInProgress => Self::CoordinatorLoadInProgress,
         }
+    }
+}
+
+impl From<&TransactionError> for ErrorCode {
+    fn from(error: &TransactionError) -> Self {
+        match error {
+            TransactionError::InvalidTransactionalId => Self::InvalidRequest,
+            TransactionError::InvalidTimeout => Self::InvalidTransactionTimeout,
+            TransactionError::InvalidProducerIdMapping => Self::InvalidProducerIdMapping,
+            TransactionError::ProducerFenced => Self::ProducerFenced,
+            // The state has changed again while the handler got a producer id.
+            TransactionError::ConcurrentTransactions | TransactionError::NeedsProducerId => {
+                Self::ConcurrentTransactions
+            }
+            TransactionError::InvalidState => Self::InvalidTxnState,
+            TransactionError::NotFound => Self::TransactionalIdNotFound,
+            // As in Kafka: MESSAGE_TOO_LARGE would seem to be about the producer's records.
+            TransactionError::TooLarge => Self::UnknownServerError,
+            TransactionError::Full => Self::PolicyViolation,
+            TransactionError::NotCoordinator => Self::NotCoordinator,
+        }
+    }
+}
+
+/// Replaces `PRODUCER_FENCED` for requests whose `version` is before the `first` one that has it (KIP-588).
+pub(super) fn fenced_before(first: i16, version: i16, error: ErrorCode) -> ErrorCode {
+    match error {
+        ErrorCode::ProducerFenced if version < first => ErrorCode::InvalidProducerEpoch,
+        error => error,
     }
 }
 

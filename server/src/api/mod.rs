@@ -15,6 +15,8 @@ mod error_mapping;
 #[cfg(test)]
 pub mod simulated_broker;
 
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -42,6 +44,7 @@ mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
 mod elect_leaders;
+mod end_txn;
 mod expire_delegation_token;
 mod fetch;
 mod find_coordinator;
@@ -190,7 +193,7 @@ served! {
     metadata MetadataRequest [Describe Topic, Create Topic, Create Cluster, Describe Cluster],
     offset_commit OffsetCommitRequest [Read Group, Read Topic],
     offset_fetch OffsetFetchRequest [Describe Group, Describe Topic],
-    find_coordinator FindCoordinatorRequest [Describe Group],
+    find_coordinator FindCoordinatorRequest [Describe Group, Describe TransactionalId],
     join_group JoinGroupRequest [Read Group],
     heartbeat HeartbeatRequest [Read Group],
     leave_group LeaveGroupRequest [Read Group],
@@ -201,8 +204,13 @@ served! {
     create_topics CreateTopicsRequest [Create Topic, Create Cluster, DescribeConfigs Topic],
     delete_topics DeleteTopicsRequest [Delete Topic, Delete Cluster, Describe Topic],
     delete_records DeleteRecordsRequest [Delete Topic],
-    init_producer_id InitProducerIdRequest [IdempotentWrite Cluster, Write Topic],
+    init_producer_id InitProducerIdRequest
+        [IdempotentWrite Cluster, Write Topic, Write TransactionalId],
     offset_for_leader_epoch OffsetForLeaderEpochRequest [Describe Topic, ClusterAction Cluster],
+    add_partitions_to_txn AddPartitionsToTxnRequest
+        [Write TransactionalId, Write Topic, ClusterAction Cluster],
+    add_offsets_to_txn AddOffsetsToTxnRequest [Write TransactionalId, Read Group],
+    end_txn EndTxnRequest [Write TransactionalId],
     describe_acls DescribeAclsRequest [Describe Cluster],
     create_acls CreateAclsRequest [Alter Cluster],
     delete_acls DeleteAclsRequest [Alter Cluster],
@@ -232,8 +240,8 @@ served! {
     describe_cluster DescribeClusterRequest [Describe Cluster],
     describe_producers DescribeProducersRequest [Read Topic],
     unregister_broker UnregisterBrokerRequest [Alter Cluster],
-    describe_transactions DescribeTransactionsRequest [],
-    list_transactions ListTransactionsRequest [],
+    describe_transactions DescribeTransactionsRequest [Describe TransactionalId, Describe Topic],
+    list_transactions ListTransactionsRequest [Describe TransactionalId],
     list_config_resources ListConfigResourcesRequest [DescribeConfigs Cluster],
     describe_topic_partitions DescribeTopicPartitionsRequest [Describe Topic],
     unregister_controller UnregisterControllerRequest [Alter Cluster],

@@ -253,8 +253,9 @@ fn list_applies_all_filters() {
         InitProducer { transactional_id: "other".into(), new_producer_id: Some(9), ..init(None) };
     host.call(other).unwrap();
     host.advance(TIMEOUT_MS.cast_unsigned());
-    let mut list =
-        |filter| -> Vec<_> { host.call(filter).iter().map(|it| it.producer_id).collect() };
+    let mut list = |filter: ListTransactions| -> Vec<_> {
+        host.call(filter).iter().map(|it| it.producer_id).collect()
+    };
     let all = ListTransactions::default;
     assert_eq!(list(all()), [9, 7]);
     assert_eq!(list(ListTransactions { states: Some([Ongoing].into()), ..all() }), [7]);

@@ -27,7 +27,7 @@ const WITHOUT_ARRAYS: [(ApiKey, i16); 20] = [
     (ApiKey::LeaveGroup, 2),
     (ApiKey::ListGroups, 3),
     (ApiKey::SaslHandshake, 1),
-    (ApiKey::ApiVersions, 4),
+    (ApiKey::ApiVersions, 5),
     (ApiKey::InitProducerId, 5),
     (ApiKey::AddOffsetsToTxn, 4),
     (ApiKey::EndTxn, 5),

@@ -20,6 +20,7 @@ const NOT_IN_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::ListOffsets, 11),
     (ApiKey::OffsetCommit, 10),
     (ApiKey::OffsetFetch, 10),
+    (ApiKey::ApiVersions, 5),
     (ApiKey::InitProducerId, 6),
     (ApiKey::WriteTxnMarkers, 2),
     (ApiKey::DescribeLogDirs, 5),

@@ -23,7 +23,11 @@ use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::types::Uuid;
 
 fn api_versions() -> ApiVersionsRequest {
-    ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() }
+    ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    }
 }
 
 fn batch(options: BatchOptions, values: &[&[u8]]) -> Bytes {
@@ -160,9 +164,9 @@ fn unsupported_version_of_api_versions_has_a_response_in_version_0() {
     reader.finish().unwrap();
     assert_eq!(response.error_code, ErrorCode::UnsupportedVersion.code());
     assert_eq!(response.api_keys.len(), 1);
-    assert_eq!((response.api_keys[0].api_key, response.api_keys[0].max_version), (18, 4));
+    assert_eq!((response.api_keys[0].api_key, response.api_keys[0].max_version), (18, 5));
     // The connection stays open, and exactly the supported APIs are advertised.
-    for version in 0..=4 {
+    for version in 0..=5 {
         let response = client.call(&api_versions(), version);
         assert_eq!(response.error_code, 0);
         let keys: Vec<_> = response.api_keys.iter().map(|key| key.api_key).collect();
@@ -173,6 +177,21 @@ fn unsupported_version_of_api_versions_has_a_response_in_version_0() {
     }
     let nameless = ApiVersionsRequest { client_software_name: "".into(), ..api_versions() };
     assert_eq!(client.call(&nameless, 3).error_code, ErrorCode::InvalidRequest.code());
+    let finalized = client.call(&api_versions(), 4).finalized_features;
+    let levels: Vec<_> = finalized.iter().map(|it| (&*it.name, it.max_version_level)).collect();
+    assert_eq!(
+        levels,
+        [("group.version", 1), ("metadata.version", 30), ("transaction.version", 2)]
+    );
+    let own = client.call(&MetadataRequest::default(), 12).cluster_id;
+    let other = Some("other".into());
+    for (cluster_id, node_id, error) in
+        [(&own, 1, 0), (&own, 2, 129), (&other, 1, 129), (&own, -1, 42), (&None, 1, 42)]
+    {
+        let request =
+            ApiVersionsRequest { cluster_id: cluster_id.clone(), node_id, ..api_versions() };
+        assert_eq!(client.call(&request, 5).error_code, error, "{request:?}");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! ApiVersions, versions 0 to 4.
+//! ApiVersions, versions 0 to 5.
 //!
 //! Returns the APIs and features that the broker supports. The response to an unsupported version has version 0, the
 //! error `UNSUPPORTED_VERSION` and the supported versions of ApiVersions (KIP-511). Before version 4, features whose
@@ -22,7 +22,7 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    if let Err(error) = check(context, &request) {
+    if let Err(error) = check(broker, context, &request) {
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
     let image = broker.image();
@@ -67,13 +67,25 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-fn check(context: &RequestContext, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+/// A client that expects another node has outdated metadata, and has to bootstrap again (KIP-1242).
+fn check<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: &ApiVersionsRequest,
+) -> Result<(), ErrorCode> {
     let has_valid_names = is_valid_software_name(request.client_software_name.as_str())
         && is_valid_software_name(request.client_software_version.as_str());
     if context.version() >= 3 && !has_valid_names {
         return Err(ErrorCode::InvalidRequest);
     }
-    Ok(())
+    match (&request.cluster_id, request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (_, -1) => Err(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if *cluster == broker.cluster_id && node == broker.node_id() => {
+            Ok(())
+        }
+        (Some(_), _) => Err(ErrorCode::RebootstrapRequired),
+    }
 }
 
 fn versions_of(api: ApiKey) -> ApiVersionsResponseApiKey {

@@ -244,6 +244,7 @@ pub(super) fn api_versions_request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: "millrace".into(),
         client_software_version: env!("CARGO_PKG_VERSION").into(),
+        ..ApiVersionsRequest::default()
     }
 }
 

@@ -59,7 +59,7 @@ kafka_apis! {
     15 DescribeGroups 0 6 "";
     16 ListGroups 0 5 "";
     17 SaslHandshake 0 1 SASL;
-    18 ApiVersions 0 4 "";
+    18 ApiVersions 0 5 "";
     19 CreateTopics 2 7 "no `create.topic.policy.class.name`";
     20 DeleteTopics 1 6 "";
     21 DeleteRecords 0 2 "";

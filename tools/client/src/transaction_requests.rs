@@ -80,6 +80,7 @@ impl BlockingClient {
         let response = self.request(&ApiVersionsRequest {
             client_software_name: "millrace".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..ApiVersionsRequest::default()
         })?;
         check_error_code("ApiVersions", response.error_code, None)?;
         let has_v2 = response.finalized_features.iter().any(|feature| {

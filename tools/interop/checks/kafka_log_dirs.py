@@ -1,7 +1,5 @@
 """Starts millrace on two log directories that Apache Kafka 4.3.1 has written."""
 
-import subprocess
-
 from check import FRESH, check, expect
 from target import TEST_SETTINGS, Kafka
 from . import confluent
@@ -50,14 +48,6 @@ def written_by_kafka(context, kafka):
         commits = committed(context)
         kafka.stop()
     return commits
-
-
-def startup_error(broker):
-    """Returns the output of a broker that refuses to start."""
-    done = subprocess.run(broker.command(), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, timeout=30)
-    expect(done.returncode not in (0, None), f"the broker started: {done.stdout[-800:]}")
-    return done.stdout
 
 
 @check("log directories of Apache Kafka 4.3.1 with its default features: millrace serves the data", needs=("venv", "jars"),

@@ -1,7 +1,8 @@
-//! ApiVersions, API key 18. Versions 0 to 4, flexible from 3.
+//! ApiVersions, API key 18. Versions 0 to 5, flexible from 3.
 //!
 //! - 3: name and version of the client software (KIP-511), features (KIP-584).
 //! - 4: also lists features whose minimum version is 0.
+//! - 5: the cluster and the node that the client expects (KIP-1242).
 
 use millrace_engine::codec::Str;
 use millrace_engine::message;
@@ -9,13 +10,15 @@ use millrace_engine::message;
 message! {
     /// Requests the API versions and features that the broker supports. If the broker does not know
     /// the version of the request, it responds in version 0 with `UNSUPPORTED_VERSION` (KIP-511).
-    pub struct ApiVersionsRequest(0..=4, flexible 3..) {
+    pub struct ApiVersionsRequest(0..=5, flexible 3..) {
         client_software_name: Str [3..],
         client_software_version: Str [3..],
+        cluster_id: Option<Str> [5.., null 5..],
+        node_id: i32 [5..] = -1,
     }
 
     /// The supported APIs and features. The response header always has version 0.
-    pub struct ApiVersionsResponse(0..=4, flexible 3..) {
+    pub struct ApiVersionsResponse(0..=5, flexible 3..) {
         error_code: i16,
         api_keys: Vec<ApiVersionsResponseApiKey>,
         /// How long the client was throttled because of a quota violation, in milliseconds.

@@ -453,7 +453,7 @@ fn there_are_no_quotas_transactions_and_other_brokers() {
     let transactional_ids = vec!["payments".into(), "".into()];
     let described = client.call(&DescribeTransactionsRequest { transactional_ids }, 0);
     let codes = described.transaction_states.iter().map(|one| one.error_code);
-    assert_eq!(codes.collect::<Vec<_>>(), [105, 42]);
+    assert_eq!(codes.collect::<Vec<_>>(), [16, 42], "no request has created the coordinators yet");
     let mut unregister =
         |broker_id| client.call(&UnregisterBrokerRequest { broker_id }, 0).error_code;
     assert_eq!([unregister(9), unregister(1)], [102, 42]);

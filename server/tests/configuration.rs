@@ -181,8 +181,6 @@ fn sample_configuration_of_kafka_is_accepted() {
             "listeners",
             "share.coordinator.state.topic.min.isr",
             "share.coordinator.state.topic.replication.factor",
-            "transaction.state.log.min.isr",
-            "transaction.state.log.replication.factor",
         ]
     );
     assert!(loaded.notices[0].message.starts_with("ANYONE who can connect to PLAINTEXT://:9092"));

@@ -4,6 +4,7 @@ mod log_cleaner;
 mod metadata_snapshots;
 mod offsets_topic;
 mod resources;
+mod transaction_coordinator;
 
 use std::future::Future;
 use std::path::Path;

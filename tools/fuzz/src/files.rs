@@ -483,6 +483,8 @@ fn fuzz_groups(input: &[u8]) {
     let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
     let value = (!value.is_empty()).then_some(&value);
     drop(decode(Some(&key), value));
+    // The key of a transactional id is a prefix of that of an offset in its oldest version.
+    drop(millrace_engine::transaction::record::decode(&key, value.map(|value| &value[..])));
 }
 
 fn group_seeds() -> Vec<Vec<u8>> {

@@ -10,6 +10,7 @@ use millrace_engine::metadata::record::MetadataRecord;
 use millrace_engine::record::batches::RecordBatch;
 use millrace_engine::record::control::ControlRecord;
 use millrace_engine::record::records::Record;
+use millrace_engine::transaction::record as transaction_record;
 
 use crate::quantity::quantity;
 
@@ -39,6 +40,7 @@ pub(super) fn print(batch: &ScannedBatch<'_>, topic: &str, out: &mut dyn Write) 
             match topic {
                 METADATA_TOPIC => format_metadata_record(&record),
                 "__consumer_offsets" => format_group_record(&record),
+                "__transaction_state" => format_transaction_record(&record),
                 _ => format_record(&record),
             }
         };
@@ -59,6 +61,13 @@ fn format_group_record(record: &Record<'_>) -> String {
     let bytes = |part: Option<&[u8]>| part.map(Bytes::copy_from_slice);
     match decode(bytes(record.key).as_ref(), bytes(record.value).as_ref()) {
         Ok(GroupRecord::Unknown(kind)) => format!("a record of type {kind}"),
+        Ok(record) => format!("{record:?}"),
+        Err(error) => error.to_string(),
+    }
+}
+
+fn format_transaction_record(record: &Record<'_>) -> String {
+    match transaction_record::decode(record.key.unwrap_or_default(), record.value) {
         Ok(record) => format!("{record:?}"),
         Err(error) => error.to_string(),
     }

@@ -56,6 +56,11 @@ pub const ENGINE: &[Layer] = &[
         &[],
     ),
     layer(
+        "transaction",
+        &["codec", "coordinator", "limits", "metadata", "record", "typed_call", "types"],
+        &[],
+    ),
+    layer(
         "partition",
         &["compaction", "limits", "log", "memory", "record", "topic_config", "types"],
         &[],
@@ -74,6 +79,7 @@ pub const ENGINE: &[Layer] = &[
             "partition",
             "record",
             "topic_config",
+            "transaction",
             "typed_call",
             "types",
         ],
@@ -104,7 +110,17 @@ pub const ENGINE: &[Layer] = &[
     layer("signals", &["disk_health", "io", "types", "wakers"], &[]),
     layer(
         "rpc",
-        &["io", "coordinator", "group", "metadata", "shard", "signals", "typed_call", "types"],
+        &[
+            "io",
+            "coordinator",
+            "group",
+            "metadata",
+            "shard",
+            "signals",
+            "transaction",
+            "typed_call",
+            "types",
+        ],
         &[],
     ),
     layer(
@@ -116,7 +132,6 @@ pub const ENGINE: &[Layer] = &[
     layer(
         "driver",
         &[
-            "coordinator",
             "disk_health",
             "io",
             "log_dir_move",
@@ -149,6 +164,7 @@ pub const ENGINE: &[Layer] = &[
             "shard",
             "signals",
             "topic_config",
+            "transaction",
             "types",
         ],
         &[],
@@ -158,6 +174,7 @@ pub const ENGINE: &[Layer] = &[
 /// Modules of the engine without `async` and I/O. The table above already excludes imports of `io`
 /// and `job`.
 pub const PURE: &[&str] = &[
+    "transaction",
     "typed_call",
     "text",
     "types",
@@ -189,7 +206,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "config",
         &["deprecated", "limits", "user_file"],
-        &["boot", "group", "limits", "metadata", "text", "topic_config", "types"],
+        &["boot", "group", "limits", "metadata", "text", "topic_config", "transaction", "types"],
     ),
     // Speaks Kafka's protocol to other nodes.
     layer(
@@ -210,11 +227,12 @@ pub const SERVER: &[Layer] = &[
     layer(
         "fanout",
         &["protocol"],
-        &["rpc", "group", "io", "metadata", "shard", "typed_call", "types"],
+        &["rpc", "group", "io", "metadata", "shard", "transaction", "typed_call", "types"],
     ),
     layer(
         "api",
         &[
+            "event",
             "memory_budget",
             "cluster",
             "config",
@@ -231,6 +249,7 @@ pub const SERVER: &[Layer] = &[
             "boot",
             "rpc",
             "codec",
+            "coordinator",
             "group",
             "io",
             "limits",
@@ -238,7 +257,10 @@ pub const SERVER: &[Layer] = &[
             "partition",
             "record",
             "shard",
+            "text",
             "topic_config",
+            "transaction",
+            "typed_call",
             "types",
         ],
     ),
@@ -354,6 +376,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "shard",
             "text",
             "topic_config",
+            "transaction",
             "typed_call",
             "types",
         ],
@@ -377,6 +400,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "record",
             "shard",
             "topic_config",
+            "transaction",
             "types",
         ],
         // The macro is exported at the root of the crate.

@@ -1,21 +1,32 @@
 //! The APIs of the transaction coordinator, and its settings.
 
-use millrace_engine::codec::Str;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use millrace_engine::codec::{Message, Reader, Str};
 
 use super::{Client, GROUP, TOPIC, code, with_broker};
-use crate::protocol::ErrorCode;
+use crate::cluster::controller_channel::ControllerChannel;
+use crate::cluster::forwarding::Controllers;
+use crate::cluster::test_node::{leader_of, start_node};
+use crate::protocol::frame::response_frame;
 use crate::protocol::messages as m;
 use crate::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequestTopic, AddPartitionsToTxnRequestTransaction,
     AddPartitionsToTxnResponseTopic,
 };
 use crate::protocol::messages::describe_transactions::DescribeTransactionsResponseTransaction;
+use crate::protocol::{ApiKey, ErrorCode, RequestHeader};
 
 const ID: Str = Str::from_static("payments");
 
 type Producer = (i64, i16);
 
-async fn init(client: &Client, id: Str, transaction_timeout_ms: i32) -> Result<Producer, ErrorCode> {
+async fn init(
+    client: &Client,
+    id: Str,
+    transaction_timeout_ms: i32,
+) -> Result<Producer, ErrorCode> {
     let find = m::FindCoordinatorRequest { key_type: 1, key: id.clone(), ..Default::default() };
     assert_eq!(client.send_version(&find, 3).await.error_code, 0);
     let transactional_id = Some(id);
@@ -67,11 +78,38 @@ fn transaction_log_follows_its_settings() {
         let all = client.send(&m::MetadataRequest { topics: None, ..Default::default() }).await;
         let partitions = &all.topics[0].partitions;
         assert_eq!((partitions.len(), partitions[0].replica_nodes.len()), (3, 1));
-        for (name, value) in
-            [("segment.bytes", "2097152"), ("min.insync.replicas", "4"), ("cleanup.policy", "compact")]
-        {
+        for (name, value) in [
+            ("segment.bytes", "2097152"),
+            ("min.insync.replicas", "4"),
+            ("cleanup.policy", "compact"),
+        ] {
             assert_eq!(client.describe(2, "__transaction_state", name).await.0, value);
         }
+    });
+}
+
+#[test]
+fn cluster_asks_for_the_configured_replicas() {
+    with_broker("transaction.state.log.replication.factor=5", |mut client| async move {
+        let (env, asked) = (client.broker.client.env().clone(), Rc::new(Cell::new(0)));
+        let replicas = Rc::clone(&asked);
+        let controller = start_node(&env, move |header, mut body| {
+            if header.api == ApiKey::Fetch {
+                return response_frame(header, &leader_of(None)).ok();
+            }
+            let mut inner =
+                Reader::new(m::EnvelopeRequest::decode(0, &mut body).unwrap().request_data);
+            let version = RequestHeader::get(&mut inner).unwrap().version;
+            let request = m::CreateTopicsRequest::decode(version, &mut inner).unwrap();
+            replicas.set(request.topics[0].replication_factor);
+            let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+            response_frame(header, &m::EnvelopeResponse { response_data: None, error_code }).ok()
+        });
+        let channel = ControllerChannel::new(&env, vec![controller.await], "1".into(), 1_000);
+        Rc::get_mut(&mut client.broker).unwrap().controllers = Some(Controllers::new(channel, 1));
+        let find = m::FindCoordinatorRequest { key_type: 1, key: ID, ..Default::default() };
+        let error = code(client.send_version(&find, 3).await.error_code);
+        assert_eq!((error, asked.get()), (ErrorCode::CoordinatorNotAvailable, 5));
     });
 }
 
@@ -100,33 +138,58 @@ fn transactions_time_out_and_ids_expire_as_configured() {
 
 #[test]
 fn each_version_has_its_error_for_a_fenced_producer() {
-    with_broker("transaction.state.log.num.partitions=1\noffsets.topic.num.partitions=1", |client| async move {
-        client.topic().await;
-        let (producer_id, producer_epoch) = init(&client, ID, 1_000).await.unwrap();
-        assert_eq!(init(&client, ID, 1_000).await, Ok((producer_id, 1)));
-        let fenced = |is_old| if is_old { ErrorCode::InvalidProducerEpoch } else { ErrorCode::ProducerFenced };
-        for version in 0..=5 {
-            let end = m::EndTxnRequest { transactional_id: ID, producer_id, producer_epoch, committed: true };
-            assert_eq!(code(client.send_version(&end, version).await.error_code), fenced(version < 2));
-        }
-        for version in 0..=3 {
-            let added = add(&client, version, (producer_id, producer_epoch), topics(TOPIC, &[0])).await;
-            assert_eq!(added, [fenced(version < 2)]);
-            let group_id = GROUP.into();
-            let offsets = m::AddOffsetsToTxnRequest { transactional_id: ID, producer_id, producer_epoch, group_id };
-            assert_eq!(code(client.send_version(&offsets, version).await.error_code), fenced(version < 2));
-        }
-        for version in 3..=5 {
-            let init = m::InitProducerIdRequest {
-                transactional_id: Some(ID),
-                transaction_timeout_ms: 1_000,
-                producer_id,
-                producer_epoch,
-                ..Default::default()
+    with_broker(
+        "transaction.state.log.num.partitions=1\noffsets.topic.num.partitions=1",
+        |client| async move {
+            client.topic().await;
+            let (producer_id, producer_epoch) = init(&client, ID, 1_000).await.unwrap();
+            assert_eq!(init(&client, ID, 1_000).await, Ok((producer_id, 1)));
+            let fenced = |is_old| {
+                if is_old { ErrorCode::InvalidProducerEpoch } else { ErrorCode::ProducerFenced }
             };
-            assert_eq!(code(client.send_version(&init, version).await.error_code), fenced(version < 4));
-        }
-    });
+            for version in 0..=5 {
+                let end = m::EndTxnRequest {
+                    transactional_id: ID,
+                    producer_id,
+                    producer_epoch,
+                    committed: true,
+                };
+                assert_eq!(
+                    code(client.send_version(&end, version).await.error_code),
+                    fenced(version < 2)
+                );
+            }
+            for version in 0..=3 {
+                let added =
+                    add(&client, version, (producer_id, producer_epoch), topics(TOPIC, &[0])).await;
+                assert_eq!(added, [fenced(version < 2)]);
+                let group_id = GROUP.into();
+                let offsets = m::AddOffsetsToTxnRequest {
+                    transactional_id: ID,
+                    producer_id,
+                    producer_epoch,
+                    group_id,
+                };
+                assert_eq!(
+                    code(client.send_version(&offsets, version).await.error_code),
+                    fenced(version < 2)
+                );
+            }
+            for version in 3..=5 {
+                let init = m::InitProducerIdRequest {
+                    transactional_id: Some(ID),
+                    transaction_timeout_ms: 1_000,
+                    producer_id,
+                    producer_epoch,
+                    ..Default::default()
+                };
+                assert_eq!(
+                    code(client.send_version(&init, version).await.error_code),
+                    fenced(version < 4)
+                );
+            }
+        },
+    );
 }
 
 #[test]
@@ -139,22 +202,34 @@ fn bad_partition_fails_only_its_own_transaction() {
         assert_eq!(refused, [OperationNotAttempted, UnknownTopicOrPartition]);
         let internal = add(&client, 3, producer, topics("__transaction_state", &[0])).await;
         assert_eq!(internal, [ErrorCode::TopicAuthorizationFailed]);
-        let item = |id: &str, verify_only, partitions: &[i32]| AddPartitionsToTxnRequestTransaction {
-            transactional_id: id.into(),
-            producer_id: producer.0,
-            producer_epoch: producer.1,
-            verify_only,
-            topics: topics(TOPIC, partitions),
-        };
-        let transactions =
-            vec![item("", false, &[0]), item("other", true, &[0]), item(&ID, false, &[0]), item(&ID, true, &[0, 1])];
+        let item =
+            |id: &str, verify_only, partitions: &[i32]| AddPartitionsToTxnRequestTransaction {
+                transactional_id: id.into(),
+                producer_id: producer.0,
+                producer_epoch: producer.1,
+                verify_only,
+                topics: topics(TOPIC, partitions),
+            };
+        let transactions = vec![
+            item("", false, &[0]),
+            item("other", true, &[0]),
+            item(&ID, false, &[0]),
+            item(&ID, true, &[0, 1]),
+        ];
         let request = m::AddPartitionsToTxnRequest { transactions, ..Default::default() };
         let results = client.send(&request).await.results_by_transaction;
-        let results: Vec<_> = results.iter().flat_map(|result| codes(&result.topic_results)).collect();
+        let results: Vec<_> =
+            results.iter().flat_map(|result| codes(&result.topic_results)).collect();
         let (invalid, unknown) = (ErrorCode::InvalidRequest, ErrorCode::InvalidProducerIdMapping);
-        assert_eq!(results, [invalid, unknown, ErrorCode::None, ErrorCode::None, TransactionAbortable]);
+        assert_eq!(
+            results,
+            [invalid, unknown, ErrorCode::None, ErrorCode::None, TransactionAbortable]
+        );
         let described = describe(&client).await;
-        assert_eq!((&*described.topics[0].topic, &described.topics[0].partitions[..]), (TOPIC, &[0][..]));
+        assert_eq!(
+            (&*described.topics[0].topic, &described.topics[0].partitions[..]),
+            (TOPIC, &[0][..])
+        );
     });
 }
 

@@ -308,7 +308,7 @@ fn invalid_batches_have_the_error_codes_of_kafka() {
     let transaction =
         InitProducerIdRequest { transactional_id: Some("x".into()), ..Default::default() };
     let response = broker.connect().call(&transaction, 5);
-    assert_eq!(response.error_code, ErrorCode::UnsupportedVersion.code());
+    assert_eq!(response.error_code, ErrorCode::NotCoordinator.code());
     let first = broker.connect().call(&InitProducerIdRequest::default(), 5);
     let second = broker.connect().call(&InitProducerIdRequest::default(), 5);
     assert!(first.error_code == 0 && first.producer_id < second.producer_id);

@@ -21,7 +21,6 @@ const NO_ACLS: &str = "the response is that of a Kafka broker without an authori
 const NO_QUOTAS: &str = "there are no quotas";
 const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
-const NO_TRANSACTIONS: &str = "there are no transactions";
 const NEW_GROUPS: &str =
     "the new consumer group protocol (KIP-848) is not implemented yet; clients use the classic one";
 const QUORUM: &str =
@@ -51,7 +50,7 @@ kafka_apis! {
     3 Metadata 0 13 "";
     8 OffsetCommit 2 10 "";
     9 OffsetFetch 1 10 "the member id and epoch of KIP-848 are ignored";
-    10 FindCoordinator 0 6 "groups only; if a request creates `__consumer_offsets`, the response waits for it";
+    10 FindCoordinator 0 6 "groups and transactions; if a request creates their internal topic, the response waits for it";
     11 JoinGroup 0 9 "";
     12 Heartbeat 0 4 "";
     13 LeaveGroup 0 5 "";
@@ -63,11 +62,11 @@ kafka_apis! {
     19 CreateTopics 2 7 "no `create.topic.policy.class.name`";
     20 DeleteTopics 1 6 "";
     21 DeleteRecords 0 2 "";
-    22 InitProducerId 0 5 "idempotent producers only; transactional ids are rejected";
+    22 InitProducerId 0 5 "a fenced producer cannot abort the transaction of its successor";
     23 OffsetForLeaderEpoch 2 4 "";
-    24 AddPartitionsToTxn 0 5 TRANSACTIONS;
-    25 AddOffsetsToTxn 0 4 TRANSACTIONS;
-    26 EndTxn 0 5 TRANSACTIONS;
+    24 AddPartitionsToTxn 0 5 "waits briefly for the markers of the previous transaction";
+    25 AddOffsetsToTxn 0 4 "";
+    26 EndTxn 0 5 "";
     27 WriteTxnMarkers 1 2 TRANSACTIONS;
     28 TxnOffsetCommit 0 5 TRANSACTIONS;
     29 DescribeAcls 1 3 NO_ACLS;
@@ -98,8 +97,8 @@ kafka_apis! {
     60 DescribeCluster 0 2 "";
     61 DescribeProducers 0 0 "";
     64 UnregisterBroker 0 0 "the running broker cannot unregister itself";
-    65 DescribeTransactions 0 0 NO_TRANSACTIONS;
-    66 ListTransactions 0 2 NO_TRANSACTIONS;
+    65 DescribeTransactions 0 0 "an id that is named twice is described once";
+    66 ListTransactions 0 2 "";
     68 ConsumerGroupHeartbeat 0 1 NEW_GROUPS;
     69 ConsumerGroupDescribe 0 1 NEW_GROUPS;
     71 GetTelemetrySubscriptions 0 0 TELEMETRY;

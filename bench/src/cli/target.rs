@@ -325,6 +325,21 @@ pub struct TargetArgs {
 }
 
 impl TargetArgs {
+    /// For brokers that are killed. Their controller does not let them register again before their session has ended.
+    pub fn with_short_sessions(&self) -> Self {
+        let (mut args, setting) =
+            (self.clone(), ("broker.session.timeout.ms".into(), "3000".into()));
+        let heartbeats = ("broker.heartbeat.interval.ms".into(), "500".into());
+        let has_controller = self.start.cluster.is_some();
+        let overrides = match self.kafka {
+            Some(_) => &mut args.start.kafka_override,
+            None if has_controller => &mut args.start.millrace_override,
+            None => return args,
+        };
+        overrides.splice(..0, [setting, heartbeats]);
+        args
+    }
+
     /// Starts the broker if necessary.
     pub fn open(&self) -> Result<RunningTarget, StartError> {
         let target = match (&self.bootstrap, self.millrace, self.kafka) {

@@ -1,5 +1,7 @@
 //! `millrace-bench verify`: verifies that a broker keeps what it acknowledges.
 
+mod transactions;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,8 +10,11 @@ use clap::Args;
 use millrace::deprecated::json::{Document, WithDeprecated};
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
+use millrace_client::properties::SettingError;
 use millrace_client::request_error::RequestError;
+use millrace_client::workload::WorkloadError;
 
+use self::transactions::ProtocolChoice;
 use super::target::{RunningTarget, TargetArgs};
 use crate::batch::compression::CompressionType;
 use crate::batch::payload::Prng;
@@ -35,6 +40,8 @@ const EXAMPLES: &str = "Examples:
   Restart the broker while this runs, then verify the records again after another restart:
     millrace-bench verify --bootstrap localhost:9092 --duration 60s --state-file state.json
     millrace-bench verify --bootstrap localhost:9092 --state-file state.json --check
+  Verify transactions while the broker is killed every five seconds:
+    millrace-bench verify --millrace --transactions --kill-every 5s --duration 30s
 Exit status: 0 no violations, 5 violations found, 1 failure, 2 wrong usage, 4 interrupted or ended early, without
 violations in the records written until then.";
 
@@ -47,6 +54,19 @@ pub struct VerifyArgs {
     /// Kill (SIGKILL) and restart the broker at this interval. Needs --millrace or --kafka.
     #[arg(long, value_name = "TIME", value_parser = parse::duration)]
     kill_every: Option<Duration>,
+    /// Verify transactions instead, with random producers, copy loops and zombies in two new topics.
+    #[arg(
+        long,
+        value_enum,
+        value_name = "PROTOCOL",
+        num_args = 0..=1,
+        default_missing_value = "auto",
+        conflicts_with_all = [
+            "topic", "records", "rate", "record_size", "batch_size", "in_flight", "compression", "no_idempotence",
+            "state_file", "check",
+        ]
+    )]
+    transactions: Option<ProtocolChoice>,
     /// Topic that no other client writes to, created if it does not exist [default: a new topic].
     #[arg(long)]
     topic: Option<String>,
@@ -94,7 +114,7 @@ pub struct VerifyArgs {
     /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Seed for the record sizes.
+    /// Seed for the record sizes, or for the steps of transactions.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -111,6 +131,10 @@ pub enum VerifyCommandError {
     Verify(#[from] VerifyError),
     #[error(transparent)]
     Request(#[from] RequestError),
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    #[error(transparent)]
+    Workload(#[from] WorkloadError),
     #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: std::io::Error },
 }
@@ -127,10 +151,16 @@ impl CommandError for VerifyCommandError {
 
 impl VerifyArgs {
     pub fn execute(&self) -> Result<ExitCode, VerifyCommandError> {
-        let mut target = self.target.open()?;
+        let mut target = match self.kill_every {
+            Some(_) => self.target.with_short_sessions().open()?,
+            None => self.target.open()?,
+        };
         if self.kill_every.is_some() && target.broker.is_none() {
             let text = "--kill-every needs --millrace or --kafka, because it restarts the broker";
             return Err(VerifyCommandError::Usage(text));
+        }
+        if let Some(protocol) = self.transactions {
+            return self.verify_transactions(&mut target, protocol);
         }
         let (mut expected, mut cluster, stats) = if self.check {
             self.load_expected_state(&target.address)?
@@ -147,24 +177,62 @@ impl VerifyArgs {
             expected.save(path).map_err(save_error)?;
         }
         print_report(&expected, &cluster, &report, &stats);
-        if let Some(path) = &self.json {
-            let write_error = |source| VerifyCommandError::Write { path: path.clone(), source };
-            let text = serde_json::to_vec_pretty(&WithDeprecated(Document::VerifyReport, &report))
-                .map_err(|error| write_error(std::io::Error::other(error)))?;
-            std::fs::write(path, text).map_err(write_error)?;
-        }
+        self.write_json(&WithDeprecated(Document::VerifyReport, &report))?;
         if self.topic.is_none() && self.state_file.is_none() && report.is_clean() {
             BlockingClient::connect_any(&target.address, &wire::settings(setup::REQUEST_TIMEOUT))?
                 .delete_topic(&expected.topic)?;
         }
-        Ok(if !report.is_clean() {
-            ExitCode::from(EXIT_VIOLATIONS_FOUND)
-        } else if sys::is_interrupted() || stats.stop_reason.is_some() {
-            terminal::print_line("ended early: only the records written until then were verified");
-            ExitCode::from(EXIT_INCOMPLETE)
-        } else {
-            ExitCode::SUCCESS
-        })
+        Ok(exit_code(report.is_clean(), stats.stop_reason.is_some()))
+    }
+
+    fn write_json(&self, report: &impl serde::Serialize) -> Result<(), VerifyCommandError> {
+        let Some(path) = &self.json else { return Ok(()) };
+        let write_error = |source| VerifyCommandError::Write { path: path.clone(), source };
+        let text = serde_json::to_vec_pretty(report)
+            .map_err(|error| write_error(std::io::Error::other(error)))?;
+        std::fs::write(path, text).map_err(write_error)
+    }
+
+    fn topic_spec(&self, name: &str) -> TopicSpec {
+        TopicSpec {
+            name: name.to_owned(),
+            partitions: self.topic.is_none().then_some(self.partitions),
+            default_partitions: self.partitions,
+            create_if_missing: true,
+            replication_factor: self.replication_factor,
+            // Retention must not delete the records.
+            configs: vec![
+                ("retention.ms".into(), "-1".into()),
+                ("retention.bytes".into(), "-1".into()),
+            ],
+        }
+    }
+
+    /// Runs `write`, which continuously calls its argument with the nanoseconds since its start. That applies `--kill-every`.
+    fn with_kills<T>(
+        &self,
+        target: &mut RunningTarget,
+        write: impl FnOnce(&mut dyn FnMut(u64)) -> T,
+    ) -> T {
+        let every_ns = self.kill_every.map(|every| every.as_nanos() as u64);
+        let mut kill_ns = every_ns.unwrap_or(u64::MAX);
+        let mut kills = 0;
+        let mut on_iteration = |now_ns: u64| {
+            if now_ns >= kill_ns
+                && let Some(broker) = &mut target.broker
+            {
+                kill_ns = now_ns + every_ns.unwrap_or(u64::MAX);
+                kills += 1;
+                if let Err(error) = broker.kill_and_restart() {
+                    terminal::print_error(&format!("warning: {error}"));
+                }
+            }
+        };
+        let result = write(&mut on_iteration);
+        if kills > 0 {
+            terminal::print_line(&format!("killed the broker {kills} times"));
+        }
+        result
     }
 
     fn load_expected_state(
@@ -184,20 +252,8 @@ impl VerifyArgs {
         target: &mut RunningTarget,
     ) -> Result<(ExpectedState, ClusterClient, WriteStats), VerifyCommandError> {
         let now_ns = Clock::start().start_unix_ns();
-        let name =
-            self.topic.clone().unwrap_or_else(|| format!("millrace-verify-{}", now_ns / 1_000_000));
-        let spec = TopicSpec {
-            name: name.clone(),
-            partitions: self.topic.is_none().then_some(self.partitions),
-            default_partitions: self.partitions,
-            create_if_missing: true,
-            replication_factor: self.replication_factor,
-            // Retention must not delete the records.
-            configs: vec![
-                ("retention.ms".into(), "-1".into()),
-                ("retention.bytes".into(), "-1".into()),
-            ],
-        };
+        let name = self.topic.clone().unwrap_or_else(new_topic_name);
+        let spec = self.topic_spec(&name);
         let prepared = setup::prepare(&target.address, &spec, setup::REQUEST_TIMEOUT)?;
         let mut cluster = ClusterClient::new(&target.address, &name, self.retry_timeout);
         cluster.retry(ClusterClient::refresh_metadata)?;
@@ -224,31 +280,30 @@ impl VerifyArgs {
             seed: self.seed,
             state_file: self.state_file.clone(),
         };
-        let every_ns = self.kill_every.map(|every| every.as_nanos() as u64);
-        let mut kill_ns = every_ns.unwrap_or(u64::MAX);
-        let mut kills = 0;
-        let on_iteration = |now_ns: u64| {
-            if now_ns >= kill_ns
-                && let Some(broker) = &mut target.broker
-            {
-                kill_ns = now_ns + every_ns.unwrap_or(u64::MAX);
-                kills += 1;
-                if let Err(error) = broker.kill_and_restart() {
-                    terminal::print_error(&format!("warning: {error}"));
-                }
-            }
-        };
-        let stats = verify::write(
-            &mut cluster,
-            &plan,
-            &mut expected,
-            (on_iteration, terminal::print_line),
-        )?;
-        if kills > 0 {
-            terminal::print_line(&format!("killed the broker {kills} times"));
-        }
+        let stats = self.with_kills(target, |kill| {
+            verify::write(&mut cluster, &plan, &mut expected, (kill, terminal::print_line))
+        })?;
         Ok((expected, cluster, stats))
     }
+}
+
+fn new_topic_name() -> String {
+    format!("millrace-verify-{}", Clock::start().unix_ms(0))
+}
+
+fn exit_code(is_clean: bool, has_ended_early: bool) -> ExitCode {
+    if !is_clean {
+        ExitCode::from(EXIT_VIOLATIONS_FOUND)
+    } else if sys::is_interrupted() || has_ended_early {
+        terminal::print_line("ended early: only the records written until then were verified");
+        ExitCode::from(EXIT_INCOMPLETE)
+    } else {
+        ExitCode::SUCCESS
+    }
+}
+
+fn print_verdict(is_clean: bool) {
+    terminal::print_line(if is_clean { "no violations" } else { "VIOLATIONS FOUND" });
 }
 
 fn print_report(
@@ -290,6 +345,5 @@ fn print_report(
     for example in &report.examples {
         terminal::print_line(&format!("  {example}"));
     }
-    let verdict = if report.is_clean() { "no violations" } else { "VIOLATIONS FOUND" };
-    terminal::print_line(verdict);
+    print_verdict(report.is_clean());
 }

@@ -110,11 +110,11 @@ impl Cluster<'_> {
             self.replicas(),
             (self.replicas() - 1).max(1)
         );
+        // A suspended broker sends no heartbeats, and must not be fenced because of that.
+        text += "broker.session.timeout.ms=3600000\n";
         for (name, value) in self.overrides {
             text += &format!("{name}={value}\n");
         }
-        // A suspended broker sends no heartbeats, and must not be fenced because of that.
-        text += "broker.session.timeout.ms=3600000\n";
         let file = log_dir.with_extension("properties");
         write(&file, &text)?;
         Ok(file)

@@ -12,6 +12,7 @@ pub mod ranges;
 pub mod read;
 pub mod record;
 pub mod report;
+pub mod transactions;
 pub mod verify_error;
 pub mod write_plan;
 

@@ -38,14 +38,14 @@ pub struct BlockingClient {
     last_received_id: i32,
 }
 
-/// The newest version that the client sends. Later ones identify topics by id, or have a list of groups.
-fn version_limit(api: ApiKey) -> i16 {
+/// The newest version that the client sends. Later ones identify topics by id, have a list of groups, or are for brokers.
+pub(crate) fn version_limit(api: ApiKey) -> i16 {
     match api {
         ApiKey::Produce | ApiKey::Fetch | ApiKey::Metadata => 12,
         ApiKey::OffsetCommit => 9,
         ApiKey::ListOffsets | ApiKey::OffsetFetch => 7,
-        ApiKey::DeleteTopics => 5,
-        ApiKey::FindCoordinator => 3,
+        ApiKey::DeleteTopics | ApiKey::TxnOffsetCommit => 5,
+        ApiKey::FindCoordinator | ApiKey::AddPartitionsToTxn => 3,
         _ => api.spec().max,
     }
 }

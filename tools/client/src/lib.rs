@@ -2,6 +2,7 @@
 //!
 //! A [`BlockingClient`](blocking_client::BlockingClient) is a connection to one broker. A [`Cluster`](cluster::Cluster) finds
 //! the right broker for a request and retries it. The [`producer`] and the [`consumer`] are built on that.
+//! The [`workload`] runs [`transactions`] and records their [`history`], which is then checked.
 
 pub mod admin;
 pub mod blocking_client;
@@ -11,6 +12,7 @@ pub mod connection_settings;
 pub mod consumer;
 pub mod consumer_protocol;
 pub mod error_code;
+pub mod history;
 pub mod metadata;
 pub mod offsets;
 pub mod partition;
@@ -18,3 +20,5 @@ pub mod producer;
 pub mod properties;
 pub mod request_error;
 pub mod transaction_requests;
+pub mod transactions;
+pub mod workload;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::metadata::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 
 use crate::blocking_client::BlockingClient;
@@ -33,6 +33,23 @@ pub enum TopicSelection<'a> {
     CreatedIfMissing(&'a [String]),
 }
 
+impl TopicSelection<'_> {
+    pub(crate) fn request(self) -> MetadataRequest {
+        let topic =
+            |name: &String| MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
+        MetadataRequest {
+            topics: match self {
+                Self::All => None,
+                Self::Named(names) | Self::CreatedIfMissing(names) => {
+                    Some(names.iter().map(topic).collect())
+                }
+            },
+            allow_auto_topic_creation: matches!(self, Self::CreatedIfMissing(_)),
+            ..Default::default()
+        }
+    }
+}
+
 /// The response to a Metadata request.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterMetadata {
@@ -44,6 +61,26 @@ pub struct ClusterMetadata {
     pub nodes: Vec<Node>,
     /// By name. The partitions are sorted.
     pub topics: BTreeMap<String, MetadataResponseTopic>,
+}
+
+impl From<MetadataResponse> for ClusterMetadata {
+    fn from(response: MetadataResponse) -> Self {
+        let nodes = response.brokers.into_iter().map(|broker| Node {
+            id: broker.node_id,
+            address: format!("{}:{}", broker.host, broker.port),
+            rack: broker.rack.map(String::from),
+        });
+        let topics = response.topics.into_iter().filter_map(|mut topic| {
+            topic.partitions.sort_by_key(|partition| partition.partition_index);
+            Some((topic.name.clone()?.into(), topic))
+        });
+        Self {
+            cluster_id: response.cluster_id.map(String::from),
+            controller_id: response.controller_id,
+            nodes: nodes.collect(),
+            topics: topics.collect(),
+        }
+    }
 }
 
 impl ClusterMetadata {
@@ -119,33 +156,7 @@ impl BlockingClient {
         &mut self,
         selection: TopicSelection<'_>,
     ) -> Result<ClusterMetadata, RequestError> {
-        let topic =
-            |name: &String| MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-        let response = self.request(&MetadataRequest {
-            topics: match selection {
-                TopicSelection::All => None,
-                TopicSelection::Named(names) | TopicSelection::CreatedIfMissing(names) => {
-                    Some(names.iter().map(topic).collect())
-                }
-            },
-            allow_auto_topic_creation: matches!(selection, TopicSelection::CreatedIfMissing(_)),
-            ..Default::default()
-        })?;
-        let nodes = response.brokers.into_iter().map(|broker| Node {
-            id: broker.node_id,
-            address: format!("{}:{}", broker.host, broker.port),
-            rack: broker.rack.map(String::from),
-        });
-        let topics = response.topics.into_iter().filter_map(|mut topic| {
-            topic.partitions.sort_by_key(|partition| partition.partition_index);
-            Some((topic.name.clone()?.into(), topic))
-        });
-        Ok(ClusterMetadata {
-            cluster_id: response.cluster_id.map(String::from),
-            controller_id: response.controller_id,
-            nodes: nodes.collect(),
-            topics: topics.collect(),
-        })
+        self.request(&selection.request()).map(Into::into)
     }
 
     /// The cluster and the leaders of `topic`.

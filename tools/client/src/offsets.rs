@@ -53,6 +53,22 @@ pub fn commit_request(
     }
 }
 
+/// Builds a request for all offsets of a group, or for the stable offsets of `partitions`.
+pub(crate) fn fetch_request(
+    group: &str,
+    partitions: Option<&[NamedPartition]>,
+) -> OffsetFetchRequest {
+    let topics = partitions.map(|partitions| {
+        let indexes = partitions.iter().map(|partition| (partition, partition.index));
+        by_topic(indexes, |name, partition_indexes| OffsetFetchRequestTopic {
+            name,
+            partition_indexes,
+        })
+    });
+    let require_stable = partitions.is_some();
+    OffsetFetchRequest { group_id: group.into(), topics, require_stable, ..Default::default() }
+}
+
 impl Cluster {
     /// Asks the leaders for the offsets that `found` lacks. If some partitions fail, the others are still added.
     pub fn find_offsets(
@@ -95,20 +111,7 @@ impl Cluster {
         group: &str,
         partitions: Option<&[NamedPartition]>,
     ) -> Result<BTreeMap<NamedPartition, CommittedOffset>, RequestError> {
-        let topics = partitions.map(|partitions| {
-            let indexes = partitions.iter().map(|partition| (partition, partition.index));
-            by_topic(indexes, |name, partition_indexes| OffsetFetchRequestTopic {
-                name,
-                partition_indexes,
-            })
-        });
-        let require_stable = partitions.is_some();
-        let request = OffsetFetchRequest {
-            group_id: group.into(),
-            topics,
-            require_stable,
-            ..Default::default()
-        };
+        let request = fetch_request(group, partitions);
         let what = format!("reading the offsets of group `{group}`");
         self.with_coordinator(group, |client| {
             let response = client.request(&request)?;

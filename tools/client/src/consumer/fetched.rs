@@ -31,13 +31,13 @@ pub struct ConsumerRecord<'a> {
 /// Record batches of a partition.
 #[derive(Debug)]
 pub struct FetchedRecords {
-    pub(super) partition: NamedPartition,
+    pub(crate) partition: NamedPartition,
     /// The offset of the first record that has not been read.
-    pub(super) position: i64,
+    pub(crate) position: i64,
     /// The first batch may start before `position`, and the last one may be incomplete.
-    pub(super) bytes: Bytes,
+    pub(crate) bytes: Bytes,
     /// Empty unless the consumer reads only committed records.
-    pub(super) aborted: Vec<FetchResponseAbortedTransaction>,
+    pub(crate) aborted: Vec<FetchResponseAbortedTransaction>,
 }
 
 impl FetchedRecords {

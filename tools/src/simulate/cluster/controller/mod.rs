@@ -1,9 +1,10 @@
 //! A model of Kafka's KRaft controller: it registers brokers, elects leaders and decides which replicas are in sync. Its rules are
-//! those of Kafka 4.3, without eligible leader replicas (KIP-966) and unclean elections.
+//! those of Kafka 4.3, without unclean elections.
 
 mod brokers;
 mod election;
 mod partitions;
+mod producer_ids;
 mod server;
 
 use std::collections::BTreeMap;
@@ -185,6 +186,8 @@ impl Controller {
     /// Whether a broker is among the in-sync replicas of any partition.
     pub fn is_in_sync(&self, broker: NodeId) -> bool {
         let mut partitions = self.image().topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.any(|partition| partition.isr.contains(&broker))
+        partitions.any(|partition| {
+            partition.isr.contains(&broker) || partition.last_known_elr.contains(&broker)
+        })
     }
 }

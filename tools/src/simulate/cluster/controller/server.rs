@@ -32,7 +32,8 @@ use super::super::network::{CONTROLLER, PORT, address};
 use super::{CLUSTER_ID, Controller, EPOCH, LEVEL};
 
 /// The requests that brokers send to the controller, besides those with which they find it.
-pub const APIS: [ApiKey; 6] = [
+pub const APIS: [ApiKey; 7] = [
+    ApiKey::AllocateProducerIds,
     ApiKey::AlterPartition,
     ApiKey::AssignReplicasToDirs,
     ApiKey::BrokerHeartbeat,
@@ -156,6 +157,9 @@ impl ControllerServer {
             }
             ApiKey::BrokerHeartbeat => {
                 response_frame(header, &controller().heartbeat(&decode(header, body)))
+            }
+            ApiKey::AllocateProducerIds => {
+                response_frame(header, &controller().allocate_producer_ids(&decode(header, body)))
             }
             ApiKey::AlterPartition => {
                 response_frame(header, &controller().alter_partition(&decode(header, body)))

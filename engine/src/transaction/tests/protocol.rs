@@ -259,7 +259,7 @@ fn list_applies_all_filters() {
     let all = ListTransactions::default;
     assert_eq!(list(all()), [9, 7]);
     assert_eq!(list(ListTransactions { states: Some([Ongoing].into()), ..all() }), [7]);
-    assert_eq!(list(ListTransactions { states: Some([].into()), ..all() }), []);
+    assert_eq!(list(ListTransactions { states: Some([].into()), ..all() }), [0_i64; 0]);
     let producer_ids = Some(std::sync::Arc::new([9].into()));
     assert_eq!(list(ListTransactions { producer_ids, ..all() }), [9]);
     // As in Kafka, an id without a transaction counts as one that began at the start of time.

@@ -101,6 +101,22 @@ groups:
           summary: "{{ $labels.consumergroup }} has been rebalancing for 10 minutes"
           description: Members join and leave all the time, or one of them does not respond. The log of the broker names them.
 
+      - alert: KafkaTransactionOpenOnCoordinator
+        expr: max by (instance) (millrace_coordinator_oldest_transaction_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} coordinates a transaction that has been open for {{ $value | humanizeDuration }}"
+          description: Its producer has stopped, or a partition cannot take its marker. `kafka-transactions list` shows it.
+
+      - alert: KafkaTransactionOpenInPartition
+        expr: max by (instance) (millrace_partition_oldest_transaction_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has held back consumers on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+          description: kafka_cluster_partition_laststableoffsetlag names the partition. See "Hanging transactions" in TRANSACTIONS.md.
+
       - alert: MillraceStorageErrors
         expr: >-
           sum by (instance, request, error) (

@@ -161,6 +161,26 @@ tests:
           - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="stuck", state="PreparingRebalance"}
             value: 1
 
+  - name: transactions that stay open
+    interval: 1m
+    input_series:
+      - series: millrace_coordinator_oldest_transaction_seconds{instance="a", shard="0"}
+        values: 0+60x20
+      - series: millrace_coordinator_oldest_transaction_seconds{instance="b", shard="0"}
+        values: 30x20
+      - series: millrace_partition_oldest_transaction_seconds{instance="a", shard="0"}
+        values: 30x20
+      - series: millrace_partition_oldest_transaction_seconds{instance="b", shard="1"}
+        values: 0+60x20
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: ALERTS{alertname="KafkaTransactionOpenOnCoordinator", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="KafkaTransactionOpenInPartition", alertstate="firing", severity="warning", instance="b"}
+            value: 1
+
   - name: a slow disk, and more partitions than metrics
     interval: 1m
     input_series:

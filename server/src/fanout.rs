@@ -62,6 +62,13 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
         Self::Several(calls)
     }
 
+    /// Like [`Scatter::begin`], with a call of its own for each item.
+    pub fn begin_each(client: &ShardClient<E>, calls: Vec<(TopicPartition, C)>) -> Self {
+        let send =
+            |(index, (partition, call))| (vec![index], client.call(client.owner(partition), call));
+        Self::Several(calls.into_iter().enumerate().map(send).collect())
+    }
+
     /// Waits for all replies and returns their results in the order of the items.
     pub async fn gather<R>(self) -> Vec<R>
     where
@@ -102,11 +109,15 @@ pub async fn call_group<E: Env, C: TypedCall<GroupCall>>(
     group_id: &str,
     call: C,
 ) -> Result<C::Reply, CoordinatorError> {
-    let Some((topic_id, partitions)) = offsets_topic(client) else {
-        return Err(CoordinatorError::NotCoordinator);
-    };
-    let partition = partition_for(group_id, partitions);
-    client.call_group(TopicPartition { topic_id, partition }, call).await
+    let partition = group_partition(client, group_id).ok_or(CoordinatorError::NotCoordinator)?;
+    client.call_group(partition, call).await
+}
+
+/// The log of a group's coordinator, if `__consumer_offsets` exists.
+#[must_use]
+pub fn group_partition<E: Env>(client: &ShardClient<E>, group_id: &str) -> Option<TopicPartition> {
+    let (topic_id, partitions) = offsets_topic(client)?;
+    Some(TopicPartition { topic_id, partition: partition_for(group_id, partitions) })
 }
 
 /// Like [`call_group`], for calls that can fail, and with all errors as error codes.
@@ -144,7 +155,7 @@ pub async fn call_all_groups<E: Env, C: TypedCall<GroupCall> + Clone>(
 /// The partition of `__consumer_offsets` that stores a group, if the topic exists.
 #[must_use]
 pub fn coordinator_partition<E: Env>(client: &ShardClient<E>, group_id: &str) -> Option<i32> {
-    offsets_topic(client).map(|(_, partitions)| partition_for(group_id, partitions))
+    group_partition(client, group_id).map(|log| log.partition)
 }
 
 /// The partition of `__transaction_state` that stores a transactional id, if the topic exists. Its leader is the coordinator.

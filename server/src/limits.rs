@@ -195,3 +195,9 @@ pub const REPLICA_RETRY_MS_MIN: u64 = 20;
 
 /// The least time between two fetches that are interrupted because other partitions have to be fetched from the same leader.
 pub const REPLICA_INTERRUPT_INTERVAL_MS: u64 = 100;
+
+/// Maximum number of transactions in one request to another broker.
+pub const QUEUED_REQUEST_ITEMS_MAX: usize = 1_000;
+
+/// How often to check whether a broker that does not answer still leads the partitions of a marker. Milliseconds.
+pub const MARKER_LEADER_CHECK_INTERVAL_MS: u64 = 250;

@@ -73,6 +73,9 @@ pub struct Counters {
     cross_shard_calls_sent: Counter,
     cross_shard_calls_received: Counter,
     cross_shard_queue_ns: Counter,
+    verifications: Counter,
+    verification_failures: Counter,
+    verification_ns: Counter,
 }
 
 impl Counters {
@@ -92,6 +95,9 @@ impl Counters {
             cross_shard_calls_sent: Counter::default(),
             cross_shard_calls_received: Counter::default(),
             cross_shard_queue_ns: Counter::default(),
+            verifications: Counter::default(),
+            verification_failures: Counter::default(),
+            verification_ns: Counter::default(),
         })
     }
 
@@ -126,6 +132,16 @@ impl Counters {
             cross_shard_calls_sent: self.cross_shard_calls_sent.get(),
             cross_shard_calls_received: self.cross_shard_calls_received.get(),
             cross_shard_queue_ns: self.cross_shard_queue_ns.get(),
+        }
+    }
+
+    /// The verifications of transactional writes so far.
+    #[must_use]
+    pub fn verifications(&self) -> VerificationTotals {
+        VerificationTotals {
+            count: self.verifications.get(),
+            failures: self.verification_failures.get(),
+            elapsed_ns: self.verification_ns.get(),
         }
     }
 
@@ -191,6 +207,17 @@ pub struct KeyedCounters {
     pub sent: BTreeMap<TopicId, SentRecords>,
 }
 
+/// How often the coordinators of transactions were asked about partitions.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct VerificationTotals {
+    /// Questions, each about one transaction.
+    pub count: u64,
+    /// Partitions that were not verified.
+    pub failures: u64,
+    /// Total time until the answers. Nanoseconds.
+    pub elapsed_ns: u64,
+}
+
 /// The writing side of the counters, on the shard's thread.
 #[derive(Debug)]
 pub struct Metrics {
@@ -234,6 +261,13 @@ impl Metrics {
         if code != 0 {
             *self.keyed.borrow_mut().errors.entry((api, code)).or_default() += 1;
         }
+    }
+
+    /// Counts a question to the coordinator of a transaction, and the partitions that it has not verified.
+    pub fn count_verification(&self, failures: usize, elapsed_ns: u64) {
+        self.counters.verifications.add(1);
+        self.counters.verification_failures.add(failures as u64);
+        self.counters.verification_ns.add(elapsed_ns);
     }
 
     /// Counts records of a topic that are sent to a consumer.

@@ -23,6 +23,7 @@ const NOT_IN_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::ApiVersions, 5),
     (ApiKey::InitProducerId, 6),
     (ApiKey::WriteTxnMarkers, 2),
+    (ApiKey::TxnOffsetCommit, 6),
     (ApiKey::DescribeLogDirs, 5),
     (ApiKey::DeleteGroups, 3),
     (ApiKey::BrokerHeartbeat, 2),

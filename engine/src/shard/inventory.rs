@@ -39,7 +39,7 @@ pub struct PartitionStats {
 }
 
 /// The log of a partition.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct LogStats {
     /// Offset of the first record.
     pub log_start: Offset,
@@ -47,6 +47,8 @@ pub struct LogStats {
     pub high_watermark: Offset,
     /// The offset after the last record that `read_committed` consumers can read.
     pub last_stable: Offset,
+    /// When the oldest open transaction began here, if this broker leads the partition.
+    pub oldest_transaction_ms: Option<TimestampMs>,
     /// Size of all segments. Bytes.
     pub bytes: u64,
     /// Records that were appended since the partition was opened.
@@ -104,6 +106,10 @@ impl Shard {
                     log_start: partition.offsets.log_start(),
                     high_watermark: partition.offsets.high_watermark(),
                     last_stable: partition.offsets.last_stable(),
+                    oldest_transaction_ms: partition
+                        .producers
+                        .oldest_transaction_ms()
+                        .filter(|_| partition.is_leader()),
                     bytes: partition.bytes(),
                     appended_records: partition.appended_records,
                     appended_bytes: partition.appended_bytes,

@@ -60,8 +60,6 @@ pub struct ShardStats {
     pub replication: ReplicationStats,
     /// The transactions of the coordinators on this shard.
     pub transactions: TransactionStats,
-    /// When the oldest transaction that is open in a partition of this shard began there. Only leaders count.
-    pub oldest_transaction_ms: Option<TimestampMs>,
 }
 
 impl Shard {
@@ -84,9 +82,6 @@ impl Shard {
             match slot {
                 PartitionState::Open(partition) => {
                     stats.partitions_open += 1;
-                    let started = partition.producers.oldest_transaction_ms();
-                    let started = started.filter(|_| partition.is_leader()).into_iter();
-                    stats.oldest_transaction_ms = started.chain(stats.oldest_transaction_ms).min();
                     stats.unrecoverable_tails +=
                         usize::from(partition.unrecoverable_tail.is_some());
                 }

@@ -1,15 +1,15 @@
 //! Joins what the shards know about topics and groups.
 //!
 //! A group's committed offsets are on the shard of its coordinator, and the logs that it reads are on others. So the lag is computed
-//! here, and the shards are asked for timestamps in a second step.
+//! here, and the shards are asked for timestamps and transaction markers in a second step.
 
 use std::collections::BTreeMap;
 
 use millrace_engine::group::stats::GroupStats;
 use millrace_engine::shard::inventory::{LogStats, PartitionStats};
-use millrace_engine::types::{Offset, ShardId, TimestampMs, TopicId, TopicPartition};
+use millrace_engine::types::{Offset, ShardId, TimestampMs, TopicId};
 
-use super::queue::ShardReport;
+use super::queue::{ShardReport, UnreadOffsets, UnreadRecords};
 use crate::metrics::SentRecords;
 use crate::protocol::ApiKey;
 
@@ -110,13 +110,14 @@ impl<'r> ClusterView<'r> {
         Self { partitions, topics, groups, offsets, errors, unread, now_ms, max, is_truncated }
     }
 
-    /// The oldest unread record of each committed offset, by the shard that has it.
-    pub(super) fn unread_records(&self) -> Vec<(ShardId, Vec<(TopicPartition, Offset)>)> {
+    /// The unread offsets after each committed offset, by the shard that has them.
+    pub(super) fn unread_records(&self) -> Vec<(ShardId, Vec<UnreadOffsets>)> {
         let record = |index: &usize| {
             let committed = self.offsets.get(*index)?;
             let stats = self.partitions.get(&(committed.topic, committed.partition))?.stats;
             // Records before the log start have been deleted.
-            Some((stats.id, committed.offset.max(stats.log?.log_start)))
+            let log = stats.log?;
+            Some((stats.id, committed.offset.max(log.log_start)..log.high_watermark))
         };
         let shards = self.unread.iter();
         shards
@@ -124,12 +125,17 @@ impl<'r> ClusterView<'r> {
             .collect()
     }
 
-    /// Sets the timestamps of [`Self::unread_records`], in the same order.
-    pub(super) fn set_timestamps(&mut self, by_shard: &[Vec<Option<TimestampMs>>]) {
-        for (indexes, timestamps) in self.unread.values().zip(by_shard) {
-            for (index, timestamp) in indexes.iter().zip(timestamps) {
+    /// Completes the lag with what is known about [`Self::unread_records`], in the same order.
+    pub(super) fn set_unread(&mut self, by_shard: &[Vec<UnreadRecords>]) {
+        for (indexes, found) in self.unread.values().zip(by_shard) {
+            for (index, unread) in indexes.iter().zip(found) {
                 if let Some(offset) = self.offsets.get_mut(*index) {
-                    offset.lag_ms = timestamp.map(|timestamp| (self.now_ms - timestamp).max(0));
+                    offset.lag =
+                        offset.lag.map(|lag| lag.saturating_sub_unsigned(unread.markers as u64));
+                    offset.lag_ms = match offset.lag {
+                        Some(0) => Some(0),
+                        _ => unread.timestamp.map(|timestamp| (self.now_ms - timestamp).max(0)),
+                    };
                 }
             }
         }

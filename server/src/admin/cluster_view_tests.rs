@@ -1,7 +1,7 @@
 //! The join of partitions and groups that are on different shards.
 
 use millrace_engine::group::GroupState;
-use millrace_engine::types::{Nanos, Uuid};
+use millrace_engine::types::{Nanos, TopicPartition, Uuid};
 
 use super::super::queue::Inventory;
 use super::*;
@@ -14,6 +14,7 @@ fn partition(partition: i32, log: Option<(Offset, Offset)>) -> PartitionStats {
         log_start,
         high_watermark,
         last_stable: high_watermark,
+        oldest_transaction_ms: None,
         bytes: 100,
         appended_records: 5,
         appended_bytes: 50,
@@ -66,14 +67,20 @@ fn lag_joins_groups_and_partitions_of_different_shards() {
     let reports = reports();
     let mut view = ClusterView::new(&reports, 100);
     // Partition 1 is asked for its log start, because the records before it have been deleted.
-    let at = |partition, offset| (TopicPartition { topic_id: TOPIC, partition }, offset);
-    assert_eq!(view.unread_records(), [(1, vec![at(1, 5), at(3, 9)])]);
-    view.set_timestamps(&[vec![Some(50_000), None]]);
+    let at = |partition, offsets| (TopicPartition { topic_id: TOPIC, partition }, offsets);
+    assert_eq!(view.unread_records(), [(1, vec![at(1, 5..20), at(3, 9..12)])]);
+    let unread = |timestamp, markers| UnreadRecords { timestamp, markers };
+    view.set_unread(&[vec![unread(Some(50_000), 0), unread(None, 0)]]);
     let lags: Vec<_> = view.offsets().iter().map(|at| (at.partition, at.lag, at.lag_ms)).collect();
     assert_eq!(
         lags,
         [(0, Some(0), Some(0)), (1, Some(17), Some(10_000)), (2, None, None), (3, Some(3), None)]
     );
+    // Transaction markers are not lag.
+    let mut view = ClusterView::new(&reports, 100);
+    view.set_unread(&[vec![unread(Some(50_000), 2), unread(Some(50_000), 3)]]);
+    let lags = [1, 3].map(|index| &view.offsets()[index]).map(|at| (at.lag, at.lag_ms));
+    assert_eq!(lags, [(Some(15), Some(10_000)), (Some(0), Some(0))]);
 }
 
 #[test]

@@ -199,8 +199,8 @@ async fn metrics(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
         Err(refusal) => return refusal,
     };
     let mut view = ClusterView::new(&reports, groups_max);
-    match broker.queue.estimate_timestamps(running, view.unread_records()).await {
-        Ok(timestamps) => view.set_timestamps(&timestamps),
+    match broker.queue.describe_unread(running, view.unread_records()).await {
+        Ok(unread) => view.set_unread(&unread),
         Err(silent) => return plain_text(StatusCode::SERVICE_UNAVAILABLE, &silent.to_string()),
     }
     broker.note_truncation(view.is_truncated());

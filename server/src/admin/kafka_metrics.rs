@@ -70,6 +70,13 @@ fn put_partitions(out: &mut Exposition, view: &ClusterView<'_>) {
     for ((topic, partition), log) in view.logs() {
         family.put(&[("topic", &topic), ("partition", &partition)], log.log_start);
     }
+    let help = "Offsets that open transactions hold back from read_committed consumers.";
+    let name = "kafka_cluster_partition_laststableoffsetlag";
+    let mut family = out.family(MetricType::Gauge, name, help);
+    for ((topic, partition), log) in view.logs() {
+        let lag = log.high_watermark - log.last_stable;
+        family.put(&[("topic", &topic), ("partition", &partition)], lag);
+    }
     let help = "Size of all segments of the partition in bytes.";
     let mut family = out.family(MetricType::Gauge, "kafka_log_log_size", help);
     for ((topic, partition), log) in view.logs() {

@@ -11,6 +11,7 @@ use super::kafka_metrics::put_kafka_metrics;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
 use super::queue::ShardReport;
+use super::transaction_metrics::{put_transactions, put_verifications};
 use crate::api::disk_space;
 use crate::deprecated::{self, Place};
 use crate::metrics::Counters;
@@ -30,6 +31,9 @@ pub(super) fn exposition(
     put_counters(&mut out, &broker.counters);
     put_engine(&mut out, reports);
     put_replication(&mut out, reports);
+    let timeout_ms_max = broker.config.transactions.coordinator.timeout_ms_max;
+    put_transactions(&mut out, reports, timeout_ms_max.into());
+    put_verifications(&mut out, &broker.counters);
     put_stages(&mut out, reports);
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);

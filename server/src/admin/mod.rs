@@ -12,6 +12,7 @@ mod process;
 mod prometheus;
 pub mod queue;
 mod stages;
+mod transaction_metrics;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};

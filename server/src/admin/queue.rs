@@ -1,5 +1,6 @@
 //! Requests from the admin port to the shards. Each shard replies with a copy of its statistics.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use millrace_engine::group::stats::GroupStats;
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::inventory::{
-    EstimateTimestamps, ListGroups, ListPartitions, PartitionStats,
+    CountMarkers, EstimateTimestamps, ListGroups, ListPartitions, PartitionStats,
 };
 use millrace_engine::shard::stats::ShardStats;
 use millrace_engine::types::{Nanos, Offset, ShardId, TimestampMs, TopicPartition};
@@ -28,10 +29,22 @@ enum AdminRequest {
         reply: oneshot::Sender<ShardReport>,
     },
     /// The number of records is not limited.
-    EstimateTimestamps {
-        records: Vec<(TopicPartition, Offset)>,
-        reply: oneshot::Sender<Vec<Option<TimestampMs>>>,
+    DescribeUnread {
+        records: Vec<UnreadOffsets>,
+        reply: oneshot::Sender<Vec<UnreadRecords>>,
     },
+}
+
+/// The offsets of a partition that a group has not read.
+pub(super) type UnreadOffsets = (TopicPartition, Range<Offset>);
+
+/// What a shard knows about [`UnreadOffsets`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct UnreadRecords {
+    /// An estimate of when the first record was written.
+    pub(super) timestamp: Option<TimestampMs>,
+    /// How many of the offsets are transaction markers.
+    pub(super) markers: usize,
 }
 
 /// What to include in a report besides the counters and histograms.
@@ -111,17 +124,17 @@ impl AdminQueue {
         receive_all(running, replies).await
     }
 
-    /// Estimates when records were written. Each list belongs to one shard; the results have the same order.
-    pub(super) async fn estimate_timestamps(
+    /// Asks about unread records. Each list belongs to one shard; the results have the same order.
+    pub(super) async fn describe_unread(
         &self,
         running: &RunningBroker,
-        by_shard: Vec<(ShardId, Vec<(TopicPartition, Offset)>)>,
-    ) -> Result<Vec<Vec<Option<TimestampMs>>>, ShardUnresponsive> {
+        by_shard: Vec<(ShardId, Vec<UnreadOffsets>)>,
+    ) -> Result<Vec<Vec<UnreadRecords>>, ShardUnresponsive> {
         let mut replies = Vec::with_capacity(by_shard.len());
         for (shard, records) in by_shard {
-            let (reply, timestamps) = oneshot::channel();
-            self.push(shard, AdminRequest::EstimateTimestamps { records, reply })?;
-            replies.push((shard, timestamps));
+            let (reply, unread) = oneshot::channel();
+            self.push(shard, AdminRequest::DescribeUnread { records, reply })?;
+            replies.push((shard, unread));
         }
         receive_all(running, replies).await
     }
@@ -143,8 +156,8 @@ impl AdminQueue {
                     AdminRequest::Report { content, reply } if !reply.is_closed() => {
                         drop(reply.send(report(&ctx, content).await));
                     }
-                    AdminRequest::EstimateTimestamps { records, reply } if !reply.is_closed() => {
-                        drop(reply.send(estimate_timestamps(&ctx, records).await));
+                    AdminRequest::DescribeUnread { records, reply } if !reply.is_closed() => {
+                        drop(reply.send(describe_unread(&ctx, records).await));
                     }
                     _ => {}
                 }
@@ -223,14 +236,18 @@ async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory
     }
 }
 
-async fn estimate_timestamps<E: Env>(
+async fn describe_unread<E: Env>(
     ctx: &Broker<E>,
-    records: Vec<(TopicPartition, Offset)>,
-) -> Vec<Option<TimestampMs>> {
-    let mut timestamps = Vec::with_capacity(records.len());
+    records: Vec<UnreadOffsets>,
+) -> Vec<UnreadRecords> {
+    let mut unread = Vec::with_capacity(records.len());
     for slice in records.chunks(EstimateTimestamps::ITEMS_MAX) {
-        let call = EstimateTimestamps(slice.to_vec());
-        timestamps.extend(ctx.client.call(ctx.client.shard(), call).await);
+        let (client, shard) = (&ctx.client, ctx.client.shard());
+        let firsts = slice.iter().map(|(partition, offsets)| (*partition, offsets.start));
+        let timestamps = client.call(shard, EstimateTimestamps(firsts.collect())).await;
+        let markers = client.call(shard, CountMarkers(slice.to_vec())).await;
+        let both = timestamps.into_iter().zip(markers);
+        unread.extend(both.map(|(timestamp, markers)| UnreadRecords { timestamp, markers }));
     }
-    timestamps
+    unread
 }

@@ -164,7 +164,7 @@ async fn checked_permissions<R: Request>(client: &Client, request: R) -> BTreeSe
         ApiKey::Produce | ApiKey::Fetch => 12,
         ApiKey::Metadata => 10,
         ApiKey::OffsetCommit | ApiKey::OffsetFetch => 9,
-        ApiKey::DeleteTopics => 5,
+        ApiKey::DeleteTopics | ApiKey::TxnOffsetCommit => 5,
         ApiKey::AddPartitionsToTxn => 3,
         api => api.spec().max,
     };
@@ -285,6 +285,21 @@ async fn check_transaction_coordinator(client: &Client, seen: &mut CheckedPermis
     seen.entry(ApiKey::AddPartitionsToTxn).or_default().extend(client.authorizer.checked.take());
 }
 
+/// Sends the requests that write to partitions in transactions.
+async fn check_transactional_writes(client: &Client, seen: &mut CheckedPermissions) {
+    use millrace_engine::record::builder::{BatchOptions, single_record};
+    let options = BatchOptions { producer_id: 1, transactional: true, ..Default::default() };
+    let mut topic_data = produce().topic_data;
+    topic_data[0].partition_data[0].records =
+        Some(single_record(options, 0, None, None).unwrap().into());
+    check! {
+        (client, seen)
+        ProduceRequest { transactional_id: Some("copier".into()), topic_data: topic_data, acks: -1 }
+        WriteTxnMarkersRequest {}
+        TxnOffsetCommitRequest { topics: topics!(txn_offset_commit::TxnOffsetCommitRequestTopic { name }) }
+    }
+}
+
 #[test]
 fn handlers_check_the_permissions_that_their_apis_declare() {
     with_client(|client| async move {
@@ -354,6 +369,7 @@ fn handlers_check_the_permissions_that_their_apis_declare() {
             DeleteTopicsRequest { topic_names: vec![TOPIC.into()] }
         }
         check_absent_features(&client, &mut seen).await;
+        check_transactional_writes(&client, &mut seen).await;
         assert_eq!(seen.keys().copied().collect::<Vec<_>>(), SERVED);
         seen.into_iter().for_each(assert_declared);
     });

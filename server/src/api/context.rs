@@ -19,6 +19,8 @@ use millrace_engine::types::NodeId;
 
 use super::authorization::Authorizer;
 use super::init_producer_id::ProducerIds;
+use super::produce::WaitingProduces;
+use super::transactions::TransactionRequests;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
 use crate::config::BrokerConfig;
@@ -52,6 +54,7 @@ pub struct Broker<E: Env> {
     pub(super) producer_ids: RefCell<ProducerIds>,
     /// The topics that Metadata requests to this shard are creating.
     pub(super) topics_in_creation: RefCell<BTreeSet<String>>,
+    pub(super) transaction_requests: TransactionRequests,
     /// The memory budget for fetched records.
     pub response_memory: ResponseMemory,
     /// The throttle of what followers fetch.
@@ -100,6 +103,7 @@ impl<E: Env> Broker<E> {
             fetch_sessions: RefCell::new(sessions),
             producer_ids: RefCell::default(),
             topics_in_creation: RefCell::default(),
+            transaction_requests: TransactionRequests::default(),
             response_memory: ResponseMemory::new(
                 usize::try_from(response_bytes).unwrap_or(usize::MAX),
                 has_followers,
@@ -174,7 +178,7 @@ impl fmt::Display for Principal {
 }
 
 /// The client at the other end of a connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Peer {
     /// The network address, unless the connection was already lost when it was accepted.
     pub address: Option<SocketAddr>,
@@ -184,6 +188,8 @@ pub struct Peer {
     pub principal: Principal,
     /// Whether the client has received at least one response with records, and all bytes of it.
     pub is_reading: Cell<bool>,
+    /// Its Produce requests that wait for the coordinator of a transaction.
+    pub waiting_produces: WaitingProduces,
 }
 
 impl Peer {

@@ -5,7 +5,8 @@
 //! needs: an API without a handler or without permissions does not compile.
 //!
 //! Produce and Fetch are dispatched separately. Produce sends its batches to the shards before the next
-//! request of the connection is read, so that pipelined requests keep their order.
+//! request of the connection is read, so that pipelined requests keep their order. Transactional batches, and those behind them,
+//! wait in a queue of the connection.
 
 mod api_error;
 pub mod authorization;
@@ -14,6 +15,7 @@ pub mod context;
 mod error_mapping;
 #[cfg(test)]
 pub mod simulated_broker;
+mod transactions;
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -67,9 +69,11 @@ mod offset_for_leader_epoch;
 mod produce;
 mod renew_delegation_token;
 mod sync_group;
+mod txn_offset_commit;
 mod unregister_broker;
 mod unregister_controller;
 mod update_features;
+mod write_txn_markers;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -83,6 +87,7 @@ use millrace_engine::types::Nanos;
 use authorization::{Operation, Permission, ResourceType};
 pub use context::{Broker, Peer, Principal, RequestContext};
 pub use describe_log_dirs::disk_space;
+pub use transactions::marker_delivery::deliver_markers;
 
 use crate::fetch_sessions::is_follower;
 use crate::memory_budget::Reservation;
@@ -186,7 +191,7 @@ macro_rules! served {
 // operation on the cluster can replace one on every topic or group, both are listed.
 served! {
     {
-        Produce [Write Topic],
+        Produce [Write Topic, Write TransactionalId],
         Fetch [Read Topic, ClusterAction Cluster],
     }
     list_offsets ListOffsetsRequest [Describe Topic],
@@ -211,6 +216,8 @@ served! {
         [Write TransactionalId, Write Topic, ClusterAction Cluster],
     add_offsets_to_txn AddOffsetsToTxnRequest [Write TransactionalId, Read Group],
     end_txn EndTxnRequest [Write TransactionalId],
+    write_txn_markers WriteTxnMarkersRequest [Alter Cluster, ClusterAction Cluster],
+    txn_offset_commit TxnOffsetCommitRequest [Write TransactionalId, Read Group, Read Topic],
     describe_acls DescribeAclsRequest [Describe Cluster],
     create_acls CreateAclsRequest [Alter Cluster],
     delete_acls DeleteAclsRequest [Alter Cluster],
@@ -262,7 +269,7 @@ pub fn is_pipelined(frame: &[u8]) -> bool {
 }
 
 /// Starts to process a request whose last byte arrived at `received`. When this returns, the batches of a
-/// Produce request have been sent to their shards.
+/// Produce request have been sent to their shards, or have their place in the connection's queue.
 ///
 /// # Errors
 /// [`RequestError`] if the connection must be closed.

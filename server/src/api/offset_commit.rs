@@ -34,14 +34,8 @@ pub(super) async fn handle<E: Env>(
         group_authorization?;
         broker.authorize(context, Operation::Read, Resource::Topic(topic))
     };
-    let image = broker.image();
-    let mut response_topics = Vec::with_capacity(request.topics.len());
-    let mut topics = Vec::new();
-    for topic in &request.topics {
-        let (response, valid) = check(version, &image, topic, authorize);
-        response_topics.push(response);
-        topics.extend(valid);
-    }
+    let (mut response_topics, topics) =
+        check_topics(version >= 10, &broker.image(), &request.topics, authorize);
     let response = |topics| OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
     if topics.is_empty() {
         return response(response_topics);
@@ -60,21 +54,32 @@ pub(super) async fn handle<E: Env>(
         Ok(Err(error)) => Err(error_code(version, &error)),
         Err(error) => Err(ErrorCode::from(&error)),
     };
-    apply_results(version, &mut response_topics, results);
+    apply_results(&mut response_topics, results, |error| error_code(version, error));
     response(response_topics)
 }
 
 /// Marks partitions whose offsets are being committed, until the result is known.
 const PENDING: i16 = i16::MIN;
 
-/// The response for a topic, and the offsets to commit.
+/// The responses for topics that are identified by id or by name, and the offsets to commit.
+pub(super) fn check_topics(
+    by_id: bool,
+    image: &MetadataImage,
+    topics: &[OffsetCommitRequestTopic],
+    authorize: impl Fn(&str) -> Result<(), ErrorCode>,
+) -> (Vec<OffsetCommitResponseTopic>, Vec<OffsetCommitTopic>) {
+    let checked = topics.iter().map(|topic| check(by_id, image, topic, &authorize));
+    let (responses, valid): (_, Vec<_>) = checked.unzip();
+    (responses, valid.into_iter().flatten().collect())
+}
+
 fn check(
-    version: i16,
+    by_id: bool,
     image: &MetadataImage,
     topic: &OffsetCommitRequestTopic,
     authorize: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> (OffsetCommitResponseTopic, Option<OffsetCommitTopic>) {
-    let found = if version >= 10 {
+    let found = if by_id {
         let found = image.topics.by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId);
         found.and_then(|found| authorize(&found.name).map(|()| found))
     } else {
@@ -113,10 +118,10 @@ fn check(
 }
 
 /// Sets the results of pending partitions. They have the order of the call.
-fn apply_results(
-    version: i16,
+pub(super) fn apply_results(
     topics: &mut [OffsetCommitResponseTopic],
     results: Result<Vec<TopicResults>, ErrorCode>,
+    error_code: impl Fn(&GroupError) -> ErrorCode,
 ) {
     let (mut results, default_error) = match results {
         Ok(results) => {
@@ -129,7 +134,7 @@ fn apply_results(
     for partition in partitions.filter(|partition| partition.error_code == PENDING) {
         let error = match results.pop_front() {
             Some((_, Ok(()))) => ErrorCode::None,
-            Some((_, Err(error))) => error_code(version, &error),
+            Some((_, Err(error))) => error_code(&error),
             None => default_error,
         };
         partition.error_code = error.code();
@@ -160,11 +165,11 @@ mod tests {
         };
         let image = MetadataImage::default();
         for (version, code, denied_code) in [(2, 3, 29), (9, 3, 29), (10, 100, 100)] {
-            let (response, valid) = check(version, &image, &topic, |_| Ok(()));
+            let (response, valid) = check(version >= 10, &image, &topic, |_| Ok(()));
             assert_eq!(valid, None);
             assert_eq!(response.partitions[0].error_code, code, "version {version}");
             let denied = |_: &str| Err(ErrorCode::TopicAuthorizationFailed);
-            let (response, _) = check(version, &image, &topic, denied);
+            let (response, _) = check(version >= 10, &image, &topic, denied);
             assert_eq!(response.partitions[0].error_code, denied_code, "version {version}");
         }
     }
@@ -192,10 +197,10 @@ mod tests {
         let mut filled = topics();
         let error = Err(GroupError::OffsetMetadataTooLarge);
         let results = vec![result(vec![(0, Ok(())), (1, error)]), result(vec![(0, Ok(()))])];
-        apply_results(10, &mut filled, Ok(results));
+        apply_results(&mut filled, Ok(results), |error| error.into());
         assert_eq!(codes(&filled), [0, 3, 12, 0]);
         let mut filled = topics();
-        apply_results(10, &mut filled, Err(ErrorCode::NotCoordinator));
+        apply_results(&mut filled, Err(ErrorCode::NotCoordinator), |error| error.into());
         assert_eq!(codes(&filled), [16, 3, 16, 16]);
     }
 }

@@ -3,7 +3,9 @@
 //! Appends record batches. The response is sent when they are durable, with `acks=-1` on all in-sync replicas. `timeout_ms`
 //! limits how long it waits for other replicas than the leader. Only Kafka's admin tools may write to internal topics.
 //!
-//! Not supported: transactions. Transactional batches fail with `TRANSACTIONAL_ID_AUTHORIZATION_FAILED`.
+//! A transactional batch needs its partition to belong to the transaction, and from version 12 it adds the partition (KIP-890).
+
+mod transactional;
 
 use std::future::Future;
 use std::rc::Rc;
@@ -19,9 +21,12 @@ use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, Appen
 use millrace_engine::shard::stages::AppendTimes;
 use millrace_engine::types::{NodeId, TopicPartition, Uuid};
 
+pub use transactional::WaitingProduces;
+
 use super::authorization::{Operation, Resource};
 use super::error_mapping::record_errors;
 use super::{Broker, RequestContext, RequestError};
+use crate::event::Slot;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::{
@@ -32,11 +37,6 @@ use crate::protocol::messages::produce::{
 
 /// The client id of Kafka's admin tools, which may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
-/// The position of the attributes byte with [`TRANSACTIONAL_BIT`] in a record batch.
-const ATTRIBUTES_LOW_BYTE_OFFSET: usize = 22;
-const TRANSACTIONAL_BIT: u8 = 1 << 4;
-
-const NO_TRANSACTIONS: &str = "Transactions are not supported.";
 
 /// The error of a batch that is rejected before it is sent to a shard, with an optional message.
 type PartitionError = (ErrorCode, Option<&'static str>);
@@ -63,8 +63,14 @@ pub struct ProduceResult {
     pub partitions: usize,
 }
 
-/// Sends the batches to their shards and returns a future that waits for the results. Its result is `None` if the client
-/// does not expect a response (`acks=0`).
+/// How the batches of a request get to their shards.
+enum Sending<E: Env> {
+    AtOnce(Scatter<E, Append>),
+    Later(Rc<Slot<transactional::Sent<E>>>),
+}
+
+/// Sends the batches to their shards, in the order of the connection's requests, and returns a future that waits for the results. Its
+/// result is `None` if the client does not expect a response (`acks=0`).
 pub fn start<E: Env>(
     ctx: &Rc<Broker<E>>,
     meta: &RequestContext,
@@ -76,7 +82,8 @@ pub fn start<E: Env>(
         _ => Acks::All,
     };
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or_default();
-    let request_error = reject_transactional(&request);
+    let transaction = transactional::transaction_of(ctx, meta, &request);
+    let request_error = transaction.as_ref().err().copied();
     let validator = ProduceValidator {
         image: ctx.image(),
         node_id: ctx.node_id(),
@@ -110,10 +117,24 @@ pub fn start<E: Env>(
         topics.push(TopicOutcome { name: name.detached(), topic_id, partitions: parts });
     }
     let origin = AppendOrigin::Client { zstd_allowed: meta.version() >= 7 };
-    let sent =
-        Scatter::begin(&ctx.client, items, |items| Append { items, acks, timeout_ms, origin });
+    let append = |items| Append { items, acks, timeout_ms, origin };
+    let (transaction, waiting) = (transaction.ok().flatten(), &meta.peer.waiting_produces);
+    let sending = if transaction.is_none() && waiting.is_empty() {
+        Sending::AtOnce(Scatter::begin(&ctx.client, items, append))
+    } else {
+        let append = append(items.into_iter().map(|(_, item)| item).collect());
+        Sending::Later(transactional::send_later(ctx, waiting, transaction, append))
+    };
     let (ctx, meta) = (Rc::clone(ctx), meta.clone());
     async move {
+        let sent = match sending {
+            Sending::AtOnce(sent) => sent,
+            Sending::Later(slot) => {
+                let (sent, errors) = slot.take().await;
+                reject_unsent(&mut topics, errors);
+                sent
+            }
+        };
         let mut times: Option<AppendTimes> = None;
         let take_results = |reply: AppendReply| {
             times = times.into_iter().chain(reply.times).max_by_key(|times| times.flushed);
@@ -132,20 +153,16 @@ pub fn start<E: Env>(
     }
 }
 
-/// Returns an error for the whole request if any part of it is transactional.
-fn reject_transactional(request: &ProduceRequest) -> Option<PartitionError> {
-    let is_transactional = |records: &Records| {
-        let first = records.slices().first();
-        let attributes = first.and_then(|slice| slice.get(ATTRIBUTES_LOW_BYTE_OFFSET));
-        attributes.is_some_and(|attributes| attributes & TRANSACTIONAL_BIT != 0)
-    };
-    let mut records = request
-        .topic_data
-        .iter()
-        .flat_map(|topic| &topic.partition_data)
-        .filter_map(|partition| partition.records.as_ref());
-    (request.transactional_id.is_some() || records.any(is_transactional))
-        .then_some((ErrorCode::TransactionalIdAuthorizationFailed, Some(NO_TRANSACTIONS)))
+/// `errors` has an item for each batch that was to be sent.
+fn reject_unsent(topics: &mut [TopicOutcome], errors: Vec<Option<PartitionError>>) {
+    let mut errors = errors.into_iter();
+    for outcome in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if let PartitionOutcome::Sent(index) = *outcome
+            && let Some(error) = errors.next().flatten()
+        {
+            *outcome = PartitionOutcome::Rejected(index, error);
+        }
+    }
 }
 
 /// Checks topics and partitions before batches are sent to their shards.

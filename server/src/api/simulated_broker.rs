@@ -42,8 +42,11 @@ impl Client {
             listener: "PLAINTEXT".into(),
             principal: Principal::ANONYMOUS,
             is_reading: Cell::new(false),
+            waiting_produces: Default::default(),
         });
-        Self { broker: Rc::new(broker), peer }
+        let broker = Rc::new(broker);
+        broker.client.env().spawn(super::deliver_markers(Rc::clone(&broker)));
+        Self { broker, peer }
     }
 
     /// Sends a request in its latest version.

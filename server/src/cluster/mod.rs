@@ -6,6 +6,7 @@
 //! `full_disk` hands partitions over while the disk is full. `in_sync_replicas` proposes changes of in-sync replicas.
 //! `metadata_fetcher` reads the metadata log.
 //! `offsets_topic` records how many partitions store groups.
+//! `request_queue` sends markers and verifications of transactions to other brokers.
 //! `throttle` limits the rate of replication.
 
 pub mod connection;
@@ -23,6 +24,7 @@ pub mod offsets_topic;
 pub mod replica_fetcher;
 #[cfg(test)]
 mod replica_fetcher_tests;
+pub mod request_queue;
 #[cfg(test)]
 pub mod test_follower;
 #[cfg(test)]

@@ -26,8 +26,10 @@ use millrace_engine::types::{LeaderEpoch, NodeId, Offset, Uuid};
 use super::replica_fetcher::replicate;
 use crate::config::{BrokerConfig, HostEnvironment, load};
 
-pub(super) const FOLLOWER: NodeId = 1;
-const LEADER: NodeId = 2;
+/// The id of the broker.
+pub const FOLLOWER: NodeId = 1;
+/// The id of the node that it follows.
+pub const LEADER: NodeId = 2;
 pub(super) const BROKER_EPOCH: i64 = 2;
 pub(super) const LEADER_EPOCH: LeaderEpoch = 4;
 pub(super) const TOPIC: Uuid = Uuid(700);
@@ -55,8 +57,8 @@ impl MetadataLog {
         log.push(batch(offset, 1, &value));
     }
 
-    /// Registers the follower, and creates a topic with one partition.
-    fn join(&self, client: &ShardClient<SimEnv>) {
+    /// Registers the follower, and creates topics with one partition.
+    fn join(&self, client: &ShardClient<SimEnv>, topics: &[(&str, NodeId)]) {
         let log_dir = client.log_dirs().id(0).unwrap();
         client.signals().broker_epoch.set(BROKER_EPOCH);
         self.append(record::RegisterBroker {
@@ -77,6 +79,19 @@ impl MetadataLog {
             leader_epoch: LEADER_EPOCH,
             ..Default::default()
         });
+        for (id, &(name, leader)) in (TOPIC.0 + 1..).zip(topics) {
+            self.append(record::Topic { name: name.into(), topic_id: Uuid(id) });
+            self.append(record::Partition {
+                topic_id: Uuid(id),
+                replicas: vec![leader],
+                directories: vec![if leader == FOLLOWER { log_dir } else { Uuid(900) }],
+                isr: vec![leader],
+                leader,
+                leader_epoch: 0,
+                partition_id: 0,
+                ..Default::default()
+            });
+        }
     }
 }
 
@@ -104,6 +119,16 @@ impl Quorum for MetadataLog {
 
 /// Starts a broker that follows the node with this port, and runs nothing of the server but the replica fetcher.
 pub async fn start_follower(env: &SimEnv, port: u16) -> (ShardClient<SimEnv>, Arc<BrokerConfig>) {
+    start_broker(env, port, &[], "").await
+}
+
+/// The same with more settings, and more topics, each of which has one replica on the given broker.
+pub async fn start_broker(
+    env: &SimEnv,
+    port: u16,
+    topics: &'static [(&str, NodeId)],
+    properties: &str,
+) -> (ShardClient<SimEnv>, Arc<BrokerConfig>) {
     let log = MetadataLog(env.clone(), Rc::default());
     let feature_level = METADATA_VERSION_MAX;
     log.append(record::FeatureLevel { name: METADATA_VERSION.into(), feature_level });
@@ -113,12 +138,15 @@ pub async fn start_follower(env: &SimEnv, port: u16) -> (ShardClient<SimEnv>, Ar
     let member = ClusterMember {
         quorum: Rc::new(log.clone()),
         join: Box::new(move |client, _| {
-            log.join(&client);
+            log.join(&client, topics);
             Box::pin(async { Ok(()) })
         }),
     };
-    let properties = b"process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=c:1";
-    let config = load(properties, &[], &HostEnvironment { cores: 1, host_name: None }).unwrap();
+    let properties = format!(
+        "process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=c:1\n{properties}"
+    );
+    let config =
+        load(properties.as_bytes(), &[], &HostEnvironment { cores: 1, host_name: None }).unwrap();
     let started = Rc::new(RefCell::new(None));
     let (slot, cluster) = (Rc::clone(&started), Arc::new(config.config.cluster.clone().unwrap()));
     let serve: ShardServer<SimEnv> = Box::new(move |client, _| {

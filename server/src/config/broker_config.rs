@@ -15,6 +15,7 @@ use super::listeners::{self, Listener};
 use super::log_cleaner;
 use super::settings::Settings;
 use super::transactions::{self, TransactionsConfig};
+use super::verification::VerificationConfig;
 use super::{HostEnvironment, Notice, Problem};
 
 /// The broker's configuration: `server.properties`, and the dynamic values at some time.
@@ -46,6 +47,8 @@ pub struct BrokerConfig {
     pub offsets: OffsetsConfig,
     /// Transactions and their topic.
     pub transactions: TransactionsConfig,
+    /// The verification of transactional writes.
+    pub verification: VerificationConfig,
     /// The metadata log.
     pub metadata: MetadataConfig,
     /// `log.retention.check.interval.ms`.
@@ -290,6 +293,7 @@ impl BrokerConfig {
                 commit_timeout_ms: s.count("offsets.commit.timeout.ms"),
             },
             transactions: transactions::read(s),
+            verification: VerificationConfig::read(s),
             metadata: MetadataConfig {
                 segment_bytes: s.count_u32("metadata.log.segment.bytes"),
                 segment_ms: s.count("metadata.log.segment.ms"),

@@ -192,7 +192,6 @@ const TIERED: &str = "tiered storage is not implemented";
 const TLS: &str = "TLS is not implemented yet";
 const TOKENS: &str = "delegation tokens are not implemented yet";
 const GROUP_COMMIT: &str = "each shard batches concurrent writes automatically";
-const TXN: &str = "transactions are not implemented yet";
 const TWO_PHASE: &str = "as in Kafka, only an unstable version of InitProducerId can ask for it";
 const UNSTABLE: &str = "there are no unstable versions";
 

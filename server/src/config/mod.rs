@@ -26,6 +26,7 @@ pub mod resource_limits;
 pub mod settings;
 mod suggest;
 pub mod transactions;
+mod verification;
 
 pub use broker_config::BrokerConfig;
 pub use millrace_engine::text::properties;

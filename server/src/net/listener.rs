@@ -304,6 +304,7 @@ impl<E: Env> Acceptor<E> {
             // All listeners are PLAINTEXT, which has no authentication.
             principal: Principal::ANONYMOUS,
             is_reading: Cell::new(false),
+            waiting_produces: Default::default(),
         });
         let acceptor = Rc::clone(self);
         self.broker.metrics.connection_opened();

@@ -123,7 +123,7 @@ apis! {
     AddOffsetsToTxn = 25, (0, 4), Some(3);
     EndTxn = 26, (0, 5), Some(3);
     WriteTxnMarkers = 27, (1, 2), Some(1);
-    TxnOffsetCommit = 28, (0, 5), Some(3);
+    TxnOffsetCommit = 28, (0, 6), Some(3);
     DescribeAcls = 29, (1, 3), Some(2);
     CreateAcls = 30, (1, 3), Some(2);
     DeleteAcls = 31, (1, 3), Some(2);

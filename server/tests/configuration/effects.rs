@@ -88,6 +88,20 @@ const BROKER: &[(&[&str], &[Test])] = &[
         &["millrace.allow.plaintext.non.loopback"],
         &[(CONFIGURATION, "sample_configuration_of_kafka_is_accepted")],
     ),
+    (
+        &["transaction.partition.verification.enable"],
+        &[(
+            "server/src/api/transactions/tests/produce.rs",
+            "verification_can_be_turned_off_for_the_classic_protocol",
+        )],
+    ),
+    (
+        &["add.partitions.to.txn.retry.backoff.ms", "add.partitions.to.txn.retry.backoff.max.ms"],
+        &[(
+            "server/src/api/transactions/tests/other_brokers.rs",
+            "errors_of_a_remote_coordinator_reach_producers_as_their_version_requires",
+        )],
+    ),
     (&["process.roles"], &[(CONFIGURATION, "invalid_settings_are_rejected")]),
     (
         &["node.id", "broker.rack", "num.partitions", "max.request.partition.size.limit"],

@@ -19,14 +19,14 @@ definitions! {
         "How often timed-out transactions are aborted.";
     "transaction.remove.expired.transaction.cleanup.interval.ms" Int "3600000" [AtLeast(1)] Low supported
         "How often expired transactional ids are removed.";
-    "transaction.partition.verification.enable" Boolean "true" [Any] Low unsupported TXN
+    "transaction.partition.verification.enable" Boolean "true" [Any] Low supported
         "Whether the broker verifies with the transaction coordinator that a partition belongs to the transaction before it appends records.";
     "transaction.two.phase.commit.enable" Boolean "false" [Any] Low ignored TWO_PHASE
         "Whether an external coordinator may control the outcome of transactions (KIP-939).";
     "transactional.id.expiration.ms" Int "604800000" [AtLeast(1)] High supported
         "How long an idle transactional id is kept.";
-    "add.partitions.to.txn.retry.backoff.ms" Int "20" [AtLeast(1)] High unsupported TXN
-        "Backoff before adding partitions to a transaction is retried on the broker.";
-    "add.partitions.to.txn.retry.backoff.max.ms" Int "100" [AtLeast(0)] High unsupported TXN
-        "How long the broker retries adding partitions to a transaction.";
+    "add.partitions.to.txn.retry.backoff.ms" Int "20" [AtLeast(1)] High supported
+        "How long the broker waits before it asks again to add a partition, while the producer's previous transaction is being completed.";
+    "add.partitions.to.txn.retry.backoff.max.ms" Int "100" [AtLeast(0)] High supported
+        "How long a write may wait for the producer's previous transaction to be completed.";
 }

@@ -1,19 +1,22 @@
-//! TxnOffsetCommit, API key 28. Versions 0 to 5, flexible from 3.
+//! TxnOffsetCommit, API key 28. Versions 0 to 6, flexible from 3.
 //!
 //! - 2: leader epoch.
 //! - 3: fencing of group members (KIP-447).
 //! - 5: committing adds the group to the transaction (KIP-890).
+//! - 6: topic ids instead of names (KIP-1319).
 
 use millrace_engine::codec::Str;
 use millrace_engine::message;
+use millrace_engine::types::Uuid;
 
 message! {
     /// Commits offsets of a group within a transaction.
-    pub struct TxnOffsetCommitRequest(0..=5, flexible 3..) {
+    pub struct TxnOffsetCommitRequest(0..=6, flexible 3..) {
         transactional_id: Str,
         group_id: Str,
         producer_id: i64,
         producer_epoch: i16,
+        /// The generation of a classic group, or the member epoch.
         generation_id: i32 [3..] = -1,
         member_id: Str [3..],
         group_instance_id: Option<Str> [3.., null 3..],
@@ -22,7 +25,8 @@ message! {
 
     /// An element of [`TxnOffsetCommitRequest::topics`].
     pub struct TxnOffsetCommitRequestTopic {
-        name: Str,
+        name: Str [..=5],
+        topic_id: Uuid [6..],
         partitions: Vec<TxnOffsetCommitRequestPartition>,
     }
 
@@ -35,7 +39,7 @@ message! {
     }
 
     /// The result for each partition.
-    pub struct TxnOffsetCommitResponse(0..=5, flexible 3..) {
+    pub struct TxnOffsetCommitResponse(0..=6, flexible 3..) {
         /// How long the client was throttled because of a quota violation, in milliseconds.
         throttle_time_ms: i32,
         topics: Vec<TxnOffsetCommitResponseTopic>,
@@ -43,7 +47,8 @@ message! {
 
     /// An element of [`TxnOffsetCommitResponse::topics`].
     pub struct TxnOffsetCommitResponseTopic {
-        name: Str,
+        name: Str [..=5],
+        topic_id: Uuid [6..],
         partitions: Vec<TxnOffsetCommitResponsePartition>,
     }
 

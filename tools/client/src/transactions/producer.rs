@@ -266,6 +266,7 @@ impl TransactionalProducer {
             topics: by_topic(partitions, |name, partitions| TxnOffsetCommitRequestTopic {
                 name,
                 partitions,
+                ..Default::default()
             }),
             ..Default::default()
         };

@@ -1,0 +1,95 @@
+//! WriteTxnMarkers, versions 1 to 2.
+//!
+//! Ends transactions in partitions. Transaction coordinators send it, and `kafka-transactions abort`. The response is sent when the markers
+//! are on the disks of all in-sync replicas. A marker needs the epoch of its producer or a higher one, and in transaction version 2 a higher
+//! one unless it is repeated. Its coordinator epoch must not be lower than that of the producer's previous marker.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millrace_engine::coordinator::{Markers, NamedPartition, ProducerIdAndEpoch};
+use millrace_engine::io::Env;
+use millrace_engine::record::control::EndTransactionMarker;
+use millrace_engine::types::ProducerId;
+
+use super::authorization::{Operation, Resource};
+use super::transactions::markers;
+use super::{Broker, RequestContext};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::write_txn_markers::{
+    WriteTxnMarkersRequestMarker, WriteTxnMarkersResponseMarker, WriteTxnMarkersResponsePartition,
+    WriteTxnMarkersResponseTopic,
+};
+use crate::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+
+/// Results by topic and partition. Markers of the same producer share them, because the response has nothing else to tell them apart.
+type ProducerResults = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
+
+pub(super) async fn handle<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let authorize = |operation| broker.authorize(context, operation, Resource::Cluster);
+    let authorized = authorize(Operation::Alter).or_else(|_| authorize(Operation::ClusterAction));
+    // All markers are sent before the first is awaited, so that they share a flush.
+    let start = |marker| {
+        let markers = to_markers(marker);
+        let valid = authorized.and_then(|()| check(&markers));
+        let written = valid.map(|()| markers::write(broker, &markers));
+        (markers, written)
+    };
+    let started: Vec<_> = request.markers.into_iter().map(start).collect();
+    let mut by_producer = BTreeMap::<ProducerId, ProducerResults>::new();
+    for (markers, written) in started {
+        let errors = match written {
+            Ok(written) => written.await,
+            Err(error) => vec![error; markers.partitions.len()],
+        };
+        let results = by_producer.entry(markers.producer.id).or_default();
+        for ((topic, index), error) in markers.partitions.into_iter().zip(errors) {
+            results.entry(topic).or_default().insert(index, error);
+        }
+    }
+    WriteTxnMarkersResponse { markers: by_producer.into_iter().map(marker_response).collect() }
+}
+
+fn to_markers(marker: WriteTxnMarkersRequestMarker) -> Markers {
+    let mut partitions = Vec::<NamedPartition>::new();
+    for topic in marker.topics {
+        let name = Arc::from(topic.name.as_str());
+        partitions.extend(topic.partition_indexes.iter().map(|index| (Arc::clone(&name), *index)));
+    }
+    partitions.sort_unstable();
+    partitions.dedup();
+    let (commit, coordinator_epoch) = (marker.transaction_result, marker.coordinator_epoch);
+    Markers {
+        producer: ProducerIdAndEpoch { id: marker.producer_id, epoch: marker.producer_epoch },
+        end: EndTransactionMarker { commit, coordinator_epoch },
+        transaction_version: marker.transaction_version.into(),
+        partitions,
+    }
+}
+
+/// A marker without a producer would end nothing, and replicas would not agree on its effect.
+const fn check(markers: &Markers) -> Result<(), ErrorCode> {
+    match markers.producer {
+        ProducerIdAndEpoch { id: ..0, .. } => Err(ErrorCode::InvalidRequest),
+        ProducerIdAndEpoch { epoch: ..0, .. } => Err(ErrorCode::InvalidProducerEpoch),
+        _ => Ok(()),
+    }
+}
+
+fn marker_response(
+    (producer_id, results): (ProducerId, ProducerResults),
+) -> WriteTxnMarkersResponseMarker {
+    let partition = |(partition_index, error): (i32, ErrorCode)| WriteTxnMarkersResponsePartition {
+        partition_index,
+        error_code: error.code(),
+    };
+    let topics = results.into_iter().map(|(name, partitions)| WriteTxnMarkersResponseTopic {
+        name: (*name).into(),
+        partitions: partitions.into_iter().map(partition).collect(),
+    });
+    WriteTxnMarkersResponseMarker { producer_id, topics: topics.collect() }
+}

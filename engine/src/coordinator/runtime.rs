@@ -465,7 +465,9 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             operations.push(match action {
                 Action::Reply(token, reply) => Operation::Reply(token, Ok(reply)),
                 Action::ReplyWhenCommitted(token, reply) => {
-                    match (hosted.refusal(), hosted.appends.back_mut()) {
+                    let stopped = (self.status != Status::Running)
+                        .then_some(CoordinatorError::NotCoordinator);
+                    match (stopped.or(hosted.refusal()), hosted.appends.back_mut()) {
                         (_, None) => Operation::Reply(token, Ok(reply)),
                         (Some(error), Some(_)) => Operation::Reply(token, Err(error)),
                         (None, Some(last)) => {

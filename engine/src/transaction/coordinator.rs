@@ -239,12 +239,14 @@ impl TransactionCoordinator {
         self.committed + self.appends.len() as u64
     }
 
-    /// Whether a call would only be told to come again, because markers are being written.
+    /// Whether a call would only be told to come again, because markers are being written. Before that, it would wait for the
+    /// log, and only the runtime limits that time.
     fn should_wait(&self, call: &TransactionCall) -> bool {
         let stored = call.transactional_id().and_then(|id| self.store.get(id));
         Self::is_write(call)
             && self.waiting.len() < TRANSACTION_WAITING_CALLS_MAX
-            && stored.is_some_and(|it| it.transaction.state.is_ending())
+            && stored
+                .is_some_and(|it| it.transaction.state.is_ending() && it.appends <= self.committed)
     }
 
     fn answer(

@@ -1,19 +1,22 @@
 //! Describes, lists and deletes groups.
 
-use super::call::{DescribedGroup, GroupError, GroupState, GroupType, ListCall};
+use super::call::{DescribedGroup, GroupError, GroupState, ListCall};
 use super::classic::ClassicGroup;
 use super::context::Context;
-use super::expiration::group_tombstone;
+use super::expiration::group_tombstones;
+use super::kind::Group;
 use super::offsets::OffsetStore;
 use super::{GroupReply, Groups};
 use crate::coordinator::Token;
 
 /// Handles `DescribeGroups` for one group.
 pub(super) fn describe(groups: &Groups, group_id: String, token: Token, ctx: &mut Context<'_>) {
-    let found = groups.get(group_id.as_str()).map(ClassicGroup::describe);
-    let described = found.unwrap_or_else(|| DescribedGroup {
+    let found = groups.get(group_id.as_str());
+    let described = found.and_then(Group::as_classic).map(ClassicGroup::describe);
+    let described = described.unwrap_or_else(|| DescribedGroup {
         group_id,
         exists: false,
+        is_other_kind: found.is_some(),
         state: GroupState::Dead,
         protocol_type: String::new(),
         protocol: String::new(),
@@ -24,11 +27,11 @@ pub(super) fn describe(groups: &Groups, group_id: String, token: Token, ctx: &mu
 
 /// Handles `ListGroups`.
 pub(super) fn list(groups: &Groups, call: &ListCall, token: Token, ctx: &mut Context<'_>) {
-    let type_fits = matches_filter(&call.types, GroupType::Classic.name());
-    let listed = groups
-        .values()
-        .filter(|group| type_fits && matches_filter(&call.states, group.state().name()));
-    let listed = listed.map(ClassicGroup::list).collect();
+    let listed = groups.values().filter(|group| {
+        matches_filter(&call.types, group.group_type().name())
+            && matches_filter(&call.states, group.state().name())
+    });
+    let listed = listed.map(Group::list).collect();
     ctx.reply(token, GroupReply::List(listed));
 }
 
@@ -49,8 +52,8 @@ pub(super) fn delete(
     let mut results = Vec::with_capacity(group_ids.len());
     for group_id in group_ids {
         let result = validate_group_delete(groups, &group_id).map(|group| {
-            changes.extend(offsets.tombstones(&group.id, ctx.clock.wall_ms, |_, _, _| true));
-            changes.extend(group_tombstone(&group.id, ctx.clock.wall_ms));
+            changes.extend(offsets.tombstones(group.id(), ctx.clock.wall_ms, |_, _, _| true));
+            changes.extend(group_tombstones(group, ctx.clock.wall_ms));
         });
         if result.is_ok()
             && let Some(group) = groups.remove(group_id.as_str())
@@ -64,10 +67,7 @@ pub(super) fn delete(
 }
 
 /// Returns the group if it may be deleted.
-fn validate_group_delete<'a>(
-    groups: &'a Groups,
-    group_id: &str,
-) -> Result<&'a ClassicGroup, GroupError> {
+fn validate_group_delete<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a Group, GroupError> {
     let group = groups.get(group_id).ok_or(GroupError::GroupIdNotFound)?;
     let is_empty = group.state() == GroupState::Empty;
     if is_empty { Ok(group) } else { Err(GroupError::NonEmptyGroup) }

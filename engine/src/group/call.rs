@@ -2,6 +2,10 @@
 
 use bytes::Bytes;
 
+use super::consumer::call::{
+    ConsumerDescribeCall, ConsumerHeartbeatCall, ConsumerHeartbeatReply, DescribedConsumerGroup,
+    ResolvePatternsCall,
+};
 use crate::coordinator::ProducerIdAndEpoch;
 use crate::typed_call::typed_calls;
 use crate::types::{LeaderEpoch, Offset, TopicId, Verification};
@@ -38,6 +42,12 @@ typed_calls! {
     List(ListCall) -> Vec<ListedGroup>,
     /// Deletes empty groups with their offsets. The results have the order of the call.
     Delete(DeleteCall) -> Vec<(String, Result<(), GroupError>)>,
+    /// Joins a consumer group, stays in it or leaves it. The reply comes when what it says is committed.
+    ConsumerHeartbeat(ConsumerHeartbeatCall) -> Result<ConsumerHeartbeatReply, GroupError>,
+    /// Stores the topics of regular expressions, as the reply to a heartbeat has requested.
+    ResolvePatterns(ResolvePatternsCall) -> (),
+    /// Describes one consumer group.
+    ConsumerDescribe(ConsumerDescribeCall) -> Result<DescribedConsumerGroup, GroupError>,
 }
 
 impl GroupCall {
@@ -55,7 +65,10 @@ impl GroupCall {
             | Self::Leave(_)
             | Self::OffsetFetch(_)
             | Self::Describe(_)
-            | Self::List(_) => false,
+            | Self::List(_)
+            | Self::ConsumerHeartbeat(_)
+            | Self::ResolvePatterns(_)
+            | Self::ConsumerDescribe(_) => false,
         }
     }
 }
@@ -93,7 +106,7 @@ pub enum GroupError {
     /// The group is rebalancing, so the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// The group has `group.max.size` members.
+    /// The group has `group.max.size` or `group.consumer.max.size` members.
     #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
     /// The record of the group would exceed the maximum batch size. Kafka has no specific code for this.
@@ -114,6 +127,26 @@ pub enum GroupError {
     /// The records of the commit would exceed the maximum batch size.
     #[error("the commit exceeds the maximum batch size")]
     InvalidCommitOffsetSize,
+    /// The epoch in a heartbeat is not the member's.
+    #[error(
+        "the member epoch is not current, so the member must give up its partitions and rejoin"
+    )]
+    FencedMemberEpoch,
+    /// The epoch in a commit or a fetch is not the member's. The member can try again after its next heartbeat.
+    #[error("the member epoch is stale")]
+    StaleMemberEpoch,
+    /// The member with this `group.instance.id` has not left.
+    #[error("another member still uses the group instance id")]
+    UnreleasedInstanceId,
+    /// A member of the consumer protocol has used a version of `OffsetCommit` below 9.
+    #[error("members of the consumer protocol must commit with version 9 or later")]
+    UnsupportedVersion,
+    /// The group exists, but is of another kind. Kafka's code is `GROUP_ID_NOT_FOUND`.
+    #[error("the group is not a consumer group")]
+    NotConsumerGroup,
+    /// A classic group cannot become a consumer group, for this reason. Kafka's code is `GROUP_ID_NOT_FOUND`.
+    #[error("cannot convert the classic group to the consumer protocol, because {0}")]
+    CannotUpgrade(&'static str),
 }
 
 /// `JoinGroup`.
@@ -256,8 +289,10 @@ pub struct LeaveResult {
 pub struct OffsetCommitCall {
     /// The group; may be empty.
     pub group_id: String,
-    /// The member's generation, or -1 if the consumer does not use group management.
+    /// The member's generation or epoch, or -1 if the consumer does not use group management.
     pub generation: i32,
+    /// Whether the client knows the errors about member epochs (from version 9).
+    pub supports_member_epoch: bool,
     /// The member's id, or empty.
     pub member_id: String,
     /// `group.instance.id` of a static member.
@@ -337,6 +372,8 @@ pub struct OffsetFetchCall {
     pub topics: Option<Vec<OffsetFetchTopic>>,
     /// Whether to wait for pending commits instead of returning the previous offsets (KIP-447).
     pub require_stable: bool,
+    /// The id and the epoch of the member that fetches, if it says so (from version 9). Only consumer groups check them.
+    pub member: Option<(String, i32)>,
 }
 
 /// The partitions of one topic in [`OffsetFetchCall`].
@@ -429,6 +466,8 @@ pub struct DescribedGroup {
     /// Whether the group exists. A missing group has the state `Dead`; from version 6, the response also contains an
     /// error.
     pub exists: bool,
+    /// Whether the id belongs to a group that is not a classic one, and therefore does not exist for this call.
+    pub is_other_kind: bool,
     /// The state of the group.
     pub state: GroupState,
     /// Such as `consumer`; empty if no member has ever joined.
@@ -456,7 +495,7 @@ pub struct DescribedMember {
     pub assignment: Bytes,
 }
 
-/// The state of a classic group. The names are Kafka's.
+/// The state of a group. The names are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
     /// The group has no members, but may have offsets.
@@ -469,6 +508,10 @@ pub enum GroupState {
     Stable,
     /// The group does not exist.
     Dead,
+    /// The target assignment of a consumer group is out of date.
+    Assigning,
+    /// Members of a consumer group have not reached the target assignment yet.
+    Reconciling,
 }
 
 impl GroupState {
@@ -481,6 +524,8 @@ impl GroupState {
             Self::CompletingRebalance => "CompletingRebalance",
             Self::Stable => "Stable",
             Self::Dead => "Dead",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
         }
     }
 }
@@ -490,6 +535,8 @@ impl GroupState {
 pub enum GroupType {
     /// `JoinGroup` and `SyncGroup`.
     Classic,
+    /// `ConsumerGroupHeartbeat` (KIP-848).
+    Consumer,
 }
 
 impl GroupType {
@@ -498,6 +545,7 @@ impl GroupType {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
+            Self::Consumer => "consumer",
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Settings of the group coordinator.
 
+use super::assignor::Assignor;
+
 /// Settings of the group coordinator. The defaults are Kafka's, and each comment names Kafka's setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
@@ -23,6 +25,8 @@ pub struct GroupConfig {
     pub commit_timeout_ms: u64,
     /// `max.message.bytes` of `__consumer_offsets`.
     pub batch_bytes_max: usize,
+    /// `group.consumer.*`.
+    pub consumer: ConsumerGroupConfig,
 }
 
 impl Default for GroupConfig {
@@ -38,6 +42,80 @@ impl Default for GroupConfig {
             offsets_retention_check_ms: 600_000,
             commit_timeout_ms: 5_000,
             batch_bytes_max: 1_048_588,
+            consumer: ConsumerGroupConfig::default(),
         }
+    }
+}
+
+/// Settings of groups that use the consumer protocol (KIP-848).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConsumerGroupConfig {
+    /// Whether `group.coordinator.rebalance.protocols` contains `consumer`.
+    pub is_enabled: bool,
+    /// The timing of groups without settings of their own.
+    pub timing: ConsumerTiming,
+    /// `group.consumer.min.*`: the lower bounds for a group's own settings.
+    pub timing_min: ConsumerTiming,
+    /// `group.consumer.max.*`: the upper bounds for a group's own settings.
+    pub timing_max: ConsumerTiming,
+    /// `group.consumer.max.size`. Members.
+    pub members_max: usize,
+    /// `group.consumer.assignors`. The first is the default.
+    pub assignors: Vec<Assignor>,
+    /// `group.consumer.migration.policy`.
+    pub migration_policy: MigrationPolicy,
+    /// `group.consumer.regex.refresh.interval.ms`.
+    pub regex_refresh_interval_ms: u64,
+}
+
+impl Default for ConsumerGroupConfig {
+    fn default() -> Self {
+        let timing = |session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms| {
+            ConsumerTiming { session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms }
+        };
+        Self {
+            is_enabled: true,
+            timing: timing(45_000, 5_000, 1_000),
+            timing_min: timing(45_000, 5_000, 0),
+            timing_max: timing(60_000, 15_000, 15_000),
+            members_max: i32::MAX as usize,
+            assignors: vec![Assignor::Uniform, Assignor::Range],
+            migration_policy: MigrationPolicy::Bidirectional,
+            regex_refresh_interval_ms: 600_000,
+        }
+    }
+}
+
+/// The settings that a consumer group can override.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConsumerTiming {
+    /// `group.consumer.session.timeout.ms`.
+    pub session_timeout_ms: i32,
+    /// `group.consumer.heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: i32,
+    /// `group.consumer.assignment.interval.ms`.
+    pub assignment_interval_ms: i32,
+}
+
+/// The directions in which a group with members may change its protocol. An empty group always may.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MigrationPolicy {
+    /// Both.
+    Bidirectional,
+    /// From the classic to the consumer protocol.
+    Upgrade,
+    /// From the consumer to the classic protocol.
+    Downgrade,
+    /// Neither, and classic members cannot join a consumer group.
+    Disabled,
+}
+
+impl MigrationPolicy {
+    pub(super) fn allows_upgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Upgrade)
+    }
+
+    pub(super) fn allows_downgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Downgrade)
     }
 }

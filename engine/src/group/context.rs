@@ -1,16 +1,29 @@
 //! The environment in which a group handles one call or deadline.
 
+use std::sync::Arc;
+
 use super::in_flight::{InFlightAppends, OnCommit};
 use super::timers::Timers;
-use super::{GroupConfig, GroupReply};
+use super::{ConsumerTiming, GroupConfig, GroupReply};
 use crate::coordinator::{Action, CoordinatorRecord, ProducerIdAndEpoch, Token};
+use crate::metadata::MetadataImage;
+use crate::metadata::group_config::GroupOverrides;
 use crate::record::builder::{BatchBuilder, BatchOptions};
-use crate::types::Clock;
+use crate::types::{Clock, Offset};
+
+/// What a coordinator knows about the cluster.
+#[derive(Debug, Default)]
+pub(super) struct KnownMetadata {
+    pub(super) image: Arc<MetadataImage>,
+    /// No topic was created after this offset of the metadata log.
+    pub(super) topics_created_at: Offset,
+}
 
 #[derive(Debug)]
 pub(super) struct Context<'a> {
     pub(super) clock: Clock,
     pub(super) config: &'a GroupConfig,
+    pub(super) metadata: &'a KnownMetadata,
     pub(super) timers: &'a mut Timers,
     pub(super) appends: &'a mut InFlightAppends,
     actions: &'a mut Vec<Action<GroupReply>>,
@@ -22,11 +35,32 @@ impl<'a> Context<'a> {
     pub(super) fn new(
         clock: Clock,
         config: &'a GroupConfig,
+        metadata: &'a KnownMetadata,
         timers: &'a mut Timers,
         appends: &'a mut InFlightAppends,
         actions: &'a mut Vec<Action<GroupReply>>,
     ) -> Self {
-        Self { clock, config, timers, appends, actions, last_append: None }
+        Self { clock, config, metadata, timers, appends, actions, last_append: None }
+    }
+
+    /// The timing of a consumer group. Its own settings may date from a time when the broker had other bounds.
+    pub(super) fn consumer_timing(&self, group_id: &str) -> ConsumerTiming {
+        let own = GroupOverrides::of(&self.metadata.image.configs, group_id);
+        let config = &self.config.consumer;
+        let pick = |own: Option<i32>, field: fn(ConsumerTiming) -> i32| match own {
+            Some(ms) => ms.max(field(config.timing_min)).min(field(config.timing_max)),
+            None => field(config.timing),
+        };
+        ConsumerTiming {
+            session_timeout_ms: pick(own.session_timeout_ms, |t| t.session_timeout_ms),
+            heartbeat_interval_ms: pick(own.heartbeat_interval_ms, |t| t.heartbeat_interval_ms),
+            assignment_interval_ms: pick(own.assignment_interval_ms, |t| t.assignment_interval_ms),
+        }
+    }
+
+    /// Replies when all appends so far are committed, also those of earlier calls.
+    pub(super) fn reply_after_all_appends(&mut self, token: Token, reply: GroupReply) {
+        self.actions.push(Action::ReplyWhenCommitted(token, reply));
     }
 
     /// Replies at once.

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::call::{JoinCall, LeaveResult};
 use super::classic::ClassicGroup;
-use super::context::Context;
+use super::context::{Context, KnownMetadata};
 use super::in_flight::InFlightAppends;
+use super::kind::{Group, find_consumer_group, replay_consumer_record};
 use super::offsets::OffsetStore;
 use super::record::{self, GroupRecord};
 use super::timers::{TimerKey, Timers};
 use super::{
-    GroupCall, GroupConfig, GroupError, GroupId, GroupRecordError, GroupReply, Groups,
-    NAME_BYTES_MAX, admin, expiration,
+    GroupCall, GroupConfig, GroupError, GroupId, GroupRecordError, GroupReply, Groups, admin,
+    expiration, membership,
 };
 use crate::coordinator::{Action, Coordinator, Token};
 use crate::metadata::MetadataImage;
@@ -43,6 +43,7 @@ pub enum ReplayOutcome {
 #[derive(Debug)]
 pub struct GroupCoordinator {
     config: GroupConfig,
+    metadata: KnownMetadata,
     pub(super) groups: Groups,
     pub(super) offsets: OffsetStore,
     pub(super) timers: Timers,
@@ -89,6 +90,8 @@ impl Coordinator for GroupCoordinator {
         metadata: &Arc<MetadataImage>,
         actions: &mut Vec<Action<GroupReply>>,
     ) {
+        let topics_created_at = metadata.provenance.offset;
+        self.metadata = KnownMetadata { image: Arc::clone(metadata), topics_created_at };
         self.resume(clock, actions);
         // Topics may have been deleted while this coordinator was not loaded anywhere.
         let is_deleted = |(name, id): &(String, TopicId)| {
@@ -102,10 +105,23 @@ impl Coordinator for GroupCoordinator {
     fn on_metadata(
         &mut self,
         clock: Clock,
-        _metadata: &Arc<MetadataImage>,
+        metadata: &Arc<MetadataImage>,
         delta: &MetadataDelta,
         actions: &mut Vec<Action<GroupReply>>,
     ) {
+        self.metadata.image = Arc::clone(metadata);
+        if delta.topics_created().next().is_some() {
+            self.metadata.topics_created_at = metadata.provenance.offset;
+        }
+        let changed = delta.topics.values().flat_map(|change| [&change.before, &change.after]);
+        let changed: BTreeSet<_> = changed.flatten().map(|topic| &*topic.name).collect();
+        if !changed.is_empty() {
+            for group in self.groups.values_mut() {
+                if let Group::Consumer(group) = group {
+                    group.on_topics_changed(&changed);
+                }
+            }
+        }
         let deleted = delta.topics_deleted().map(|topic| (topic.name.to_string(), topic.id));
         let deleted: Vec<_> = deleted.collect();
         if !deleted.is_empty() {
@@ -127,36 +143,32 @@ impl Coordinator for GroupCoordinator {
         let (groups, offsets, mut ctx) = self.split_context(clock, actions);
         let ctx = &mut ctx;
         match call {
-            GroupCall::Join(call) => join(groups, offsets, &call, token, ctx),
-            GroupCall::Sync(call) => match find_group(groups, &call.group_id) {
-                Ok(group) => group.sync(&call, token, ctx),
-                Err(error) => ctx.reply(token, GroupReply::Sync(Err(error))),
-            },
+            GroupCall::Join(call) => membership::join(groups, offsets, &call, token, ctx),
+            GroupCall::Sync(call) => membership::sync(groups, &call, token, ctx),
             GroupCall::Heartbeat(call) => {
-                let group = find_group(groups, &call.group_id);
-                let result = group.and_then(|group| group.heartbeat(&call, ctx));
+                let result = membership::heartbeat(groups, &call, ctx);
                 ctx.reply(token, GroupReply::Heartbeat(result));
             }
-            GroupCall::Leave(call) => match find_group(groups, &call.group_id) {
-                Ok(group) => {
-                    group.leave(&call, token, ctx);
-                    remove_if_unused(groups, offsets, &call.group_id);
+            GroupCall::Leave(call) => membership::leave(groups, offsets, call, token, ctx),
+            GroupCall::ConsumerHeartbeat(call) => {
+                membership::consumer_heartbeat(groups, &call, token, ctx);
+            }
+            GroupCall::ResolvePatterns(call) => {
+                if let Ok(group) = find_consumer_group(groups, &call.group_id) {
+                    group.resolve_patterns(call, ctx);
                 }
-                Err(GroupError::UnknownMemberId) => {
-                    let results = call.members.into_iter().map(|member| LeaveResult {
-                        member_id: member.member_id,
-                        instance_id: member.instance_id,
-                        result: Err(GroupError::UnknownMemberId),
-                    });
-                    ctx.reply(token, GroupReply::Leave(Ok(results.collect())));
-                }
-                Err(error) => ctx.reply(token, GroupReply::Leave(Err(error))),
-            },
+                ctx.reply(token, GroupReply::ResolvePatterns(()));
+            }
+            GroupCall::ConsumerDescribe(call) => {
+                let found = find_consumer_group(groups, &call.group_id);
+                let described = found.map(|group| group.describe(ctx));
+                ctx.reply(token, GroupReply::ConsumerDescribe(described));
+            }
             GroupCall::OffsetCommit(call) => offsets.commit(groups, &call, token, ctx),
             GroupCall::TxnOffsetCommit(call) => {
                 offsets.commit_in_transaction(groups, &call, token, ctx)
             }
-            GroupCall::OffsetFetch(call) => offsets.fetch(&call, token, ctx),
+            GroupCall::OffsetFetch(call) => offsets.fetch(groups, &call, token, ctx),
             GroupCall::OffsetDelete(call) => offsets.delete(groups, call, token, ctx),
             GroupCall::Describe(call) => admin::describe(groups, call.group_id, token, ctx),
             GroupCall::List(call) => admin::list(groups, &call, token, ctx),
@@ -170,7 +182,7 @@ impl Coordinator for GroupCoordinator {
         let Some(append) = ctx.appends.pop() else { return };
         offsets.on_committed(append.number, &append.on_commit.offsets);
         if let Some(stored) = append.on_commit.assignment
-            && let Some(group) = groups.get_mut(&stored.group_id)
+            && let Some(Group::Classic(group)) = groups.get_mut(&stored.group_id)
         {
             group.on_assignment_committed(append.number, &mut ctx);
         }
@@ -198,20 +210,32 @@ impl Coordinator for GroupCoordinator {
             match key {
                 TimerKey::Expiration => expiration::remove_expired(groups, offsets, &mut ctx),
                 TimerKey::Join(group_id) => {
-                    if let Some(group) = groups.get_mut(&group_id) {
+                    if let Some(Group::Classic(group)) = groups.get_mut(&group_id) {
                         group.on_join_timeout(&mut ctx);
                     }
                 }
                 TimerKey::Sync(group_id) => {
-                    if let Some(group) = groups.get_mut(&group_id) {
+                    if let Some(Group::Classic(group)) = groups.get_mut(&group_id) {
                         group.on_sync_timeout(&mut ctx);
                     }
                 }
                 TimerKey::Member(group_id, member_id) => {
-                    if let Some(group) = groups.get_mut(&group_id) {
-                        group.on_session_timeout(&member_id, &mut ctx);
-                    }
-                    remove_if_unused(groups, offsets, &group_id);
+                    membership::on_session_timeout(
+                        groups,
+                        offsets,
+                        (&group_id, member_id),
+                        &mut ctx,
+                    );
+                }
+                TimerKey::Rebalance(group_id, member_id) => {
+                    let reason = format!("member {member_id} exceeded its rebalance timeout");
+                    membership::remove_consumers(
+                        groups,
+                        &group_id,
+                        &[member_id],
+                        &reason,
+                        &mut ctx,
+                    );
                 }
             }
         }
@@ -238,6 +262,7 @@ impl GroupCoordinator {
     pub fn new(config: GroupConfig) -> Self {
         Self {
             config,
+            metadata: KnownMetadata::default(),
             groups: Groups::new(),
             offsets: OffsetStore::default(),
             timers: Timers::default(),
@@ -248,6 +273,11 @@ impl GroupCoordinator {
     /// Sets `max.message.bytes` of `__consumer_offsets`, which can change at any time.
     pub const fn set_batch_bytes_max(&mut self, bytes: usize) {
         self.config.batch_bytes_max = bytes;
+    }
+
+    /// Sets `group.consumer.assignment.interval.ms`, which can change at any time.
+    pub const fn set_assignment_interval_ms(&mut self, interval_ms: i32) {
+        self.config.consumer.timing.assignment_interval_ms = interval_ms;
     }
 
     /// Applies one record of the log that is not part of a transaction.
@@ -277,7 +307,7 @@ impl GroupCoordinator {
                 if let Some(value) = &value
                     && !self.groups.contains_key(&group_id)
                 {
-                    let group = ClassicGroup::new(group_id.clone(), value.committed_ms);
+                    let group = Group::simple(group_id.clone(), value.committed_ms);
                     self.groups.insert(group_id.clone(), group);
                 }
                 self.offsets.replay((group_id, topic.into(), partition), value, transaction);
@@ -285,10 +315,13 @@ impl GroupCoordinator {
             GroupRecord::Group { group_id, value: Some(value) } => {
                 let group_id = GroupId::from(group_id);
                 let group = ClassicGroup::from_record(group_id.clone(), &value);
-                self.groups.insert(group_id, group);
+                self.groups.insert(group_id, Group::Classic(Box::new(group)));
             }
             GroupRecord::Group { group_id, value: None } => {
                 self.groups.remove(group_id.as_str());
+            }
+            GroupRecord::Consumer { group_id, record } => {
+                replay_consumer_record(&mut self.groups, &group_id, record, value.is_none());
             }
             GroupRecord::Unknown(key_type) => return Ok(ReplayOutcome::Skipped { key_type }),
         }
@@ -298,13 +331,15 @@ impl GroupCoordinator {
     /// Starts the deadlines of the groups that were replayed. Groups that exceed the configured size rebalance.
     pub(super) fn resume(&mut self, clock: Clock, actions: &mut Vec<Action<GroupReply>>) {
         for group_id in self.offsets.groups() {
-            let new = || ClassicGroup::new(group_id.clone(), clock.wall_ms);
+            let new = || Group::simple(group_id.clone(), clock.wall_ms);
             self.groups.entry(group_id.clone()).or_insert_with(new);
         }
         self.renew_sessions(clock, actions);
         let (groups, _, mut ctx) = self.split_context(clock, actions);
         for group in groups.values_mut() {
-            if group.size() > ctx.config.members_max {
+            if let Group::Classic(group) = group
+                && group.size() > ctx.config.members_max
+            {
                 group.prepare_rebalance("the group has more members than group.max.size", &mut ctx);
             }
         }
@@ -313,11 +348,7 @@ impl GroupCoordinator {
 
     fn renew_sessions(&mut self, clock: Clock, actions: &mut Vec<Action<GroupReply>>) {
         let (groups, _, mut ctx) = self.split_context(clock, actions);
-        for group in groups.values() {
-            for member_id in group.members().map(|member| member.id.clone()).collect::<Vec<_>>() {
-                group.renew_session(&member_id, &mut ctx);
-            }
-        }
+        groups.values().for_each(|group| group.renew_sessions(&mut ctx));
     }
 
     /// Deletes the offsets that were committed for deleted topics. A zero id matches every topic of that name.
@@ -342,7 +373,14 @@ impl GroupCoordinator {
         clock: Clock,
         actions: &'a mut Vec<Action<GroupReply>>,
     ) -> (&'a mut Groups, &'a mut OffsetStore, Context<'a>) {
-        let ctx = Context::new(clock, &self.config, &mut self.timers, &mut self.appends, actions);
+        let ctx = Context::new(
+            clock,
+            &self.config,
+            &self.metadata,
+            &mut self.timers,
+            &mut self.appends,
+            actions,
+        );
         (&mut self.groups, &mut self.offsets, ctx)
     }
 
@@ -365,64 +403,5 @@ impl GroupCoordinator {
 
     pub(super) fn group_count(&self) -> usize {
         self.groups.len()
-    }
-}
-
-/// Finds the group that a member names in its call.
-fn find_group<'a>(
-    groups: &'a mut Groups,
-    group_id: &str,
-) -> Result<&'a mut ClassicGroup, GroupError> {
-    if group_id.is_empty() {
-        return Err(GroupError::InvalidGroupId);
-    }
-    groups.get_mut(group_id).ok_or(GroupError::UnknownMemberId)
-}
-
-fn join(
-    groups: &mut Groups,
-    offsets: &OffsetStore,
-    call: &JoinCall,
-    token: Token,
-    ctx: &mut Context<'_>,
-) {
-    if let Err(error) = validate_join(groups, call, ctx.config) {
-        return ctx.reply(token, GroupReply::Join(Err(error)));
-    }
-    if !groups.contains_key(call.group_id.as_str()) {
-        let group_id = GroupId::from(call.group_id.as_str());
-        groups.insert(group_id.clone(), ClassicGroup::new(group_id, ctx.clock.wall_ms));
-    }
-    if let Some(group) = groups.get_mut(call.group_id.as_str()) {
-        group.join(call, token, ctx);
-    }
-    remove_if_unused(groups, offsets, &call.group_id);
-}
-
-fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Result<(), GroupError> {
-    if call.group_id.is_empty() || call.group_id.len() > NAME_BYTES_MAX {
-        return Err(GroupError::InvalidGroupId);
-    }
-    let timeouts = config.session_timeout_ms_min..=config.session_timeout_ms_max;
-    if !timeouts.contains(&call.session_timeout_ms) {
-        return Err(GroupError::InvalidSessionTimeout);
-    }
-    if !call.member_id.is_empty() && !groups.contains_key(call.group_id.as_str()) {
-        return Err(GroupError::UnknownMemberId);
-    }
-    let names = [&call.client_id, &call.client_host, &call.protocol_type];
-    let mut names = names.into_iter().chain(&call.instance_id);
-    let mut protocols = call.protocols.iter().map(|(name, _)| name);
-    let is_long = |name: &String| name.len() > NAME_BYTES_MAX;
-    if names.any(is_long) || protocols.any(is_long) {
-        return Err(GroupError::GroupTooLarge);
-    }
-    Ok(())
-}
-
-/// Removes a group that a join has created but that no member has joined in the end.
-fn remove_if_unused(groups: &mut Groups, offsets: &OffsetStore, group_id: &str) {
-    if groups.get(group_id).is_some_and(ClassicGroup::is_unused) && !offsets.has_offsets(group_id) {
-        groups.remove(group_id);
     }
 }

@@ -1,9 +1,10 @@
 //! Removes expired offsets, and groups without members and offsets.
 
+use super::Groups;
 use super::context::Context;
+use super::kind::Group;
 use super::offsets::{Change, OffsetStore};
-use super::record::{StoredOffset, group_record};
-use super::{GroupId, Groups};
+use super::record::StoredOffset;
 use crate::types::TimestampMs;
 
 /// Removes expired offsets, and groups that have neither members nor offsets left.
@@ -29,7 +30,7 @@ pub(super) fn remove_expired(
         let has_offsets = expired.len() < offsets.held(group_id).count();
         changes.extend(expired);
         if !has_offsets && group.is_idle() {
-            changes.extend(group_tombstone(group_id, wall_ms));
+            changes.extend(group_tombstones(group, wall_ms));
             unused.push(group_id.clone());
         }
     }
@@ -39,11 +40,12 @@ pub(super) fn remove_expired(
     offsets.append(changes, ctx);
 }
 
-/// Builds the record that deletes a group.
-pub(super) fn group_tombstone(group_id: &GroupId, wall_ms: TimestampMs) -> Option<Change> {
-    // This does not fail: the length of a group id is checked when the group is created.
-    let record = group_record(wall_ms, group_id, None).ok()?;
-    Some(Change { record, offset: None })
+/// Builds the records that delete a group.
+pub(super) fn group_tombstones(
+    group: &Group,
+    wall_ms: TimestampMs,
+) -> impl Iterator<Item = Change> {
+    group.tombstones(wall_ms).into_iter().map(|record| Change { record, offset: None })
 }
 
 fn is_expired(

@@ -47,6 +47,10 @@ impl InFlightAppends {
         self.next += 1;
     }
 
+    pub(super) fn is_committed(&self, number: AppendNumber) -> bool {
+        self.queue.front().is_none_or(|oldest| number < oldest.number)
+    }
+
     /// Removes the oldest append, which has been committed.
     pub(super) fn pop(&mut self) -> Option<InFlightAppend> {
         self.queue.pop_front()

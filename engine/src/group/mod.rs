@@ -8,11 +8,15 @@ pub mod assignor;
 pub mod call;
 mod classic;
 mod config;
+pub mod consumer;
 mod context;
 mod coordinator;
+mod embedded_protocol;
 mod expiration;
 pub mod foreign;
 mod in_flight;
+mod kind;
+mod membership;
 mod offsets;
 mod partition_for;
 pub mod record;
@@ -28,16 +32,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use call::{DescribedGroup, DescribedMember, GroupCall, GroupError, GroupReply, GroupState};
-pub use config::GroupConfig;
+pub use config::{ConsumerGroupConfig, ConsumerTiming, GroupConfig, MigrationPolicy};
 pub use coordinator::{GroupCoordinator, ReplayOutcome};
 pub use partition_for::partition_for;
 pub use record::GroupRecordError;
 
-use classic::ClassicGroup;
+use kind::Group;
 
 type GroupId = Arc<str>;
 type MemberId = Arc<str>;
-type Groups = BTreeMap<GroupId, ClassicGroup>;
+type Groups = BTreeMap<GroupId, Group>;
 
 /// Longest string that the record format can hold, minus the UUID that is appended to make a member id. Bytes.
 const NAME_BYTES_MAX: usize = 32_767 - 37;

@@ -13,6 +13,7 @@ use super::call::{
 use super::classic::ClassicGroup;
 use super::context::Context;
 use super::in_flight::{AppendNumber, OnCommit};
+use super::kind::Group;
 use super::record::{StoredOffset, offset_record};
 use super::transactional_offsets::TransactionalOffsets;
 use super::{GroupId, GroupReply, Groups, NAME_BYTES_MAX};
@@ -171,7 +172,7 @@ impl OffsetStore {
         }
         if !changes.is_empty() && !groups.contains_key(call.group_id.as_str()) {
             let id = GroupId::from(call.group_id.as_str());
-            groups.insert(id.clone(), ClassicGroup::new(id, ctx.clock.wall_ms));
+            groups.insert(id.clone(), Group::simple(id, ctx.clock.wall_ms));
         }
         Ok((changes, results))
     }
@@ -209,7 +210,19 @@ impl OffsetStore {
 
     /// Handles `OffsetFetch`. By default it returns committed values. With `require_stable`, it returns the most recent
     /// values and waits for their commit, and reports the partitions that have an offset in an open transaction.
-    pub(super) fn fetch(&self, call: &OffsetFetchCall, token: Token, ctx: &mut Context<'_>) {
+    pub(super) fn fetch(
+        &self,
+        groups: &Groups,
+        call: &OffsetFetchCall,
+        token: Token,
+        ctx: &mut Context<'_>,
+    ) {
+        if let Some((member_id, epoch)) = &call.member
+            && let Some(Group::Consumer(group)) = groups.get(call.group_id.as_str())
+            && let Err(error) = group.validate_fetch(member_id, *epoch)
+        {
+            return ctx.reply(token, GroupReply::OffsetFetch(Err(error)));
+        }
         let none = OffsetsByTopic::new();
         let topics = self.groups.get(call.group_id.as_str()).unwrap_or(&none);
         let mut reader =
@@ -255,10 +268,10 @@ impl OffsetStore {
                     continue;
                 }
                 partitions.push((partition, Ok(())));
-                let topic = self.topic_name(&group.id, &name);
-                let key = (group.id.clone(), topic, partition);
+                let topic = self.topic_name(group.id(), &name);
+                let key = (group.id().clone(), topic, partition);
                 if self.get(&key).and_then(OffsetState::latest).is_some()
-                    || self.transactional.contains(&group.id, &name, partition)
+                    || self.transactional.contains(group.id(), &name, partition)
                 {
                     changes.extend(offset_change(key, None, ctx.clock.wall_ms));
                 }
@@ -500,6 +513,10 @@ fn validate_commit(
         // A consumer that does not use group management creates the group with its first commit.
         return if call.generation < 0 { Ok(()) } else { Err(GroupError::GroupIdNotFound) };
     };
+    let group = match group {
+        Group::Classic(group) => group,
+        Group::Consumer(group) => return group.validate_commit(call, is_transactional),
+    };
     let is_empty = group.state() == GroupState::Empty;
     if call.generation < 0 && is_empty {
         return Ok(());
@@ -526,15 +543,13 @@ fn validate_commit(
 }
 
 /// Returns the group if its offsets may be deleted.
-fn validate_offset_delete<'a>(
-    groups: &'a Groups,
-    group_id: &str,
-) -> Result<&'a ClassicGroup, GroupError> {
+fn validate_offset_delete<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a Group, GroupError> {
     if group_id.is_empty() {
         return Err(GroupError::InvalidGroupId);
     }
     let group = groups.get(group_id).ok_or(GroupError::GroupIdNotFound)?;
-    if group.state() != GroupState::Empty && !group.uses_consumer_protocol() {
+    let has_consumers = group.as_classic().is_none_or(ClassicGroup::uses_consumer_protocol);
+    if group.state() != GroupState::Empty && !has_consumers {
         return Err(GroupError::NonEmptyGroup);
     }
     Ok(group)

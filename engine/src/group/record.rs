@@ -1,4 +1,5 @@
-//! The records of `__consumer_offsets` that store committed offsets and classic groups.
+//! The records of `__consumer_offsets` that store committed offsets and classic groups. Those of consumer groups are in
+//! [`super::consumer::record`].
 //!
 //! A key starts with its type, a value with its version, both as i16. Keys never use the flexible encoding.
 //!
@@ -10,6 +11,7 @@
 
 use bytes::Bytes;
 
+use super::consumer::record::ConsumerRecord;
 use crate::codec::{DecodeError, EncodeError, Message, Reader, Str, Writer};
 use crate::coordinator::CoordinatorRecord;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, Uuid};
@@ -106,6 +108,13 @@ pub enum GroupRecord {
         /// The state of the group, or none for a tombstone.
         value: Option<GroupMetadataValue>,
     },
+    /// A part of a consumer group.
+    Consumer {
+        /// The group id.
+        group_id: String,
+        /// The part.
+        record: ConsumerRecord,
+    },
     /// A record with an unknown key type.
     Unknown(i16),
 }
@@ -146,20 +155,25 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRecord,
             decode_remaining(key_type, reader).map_err(GroupRecordError::Key)?;
         let value = value.map(decode_versioned::<GroupMetadataValue>).transpose()?;
         Ok(GroupRecord::Group { group_id: key.group.into(), value })
+    } else if let Some((group_id, record)) = ConsumerRecord::decode(key_type, reader, value)? {
+        Ok(GroupRecord::Consumer { group_id, record })
     } else {
         Ok(GroupRecord::Unknown(key_type))
     }
 }
 
 /// Decodes a message that takes up the rest of `reader`.
-fn decode_remaining<M: Message>(version: i16, mut reader: Reader) -> Result<M, DecodeError> {
+pub(super) fn decode_remaining<M: Message>(
+    version: i16,
+    mut reader: Reader,
+) -> Result<M, DecodeError> {
     let message = M::decode(version, &mut reader)?;
     reader.finish()?;
     Ok(message)
 }
 
 /// Decodes a value that starts with its version.
-fn decode_versioned<M: Message>(value: &Bytes) -> Result<M, GroupRecordError> {
+pub(super) fn decode_versioned<M: Message>(value: &Bytes) -> Result<M, GroupRecordError> {
     let mut reader = Reader::trusted(value.clone());
     let version = reader.i16().map_err(GroupRecordError::Value)?;
     decode_remaining(version, reader).map_err(GroupRecordError::Value)
@@ -208,7 +222,7 @@ pub fn group_record(
 }
 
 /// Encodes a message after its key type or version.
-fn encode_prefixed<M: Message>(
+pub(super) fn encode_prefixed<M: Message>(
     prefix: i16,
     message: &M,
     version: i16,

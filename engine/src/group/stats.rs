@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use super::call::GroupState;
+use super::call::{GroupState, GroupType};
 use super::coordinator::GroupCoordinator;
 use super::offsets::CommittedOffsets;
 
@@ -12,6 +12,8 @@ use super::offsets::CommittedOffsets;
 pub struct GroupStats {
     /// The group id.
     pub group_id: Arc<str>,
+    /// Its kind.
+    pub group_type: GroupType,
     /// Its state.
     pub state: GroupState,
     /// The number of members.
@@ -35,6 +37,7 @@ impl GroupCoordinator {
         let groups = self.groups.range::<str, _>((start, Bound::Unbounded));
         groups.map(|(group_id, group)| GroupStats {
             group_id: Arc::clone(group_id),
+            group_type: group.group_type(),
             state: group.state(),
             members: group.size(),
             offsets: self.offsets.committed(group_id),

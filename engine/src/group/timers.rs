@@ -15,6 +15,8 @@ pub(super) enum TimerKey {
     Sync(GroupId),
     /// The session timeout of a member, or the join timeout of a pending member.
     Member(GroupId, MemberId),
+    /// The rebalance timeout of a member of a consumer group.
+    Rebalance(GroupId, MemberId),
 }
 
 #[derive(Debug, Default)]

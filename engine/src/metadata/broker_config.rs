@@ -45,6 +45,8 @@ pub struct DynamicSettings {
     pub move_bytes_per_second: Option<u64>,
     /// `cordoned.log.dirs`, as indexes in `log.dirs`.
     pub cordoned_log_dirs: Vec<usize>,
+    /// `group.consumer.assignment.interval.ms`.
+    pub assignment_interval_ms: i32,
 }
 
 /// Why the values of a group or of a subscription to client metrics are refused, with a message for the client.
@@ -114,6 +116,7 @@ impl FixedBrokerConfig {
             cleaner: CleanerSettings::default(),
             move_bytes_per_second: None,
             cordoned_log_dirs: Vec::new(),
+            assignment_interval_ms: 1_000,
         })
     }
 }

@@ -368,6 +368,7 @@ fn offset_commit_call(member_id: &str, generation: i32) -> OffsetCommitCall {
         generation,
         member_id: member_id.to_owned(),
         instance_id: None,
+        supports_member_epoch: true,
         retention_ms: None,
         topics: vec![OffsetCommitTopic {
             name: "kept".to_owned(),

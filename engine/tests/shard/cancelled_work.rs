@@ -78,6 +78,7 @@ fn commit(shard: &mut TestShard, number: u64) {
         generation: -1,
         member_id: String::new(),
         instance_id: None,
+        supports_member_epoch: true,
         retention_ms: None,
         topics: vec![OffsetCommitTopic { name, topic_id, partitions: vec![offset] }],
     };

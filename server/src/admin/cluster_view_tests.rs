@@ -1,6 +1,7 @@
 //! The join of partitions and groups that are on different shards.
 
 use millrace_engine::group::GroupState;
+use millrace_engine::group::call::GroupType;
 use millrace_engine::types::{Nanos, TopicPartition, Uuid};
 
 use super::super::queue::Inventory;
@@ -38,6 +39,7 @@ fn report(shard: ShardId, inventory: Inventory) -> ShardReport {
 fn reports() -> Vec<ShardReport> {
     let group = GroupStats {
         group_id: "g".into(),
+        group_type: GroupType::Classic,
         state: GroupState::Stable,
         members: 2,
         offsets: vec![("t".into(), vec![(0, 10), (1, 3), (2, 0), (3, 9)])],

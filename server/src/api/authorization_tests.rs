@@ -236,6 +236,22 @@ macro_rules! check {
     };
 }
 
+/// Joins a consumer group, so that it has partitions to describe.
+async fn check_consumer_groups(client: &Client, seen: &mut CheckedPermissions) {
+    client.create_topic(TOPIC).await;
+    check! {
+        (client, seen)
+        ConsumerGroupHeartbeatRequest {
+            group_id: "consumers".into(),
+            member_id: "a".into(),
+            rebalance_timeout_ms: 1,
+            subscribed_topic_names: Some(vec![TOPIC.into()]),
+            topic_partitions: Some(Vec::new())
+        }
+        ConsumerGroupDescribeRequest { group_ids: vec!["consumers".into()] }
+    }
+}
+
 /// Sends requests about features that a single node does not have.
 async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
     check! {
@@ -369,6 +385,7 @@ fn handlers_check_the_permissions_that_their_apis_declare() {
             DeleteTopicsRequest { topic_names: vec![TOPIC.into()] }
         }
         check_absent_features(&client, &mut seen).await;
+        check_consumer_groups(&client, &mut seen).await;
         check_transactional_writes(&client, &mut seen).await;
         assert_eq!(seen.keys().copied().collect::<Vec<_>>(), SERVED);
         seen.into_iter().for_each(assert_declared);

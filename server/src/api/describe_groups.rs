@@ -1,6 +1,6 @@
 //! DescribeGroups, versions 0 to 6.
 //!
-//! Describes the state and members of classic groups. A group that does not exist has the state `Dead`, and from
+//! Describes the state and members of classic groups. Any other group has the state `Dead`, and from
 //! version 6 also the error `GROUP_ID_NOT_FOUND` (KIP-1043).
 
 use millrace_engine::codec::Str;
@@ -48,7 +48,8 @@ async fn describe<E: Env>(
 
 fn response_group(version: i16, group: DescribedGroup) -> DescribeGroupsResponseGroup {
     if !group.exists && version >= 6 {
-        let message = format!("Group {} not found.", group.group_id);
+        let problem = if group.is_other_kind { "is not a classic group" } else { "not found" };
+        let message = format!("Group {} {problem}.", group.group_id);
         return DescribeGroupsResponseGroup {
             error_message: Some(message.into()),
             group_state: Str::from_static(GroupState::Dead.name()),

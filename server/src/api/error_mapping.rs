@@ -163,11 +163,17 @@ impl From<&GroupError> for ErrorCode {
             GroupError::GroupMaxSizeReached => Self::GroupMaxSizeReached,
             // Like in Kafka: the state of the group could not be stored.
             GroupError::GroupTooLarge => Self::UnknownServerError,
-            GroupError::GroupIdNotFound => Self::GroupIdNotFound,
+            GroupError::GroupIdNotFound
+            | GroupError::NotConsumerGroup
+            | GroupError::CannotUpgrade(_) => Self::GroupIdNotFound,
             GroupError::NonEmptyGroup => Self::NonEmptyGroup,
             GroupError::GroupSubscribedToTopic => Self::GroupSubscribedToTopic,
             GroupError::OffsetMetadataTooLarge => Self::OffsetMetadataTooLarge,
             GroupError::InvalidCommitOffsetSize => Self::InvalidCommitOffsetSize,
+            GroupError::FencedMemberEpoch => Self::FencedMemberEpoch,
+            GroupError::StaleMemberEpoch => Self::StaleMemberEpoch,
+            GroupError::UnreleasedInstanceId => Self::UnreleasedInstanceId,
+            GroupError::UnsupportedVersion => Self::UnsupportedVersion,
         }
     }
 }

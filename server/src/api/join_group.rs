@@ -6,7 +6,7 @@
 //! - From version 5, members can be static (KIP-345).
 //! - From version 9, the leader can be told to skip the assignment (KIP-814).
 //!
-//! Not supported: members of the classic protocol in groups of the consumer protocol (KIP-848).
+//! A member can also join a group of the consumer protocol (KIP-848), in which the coordinator assigns its partitions.
 
 use millrace_engine::codec::Str;
 use millrace_engine::group::call::{GroupError, JoinCall, JoinReply, JoinedMember};

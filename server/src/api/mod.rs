@@ -25,6 +25,8 @@ mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
 mod alter_user_scram_credentials;
 mod api_versions;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod create_acls;
 mod create_delegation_token;
 mod create_partitions;
@@ -249,6 +251,8 @@ served! {
     unregister_broker UnregisterBrokerRequest [Alter Cluster],
     describe_transactions DescribeTransactionsRequest [Describe TransactionalId, Describe Topic],
     list_transactions ListTransactionsRequest [Describe TransactionalId],
+    consumer_group_heartbeat ConsumerGroupHeartbeatRequest [Read Group, Describe Topic],
+    consumer_group_describe ConsumerGroupDescribeRequest [Describe Group, Describe Topic],
     list_config_resources ListConfigResourcesRequest [DescribeConfigs Cluster],
     describe_topic_partitions DescribeTopicPartitionsRequest [Describe Topic],
     unregister_controller UnregisterControllerRequest [Alter Cluster],

@@ -3,7 +3,7 @@
 //! Commits offsets of a group. The response is sent when they are durable. Topics are identified by name up to version
 //! 9, and by id from version 10. Offsets of unknown topics and partitions are rejected, the others are committed.
 //!
-//! Not supported: the consumer protocol (KIP-848), so the member epoch is always a generation id.
+//! Members of the consumer protocol (KIP-848) need version 9, and send their epoch in place of a generation.
 
 use std::collections::VecDeque;
 
@@ -46,6 +46,7 @@ pub(super) async fn handle<E: Env>(
         generation: request.generation_id_or_member_epoch,
         member_id: request.member_id.to_string(),
         instance_id: request.group_instance_id.map(|id| id.to_string()),
+        supports_member_epoch: version >= 9,
         retention_ms,
         topics,
     };

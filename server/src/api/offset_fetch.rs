@@ -6,7 +6,7 @@
 //! `UNSTABLE_OFFSET_COMMIT` (KIP-447). A partition without a committed offset has the offset -1 and no error. Offsets
 //! committed to a deleted topic with the same name do not count.
 //!
-//! Not supported: member ids and epochs of the consumer protocol (KIP-848).
+//! From version 9, a member of a consumer group (KIP-848) sends its id and epoch, which must be current.
 
 use millrace_engine::group::call::{
     OffsetFetchCall, OffsetFetchTopic, PartitionOffset, TopicOffsets,
@@ -91,7 +91,10 @@ async fn fetch_group<E: Env>(
         valid
     });
     let is_all = topics.is_none();
-    let call = OffsetFetchCall { group_id: group.group_id.to_string(), topics, require_stable };
+    let member = (group.member_id.is_some() || group.member_epoch >= 0)
+        .then(|| (group.member_id.as_deref().unwrap_or_default().to_owned(), group.member_epoch));
+    let group_id = group.group_id.to_string();
+    let call = OffsetFetchCall { group_id, topics, require_stable, member };
     let offsets = fanout::try_call_group(&broker.client, &group.group_id, call).await?;
     // If all topics are requested, those that the client may not describe are omitted.
     let visible = offsets.into_iter().filter(|topic| !is_all || authorize(&topic.name).is_ok());

@@ -81,6 +81,7 @@ async fn commit<E: Env>(
         generation: request.generation_id,
         member_id: request.member_id.to_string(),
         instance_id: request.group_instance_id.as_ref().map(ToString::to_string),
+        supports_member_epoch: true,
         retention_ms: None,
         topics,
     };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use millrace_engine::group::ConsumerGroupConfig;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::snapshot_schedule::SnapshotSettings;
 use millrace_engine::topic_config::value::ConfigValueError;
@@ -12,11 +13,11 @@ use millrace_engine::topic_config::{TopicConfig, TopicConfigError};
 use super::admin::{self, AdminConfig};
 use super::cluster::{self, ClusterConfig};
 use super::listeners::{self, Listener};
-use super::log_cleaner;
 use super::settings::Settings;
 use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
 use super::{HostEnvironment, Notice, Problem};
+use super::{consumer_groups, log_cleaner};
 
 /// The broker's configuration: `server.properties`, and the dynamic values at some time.
 #[derive(Debug, Clone, PartialEq)]
@@ -43,6 +44,8 @@ pub struct BrokerConfig {
     pub fetch: FetchConfig,
     /// Consumer groups.
     pub groups: GroupsConfig,
+    /// Groups of the consumer protocol.
+    pub consumer_groups: ConsumerGroupConfig,
     /// Committed offsets and their topic.
     pub offsets: OffsetsConfig,
     /// Transactions and their topic.
@@ -230,6 +233,7 @@ impl BrokerConfig {
     ) -> Option<Self> {
         check_broker_id(&settings, problems);
         check_limits(&settings, notices, problems);
+        consumer_groups::check(&settings, problems);
         log_cleaner::check(&settings, problems);
         let listeners = listeners::read(&settings, environment, notices, problems);
         let cluster = cluster::read(&settings, &listeners, notices, problems);
@@ -281,6 +285,7 @@ impl BrokerConfig {
                 initial_rebalance_delay_ms: s.count_u32("group.initial.rebalance.delay.ms"),
                 members_max: s.count_u32("group.max.size"),
             },
+            consumer_groups: consumer_groups::consumer_group_config(s),
             offsets: OffsetsConfig {
                 topic_partitions: s.count_u32("offsets.topic.num.partitions"),
                 topic_replication_factor: s.count_u32("offsets.topic.replication.factor"),

@@ -168,7 +168,6 @@ const CORDONED: &str = "a single node has no other broker for new partitions";
 const CLEANER_THREADS: &str = "each shard cleans one log at a time";
 const CLEANER_BUFFERS: &str = "the log cleaner reads and writes in large blocks of a fixed size";
 const FLUSH: &str = "records are flushed before they are acknowledged, see `millrace.durability`";
-const GROUP_NEW: &str = "the new consumer group protocol (KIP-848) is not implemented yet";
 const IN_FLIGHT: &str = "requests in flight are limited by size, see `queued.max.request.bytes`";
 const WAL: &str = "the write-ahead log makes these checkpoints unnecessary";
 const FENCED: &str = "the controllers fence a broker whose heartbeats do not reach them";

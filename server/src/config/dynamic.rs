@@ -288,6 +288,7 @@ impl DynamicBrokerConfig for ServerProperties {
             cleaner: cleaner_settings(&config.settings),
             move_bytes_per_second: throttled_rate(overrides, MOVE_THROTTLE),
             cordoned_log_dirs: config.cordoned_log_dirs.clone(),
+            assignment_interval_ms: config.consumer_groups.timing.assignment_interval_ms,
         }
     }
 

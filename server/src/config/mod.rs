@@ -12,6 +12,7 @@ pub mod broker_config;
 mod cgroup;
 mod client_metrics;
 pub mod cluster;
+mod consumer_groups;
 pub mod container;
 pub mod definitions;
 pub mod describe;

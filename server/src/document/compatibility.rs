@@ -21,8 +21,6 @@ const NO_ACLS: &str = "the response is that of a Kafka broker without an authori
 const NO_QUOTAS: &str = "there are no quotas";
 const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
-const NEW_GROUPS: &str =
-    "the new consumer group protocol (KIP-848) is not implemented yet; clients use the classic one";
 const QUORUM: &str =
     "a single node is its only voter, and the controllers of a cluster serve it themselves";
 const SASL: &str = "SASL is not implemented yet";
@@ -49,7 +47,7 @@ kafka_apis! {
     2 ListOffsets 1 11 "there is no tiered storage";
     3 Metadata 0 13 "";
     8 OffsetCommit 2 10 "";
-    9 OffsetFetch 1 10 "the member id and epoch of KIP-848 are ignored";
+    9 OffsetFetch 1 10 "";
     10 FindCoordinator 0 6 "groups and transactions; if a request creates their internal topic, the response waits for it";
     11 JoinGroup 0 9 "";
     12 Heartbeat 0 4 "";
@@ -99,8 +97,8 @@ kafka_apis! {
     64 UnregisterBroker 0 0 "the running broker cannot unregister itself";
     65 DescribeTransactions 0 0 "an id that is named twice is described once";
     66 ListTransactions 0 2 "";
-    68 ConsumerGroupHeartbeat 0 1 NEW_GROUPS;
-    69 ConsumerGroupDescribe 0 1 NEW_GROUPS;
+    68 ConsumerGroupHeartbeat 0 1 "the heartbeat interval is shorter during a rebalance";
+    69 ConsumerGroupDescribe 0 1 "";
     71 GetTelemetrySubscriptions 0 0 TELEMETRY;
     72 PushTelemetry 0 0 TELEMETRY;
     74 ListConfigResources 0 1 "";
@@ -185,9 +183,8 @@ const BEHAVIOUR: &str = "
   `NOT_LEADER_OR_FOLLOWER`, which clients retry; Kafka only delays them. A move that a restart interrupts begins again from the start.
 - **Log compaction** keeps the same records as Kafka's log cleaner. Each shard cleans one log at a time. Tombstones of a log
   without new records are removed when `delete.retention.ms` is over; Kafka keeps them until there are new records.
-- **Consumer groups use the classic protocol** (`group.protocol=classic`, the default of all Kafka clients), including static
-  members (KIP-345), required member ids (KIP-394) and skipped assignments (KIP-814). Clients with `group.protocol=consumer`
-  report that the broker does not support it.
+- **Consumer groups** use the classic protocol or [the consumer protocol](GROUPS.md) (KIP-848). Members of the latter send
+  heartbeats more often during a rebalance, and cannot use assignors that are Java classes.
 - **Log directories**: the metadata log is always in the first of `log.dirs`; there is no `metadata.log.dir`. If
   the log directory of a partition is missing at start-up, the partition stays offline until the directory is back or the topic is
   deleted; it is not recreated elsewhere. On a single node, a partition in a failed directory keeps its
@@ -236,7 +233,7 @@ const TOOLS: &str = "
 | tool | supported |
 |--|--|
 | `kafka-topics` | everything |
-| `kafka-console-producer`, `kafka-console-consumer` | everything except transactions and `group.protocol=consumer` |
+| `kafka-console-producer`, `kafka-console-consumer` | everything |
 | `kafka-consumer-groups` | everything: list, describe (offsets, members, state), reset and delete offsets, delete |
 | `kafka-groups` | list |
 | `kafka-configs` | topics, brokers, groups and client metrics: everything; users and clients: describe |

@@ -101,6 +101,7 @@ fn group_config(config: &BrokerConfig) -> GroupConfig {
         offsets_retention_ms: i64::try_from(offsets.retention_ms).unwrap_or(i64::MAX),
         offsets_retention_check_ms: offsets.retention_check_interval_ms,
         commit_timeout_ms: offsets.commit_timeout_ms,
+        consumer: config.consumer_groups.clone(),
         ..GroupConfig::default()
     }
 }

@@ -1,5 +1,6 @@
 //! The effects of broker settings, from `server.properties` and the dynamic configuration to the response of a simulated broker.
 
+mod consumer_groups;
 mod log_cleaner;
 mod metadata_snapshots;
 mod offsets_topic;

@@ -16,6 +16,7 @@ const DEFAULTS: Test =
 const CONFIGURATION: &str = "server/tests/configuration.rs";
 const SIMULATED: &str = "server/src/launch/settings_tests.rs";
 const METADATA_SNAPSHOTS: &str = "server/src/launch/settings_tests/metadata_snapshots.rs";
+const CONSUMER_GROUPS: &str = "server/src/launch/settings_tests/consumer_groups.rs";
 const LOG_CLEANER: &str = "server/src/launch/settings_tests/log_cleaner.rs";
 const ENGINE_SETTINGS: &str = "server/src/launch/engine_settings.rs";
 const CLEANING: &str = "engine/src/partition/cleaning.rs";
@@ -233,6 +234,33 @@ const BROKER: &[(&[&str], &[Test])] = &[
             "offsets.retention.check.interval.ms",
         ],
         &[(SIMULATED, "groups_follow_the_broker_settings")],
+    ),
+    (
+        &[
+            "group.coordinator.rebalance.protocols",
+            "group.consumer.assignment.interval.ms",
+            "group.consumer.assignors",
+            "group.consumer.heartbeat.interval.ms",
+            "group.consumer.max.size",
+            "group.consumer.migration.policy",
+            "group.consumer.session.timeout.ms",
+        ],
+        &[(CONSUMER_GROUPS, "consumer_groups_follow_the_broker_settings")],
+    ),
+    (
+        &[
+            "group.consumer.max.assignment.interval.ms",
+            "group.consumer.max.heartbeat.interval.ms",
+            "group.consumer.max.session.timeout.ms",
+            "group.consumer.min.assignment.interval.ms",
+            "group.consumer.min.heartbeat.interval.ms",
+            "group.consumer.min.session.timeout.ms",
+        ],
+        &[(CONSUMER_GROUPS, "consumer_group_settings_outside_their_bounds_are_refused")],
+    ),
+    (
+        &["group.consumer.regex.refresh.interval.ms"],
+        &[(CONSUMER_GROUPS, "hidden_topics_are_matched_only_when_a_refresh_finds_them_allowed")],
     ),
     (
         &["offsets.topic.num.partitions", "offsets.topic.segment.bytes"],

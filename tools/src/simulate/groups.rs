@@ -95,6 +95,7 @@ pub async fn commit_offset(
         generation: -1,
         member_id: String::new(),
         instance_id: None,
+        supports_member_epoch: true,
         retention_ms: None,
         topics: vec![OffsetCommitTopic { name, topic_id, partitions: vec![partition] }],
     };
@@ -132,6 +133,7 @@ pub async fn check_committed_offset(
         group_id: group.to_owned(),
         topics: Some(vec![topic]),
         require_stable: true,
+        member: None,
     };
     match call_coordinator(context, client, group, &call).await {
         Some(Ok(Ok(topics))) => {

@@ -417,6 +417,7 @@ impl ClassicGroup {
         DescribedGroup {
             group_id: self.id.to_string(),
             exists: true,
+            is_other_kind: false,
             state: self.state,
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             protocol: protocol.unwrap_or_default().to_owned(),
@@ -478,7 +479,7 @@ impl ClassicGroup {
                 assert!(!self.members.is_empty());
                 assert!(self.protocol.is_some() && self.protocol == self.protocol_or_vote());
             }
-            GroupState::Dead => panic!("a dead group is removed"),
+            other => panic!("a classic group is never {other:?}"),
         }
     }
 

@@ -20,7 +20,7 @@ impl ClassicGroup {
         match self.state {
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
             GroupState::CompletingRebalance | GroupState::Stable => Ok(()),
-            GroupState::Empty | GroupState::Dead => Err(GroupError::UnknownMemberId),
+            _ => Err(GroupError::UnknownMemberId),
         }
     }
 
@@ -50,7 +50,7 @@ impl ClassicGroup {
                 self.prepare_rebalance(&format!("member {member_id} timed out"), ctx);
             }
             GroupState::PreparingRebalance => self.complete_if_all_joined(ctx),
-            GroupState::Empty | GroupState::Dead => {}
+            _ => {}
         }
     }
 

@@ -36,7 +36,6 @@ impl ClassicGroup {
     fn accepts(&self, member_id: &str, members_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
-            GroupState::Empty | GroupState::Dead => true,
             GroupState::PreparingRebalance => {
                 member.is_some_and(|member| member.awaiting_join.is_some())
                     || self.awaiting_join_count() < members_max
@@ -44,6 +43,7 @@ impl ClassicGroup {
             GroupState::CompletingRebalance | GroupState::Stable => {
                 member.is_some() || self.members.len() < members_max
             }
+            _ => true,
         }
     }
 
@@ -99,7 +99,7 @@ impl ClassicGroup {
             GroupState::CompletingRebalance => !is_same,
             // A leader rejoins to trigger a new assignment.
             GroupState::Stable => !is_same || self.is_leader(&call.member_id),
-            GroupState::Empty | GroupState::Dead => return Some(Err(GroupError::UnknownMemberId)),
+            _ => return Some(Err(GroupError::UnknownMemberId)),
         };
         if must_rebalance {
             self.defer_join(call, &call.member_id, protocols, Some(token), ctx);
@@ -181,7 +181,7 @@ impl ClassicGroup {
                 );
             }
             GroupState::PreparingRebalance => self.maybe_complete_join(ctx),
-            GroupState::Empty | GroupState::Dead => {}
+            _ => {}
         }
     }
 

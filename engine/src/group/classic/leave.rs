@@ -26,7 +26,7 @@ impl ClassicGroup {
                     self.prepare_rebalance(&format!("members left: {}", call.requested_by), ctx);
                 }
                 GroupState::PreparingRebalance => self.maybe_complete_join(ctx),
-                GroupState::Empty | GroupState::Dead => {}
+                _ => {}
             }
         }
         ctx.reply_when_committed(token, GroupReply::Leave(Ok(results)));

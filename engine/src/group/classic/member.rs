@@ -82,7 +82,7 @@ impl Member {
 
 /// Removes repeated protocol names from a call. The metadata is copied, because a slice would keep the whole request
 /// in memory as long as the member exists.
-pub(super) fn dedup_protocols(protocols: &[(String, Bytes)]) -> Protocols {
+pub(in crate::group) fn dedup_protocols(protocols: &[(String, Bytes)]) -> Protocols {
     let mut seen = BTreeSet::new();
     let first = protocols.iter().filter(|(name, _)| seen.insert(name.as_str()));
     first.map(|(name, metadata)| (name.clone(), Bytes::copy_from_slice(metadata))).collect()

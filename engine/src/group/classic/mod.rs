@@ -1,6 +1,7 @@
 //! The classic group protocol (`JoinGroup`, `SyncGroup`, `Heartbeat`, `LeaveGroup`): members join and vote for an
 //! assignment protocol, the leader assigns partitions on the client side, and heartbeats keep sessions alive.
 
+mod conversion;
 mod group;
 mod heartbeat;
 mod join;
@@ -10,3 +11,4 @@ mod rebalance;
 mod sync;
 
 pub(super) use group::ClassicGroup;
+pub(super) use member::dedup_protocols;

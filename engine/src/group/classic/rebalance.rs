@@ -20,7 +20,7 @@ impl ClassicGroup {
                 self.prepare_rebalance(reason, ctx);
             }
             GroupState::PreparingRebalance => self.maybe_complete_join(ctx),
-            GroupState::Dead => {}
+            _ => {}
         }
     }
 

@@ -48,7 +48,7 @@ impl ClassicGroup {
         match self.state {
             GroupState::CompletingRebalance | GroupState::Stable => Ok(()),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
-            GroupState::Empty | GroupState::Dead => Err(GroupError::UnknownMemberId),
+            _ => Err(GroupError::UnknownMemberId),
         }
     }
 

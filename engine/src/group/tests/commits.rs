@@ -112,6 +112,7 @@ fn uncommitted_offsets_are_invisible() {
 
     let stable = OffsetFetchCall {
         group_id: "g".into(),
+        member: None,
         require_stable: true,
         topics: Some(vec![OffsetFetchTopic {
             name: "orders".into(),
@@ -159,7 +160,8 @@ fn topics_of_one_name_differ_by_id() {
     host.restart();
     check_offsets_by_topic_id(&mut host);
     assert_eq!(host.coordinator.topics(), [("orders".to_owned(), Uuid(7))].into());
-    let all = OffsetFetchCall { group_id: "g".into(), topics: None, require_stable: false };
+    let all =
+        OffsetFetchCall { group_id: "g".into(), topics: None, require_stable: false, member: None };
     let Some(GroupReply::OffsetFetch(Ok(topics))) = host.call(GroupCall::OffsetFetch(all)) else {
         panic!()
     };
@@ -176,6 +178,7 @@ fn check_offsets_by_topic_id(host: &mut Harness) {
                 partitions: vec![0],
             }]),
             require_stable: false,
+            member: None,
         };
         let Some(GroupReply::OffsetFetch(Ok(topics))) = host.call(GroupCall::OffsetFetch(fetch))
         else {

@@ -87,9 +87,11 @@ impl Harness {
                     assert!(!records.is_empty(), "an append has records");
                     self.in_flight.push_back((records, replies));
                 }
-                Action::Send { .. } | Action::ReplyWhenCommitted(..) => {
-                    panic!("unexpected {action:?}")
-                }
+                Action::ReplyWhenCommitted(token, reply) => match self.in_flight.back_mut() {
+                    Some((_, replies)) => replies.push((token, reply)),
+                    None => self.deliver(token, reply),
+                },
+                Action::Send { .. } => panic!("the group coordinator sends nothing"),
             }
         }
         assert_eq!(self.coordinator.appends_in_flight(), self.in_flight.len());
@@ -325,6 +327,7 @@ pub(super) fn commit_of(
         generation,
         member_id: member_id.into(),
         instance_id: None,
+        supports_member_epoch: true,
         retention_ms: None,
         topics: vec![OffsetCommitTopic {
             name: topic.into(),

@@ -2,6 +2,7 @@
 
 mod administration;
 mod commits;
+mod consumer;
 mod expiration;
 mod harness;
 mod membership;

@@ -9,7 +9,7 @@ use crate::group::record::{
 use crate::group::{GroupConfig, GroupCoordinator, ReplayOutcome};
 use crate::types::Uuid;
 
-fn bytes(hex: &str) -> Bytes {
+pub(super) fn bytes(hex: &str) -> Bytes {
     let digits = |i: usize| u8::from_str_radix(&hex[i..i + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(digits).collect::<Vec<_>>().into()
 }
@@ -132,7 +132,7 @@ fn encoding_equals_kafka() {
 #[test]
 fn unknown_records_are_skipped_and_malformed_ones_rejected() {
     let mut coordinator = GroupCoordinator::new(GroupConfig::default());
-    for key_type in [3_i16, 4, 5, 6, 7, 8, 10, 15, 16, 23, 99, -1] {
+    for key_type in [9_i16, 10, 15, 23, 99, -1] {
         let mut key = key_type.to_be_bytes().to_vec();
         key.extend(b"\0\x01g");
         let result = coordinator.replay_record(Some(&key.into()), Some(&bytes("00000000000100")));

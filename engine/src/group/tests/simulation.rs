@@ -17,7 +17,7 @@ use crate::group::{GroupCall, GroupConfig, GroupReply};
 use crate::types::Nanos;
 
 /// The SplitMix64 generator.
-struct Rng(u64);
+pub(super) struct Rng(pub(super) u64);
 
 impl Rng {
     fn next(&mut self) -> u64 {
@@ -28,11 +28,11 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    fn one_in(&mut self, n: u64) -> bool {
+    pub(super) fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 }
@@ -146,7 +146,10 @@ impl Simulation {
 
     fn check(&self) {
         let coordinator = &self.host.coordinator;
-        coordinator.groups.values().for_each(|group| group.check(&coordinator.timers));
+        coordinator
+            .groups
+            .values()
+            .for_each(|group| group.as_classic().unwrap().check(&coordinator.timers));
         let is_waiting = !self.host.waiting.is_empty() && self.host.in_flight.is_empty();
         assert!(!is_waiting || coordinator.next_deadline() != Nanos::NEVER);
         if coordinator.groups.is_empty() {
@@ -338,10 +341,12 @@ impl Simulation {
         let live = &self.host.coordinator;
         let replayed = replayed(&self.host.config, &self.host.log);
         for (id, group) in &live.groups {
+            let group = group.as_classic().unwrap();
             let is_stored = group.state() == GroupState::Stable
                 || (group.state() == GroupState::Empty && group.generation() > 0);
             if is_stored {
-                let other = replayed.groups.get(id).expect("the group is stored");
+                let other =
+                    replayed.groups.get(id).expect("the group is stored").as_classic().unwrap();
                 assert_eq!(other.describe(), group.describe());
                 assert_eq!(other.generation(), group.generation());
             }

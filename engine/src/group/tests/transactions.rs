@@ -72,7 +72,12 @@ fn loaded(log: &[Entry]) -> Harness {
 /// The offset of the partition, or none if it is unstable.
 fn fetch(host: &mut Harness, require_stable: bool) -> Option<Offset> {
     let topic = OffsetFetchTopic { name: "orders".into(), topic_id: TOPIC_ID, partitions: vec![0] };
-    let call = OffsetFetchCall { group_id: "g".into(), topics: Some(vec![topic]), require_stable };
+    let call = OffsetFetchCall {
+        group_id: "g".into(),
+        topics: Some(vec![topic]),
+        require_stable,
+        member: None,
+    };
     let Some(GroupReply::OffsetFetch(Ok(topics))) = host.call(GroupCall::OffsetFetch(call)) else {
         panic!("a fetch is answered at once");
     };
@@ -118,7 +123,8 @@ fn transactional_offsets_take_effect_at_their_commit_marker_in_log_order() {
 #[test]
 fn a_fetch_of_all_offsets_reports_unstable_partitions() {
     let mut host = loaded(&[Plain(5), InTransaction(1, 10)]);
-    let call = OffsetFetchCall { group_id: "g".into(), topics: None, require_stable: true };
+    let call =
+        OffsetFetchCall { group_id: "g".into(), topics: None, require_stable: true, member: None };
     let Some(GroupReply::OffsetFetch(Ok(topics))) = host.call(GroupCall::OffsetFetch(call)) else {
         panic!("a fetch is answered at once");
     };
@@ -185,7 +191,8 @@ fn offsets_of_a_transaction_are_visible_when_its_marker_is_committed() {
     host.in_flight.push_back(Default::default());
     host.auto_commit = false;
     assert_eq!(fetch(&mut host, false), Some(5));
-    let call = OffsetFetchCall { group_id: "g".into(), topics: None, require_stable: true };
+    let call =
+        OffsetFetchCall { group_id: "g".into(), topics: None, require_stable: true, member: None };
     let stable = host.send(GroupCall::OffsetFetch(call));
     assert_eq!(host.take(stable), None);
     host.commit_one();

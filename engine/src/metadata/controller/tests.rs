@@ -61,6 +61,7 @@ impl DynamicBrokerConfig for TestBrokerConfig {
             cleaner: CleanerSettings::default(),
             move_bytes_per_second: None,
             cordoned_log_dirs: Vec::new(),
+            assignment_interval_ms: 0,
         }
     }
 }

@@ -175,7 +175,7 @@ impl Shard {
         }));
     }
 
-    /// Passes the settings of its topic on to the coordinator of a partition, if it has one.
+    /// Passes the settings of its topic, and those of the broker that can change, on to the coordinator of a partition, if it has one.
     pub(super) fn configure_coordinator(&mut self, id: TopicPartition) {
         let Some(partition) = self.partition(id) else { return };
         let bytes_max = produce_rules(&partition.config, false, true).batch_bytes_max;
@@ -184,6 +184,9 @@ impl Shard {
                 coordinator.set_batch_bytes_max(bytes_max);
             }
         });
+        if let Some(groups) = self.coordinators.runtimes.groups.coordinator_mut(id) {
+            groups.set_assignment_interval_ms(self.dynamic_settings.assignment_interval_ms);
+        }
     }
 
     /// Tells the coordinator of a partition, if it has one, whether enough replicas of its log are in sync.

@@ -35,35 +35,35 @@ definitions! {
         "Number of threads for background work of Kafka's group coordinator.";
     "group.coordinator.cached.buffer.max.bytes" Int "1048588" [AtLeast(524_288)] Medium ignored BUFFERS
         "Maximum size of the append buffers that Kafka's group coordinator reuses.";
-    "group.coordinator.rebalance.protocols" List "classic,consumer,streams" [ListOf(&["consumer", "classic", "share", "streams"])] Medium ignored GROUP_NEW
-        "Enabled group protocols.";
+    "group.coordinator.rebalance.protocols" List "classic,consumer,streams" [ListOf(&["consumer", "classic", "share", "streams"])] Medium supported
+        "Enabled group protocols. It must contain `classic`; `share` and `streams` have no effect.";
     "group.coordinator.threads" Int "4" [AtLeast(1)] High ignored THREADS
         "Number of threads of Kafka's group coordinator.";
-    "group.consumer.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium unsupported GROUP_NEW
+    "group.consumer.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium supported
         "How often a KIP-848 group's assignment may change.";
-    "group.consumer.assignors" List "uniform,range" [Any] Medium unsupported GROUP_NEW
-        "The server-side assignors of KIP-848 groups.";
-    "group.consumer.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium unsupported GROUP_NEW
+    "group.consumer.assignors" List "uniform,range" [Any] Medium supported
+        "The assignors that KIP-848 groups may use: `uniform`, `range` or both. The first is the default.";
+    "group.consumer.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium supported
         "How often a member of a KIP-848 group sends heartbeats.";
-    "group.consumer.max.assignment.interval.ms" Int "15000" [AtLeast(0)] Medium unsupported GROUP_NEW
+    "group.consumer.max.assignment.interval.ms" Int "15000" [AtLeast(0)] Medium supported
         "Maximum assignment interval that a KIP-848 group can configure.";
-    "group.consumer.max.heartbeat.interval.ms" Int "15000" [AtLeast(1)] Medium unsupported GROUP_NEW
+    "group.consumer.max.heartbeat.interval.ms" Int "15000" [AtLeast(1)] Medium supported
         "Maximum heartbeat interval that a KIP-848 group can configure.";
-    "group.consumer.max.session.timeout.ms" Int "60000" [AtLeast(1)] Medium unsupported GROUP_NEW
+    "group.consumer.max.session.timeout.ms" Int "60000" [AtLeast(1)] Medium supported
         "Maximum session timeout that a KIP-848 group can configure.";
-    "group.consumer.max.size" Int "2147483647" [AtLeast(1)] Medium unsupported GROUP_NEW
+    "group.consumer.max.size" Int "2147483647" [AtLeast(1)] Medium supported
         "Maximum number of members of a KIP-848 group.";
-    "group.consumer.migration.policy" String "bidirectional" [OneOfIgnoreCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"])] Medium unsupported GROUP_NEW
+    "group.consumer.migration.policy" String "bidirectional" [OneOfIgnoreCase(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"])] Medium supported
         "Whether groups move between the classic protocol and KIP-848 while in use.";
-    "group.consumer.min.assignment.interval.ms" Int "0" [AtLeast(0)] Medium unsupported GROUP_NEW
+    "group.consumer.min.assignment.interval.ms" Int "0" [AtLeast(0)] Medium supported
         "Minimum assignment interval that a KIP-848 group can configure.";
-    "group.consumer.min.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium unsupported GROUP_NEW
+    "group.consumer.min.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium supported
         "Minimum heartbeat interval that a KIP-848 group can configure.";
-    "group.consumer.min.session.timeout.ms" Int "45000" [AtLeast(1)] Medium unsupported GROUP_NEW
+    "group.consumer.min.session.timeout.ms" Int "45000" [AtLeast(1)] Medium supported
         "Minimum session timeout that a KIP-848 group can configure.";
-    "group.consumer.regex.refresh.interval.ms" Int "600000" [AtLeast(10_000)] Medium unsupported GROUP_NEW internal
+    "group.consumer.regex.refresh.interval.ms" Int "600000" [AtLeast(10_000)] Medium supported internal
         "How often subscribed patterns are matched against the topics again.";
-    "group.consumer.session.timeout.ms" Int "45000" [AtLeast(1)] Medium unsupported GROUP_NEW
+    "group.consumer.session.timeout.ms" Int "45000" [AtLeast(1)] Medium supported
         "How long the coordinator waits for a heartbeat before it removes a member from a KIP-848 group.";
     "group.streams.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium unsupported STREAMS
         "How often a streams group's assignment may change.";

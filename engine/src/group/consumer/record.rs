@@ -1,0 +1,325 @@
+//! The records of `__consumer_offsets` that store consumer groups. Kafka knows only version 0 of each value.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::member::{ClassicProfile, MemberState, PartitionEpochs};
+pub use super::member::{CurrentAssignment, Profile};
+use crate::codec::{EncodeError, Message, Reader, Str};
+use crate::coordinator::CoordinatorRecord;
+use crate::group::GroupRecordError;
+use crate::group::assignor::Assignment;
+use crate::group::record::{decode_remaining, decode_versioned, encode_prefixed};
+use crate::types::{Offset, TimestampMs, TopicPartition, Uuid};
+
+const EPOCH_KEY: i16 = 3;
+const TOPICS_KEY: i16 = 4;
+const MEMBER_KEY: i16 = 5;
+const TARGET_EPOCH_KEY: i16 = 6;
+const TARGET_KEY: i16 = 7;
+const CURRENT_KEY: i16 = 8;
+const PATTERN_KEY: i16 = 16;
+
+crate::message! {
+    /// The key of a record about a whole group.
+    pub struct WholeGroupKey(0..=0) {
+        group: Str,
+    }
+
+    /// The key of a record about a member or a regular expression.
+    pub struct GroupPartKey(0..=0) {
+        group: Str,
+        name: Str,
+    }
+
+    /// The group epoch, and the hash of the subscribed topics in it.
+    pub struct ConsumerGroupMetadataValue(0..=0, flexible 0..) {
+        epoch: i32,
+        metadata_hash: i64 [.., tag 0],
+    }
+
+    /// What a member has said about itself.
+    pub struct ConsumerGroupMemberMetadataValue(0..=0, flexible 0..) {
+        instance_id: Option<Str> [.., null ..],
+        rack_id: Option<Str> [.., null ..],
+        client_id: Str,
+        client_host: Str,
+        subscribed_topic_names: Vec<Str>,
+        subscribed_topic_regex: Option<Str> [.., null ..],
+        rebalance_timeout_ms: i32 = -1,
+        server_assignor: Option<Str> [.., null ..],
+        /// Kafka writes the tag also for null, and omits it only for an empty struct.
+        classic: Option<ClassicMemberMetadata> [.., null .., tag 0] = Some(ClassicMemberMetadata::default()),
+    }
+
+    /// The value of [`ConsumerGroupMemberMetadataValue::classic`].
+    pub struct ClassicMemberMetadata {
+        session_timeout_ms: i32,
+        supported_protocols: Vec<ClassicProtocol>,
+    }
+
+    /// An element of [`ClassicMemberMetadata::supported_protocols`].
+    pub struct ClassicProtocol {
+        name: Str,
+        metadata: Bytes,
+    }
+
+    /// The group epoch of the target assignment, and when that was computed; 0 allows the next computation at once.
+    pub struct ConsumerGroupTargetAssignmentMetadataValue(0..=0, flexible 0..) {
+        epoch: i32,
+        timestamp_ms: i64 [.., tag 0],
+    }
+
+    /// A member's share of the target assignment.
+    pub struct ConsumerGroupTargetAssignmentMemberValue(0..=0, flexible 0..) {
+        topics: Vec<AssignedTopic>,
+    }
+
+    /// The epoch and the partitions of a member.
+    pub struct ConsumerGroupCurrentMemberAssignmentValue(0..=0, flexible 0..) {
+        member_epoch: i32,
+        previous_member_epoch: i32,
+        state: i8,
+        assigned: Vec<AssignedTopic>,
+        pending_revocation: Vec<AssignedTopic>,
+    }
+
+    /// Partitions of one topic.
+    pub struct AssignedTopic {
+        topic_id: Uuid,
+        partitions: Vec<i32>,
+        /// The epoch in which the member received each partition. A target has none.
+        epochs: Option<Vec<i32>> [.., null .., tag 0],
+    }
+
+    /// The topics that a regular expression matches.
+    pub struct ConsumerGroupRegularExpressionValue(0..=0, flexible 0..) {
+        topics: Vec<Str>,
+        version: i64,
+        timestamp: i64,
+    }
+}
+
+pub(in crate::group) type GroupEpoch = ConsumerGroupMetadataValue;
+pub(in crate::group) type TargetEpoch = ConsumerGroupTargetAssignmentMetadataValue;
+
+/// The topics that a regular expression matched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ResolvedPattern {
+    pub(super) topics: BTreeSet<String>,
+    pub(super) metadata_offset: Offset,
+    pub(super) resolved_ms: TimestampMs,
+}
+
+/// A record of a consumer group. A value of none is a tombstone.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ConsumerRecord {
+    /// The group epoch. The tombstone deletes the group.
+    Epoch(Option<ConsumerGroupMetadataValue>),
+    /// The subscribed topics, which Kafka 4.0 stores instead of their hash. Only the tombstone is written.
+    Topics {
+        /// Whether the record has a value.
+        exists: bool,
+    },
+    /// A member, by its id. The tombstone removes it.
+    Member(Arc<str>, Option<Profile>),
+    /// The epoch of the target assignment.
+    TargetEpoch(Option<ConsumerGroupTargetAssignmentMetadataValue>),
+    /// A member's share of the target assignment.
+    Target(Arc<str>, Option<Assignment>),
+    /// The epoch and the partitions of a member.
+    Current(Arc<str>, Option<CurrentAssignment>),
+    /// The topics of a regular expression.
+    Pattern(Arc<str>, Option<ResolvedPattern>),
+}
+
+impl ConsumerRecord {
+    /// Decodes a record and its group id, if `key_type` is one of consumer groups. `key` is positioned behind the type.
+    pub(in crate::group) fn decode(
+        key_type: i16,
+        key: Reader,
+        value: Option<&Bytes>,
+    ) -> Result<Option<(String, Self)>, GroupRecordError> {
+        let (group, name) = match key_type {
+            EPOCH_KEY | TOPICS_KEY | TARGET_EPOCH_KEY => {
+                decode_remaining(0, key).map(|key: WholeGroupKey| (key.group, Str::default()))
+            }
+            MEMBER_KEY | TARGET_KEY | CURRENT_KEY | PATTERN_KEY => {
+                decode_remaining(0, key).map(|key: GroupPartKey| (key.group, key.name))
+            }
+            _ => return Ok(None),
+        }
+        .map_err(GroupRecordError::Key)?;
+        let name = Arc::from(name.as_str());
+        let record = match key_type {
+            EPOCH_KEY => Self::Epoch(decode_value(value)?),
+            TOPICS_KEY => Self::Topics { exists: value.is_some() },
+            TARGET_EPOCH_KEY => Self::TargetEpoch(decode_value(value)?),
+            MEMBER_KEY => Self::Member(name, decode_value(value)?.map(read_profile)),
+            TARGET_KEY => Self::Target(name, decode_value(value)?.map(read_target)),
+            CURRENT_KEY => Self::Current(name, decode_value(value)?.map(read_current)),
+            _ => Self::Pattern(name, decode_value(value)?.map(read_pattern)),
+        };
+        Ok(Some((group.into(), record)))
+    }
+
+    /// Fails if a string is too long for the format.
+    pub(in crate::group) fn encode(
+        &self,
+        group_id: &str,
+        timestamp_ms: TimestampMs,
+    ) -> Result<CoordinatorRecord, EncodeError> {
+        let whole = |kind| encode_prefixed(kind, &WholeGroupKey { group: group_id.into() }, 0);
+        let part = |kind, name: &str| {
+            encode_prefixed(kind, &GroupPartKey { group: group_id.into(), name: name.into() }, 0)
+        };
+        let (key, value) = match self {
+            Self::Epoch(value) => (whole(EPOCH_KEY), encode_value(value, Clone::clone)),
+            Self::Topics { .. } => (whole(TOPICS_KEY), None),
+            Self::TargetEpoch(value) => {
+                (whole(TARGET_EPOCH_KEY), encode_value(value, Clone::clone))
+            }
+            Self::Member(id, value) => (part(MEMBER_KEY, id), encode_value(value, write_profile)),
+            Self::Target(id, value) => (part(TARGET_KEY, id), encode_value(value, write_target)),
+            Self::Current(id, value) => (part(CURRENT_KEY, id), encode_value(value, write_current)),
+            Self::Pattern(pattern, value) => {
+                (part(PATTERN_KEY, pattern), encode_value(value, write_pattern))
+            }
+        };
+        Ok(CoordinatorRecord { timestamp_ms, key: Some(key?), value: value.transpose()? })
+    }
+}
+
+fn decode_value<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, GroupRecordError> {
+    value.map(decode_versioned).transpose()
+}
+
+fn encode_value<T, M: Message>(
+    value: &Option<T>,
+    to_message: fn(&T) -> M,
+) -> Option<Result<Bytes, EncodeError>> {
+    value.as_ref().map(|value| encode_prefixed(0, &to_message(value), 0))
+}
+
+fn read_profile(value: ConsumerGroupMemberMetadataValue) -> Profile {
+    let classic = value.classic.filter(|classic| !classic.supported_protocols.is_empty());
+    let classic = classic.map(|classic| {
+        let protocols = classic.supported_protocols.into_iter();
+        ClassicProfile {
+            session_timeout_ms: classic.session_timeout_ms,
+            protocols: protocols.map(|one| (one.name.into(), one.metadata)).collect(),
+        }
+    });
+    Profile {
+        instance_id: value.instance_id.map(Into::into),
+        rack_id: value.rack_id.map(Into::into),
+        client_id: value.client_id.into(),
+        client_host: value.client_host.into(),
+        topics: Arc::new(value.subscribed_topic_names.into_iter().map(Into::into).collect()),
+        pattern: value.subscribed_topic_regex.filter(|text| !text.is_empty()).map(Into::into),
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        assignor: value.server_assignor.map(Into::into),
+        classic,
+    }
+}
+
+fn write_profile(profile: &Profile) -> ConsumerGroupMemberMetadataValue {
+    let protocol = |(name, metadata): &(String, Bytes)| ClassicProtocol {
+        name: name.into(),
+        metadata: metadata.clone(),
+    };
+    ConsumerGroupMemberMetadataValue {
+        instance_id: profile.instance_id.as_ref().map(Into::into),
+        rack_id: profile.rack_id.as_ref().map(Into::into),
+        client_id: (&profile.client_id).into(),
+        client_host: (&profile.client_host).into(),
+        subscribed_topic_names: profile.topics.iter().map(Into::into).collect(),
+        subscribed_topic_regex: Some(profile.pattern.as_deref().unwrap_or_default().into()),
+        rebalance_timeout_ms: profile.rebalance_timeout_ms,
+        server_assignor: profile.assignor.as_ref().map(Into::into),
+        classic: profile.classic.as_ref().map(|classic| ClassicMemberMetadata {
+            session_timeout_ms: classic.session_timeout_ms,
+            supported_protocols: classic.protocols.iter().map(protocol).collect(),
+        }),
+    }
+}
+
+fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Assignment {
+    let topics = value.topics.into_iter().filter(|topic| !topic.partitions.is_empty());
+    topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
+}
+
+fn write_target(target: &Assignment) -> ConsumerGroupTargetAssignmentMemberValue {
+    let topics = target.iter().map(|(&topic_id, indexes)| AssignedTopic {
+        topic_id,
+        partitions: indexes.iter().copied().collect(),
+        epochs: None,
+    });
+    ConsumerGroupTargetAssignmentMemberValue { topics: topics.collect() }
+}
+
+fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
+    // Older versions of Kafka store no epochs with the partitions.
+    let default_epoch = value.member_epoch.max(0);
+    let read = |topics: Vec<AssignedTopic>| {
+        let mut all = PartitionEpochs::new();
+        for AssignedTopic { topic_id, partitions, epochs } in topics {
+            let epochs = epochs.filter(|epochs| epochs.len() == partitions.len());
+            let epochs = epochs.into_iter().flatten().chain(std::iter::repeat(default_epoch));
+            let ids =
+                partitions.into_iter().map(|partition| TopicPartition { topic_id, partition });
+            all.extend(ids.zip(epochs));
+        }
+        all
+    };
+    CurrentAssignment {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: match value.state {
+            0 => MemberState::Stable,
+            2 => MemberState::Unreleased,
+            // Also for a state of a newer version: the member must say what it owns before it proceeds.
+            _ => MemberState::Unrevoked,
+        },
+        assigned: read(value.assigned),
+        revoking: read(value.pending_revocation),
+    }
+}
+
+fn write_current(current: &CurrentAssignment) -> ConsumerGroupCurrentMemberAssignmentValue {
+    let write = |partitions: &PartitionEpochs| {
+        let mut topics = BTreeMap::<Uuid, AssignedTopic>::new();
+        for (id, epoch) in partitions {
+            let topic = topics.entry(id.topic_id).or_default();
+            topic.topic_id = id.topic_id;
+            topic.partitions.push(id.partition);
+            topic.epochs.get_or_insert_default().push(*epoch);
+        }
+        topics.into_values().collect()
+    };
+    ConsumerGroupCurrentMemberAssignmentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: current.state as i8,
+        assigned: write(&current.assigned),
+        pending_revocation: write(&current.revoking),
+    }
+}
+
+fn read_pattern(value: ConsumerGroupRegularExpressionValue) -> ResolvedPattern {
+    ResolvedPattern {
+        topics: value.topics.into_iter().map(Into::into).collect(),
+        metadata_offset: value.version,
+        resolved_ms: value.timestamp,
+    }
+}
+
+fn write_pattern(resolved: &ResolvedPattern) -> ConsumerGroupRegularExpressionValue {
+    ConsumerGroupRegularExpressionValue {
+        topics: resolved.topics.iter().map(Into::into).collect(),
+        version: resolved.metadata_offset,
+        timestamp: resolved.resolved_ms,
+    }
+}

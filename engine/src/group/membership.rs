@@ -1,0 +1,257 @@
+//! Passes the calls of members to their group, which is created or changes its kind if that is necessary.
+
+use super::call::{HeartbeatCall, JoinCall, LeaveCall, LeaveResult, SyncCall};
+use super::classic::ClassicGroup;
+use super::consumer::call::{
+    ConsumerHeartbeatCall, ConsumerHeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
+};
+use super::consumer::{Admission, ConsumerGroup};
+use super::context::Context;
+use super::in_flight::OnCommit;
+use super::kind::{Group, find_consumer_group};
+use super::offsets::OffsetStore;
+use super::{GroupConfig, GroupError, GroupId, GroupReply, GroupState, Groups};
+use super::{MemberId, NAME_BYTES_MAX};
+use crate::coordinator::Token;
+
+/// Handles `JoinGroup`.
+pub(super) fn join(
+    groups: &mut Groups,
+    offsets: &OffsetStore,
+    call: &JoinCall,
+    token: Token,
+    ctx: &mut Context<'_>,
+) {
+    if let Err(error) = validate_join(groups, call, ctx.config) {
+        return ctx.reply(token, GroupReply::Join(Err(error)));
+    }
+    let (group_id, wall_ms) = (GroupId::from(call.group_id.as_str()), ctx.clock.wall_ms);
+    let new = || Group::simple(group_id.clone(), wall_ms);
+    let group = groups.entry(group_id.clone()).or_insert_with(new);
+    if is_empty_consumer_group(group) {
+        ctx.append(std::mem::replace(group, new()).tombstones(wall_ms), OnCommit::default());
+    }
+    match group {
+        Group::Classic(classic) => classic.join(call, token, ctx),
+        Group::Consumer(consumer) => match consumer.classic_join(call, ctx) {
+            Err(error) => ctx.reply(token, GroupReply::Join(Err(error))),
+            // A static member can replace the last one that used the consumer protocol.
+            Ok(joined) => match ClassicGroup::downgraded(consumer, ctx) {
+                Some(mut classic) => {
+                    ctx.reply_when_committed(token, GroupReply::Join(Ok(joined)));
+                    if consumer.state() != GroupState::Stable {
+                        classic.prepare_rebalance("the group was converted in a rebalance", ctx);
+                    }
+                    *group = Group::Classic(Box::new(classic));
+                }
+                None => {
+                    let member_id = joined.member_id.clone();
+                    consumer.reply(&member_id, token, GroupReply::Join(Ok(joined)), ctx);
+                }
+            },
+        },
+    }
+    remove_if_unused(groups, offsets, &call.group_id);
+}
+
+fn is_empty_consumer_group(group: &Group) -> bool {
+    matches!(group, Group::Consumer(group) if group.size() == 0)
+}
+
+fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Result<(), GroupError> {
+    validate_new_group_id(&call.group_id)?;
+    let timeouts = config.session_timeout_ms_min..=config.session_timeout_ms_max;
+    if !timeouts.contains(&call.session_timeout_ms) {
+        return Err(GroupError::InvalidSessionTimeout);
+    }
+    let is_new_group = groups.get(call.group_id.as_str()).is_none_or(is_empty_consumer_group);
+    if !call.member_id.is_empty() && is_new_group {
+        return Err(GroupError::UnknownMemberId);
+    }
+    let names = [&call.client_id, &call.client_host, &call.protocol_type];
+    let mut names = names.into_iter().chain(&call.instance_id);
+    let mut protocols = call.protocols.iter().map(|(name, _)| name);
+    let is_long = |name: &String| name.len() > NAME_BYTES_MAX;
+    if names.any(is_long) || protocols.any(is_long) {
+        return Err(GroupError::GroupTooLarge);
+    }
+    Ok(())
+}
+
+fn validate_new_group_id(group_id: &str) -> Result<(), GroupError> {
+    let is_valid = (1..=NAME_BYTES_MAX).contains(&group_id.len());
+    if is_valid { Ok(()) } else { Err(GroupError::InvalidGroupId) }
+}
+
+/// Handles `SyncGroup`.
+pub(super) fn sync(groups: &mut Groups, call: &SyncCall, token: Token, ctx: &mut Context<'_>) {
+    match find_group(groups, &call.group_id) {
+        Ok(Group::Classic(group)) => group.sync(call, token, ctx),
+        Ok(Group::Consumer(group)) => {
+            let result = group.classic_sync(call, ctx);
+            group.reply(&call.member_id, token, GroupReply::Sync(result), ctx);
+        }
+        Err(error) => ctx.reply(token, GroupReply::Sync(Err(error))),
+    }
+}
+
+/// Handles `Heartbeat`.
+pub(super) fn heartbeat(
+    groups: &mut Groups,
+    call: &HeartbeatCall,
+    ctx: &mut Context<'_>,
+) -> Result<(), GroupError> {
+    match find_group(groups, &call.group_id)? {
+        Group::Classic(group) => group.heartbeat(call, ctx),
+        Group::Consumer(group) => group.classic_heartbeat(call, ctx),
+    }
+}
+
+/// Handles `LeaveGroup`, with which an administrator can also remove members of the consumer protocol.
+pub(super) fn leave(
+    groups: &mut Groups,
+    offsets: &OffsetStore,
+    call: LeaveCall,
+    token: Token,
+    ctx: &mut Context<'_>,
+) {
+    let consumer = match find_group(groups, &call.group_id) {
+        Ok(Group::Classic(group)) => {
+            group.leave(&call, token, ctx);
+            return remove_if_unused(groups, offsets, &call.group_id);
+        }
+        Ok(Group::Consumer(group)) => Some(&*group),
+        Err(GroupError::UnknownMemberId) => None,
+        Err(error) => return ctx.reply(token, GroupReply::Leave(Err(error))),
+    };
+    let mut leaving = Vec::new();
+    let results = call.members.into_iter().map(|member| {
+        let found = consumer.ok_or(GroupError::UnknownMemberId);
+        let result = found.and_then(|group| group.find_leaving(&member)).map(|id| leaving.push(id));
+        LeaveResult { member_id: member.member_id, instance_id: member.instance_id, result }
+    });
+    let results = results.collect();
+    let reason = format!("members left: {}", call.requested_by);
+    remove_consumers(groups, &call.group_id, &leaving, &reason, ctx);
+    ctx.reply_when_committed(token, GroupReply::Leave(Ok(results)));
+}
+
+/// Handles `ConsumerGroupHeartbeat`.
+pub(super) fn consumer_heartbeat(
+    groups: &mut Groups,
+    call: &ConsumerHeartbeatCall,
+    token: Token,
+    ctx: &mut Context<'_>,
+) {
+    let result = if matches!(call.member_epoch, LEAVE_EPOCH | STATIC_LEAVE_EPOCH) {
+        consumer_leave(groups, call, token, ctx)
+    } else {
+        admit_consumer(groups, call, ctx)
+            .map(|(group, admission)| group.heartbeat(admission, call, token, ctx))
+    };
+    if let Err(error) = result {
+        ctx.reply(token, GroupReply::ConsumerHeartbeat(Err(error)));
+    }
+}
+
+/// Checks a heartbeat. Only a member that is admitted creates a group or converts a classic one.
+fn admit_consumer<'a>(
+    groups: &'a mut Groups,
+    call: &ConsumerHeartbeatCall,
+    ctx: &mut Context<'_>,
+) -> Result<(&'a mut ConsumerGroup, Admission), GroupError> {
+    let group_id = call.group_id.as_str();
+    let (mut new, was_rebalancing) = match groups.get(group_id) {
+        None if call.member_epoch == JOIN_EPOCH => {
+            validate_new_group_id(group_id)?;
+            (ConsumerGroup::new(group_id.into()), false)
+        }
+        Some(Group::Classic(old)) if call.member_epoch == JOIN_EPOCH => {
+            (old.upgraded(ctx)?, old.size() > 0 && old.state() != GroupState::Stable)
+        }
+        _ => {
+            let group = find_consumer_group(groups, group_id)?;
+            let admission = group.admit(call, ctx)?;
+            return Ok((group, admission));
+        }
+    };
+    let admission = new.admit(call, ctx)?;
+    if let Some(old) = groups.remove(group_id) {
+        if old.size() > 0 {
+            tracing::info!(group = group_id, "group converted to the consumer protocol");
+        }
+        old.fail_all(&GroupError::RebalanceInProgress, ctx);
+    }
+    new.restart_timers(ctx);
+    if was_rebalancing {
+        new.update_epoch(Some("the group was converted in a rebalance"), ctx);
+    }
+    groups.insert(new.id.clone(), Group::Consumer(Box::new(new)));
+    Ok((find_consumer_group(groups, group_id)?, admission))
+}
+
+fn consumer_leave(
+    groups: &mut Groups,
+    call: &ConsumerHeartbeatCall,
+    token: Token,
+    ctx: &mut Context<'_>,
+) -> Result<(), GroupError> {
+    let leaving = find_consumer_group(groups, &call.group_id)?.leave(call, ctx)?;
+    let reason = format!("member {} left", call.member_id);
+    remove_consumers(groups, &call.group_id, leaving.as_slice(), &reason, ctx);
+    let reply = ConsumerHeartbeatReply { member_epoch: call.member_epoch, ..Default::default() };
+    ctx.reply_when_committed(token, GroupReply::ConsumerHeartbeat(Ok(reply)));
+    Ok(())
+}
+
+/// Removes a member whose session has timed out.
+pub(super) fn on_session_timeout(
+    groups: &mut Groups,
+    offsets: &OffsetStore,
+    (group_id, member_id): (&str, MemberId),
+    ctx: &mut Context<'_>,
+) {
+    if let Some(Group::Classic(group)) = groups.get_mut(group_id) {
+        group.on_session_timeout(&member_id, ctx);
+        remove_if_unused(groups, offsets, group_id);
+    } else {
+        let reason = format!("member {member_id} timed out");
+        remove_consumers(groups, group_id, &[member_id], &reason, ctx);
+    }
+}
+
+/// Removes members of a consumer group. It becomes a classic group if only classic members remain.
+pub(super) fn remove_consumers(
+    groups: &mut Groups,
+    group_id: &str,
+    members: &[MemberId],
+    reason: &str,
+    ctx: &mut Context<'_>,
+) {
+    let found = find_consumer_group(groups, group_id).ok();
+    let Some(group) = found.filter(|_| !members.is_empty()) else { return };
+    group.remove_members(members, ctx);
+    match ClassicGroup::downgraded(group, ctx) {
+        Some(mut classic) => {
+            classic.prepare_rebalance(reason, ctx);
+            groups.insert(classic.id.clone(), Group::Classic(Box::new(classic)));
+        }
+        None => group.rebalance_remaining(reason, ctx),
+    }
+}
+
+/// Finds the group that a member of the classic protocol names in its call.
+fn find_group<'a>(groups: &'a mut Groups, group_id: &str) -> Result<&'a mut Group, GroupError> {
+    if group_id.is_empty() {
+        return Err(GroupError::InvalidGroupId);
+    }
+    groups.get_mut(group_id).ok_or(GroupError::UnknownMemberId)
+}
+
+/// Removes a group that a join has created but that no member has joined in the end.
+fn remove_if_unused(groups: &mut Groups, offsets: &OffsetStore, group_id: &str) {
+    let classic = groups.get(group_id).and_then(Group::as_classic);
+    if classic.is_some_and(ClassicGroup::is_unused) && !offsets.has_offsets(group_id) {
+        groups.remove(group_id);
+    }
+}

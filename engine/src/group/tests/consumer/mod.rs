@@ -1,0 +1,10 @@
+//! Tests of consumer groups (KIP-848).
+
+mod conversion;
+mod host;
+mod membership;
+mod offsets;
+mod patterns;
+mod records;
+mod scale;
+mod simulation;

@@ -1,0 +1,91 @@
+//! A large group in simulated time, with Kafka's default settings.
+
+use std::collections::BTreeSet;
+
+use super::host::*;
+use crate::group::call::GroupState;
+
+const MEMBERS: usize = 200;
+const PARTITIONS: usize = 1_000;
+const HEARTBEAT_INTERVAL_MS: u64 = 5_000;
+/// How long a client takes to apply a new assignment. Then it confirms it at once, as the Java client and librdkafka do.
+const APPLY_MS: u64 = 20;
+
+struct Fleet {
+    host: Host,
+    clients: Vec<Consumer>,
+    /// When each client sends its next heartbeat.
+    due: BTreeSet<(u64, usize)>,
+    /// The number of partitions that clients have given up.
+    revoked: usize,
+}
+
+impl Fleet {
+    fn new() -> Self {
+        let mut host = Host::with(|config| *config = Default::default());
+        host.grow_topic("orders", ORDERS, PARTITIONS.try_into().unwrap());
+        Self { host, clients: Vec::new(), due: BTreeSet::new(), revoked: 0 }
+    }
+
+    fn add(&mut self) {
+        self.due.insert((self.host.now_ms, self.clients.len()));
+        self.clients.push(Consumer::new(&format!("member-{}", self.clients.len())));
+    }
+
+    fn run(&mut self, ms: u64) {
+        let end = self.host.now_ms + ms;
+        while let Some(&(at, index)) = self.due.first().filter(|(at, _)| *at <= end) {
+            self.due.pop_first();
+            let wait_ms = at - self.host.now_ms;
+            self.host.advance(wait_ms);
+            let client = &mut self.clients[index];
+            let (before, is_joining) = (indexes(&client.owned), client.epoch() == 0);
+            let interval_ms = self.host.poll(client).heartbeat_interval_ms.try_into().unwrap();
+            let after = indexes(&client.owned);
+            self.revoked += before.iter().filter(|old| after.binary_search(old).is_err()).count();
+            let is_new = is_joining || before != after;
+            self.due.insert((at + if is_new { APPLY_MS } else { interval_ms }, index));
+        }
+        let rest_ms = end - self.host.now_ms;
+        self.host.advance(rest_ms);
+    }
+
+    fn assert_balanced(&mut self) {
+        assert_eq!(self.host.group().state, GroupState::Stable);
+        let all = self.clients.iter().flat_map(|client| indexes(&client.owned));
+        let mut all: Vec<_> = all.collect();
+        all.sort_unstable();
+        assert!(all.into_iter().eq(0..PARTITIONS.try_into().unwrap()));
+        assert!(self.clients.iter().all(|client| (4..=5).contains(&client.count())));
+    }
+}
+
+#[test]
+fn a_large_group_is_assigned_within_one_heartbeat_interval_and_moves_few_partitions() {
+    for gap_ms in [5, 10, 100] {
+        let mut fleet = Fleet::new();
+        for _ in 0..MEMBERS {
+            fleet.run(gap_ms);
+            fleet.add();
+        }
+        fleet.run(HEARTBEAT_INTERVAL_MS);
+        fleet.assert_balanced();
+
+        fleet.run(HEARTBEAT_INTERVAL_MS);
+        fleet.revoked = 0;
+        fleet.add();
+        fleet.run(HEARTBEAT_INTERVAL_MS + HEARTBEAT_INTERVAL_MS / 5);
+        fleet.assert_balanced();
+        assert_eq!(fleet.revoked, PARTITIONS / (MEMBERS + 1));
+    }
+}
+
+#[test]
+fn records_that_exceed_one_batch_are_split() {
+    let mut fleet = Fleet::new();
+    fleet.host.coordinator.set_batch_bytes_max(1_000);
+    (0..MEMBERS).for_each(|_| fleet.add());
+    fleet.run(2 * HEARTBEAT_INTERVAL_MS);
+    fleet.host.reload();
+    fleet.assert_balanced();
+}

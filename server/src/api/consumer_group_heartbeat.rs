@@ -1,0 +1,272 @@
+//! ConsumerGroupHeartbeat, versions 0 and 1.
+//!
+//! Joins a consumer group (KIP-848), keeps the membership alive, exchanges assignments, and leaves. From version 1, the member
+//! chooses its id (KIP-1082) and can subscribe by regular expression.
+//!
+//! An expression comes from a client and can be expensive, so it is compiled and matched on the shard's helper thread.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use millrace_engine::codec::Str;
+use millrace_engine::group::GroupError;
+use millrace_engine::group::assignor::{Assignment, Assignor};
+use millrace_engine::group::consumer::call::{
+    ConsumerHeartbeatCall, JOIN_EPOCH, ResolvePatternsCall, STATIC_LEAVE_EPOCH,
+};
+use millrace_engine::io::Env;
+use millrace_engine::metadata::topics::Topics;
+use millrace_engine::text::pattern::NamePattern;
+use millrace_engine::types::Uuid;
+
+use super::api_error::ApiError;
+use super::authorization::{Operation, Resource};
+use super::{Broker, RequestContext};
+use crate::fanout;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatResponseAssignment, ConsumerGroupHeartbeatResponseTopic,
+};
+use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+
+/// How much matching one job does, in the unit of [`NamePattern::cost`]. Other jobs of the helper thread run in between.
+const JOB_COST_MAX: usize = 2_000_000;
+/// How much of a client's text an error message repeats. Characters.
+const QUOTED_CHARS_MAX: usize = 1_000;
+
+pub(super) async fn handle<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    heartbeat(broker, context, request).await.unwrap_or_else(|error| {
+        ConsumerGroupHeartbeatResponse {
+            error_code: error.code,
+            error_message: error.message,
+            ..ConsumerGroupHeartbeatResponse::default()
+        }
+    })
+}
+
+/// Checks that the cluster and this broker have the consumer protocol enabled.
+pub(super) fn check_enabled<E: Env>(broker: &Broker<E>) -> Result<(), ApiError> {
+    let message = if broker.image().features.group_version() < 1 {
+        "The consumer protocol is disabled: raise group.version to 1 with kafka-features."
+    } else if !broker.config.consumer_groups.is_enabled {
+        "The consumer protocol is disabled: add it to group.coordinator.rebalance.protocols."
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::with_message(ErrorCode::UnsupportedVersion, message))
+}
+
+/// The error for a call to a consumer group. Kafka's tools print the messages about missing groups.
+pub(super) fn group_error(group_id: &str, error: &GroupError) -> ApiError {
+    let group_id = shortened(group_id);
+    let message = match error {
+        GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
+        GroupError::NotConsumerGroup => format!("Group {group_id} is not a consumer group."),
+        error => format!("Group {group_id}: {error}."),
+    };
+    ApiError::with_message(error.into(), message)
+}
+
+async fn heartbeat<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: ConsumerGroupHeartbeatRequest,
+) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+    check_enabled(broker)?;
+    let group_id = &request.group_id;
+    broker.authorize(context, Operation::Read, Resource::Group(group_id))?;
+    for topic in request.subscribed_topic_names.iter().flatten() {
+        broker.authorize(context, Operation::Describe, Resource::Topic(topic))?;
+    }
+    if let Some(message) = find_violation(context.version(), &request) {
+        return Err(ApiError::with_message(ErrorCode::InvalidRequest, message));
+    }
+    let configured = &broker.config.consumer_groups.assignors;
+    let assignor = request.server_assignor.as_ref().map(|name| find_assignor(name, configured));
+    let assignor = assignor.transpose()?;
+    if let Some(pattern) = &request.subscribed_topic_regex
+        && request.member_epoch >= JOIN_EPOCH
+        && !pattern.is_empty()
+    {
+        compile(broker, pattern).await?;
+    }
+    let member_id = match request.member_id.as_str() {
+        "" => Uuid(broker.random()).to_string(),
+        given => given.to_owned(),
+    };
+    let call = heartbeat_call(context, &request, member_id.clone(), assignor);
+    let reply = fanout::call_group(&broker.client, group_id, call).await;
+    let reply = reply.map_err(|error| ErrorCode::from(&error))?;
+    let reply = reply.map_err(|error| group_error(group_id, &error))?;
+    if !reply.patterns_to_resolve.is_empty() {
+        resolve_patterns(broker, context, group_id, reply.patterns_to_resolve).await;
+    }
+    let topic = |(topic_id, partitions): (Uuid, BTreeSet<i32>)| {
+        ConsumerGroupHeartbeatResponseTopic { topic_id, partitions: Vec::from_iter(partitions) }
+    };
+    Ok(ConsumerGroupHeartbeatResponse {
+        member_id: Some(member_id.into()),
+        member_epoch: reply.member_epoch,
+        heartbeat_interval_ms: reply.heartbeat_interval_ms,
+        assignment: reply.assignment.map(|assignment| ConsumerGroupHeartbeatResponseAssignment {
+            topic_partitions: assignment.into_iter().map(topic).collect(),
+        }),
+        ..ConsumerGroupHeartbeatResponse::default()
+    })
+}
+
+/// The first rule of the protocol that a request breaks.
+fn find_violation(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
+    let is_blank = |text: &Str| text.bytes().all(|byte| byte <= b' ');
+    let epoch = request.member_epoch;
+    let is_joining = epoch == JOIN_EPOCH;
+    let may_lack_id = version == 0 && (is_joining || epoch <= STATIC_LEAVE_EPOCH);
+    let has_subscription =
+        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    let rules = [
+        (is_blank(&request.member_id) && !may_lack_id, "MemberId can't be empty."),
+        (is_blank(&request.group_id), "GroupId can't be empty."),
+        (request.instance_id.as_ref().is_some_and(is_blank), "InstanceId can't be empty."),
+        (request.rack_id.as_ref().is_some_and(is_blank), "RackId can't be empty."),
+        (
+            is_joining && request.rebalance_timeout_ms == -1,
+            "RebalanceTimeoutMs must be provided in first request.",
+        ),
+        (is_joining && !owns_nothing, "TopicPartitions must be empty when (re-)joining."),
+        (
+            is_joining && !has_subscription,
+            "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+        ),
+        (epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
+        (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
+    ];
+    rules.into_iter().find_map(|(is_broken, message)| is_broken.then_some(message))
+}
+
+fn find_assignor(name: &str, configured: &[Assignor]) -> Result<Assignor, ApiError> {
+    Assignor::from_name(name).filter(|found| configured.contains(found)).ok_or_else(|| {
+        let names: Vec<_> = configured.iter().map(|assignor| assignor.name()).collect();
+        let (name, names) = (shortened(name), names.join(", "));
+        let message =
+            format!("ServerAssignor {name} is not supported. Supported assignors: {names}.");
+        ApiError::with_message(ErrorCode::UnsupportedAssignor, message)
+    })
+}
+
+fn shortened(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+fn heartbeat_call(
+    context: &RequestContext,
+    request: &ConsumerGroupHeartbeatRequest,
+    member_id: String,
+    assignor: Option<Assignor>,
+) -> ConsumerHeartbeatCall {
+    let owned = request.topic_partitions.as_ref().map(|topics| {
+        let mut owned = Assignment::new();
+        for topic in topics {
+            owned.entry(topic.topic_id).or_default().extend(&topic.partitions);
+        }
+        owned
+    });
+    let topics = request.subscribed_topic_names.as_ref();
+    ConsumerHeartbeatCall {
+        group_id: request.group_id.to_string(),
+        member_id,
+        member_epoch: request.member_epoch,
+        instance_id: request.instance_id.as_ref().map(ToString::to_string),
+        rack_id: request.rack_id.as_ref().map(ToString::to_string),
+        client_id: context.client_id().to_owned(),
+        client_host: context.peer.client_host(),
+        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != -1),
+        topics: topics.map(|names| names.iter().map(ToString::to_string).collect()),
+        pattern: request.subscribed_topic_regex.as_ref().map(ToString::to_string),
+        assignor,
+        owned,
+    }
+}
+
+async fn compile<E: Env>(broker: &Broker<E>, expression: &str) -> Result<NamePattern, ApiError> {
+    let owned = expression.to_owned();
+    let compiled = broker.client.env().run_blocking(move || NamePattern::compile(&owned)).await;
+    // The client tries again if the helper thread cannot run.
+    compiled.ok().ok_or(ErrorCode::CoordinatorLoadInProgress)?.map_err(|error| {
+        let (expression, error) = (shortened(expression), shortened(&error.to_string()));
+        let message = format!(
+            "SubscribedTopicRegex `{expression}` is not a valid regular expression: {error}."
+        );
+        ApiError::with_message(ErrorCode::InvalidRegularExpression, message)
+    })
+}
+
+/// Sends the coordinator the topics that match each expression and that this client may describe. If that fails, the coordinator
+/// asks again.
+async fn resolve_patterns<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    group_id: &str,
+    expressions: Vec<String>,
+) {
+    let image = broker.image();
+    let mut patterns = Vec::with_capacity(expressions.len());
+    for expression in expressions {
+        let mut topics = match compile(broker, &expression).await {
+            Ok(pattern) => match matching_topics(broker, pattern, &image.topics).await {
+                Some(topics) => topics,
+                None => return,
+            },
+            Err(error) if error.code == ErrorCode::InvalidRegularExpression.code() => {
+                let problem = error.message.as_deref();
+                tracing::warn!(group = group_id, problem, "a stored subscription matches no topic");
+                BTreeSet::new()
+            }
+            Err(_) => return,
+        };
+        topics.retain(|topic| {
+            broker.authorize(context, Operation::Describe, Resource::Topic(topic)).is_ok()
+        });
+        patterns.push((expression, topics));
+    }
+    let metadata_offset = image.provenance.offset;
+    let call = ResolvePatternsCall { group_id: group_id.to_owned(), metadata_offset, patterns };
+    if let Err(error) = fanout::call_group(&broker.client, group_id, call).await {
+        tracing::debug!(group = group_id, %error, "cannot store the topics of a subscription");
+    }
+}
+
+/// Returns none if the helper thread cannot run.
+async fn matching_topics<E: Env>(
+    broker: &Broker<E>,
+    pattern: NamePattern,
+    topics: &Arc<Topics>,
+) -> Option<BTreeSet<String>> {
+    let (pattern, mut all) = (Arc::new(pattern), BTreeSet::new());
+    let mut next = Some(Arc::<str>::from(""));
+    while let Some(first) = next {
+        let (pattern, topics) = (Arc::clone(&pattern), Arc::clone(topics));
+        let job = move || {
+            let (mut matching, mut cost) = (Vec::new(), 0);
+            for topic in topics.iter_from(&first) {
+                if cost > JOB_COST_MAX {
+                    return (matching, Some(Arc::clone(&topic.name)));
+                }
+                cost += pattern.cost(&topic.name);
+                matching.extend(pattern.matches(&topic.name).then(|| topic.name.to_string()));
+            }
+            (matching, None)
+        };
+        let (matching, rest) = broker.client.env().run_blocking(job).await.ok()?;
+        all.extend(matching);
+        next = rest;
+    }
+    Some(all)
+}

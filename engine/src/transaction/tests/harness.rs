@@ -98,7 +98,15 @@ impl Host {
             .apply(metadata::Topic { name: "__transaction_state".into(), topic_id }.into())
             .unwrap();
         builder
-            .apply(metadata::Partition { topic_id, leader_epoch, ..Default::default() }.into())
+            .apply(
+                metadata::Partition {
+                    topic_id,
+                    partition_id: 0,
+                    leader_epoch,
+                    ..Default::default()
+                }
+                .into(),
+            )
             .unwrap();
         Arc::new(builder.image().clone())
     }

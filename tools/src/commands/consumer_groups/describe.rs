@@ -14,7 +14,7 @@ use millrace_client::request_error::RequestError;
 
 use super::group::{GroupDescription, MemberDescription, describe_group};
 use super::table::{self, Column, MISSING, or_missing};
-use super::{GroupsArgs, print_failure};
+use super::{GroupsArgs, markers, print_failure};
 use crate::commands::error::{CommandError, invalid, print_error};
 
 pub(super) fn print(
@@ -89,7 +89,12 @@ fn offset_columns(
         rows.iter().map(move |(_, member)| member.map_or(MISSING, field))
     };
     let offset = |partition| committed.get(partition).map(|committed| committed.offset);
-    let lag = |partition| Some(ends.get(partition)?.saturating_sub(offset(partition)?));
+    let unread = |partition| Some((partition, offset(partition)?..*ends.get(partition)?));
+    let markers = markers::count(cluster, partitions().filter_map(unread));
+    let lag = |partition| {
+        let offsets = ends.get(partition)?.saturating_sub(offset(partition)?);
+        Some(offsets - markers.get(partition).unwrap_or(&0))
+    };
     let mut columns = vec![
         Column::fitted("GROUP", 15, repeat_n(name, rows.len())),
         Column::fitted("TOPIC", 15, partitions().map(|partition| &partition.topic)),

@@ -4,6 +4,7 @@ mod delete;
 mod describe;
 mod group;
 mod list;
+mod markers;
 mod reset;
 mod reset_file;
 mod table;

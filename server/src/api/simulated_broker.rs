@@ -44,9 +44,7 @@ impl Client {
             is_reading: Cell::new(false),
             waiting_produces: Default::default(),
         });
-        let broker = Rc::new(broker);
-        broker.client.env().spawn(super::deliver_markers(Rc::clone(&broker)));
-        Self { broker, peer }
+        Self { broker: Rc::new(broker), peer }
     }
 
     /// Sends a request in its latest version.

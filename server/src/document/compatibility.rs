@@ -29,7 +29,6 @@ const STREAMS: &str =
     "streams groups (KIP-1071) are not implemented yet; applications use the classic protocol";
 const TELEMETRY: &str =
     "as in Kafka without a telemetry reporter, which does not announce these APIs either";
-const TRANSACTIONS: &str = "transactions are not implemented yet";
 
 macro_rules! kafka_apis {
     ($($key:literal $name:ident $min:literal $max:literal $note:expr;)*) => {
@@ -42,7 +41,7 @@ macro_rules! kafka_apis {
 }
 
 kafka_apis! {
-    0 Produce 3 13 "the response is sent when the batch is on disk, also with `acks=1`; transactional batches are rejected";
+    0 Produce 3 13 "the response is sent when the batch is on disk, also with `acks=1`";
     1 Fetch 4 18 "there is no tiered storage";
     2 ListOffsets 1 11 "there is no tiered storage";
     3 Metadata 0 13 "";
@@ -65,8 +64,8 @@ kafka_apis! {
     24 AddPartitionsToTxn 0 5 "waits briefly for the markers of the previous transaction";
     25 AddOffsetsToTxn 0 4 "";
     26 EndTxn 0 5 "";
-    27 WriteTxnMarkers 1 2 TRANSACTIONS;
-    28 TxnOffsetCommit 0 5 TRANSACTIONS;
+    27 WriteTxnMarkers 1 2 "a negative producer id or epoch is rejected";
+    28 TxnOffsetCommit 0 6 "";
     29 DescribeAcls 1 3 NO_ACLS;
     30 CreateAcls 1 3 NO_ACLS;
     31 DeleteAcls 1 3 NO_ACLS;
@@ -176,6 +175,9 @@ const BEHAVIOUR: &str = "
   spreads groups over all partitions, and loses their offsets. In a cluster, millrace therefore rejects requests to add partitions to it.
 - **Idempotent producers can repeat any of their last five batches**, also after a restart of the broker. After a restart, Kafka may
   remember only the last one, and answer `OUT_OF_ORDER_SEQUENCE_NUMBER` to the others.
+- **A producer starts with sequence number 0** in a partition that has never had records, as in Kafka's trunk (KAFKA-15591). Kafka 4.4
+  accepts any number, so that a batch can overtake another one.
+- **Transactions** differ in a few ways, which [TRANSACTIONS.md](TRANSACTIONS.md) lists.
 - **Committed offsets are deleted with their topic**, as in Kafka 4.x.
 - **Idempotent producers are forgotten when they are idle**: when neither their newest timestamp nor their last write is younger
   than `producer.id.expiration.ms`. Kafka looks only at timestamps, and so forgets producers that copy old records.
@@ -240,7 +242,7 @@ const TOOLS: &str = "
 | `kafka-get-offsets`, `kafka-delete-records`, `kafka-log-dirs` | everything |
 | `kafka-leader-election`, `kafka-features`, `kafka-cluster`, `kafka-reassign-partitions` | everything |
 | `kafka-metadata-quorum` | describe |
-| `kafka-transactions` | `describe-producers`, `find-hanging`, and `list`, which is always empty |
+| `kafka-transactions` | `list`, `describe`, `describe-producers`, `find-hanging` and `abort` |
 | `kafka-acls`, `kafka-delegation-tokens` | the same error as from a Kafka broker without security |
 | `kafka-client-metrics` | everything; subscriptions are stored, but the broker does not ask clients for metrics |
 | `kafka-broker-api-versions`, `kafka-dump-log` and the performance tools | everything |

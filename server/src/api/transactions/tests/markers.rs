@@ -1,6 +1,5 @@
 //! WriteTxnMarkers, the delivery of markers, and what monitoring sees of them.
 
-use millrace_engine::io::Env;
 use millrace_engine::shard::inventory::{CountMarkers, ListPartitions};
 use millrace_engine::types::TopicPartition;
 

@@ -6,10 +6,13 @@ mod other_brokers;
 mod produce;
 
 use std::future::Future;
+use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_engine::io::Env;
 use millrace_engine::record::builder::{BatchOptions, single_record};
 
+use crate::api::deliver_markers;
 use crate::api::simulated_broker::{self, Client};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
@@ -46,6 +49,7 @@ where
     F: Future<Output = ()> + 'static,
 {
     simulated_broker::run_with_defaults(None, |client| async move {
+        client.broker.client.env().spawn(deliver_markers(Rc::clone(&client.broker)));
         client.create_topic(TOPIC).await;
         client.create_topic(OTHER_TOPIC).await;
         client.find_coordinator_of(1, TRANSACTIONAL_ID).await;

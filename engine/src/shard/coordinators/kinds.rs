@@ -12,7 +12,7 @@ use crate::types::TopicPartition;
 /// The group coordinators of a shard.
 pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinator>;
 
-/// One runtime for each kind. A runtime ignores what it is told about partitions that it does not host.
+/// One runtime for each kind. A runtime ignores the events of partitions that it does not host.
 #[derive(Debug, Default)]
 pub(super) struct Runtimes {
     pub(super) groups: GroupCoordinators,

@@ -28,7 +28,7 @@ struct Client {
     /// The next partition to add. After 0 and 1, the transaction ends.
     next_partition: i32,
     call: Option<Token>,
-    /// By the epoch of a transaction: the partitions that it may have written to, and the outcome that the producer was told.
+    /// By the epoch of a transaction: the partitions that it may have written to, and the outcome that was acknowledged.
     transactions: BTreeMap<i16, (Vec<i32>, Option<bool>)>,
 }
 

@@ -94,7 +94,7 @@ groups:
           description: The partition has unread records, but the group has not committed an offset for 15 minutes.
 
       - alert: KafkaConsumerGroupRebalancing
-        expr: kafka_consumergroup_state{state=~"PreparingRebalance|CompletingRebalance"} == 1
+        expr: kafka_consumergroup_state{state=~"PreparingRebalance|CompletingRebalance|Assigning|Reconciling"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:

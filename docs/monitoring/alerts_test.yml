@@ -146,6 +146,8 @@ tests:
         values: 9x40
       - series: kafka_consumergroup_state{instance="a", consumergroup="stuck", state="PreparingRebalance"}
         values: 1x40
+      - series: kafka_consumergroup_state{instance="a", consumergroup="slow", state="Reconciling"}
+        values: 1x40
       - series: kafka_consumergroup_state{instance="a", consumergroup="idle", state="Stable"}
         values: 1x40
     promql_expr_test:
@@ -159,6 +161,8 @@ tests:
           - labels: ALERTS{alertname="KafkaConsumerStuck", alertstate="firing", severity="warning", instance="a", consumergroup="stuck", topic="t", partition="0"}
             value: 1
           - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="stuck", state="PreparingRebalance"}
+            value: 1
+          - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="slow", state="Reconciling"}
             value: 1
 
   - name: transactions that stay open

@@ -75,6 +75,30 @@ fn transactions_are_committed_in_both_protocol_versions() {
 }
 
 #[test]
+fn members_with_the_consumer_protocol_read_each_record_once() {
+    let flags = [
+        ["--groups", "1"],
+        ["--consumers", "3"],
+        ["--group-protocol", "consumer"],
+        ["--partitions", "4"],
+        ["--rate", "500"],
+        ["--warmup", "0s"],
+        ["--duration", "1s"],
+        ["--millrace-override", "group.consumer.assignment.interval.ms=0"],
+        ["--millrace-override", "group.consumer.min.heartbeat.interval.ms=100"],
+        ["--millrace-override", "group.consumer.heartbeat.interval.ms=100"],
+    ];
+    let run = || broker::run_with_broker("consumer-protocol", flags.as_flattened());
+    repeat_after_stall(run, |result, text| {
+        assert_eq!(result["errors"], 0, "{text}");
+        assert_eq!(result["workload"]["group_protocol"], "consumer");
+        let count = result["produce"]["latency_us"]["count"].as_u64().expect("a count");
+        assert!(count > 0, "{text}");
+        assert_eq!(result["end_to_end"]["latency_us"]["count"], count, "{text}");
+    });
+}
+
+#[test]
 fn ramps_and_steps_are_reported_as_phases() {
     let stub = StubBroker::start(&[]);
     let base = ["--warmup", "0s", "--consumers", "0"];

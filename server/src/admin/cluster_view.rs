@@ -9,6 +9,7 @@ use millrace_engine::group::stats::GroupStats;
 use millrace_engine::shard::inventory::{LogStats, PartitionStats};
 use millrace_engine::types::{Offset, ShardId, TimestampMs, TopicId};
 
+use super::group_counts::GroupCounts;
 use super::queue::{ShardReport, UnreadOffsets, UnreadRecords};
 use crate::metrics::SentRecords;
 use crate::protocol::ApiKey;
@@ -48,6 +49,7 @@ pub(super) struct ClusterView<'r> {
     partitions: BTreeMap<PartitionKey<'r>, PartitionView<'r>>,
     topics: BTreeMap<&'r str, TopicTotals>,
     groups: Vec<&'r GroupStats>,
+    pub(super) group_counts: GroupCounts,
     offsets: Vec<CommittedOffset<'r>>,
     errors: BTreeMap<(ApiKey, i16), u64>,
     /// For each shard, the indexes of the offsets whose next record it has.
@@ -91,6 +93,8 @@ impl<'r> ClusterView<'r> {
         }
         let groups: Vec<_> =
             reports.iter().flat_map(|report| &report.inventory.groups).flatten().collect();
+        let mut group_counts = GroupCounts::default();
+        reports.iter().for_each(|report| group_counts.add(&report.inventory.group_counts));
         let offsets = groups.iter().flat_map(|group| committed_offsets(group, &partitions));
         let mut offsets: Vec<_> = offsets.take(max.saturating_add(1)).collect();
         let is_truncated = partitions.len() > max
@@ -107,7 +111,18 @@ impl<'r> ClusterView<'r> {
             }
         }
         let now_ms = reports.iter().map(|report| report.inventory.wall_ms).max().unwrap_or(0);
-        Self { partitions, topics, groups, offsets, errors, unread, now_ms, max, is_truncated }
+        Self {
+            partitions,
+            topics,
+            groups,
+            group_counts,
+            offsets,
+            errors,
+            unread,
+            now_ms,
+            max,
+            is_truncated,
+        }
     }
 
     /// The unread offsets after each committed offset, by the shard that has them.

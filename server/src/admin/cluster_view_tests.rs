@@ -52,8 +52,8 @@ fn reports() -> Vec<ShardReport> {
         wall_ms: 60_000,
         partitions: vec![vec![partition(0, Some((0, 10)))], vec![partition(2, None)]],
         groups: vec![vec![group]],
-        has_more_groups: false,
         counters: sent(1),
+        ..Inventory::default()
     };
     let second = Inventory {
         wall_ms: 59_999,

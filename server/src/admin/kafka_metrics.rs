@@ -95,6 +95,13 @@ fn put_groups(out: &mut Exposition, view: &ClusterView<'_>) {
     for group in view.groups() {
         family.put(&[("consumergroup", &group.group_id), ("state", &group.state.name())], 1);
     }
+    let help = "Always 1; the protocol of the group is a label.";
+    let mut family = out.family(MetricType::Gauge, "millrace_consumergroup_protocol", help);
+    for group in view.groups() {
+        family
+            .put(&[("consumergroup", &group.group_id), ("protocol", &group.group_type.name())], 1);
+    }
+    view.group_counts.put(out);
 }
 
 fn put_offsets(out: &mut Exposition, view: &ClusterView<'_>) {

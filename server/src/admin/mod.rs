@@ -4,6 +4,7 @@
 //! size of requests and all durations are limited.
 
 mod cluster_view;
+mod group_counts;
 mod health;
 mod http;
 mod kafka_metrics;

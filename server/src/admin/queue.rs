@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::RunningBroker;
+use super::group_counts::GroupCounts;
 use crate::api::Broker;
 use crate::limits::{ADMIN_QUEUE_MAX, ADMIN_SHARD_TIMEOUT_MS};
 use crate::metrics::KeyedCounters;
@@ -50,7 +51,7 @@ pub(super) struct UnreadRecords {
 /// What to include in a report besides the counters and histograms.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ReportContent {
-    /// Partitions, groups and counters with a key. Stops after this many committed offsets, and after this many groups.
+    /// Partitions, groups and counters with a key. Groups are only counted after this many committed offsets or groups.
     Inventory { groups_max: usize },
     /// The slowest requests since this time.
     SlowestSince(Nanos),
@@ -86,6 +87,8 @@ pub struct Inventory {
     pub groups: Vec<Vec<GroupStats>>,
     /// Whether there are more groups.
     pub has_more_groups: bool,
+    /// All groups, also those that are not listed.
+    pub group_counts: GroupCounts,
     /// Errors and sent records.
     pub counters: KeyedCounters,
 }
@@ -216,13 +219,19 @@ async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory
     }
     let mut groups: Vec<Vec<GroupStats>> = Vec::new();
     let (mut after, mut group_count, mut offset_count) = (None, 0, 0);
+    let (mut group_counts, mut has_more_groups) = (GroupCounts::default(), false);
     loop {
         let slice = client.call(shard, ListGroups { after }).await;
-        group_count += slice.items.len();
-        offset_count += slice.items.iter().map(GroupStats::offset_count).sum::<usize>();
-        groups.push(slice.items);
+        slice.items.iter().for_each(|group| group_counts.count(group));
+        if group_count.max(offset_count) < groups_max {
+            group_count += slice.items.len();
+            offset_count += slice.items.iter().map(GroupStats::offset_count).sum::<usize>();
+            groups.push(slice.items);
+        } else {
+            has_more_groups |= !slice.items.is_empty();
+        }
         after = slice.next;
-        if after.is_none() || group_count.max(offset_count) >= groups_max {
+        if after.is_none() {
             break;
         }
     }
@@ -231,7 +240,8 @@ async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory
         wall_ms: client.env().wall_ms(),
         partitions,
         groups,
-        has_more_groups: after.is_some(),
+        has_more_groups,
+        group_counts,
         counters: ctx.metrics.keyed(|topic| image.topics.by_id(topic).is_some()),
     }
 }

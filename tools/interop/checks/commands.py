@@ -16,6 +16,7 @@ import target as targets
 from . import confluent
 from .cluster import SETTINGS
 from .commands_compared import program
+from .monitoring import probe
 
 ONLY_MILLRACE = {"stage": FRESH, "targets": ("millrace",)}
 QUICK_HEARTBEATS = ("--consumer-property", "heartbeat.interval.ms=100")
@@ -107,6 +108,51 @@ def group(context):
         producer.end(signal.SIGINT)
         reader.end(signal.SIGTERM)
         expect(reader.lines() == ["before", "during"], f"around a restart: {reader.lines()}")
+
+
+@check("everyday commands: a group with the consumer protocol, its settings and its metrics", needs=("venv",), **ONLY_MILLRACE)
+def consumer_protocol(context):
+    from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
+    # The members hand over partitions in time only if the setting of the group reaches the coordinator.
+    hour, admin_port = 3_600_000, kafka_node.free_port()
+    settings = {"group.consumer.min.heartbeat.interval.ms": "100", "group.consumer.assignment.interval.ms": "0",
+                **{f"group.consumer.{bound}heartbeat.interval.ms": str(hour) for bound in ("", "max.")},
+                **{f"group.consumer.{bound}session.timeout.ms": str(2 * hour) for bound in ("", "max.")}}
+    with context.fresh({**targets.TEST_SETTINGS, **settings, "millrace.admin.listener": f"127.0.0.1:{admin_port}"}) as context.broker:
+        quick = ConfigEntry("consumer.heartbeat.interval.ms", "100", incremental_operation=AlterConfigOpType.SET)
+        admin, resource = confluent.admin(context), ConfigResource("group", "g", incremental_configs=[quick])
+        admin.incremental_alter_configs([resource])[resource].result(60)
+        command(context, "topics", "--create", "--topic", "t", "--partitions", 2)
+        confluent.produce(context, "t", [(0, b"a"), (1, b"b")])
+        member = ("--group", "g", "--from-beginning", "--command-property", "group.protocol=consumer")
+        first = Running(context, "first", "console-consumer", "--topic", "t", *member)
+        first.wait_for(2)
+        second = Running(context, "second", "console-consumer", "--include", "t.*", *member)
+        confluent.until(lambda: [row[4] for row in described(context, "g", "--members")] == ["1", "1"], "no rebalance", 60)
+        confluent.produce(context, "t", [(0, b"c"), (1, b"d")])
+        first.wait_for(3)
+        second.wait_for(1)
+        first.end(signal.SIGINT)
+        confluent.produce(context, "t", [(0, b"e"), (1, b"f")])
+        second.wait_for(3)
+        expect(sorted(first.lines() + second.lines()) == list("abcdef"), f"{first.lines()} and {second.lines()}")
+
+        out, _ = command(context, "consumer-groups", "--list", "--type", "consumer", "--state")
+        expect(out.split()[3:] == ["g", "Consumer", "Stable"], out)
+        _, metrics = probe(admin_port, "/metrics")
+        for sample in ('millrace_consumergroup_protocol{consumergroup="g",protocol="consumer"} 1',
+                     'kafka_consumergroup_members{consumergroup="g"} 1',
+                     'kafka_server_group_coordinator_metrics_group_count{protocol="classic"} 0',
+                     'kafka_server_group_coordinator_metrics_group_count{protocol="consumer"} 1',
+                     'kafka_server_group_coordinator_metrics_consumer_group_count{state="Stable"} 1'):
+            expect(sample in metrics, f"the metrics lack {sample}")
+        second.end(signal.SIGINT)
+        rows = described(context, "g")
+        expect([row[3:7] for row in rows] == [["3", "3", "0", "-"]] * 2, f"after Ctrl-C: {rows}")
+        for setting, problem in (("group.remote.assignor=none", "UNSUPPORTED_ASSIGNOR"), ("session.timeout.ms=9000", "cannot be set")):
+            done = subprocess.run(line(context, "console-consumer", "--topic", "t", *member, "--command-property", setting),
+                                  capture_output=True, text=True, timeout=60, check=False)
+            expect(problem in done.stderr, f"{setting}: {done}")
 
 
 @check("everyday commands: codecs, large and bad input, older flags, unsupported settings", **ONLY_MILLRACE)

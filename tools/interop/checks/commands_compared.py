@@ -90,6 +90,11 @@ consumer-groups --describe --all-groups --verbose
 consumer-groups --delete-offsets --group readers --topic plain
 consumer-groups --delete-offsets --group none --topic plain
 consumer-groups --delete --group readers --group none
+{READ} --topic plain --group modern --from-beginning --max-messages 1 --command-property group.protocol=consumer
+consumer-groups --list --type consumer --state
+consumer-groups --reset-offsets --group modern --topic plain --to-latest --execute
+consumer-groups --describe --group modern
+consumer-groups --delete --group modern
 topics --delete --topic plain|headers|with.keys
 topics --delete --topic plain
 """

@@ -19,6 +19,8 @@ CONTROLLER_VERSION = os.environ.get("INTEROP_CONTROLLERS", KAFKA_VERSION)
 CONTROLLER_JARS = CACHE / f"kafka-{CONTROLLER_VERSION}"
 CLASSES = CACHE / "kafka-classes"
 CLASS_ARCHIVE = CLASSES / "kafka.jsa"
+APPLICATION_SOURCES = HERE / "applications"
+APPLICATIONS = CACHE / "applications"
 VENV = CACHE / "venv"
 QUICKSTART = ROOT / "docs" / "quickstart"
 NODE_MODULES = CACHE / "quickstart"
@@ -145,6 +147,24 @@ def archive_classes():
                 process.wait()
     except (RuntimeError, subprocess.SubprocessError) as error:
         say(f"Kafka's tools will start slowly, because their classes could not be archived: {error}")
+
+
+def applications():
+    """Kafka Streams, and the compiled Java applications."""
+    jars()
+    pom, libraries = APPLICATION_SOURCES / "pom.xml", APPLICATIONS / "libraries"
+    sources = sorted(APPLICATION_SOURCES.glob("*.java"))
+
+    def fetch():
+        package("mvn", "maven")
+        for old in libraries.glob("*.jar"):
+            old.unlink()
+        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-Dkafka.version={KAFKA_VERSION}",
+             "-DincludeArtifactIds=kafka-streams,rocksdbjni", f"-DoutputDirectory={libraries}"])
+
+    once(libraries, digest(pom) + KAFKA_VERSION, fetch)
+    once(APPLICATIONS, digest(*sources) + KAFKA_VERSION,
+         lambda: run(["javac", "-proc:none", "-cp", f"{JARS}/*:{libraries}/*", "-d", APPLICATIONS, *sources]))
 
 
 def venv(directory=VENV, requirements=HERE / "requirements.txt"):
@@ -318,7 +338,7 @@ def containers():
 
 PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
-         "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus}
+         "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications}
 
 
 def provide(names):

@@ -164,7 +164,6 @@ def ask_optional_features(probe: Probe) -> None:
         ("ListTransactions", "all", {}), ("ListTransactions", "states", {"StateFilters": ["Ongoing", "other"]}),
         ("DescribeTransactions", "unknown id", {"TransactionalIds": ["unknown"]}),
         ("DescribeTransactions", "empty id", {"TransactionalIds": [""]}),
-        ("InitProducerId", "transactional producer", {"TransactionalId": "unknown", "TransactionTimeoutMs": 1000}),
         ("InitProducerId", "empty transactional id", {"TransactionalId": ""}),
         ("InitProducerId", "producer id without epoch", {"TransactionalId": None, "ProducerId": 5}),
         ("InitProducerId", "new epoch", {"TransactionalId": None, "ProducerId": 5, "ProducerEpoch": 0}),

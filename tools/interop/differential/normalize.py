@@ -9,21 +9,35 @@ from .schemas import Message
 
 # Only the sign of these numbers can be compared. A name with a dot applies to one API.
 VARYING = {"SessionId", "TotalBytes", "UsableBytes", "LogAppendTimeMs", "FinalizedFeaturesEpoch", "LastFetchTimestamp",
-           "LastCaughtUpTimestamp", "DescribeQuorum.HighWatermark", "DescribeQuorum.LogEndOffset", "DescribeQuorum.LeaderEpoch"}
+           "LastCaughtUpTimestamp", "DescribeQuorum.HighWatermark", "DescribeQuorum.LogEndOffset", "DescribeQuorum.LeaderEpoch",
+           "TransactionStartTimeMs"}
 # The fields that identify an element of an array. The order of such elements means nothing.
 KEYS = ("Name", "Topic", "TopicName", "TopicId", "PartitionIndex", "Partition", "PartitionId", "Index", "Key", "NodeId", "BrokerId",
         "ReplicaId", "ApiKey", "GroupId", "MemberId", "ResourceName", "ProducerId", "Feature", "User", "LogDir", "TransactionalId")
 # Arrays whose order clients rely on, and arrays of numbers that are sets.
 ORDERED = {"Synonyms", "DescribeTopicPartitions.Topics", "DescribeTopicPartitions.Partitions"}
-SETS = {"IsrNodes", "OfflineReplicas"}
+SETS = {"IsrNodes", "OfflineReplicas", "SubscribedTopicNames", "UnknownStateFilters", "ConsumerGroupHeartbeat.Partitions",
+        "ConsumerGroupDescribe.Partitions", "DescribeTransactions.Partitions"}
+# Only markers have later timestamps: they have the current time.
+FIXED_TIMES_END = 1_700_000_001_000
+TRANSACTIONAL, CONTROL = 0x10, 0x20
 MEMBER_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # The allowed timestamps in an error message depend on the current time.
 TIME_RANGE = re.compile(r"\[-?\d{13,}, \d{13,}]")
+GENERATED_MEMBER_ID = re.compile(r"[\w-]{22}")
 RANDOM_ID = re.compile(r"^(?!0{32})[0-9a-f]{32}$")
 
 
+def content(batch: bytes) -> str:
+    """The checksum of a batch, or in a transaction what does not depend on the producer id and the time."""
+    attributes, _, _, _, _, epoch, sequence = struct.unpack_from(">hiqqqhi", batch, 21)
+    if not attributes & TRANSACTIONAL:
+        return f"checksum {zlib.crc32(batch):08x}"
+    return f"{'marker' if attributes & CONTROL else 'records'} {batch[61:].hex()}, producer epoch {epoch}, sequence {sequence}"
+
+
 def batches(records: bytes) -> list[str]:
-    """Describes record batches by their base offset, their leader epoch and a checksum of all their bytes. Only those of the first
+    """Describes record batches by their base offset, their leader epoch and their content. Only those of the first
     epoch count: a response may end with it, depending on whether the records are in memory."""
     found, first_epoch = [], records[12:16]
     while records:
@@ -32,16 +46,18 @@ def batches(records: bytes) -> list[str]:
             return [*found, "incomplete batch"]
         if records[12:16] != first_epoch:
             break
-        found.append(f"offset {offset}, epoch {epoch}, checksum {zlib.crc32(records[:12 + length]):08x}")
+        found.append(f"offset {offset}, epoch {epoch}, {content(records[:12 + length])}")
         records = records[12 + length:]
     return found
 
 
 class Normalizer:
-    """`aliases` has a stable name for each text that is particular to a cluster, such as a port or a topic id."""
+    """`aliases` has a stable name for each text that is particular to a cluster, such as a port or a topic id, and
+    `producers` for the ids of transactional producers."""
 
     def __init__(self) -> None:
         self.aliases: dict[str, str] = {}
+        self.producers: dict[int, str] = {}
 
     def response(self, api: str, response: Message) -> Message:
         # Brokers name any of themselves as the controller.
@@ -64,9 +80,15 @@ class Normalizer:
         if isinstance(value, bytes):
             return batches(value) if name == "Records" else value.hex()
         if isinstance(value, str):
+            if name == "MemberId" and GENERATED_MEMBER_ID.fullmatch(value):
+                return "a generated id"
             for text, alias in self.aliases.items():
                 value = value.replace(text, alias)
             return RANDOM_ID.sub("a random id", MEMBER_ID.sub("uuid", TIME_RANGE.sub("a range", value)))
+        if name == "ProducerId":
+            return self.producers.get(value, value)
+        if name == "LastTimestamp" and value > FIXED_TIMES_END:
+            return "the time of the marker"
         if name == "Port":
             return self.aliases.get(f":{value}", value)
         return "positive" if names & VARYING and value > 0 else value

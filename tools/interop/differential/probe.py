@@ -2,10 +2,11 @@
 
 import base64
 import io
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from check import expect
 from checks import wire
+from checks.confluent import until
 from cluster import Cluster
 
 from .normalize import Normalizer
@@ -13,9 +14,22 @@ from .schemas import Codec, Message, schemas, stable_versions
 
 # No request waits for anything, so only a broker that hangs reaches this limit.
 RESPONSE_SECONDS = 120
+WAIT_SECONDS = 120
 CLOSED = {"connection": "closed"}
 # The id of every topic that was never created.
 UNKNOWN_ID = "0" * 30 + "ff"
+
+
+def error_codes(value: object) -> list[int]:
+    if isinstance(value, list):
+        return [code for item in value for code in error_codes(item)]
+    if isinstance(value, dict):
+        return [value.get("ErrorCode", 0), *error_codes(list(value.values()))]
+    return []
+
+
+def is_success(response: Message) -> bool:
+    return response is not CLOSED and not any(error_codes(response))
 
 
 class Probe:
@@ -25,6 +39,8 @@ class Probe:
         self.cluster, self.state, self.age = cluster, "", "newest"
         # The brokers that can answer.
         self.brokers = list(cluster.brokers)
+        # Versions that replace those of the age.
+        self.versions: dict[str, int] = {}
         self.topic_ids: dict[str, str] = {}
         self.answers: dict[str, Message] = {}
         self.connections: dict[int, wire.Connection] = {}
@@ -37,6 +53,12 @@ class Probe:
         for age in ("oldest", "newest"):
             self.age = age
             yield age
+
+    def clients(self, versions: dict[str, dict[str, int]]) -> Iterator[str]:
+        """Makes the body of a loop use the versions of each named client, and the newest ones of other APIs."""
+        for self.age, self.versions in versions.items():
+            yield self.age
+        self.age, self.versions = "newest", {}
 
     def name_topic(self, name: str, topic_id: str) -> None:
         self.topic_ids[name] = topic_id
@@ -66,11 +88,21 @@ class Probe:
         expect(not data.read(), f"{api} v{version}: there are bytes after the response")
         return response
 
+    def succeed(self, api: str, request: Message, broker: int = 1) -> Message:
+        response = self.call(broker, api, request)
+        expect(is_success(response), f"{self.state}: {api} failed: {response}")
+        return response
+
+    def wait(self, what: str, api: str, request: Message, holds: Callable[[Message], bool], at: list[int] | None = None) -> None:
+        for broker in at or self.brokers:
+            until(lambda broker=broker: holds(self.call(broker, api, request)), f"{self.state}: broker {broker} does not reach: {what}",
+                  WAIT_SECONDS)
+
     def ask(self, api: str, case: str, request: Message, at: Iterable[int] | None = None, since: int = 0) -> Message:
         """Keeps the answers of the brokers `at`, by default of all, and returns the last. `since` is the first version that can
         express the request."""
         versions = stable_versions(api)
-        version = max(versions[0], since) if self.age == "oldest" else versions[-1]
+        version = self.versions.get(api, max(versions[0], since) if self.age == "oldest" else versions[-1])
         for broker in self.brokers if at is None else at:
             response = self.call(broker, api, request, version)
             name = f"{api} {self.age} (v{version}) | {case} | {self.state} | broker {broker}"

@@ -1,6 +1,6 @@
 //! The rules for the first batch of a producer, and for the first batch of each of its transactions.
 //!
-//! A transaction may start in a partition only if its coordinator knows that partition, because nobody would end it otherwise (KIP-890).
+//! A transaction may start in a partition only if its coordinator knows that partition, because it would get no marker otherwise (KIP-890).
 //! The broker asks the coordinator between [`ProducerStates::begin_verification`] and [`ProducerStates::check_verified`]. A marker that
 //! arrives meanwhile makes the answer obsolete, so it removes the guard that the batch needs.
 

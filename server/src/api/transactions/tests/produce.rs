@@ -26,7 +26,7 @@ fn classic_transactions_write_only_to_partitions_that_were_added() {
         assert_eq!(client.log_state().await, (1, 0, vec![]));
         client.end(4, producer, true).await;
         assert_eq!(client.log_state().await, (2, 2, vec![]));
-        // A delayed batch would start a transaction that nobody ends.
+        // A delayed batch would start a transaction that never ends.
         assert_eq!(client.write(7, producer, 1).await, InvalidTxnState);
     });
 }

@@ -104,6 +104,12 @@ fn replicas_are_identical_after_failures_of_a_cluster() {
 }
 
 #[test]
+fn eligible_leader_replica_is_elected_with_all_acknowledged_records() {
+    let seed = cluster::scenarios::Scenario::EligibleLeader as u64;
+    assert_eq!(cluster::run(seed, false).failure, None, "{}", cluster::replay_arguments(seed));
+}
+
+#[test]
 fn different_seeds_give_different_runs() {
     assert_ne!(run(run_config(99, 3)).trace_hash, run(run_config(100, 3)).trace_hash);
 }

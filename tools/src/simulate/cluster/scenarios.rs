@@ -34,16 +34,18 @@ pub enum Scenario {
     MoveDuringLoad,
     LostShrink,
     PowerCutDuringStall,
+    EligibleLeader,
 }
 
 impl Scenario {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Isolation,
         Self::LossDuringProposal,
         Self::UnmountedDisk,
         Self::MoveDuringLoad,
         Self::LostShrink,
         Self::PowerCutDuringStall,
+        Self::EligibleLeader,
     ];
 }
 
@@ -54,6 +56,11 @@ const fn stall(ms: u64) -> Fault {
 impl Cluster {
     /// Runs the scenario of a seed. Successive seeds have different ones.
     pub fn run_scenario(&self, seed: u64, targets: &[Target]) {
+        let scenario = Scenario::ALL[(seed % SCENARIOS) as usize];
+        // Every third run of a scenario has them.
+        if matches!(scenario, Scenario::EligibleLeader) || seed / SCENARIOS % 3 == 2 {
+            self.controller.borrow_mut().enable_eligible_leaders();
+        }
         self.wait(WARM_UP_MS);
         let is_settled = || {
             let partitions = self.controller.borrow().partitions();
@@ -68,7 +75,7 @@ impl Cluster {
             targets.iter().for_each(|to| append_late(&self.context, client.clone(), *to));
         }
         self.wait(WARM_UP_MS / 3);
-        match Scenario::ALL[(seed % SCENARIOS) as usize] {
+        match scenario {
             Scenario::Isolation => self.isolate_broker(targets),
             Scenario::LossDuringProposal => self.lose_records_during_proposal(target.id),
             Scenario::UnmountedDisk => self.unmount_last_replica(target.id),
@@ -76,6 +83,13 @@ impl Cluster {
             // The first topic has `min.insync.replicas=1`.
             Scenario::LostShrink => self.lose_shrink_proposal(targets[0].id),
             Scenario::PowerCutDuringStall => self.cut_power_of_slow_follower(target.id),
+            // The last topic has `min.insync.replicas=2`.
+            Scenario::EligibleLeader => {
+                self.elect_eligible_replica(targets[targets.len() - 1].id).or_else(|| {
+                    self.context.fail("no eligible leader replica was elected");
+                    None
+                })
+            }
         };
     }
 
@@ -184,6 +198,29 @@ impl Cluster {
         let leader = self.machine(leader)?;
         leader.crash(Crash::Kill);
         self.step_when(|| !self.is_active(leader))
+    }
+
+    /// The followers shut down one after the other, and the leader takes records that it cannot commit. Then it fails. The follower
+    /// that left last is not in sync, but has all committed records, so it leads when it returns (KIP-966).
+    fn elect_eligible_replica(&self, id: TopicPartition) -> Option<()> {
+        let partition = || self.controller.borrow().image().topics.partition(id).cloned();
+        let before = partition()?;
+        let mut followers = before.replicas.clone();
+        followers.retain(|replica| *replica != before.leader);
+        for follower in &followers {
+            let machine = self.machine(*follower)?;
+            machine.request_shutdown();
+            self.step_when(|| !machine.is_running() && !self.is_active(machine))?;
+        }
+        self.wait(WARM_UP_MS * 2);
+        let leader = self.machine(before.leader)?;
+        leader.crash(Crash::Kill);
+        self.step_when(|| !self.is_active(leader))?;
+        followers.iter().for_each(|follower| self.start_broker(*follower));
+        let eligible = *followers.last()?;
+        self.step_when(|| partition().is_some_and(|now| now.leader == eligible))?;
+        self.wait(WARM_UP_MS);
+        Some(())
     }
 
     /// The disk of a follower stalls, the other brokers fail, and the follower loses power as the last in-sync replica.

@@ -48,9 +48,11 @@ impl Controller {
         } else if request.log_dirs.is_empty() {
             return refuse(ErrorCode::InvalidRegistration);
         }
+        let was_clean = known.is_some_and(|known| known.epoch == request.previous_broker_epoch);
         let mut records = match same {
             Some(_) => Vec::new(),
-            None => self.remove_from_in_sync(id, |_| true),
+            None if was_clean => self.remove_from_in_sync(id, |_| true),
+            None => self.remove_unclean(id),
         };
         let end_points = request.listeners.into_iter().map(|listener| record::Endpoint {
             name: listener.name,

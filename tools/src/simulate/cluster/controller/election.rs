@@ -22,6 +22,10 @@ pub struct Target {
     pub in_sync: Vec<NodeId>,
     /// A replica that is in another log directory now.
     pub log_dir: Option<(NodeId, Uuid)>,
+    /// A replica that may have lost records, so that it is no eligible leader replica.
+    pub unclean: Option<NodeId>,
+    /// Whether the leader reports that it has recovered from an unclean election.
+    pub is_recovered: bool,
 }
 
 /// What the controller knows of brokers.
@@ -30,6 +34,8 @@ pub struct Brokers<'a> {
     pub is_acceptable: &'a dyn Fn(NodeId) -> bool,
     /// The log directory of new replicas on a broker.
     pub directory: &'a dyn Fn(NodeId) -> Uuid,
+    /// The effective `min.insync.replicas`, if eligible leader replicas are enabled (KIP-966).
+    pub min_in_sync: Option<usize>,
 }
 
 impl Target {
@@ -41,6 +47,8 @@ impl Target {
             adding: partition.adding_replicas.clone(),
             in_sync: partition.isr.clone(),
             log_dir: None,
+            unclean: None,
+            is_recovered: false,
         }
     }
 
@@ -49,6 +57,18 @@ impl Target {
         self.removing = self.replicas.iter().copied().filter(|id| !replicas.contains(id)).collect();
         self.adding = replicas.iter().copied().filter(|id| !self.replicas.contains(id)).collect();
         self.replicas = replicas.iter().chain(&self.removing).copied().collect();
+    }
+
+    /// The replicas outside the in-sync replicas that have all committed records, because the high watermark has not advanced
+    /// since they left.
+    fn eligible(&self, partition: &PartitionImage, min_in_sync: Option<usize>) -> Vec<NodeId> {
+        let is_stalled = min_in_sync.is_some_and(|min| self.in_sync.len() < min);
+        let is_eligible = |id: &NodeId| {
+            (partition.isr.contains(id) || partition.elr.contains(id))
+                && !self.in_sync.contains(id)
+                && self.unclean != Some(*id)
+        };
+        self.replicas.iter().copied().filter(|id| is_stalled && is_eligible(id)).collect()
     }
 
     /// Ends a reassignment whose new replicas are in sync.
@@ -70,7 +90,7 @@ impl Target {
     }
 }
 
-/// The change that gives a partition a new state, and a leader among its in-sync replicas. `None` if nothing changes.
+/// The change that gives a partition a new state, and a leader with all committed records. `None` if nothing changes.
 pub fn change(
     id: TopicPartition,
     partition: &PartitionImage,
@@ -79,11 +99,28 @@ pub fn change(
     brokers: &Brokers<'_>,
 ) -> Option<PartitionChange> {
     target.complete_reassignment();
-    let Target { replicas, removing, adding, in_sync, log_dir } = target;
-    let can_lead = |id: &NodeId| in_sync.contains(id) && (brokers.is_acceptable)(*id);
+    let mut eligible = target.eligible(partition, brokers.min_in_sync);
+    let Target { replicas, removing, adding, mut in_sync, log_dir, is_recovered, .. } = target;
+    // The last known leader is the last resort. Kafka counts its election as unclean.
+    let is_unclean = in_sync.is_empty() && eligible.is_empty();
+    let electable = [&in_sync, &eligible].into_iter().find(|ids| !ids.is_empty());
+    let electable = electable.unwrap_or(&partition.last_known_elr);
+    let can_lead = |id: &NodeId| electable.contains(id) && (brokers.is_acceptable)(*id);
     let preferred = replicas.first().filter(|_| election == Election::Preferred);
     let candidates = preferred.into_iter().chain([&partition.leader]).chain(&replicas);
     let leader = candidates.copied().find(can_lead).unwrap_or(NO_LEADER);
+    let mut last_known = Vec::new();
+    let mut is_recovering = partition.leader_recovering && !is_recovered;
+    if leader != NO_LEADER && in_sync.is_empty() {
+        in_sync = vec![leader];
+        eligible.retain(|id| *id != leader);
+        is_recovering |= is_unclean;
+    } else if leader == NO_LEADER && brokers.min_in_sync.is_some() {
+        last_known = vec![partition.last_known_elr.first().copied().unwrap_or(partition.leader)];
+    } else if in_sync.is_empty() {
+        // The last in-sync replica stays in the set when it fails, because only it has all records.
+        in_sync.clone_from(&partition.isr);
+    }
     // The leader epoch changes with every removal of a replica.
     let is_same_epoch =
         leader == partition.leader && partition.replicas.iter().all(|id| replicas.contains(id));
@@ -102,8 +139,13 @@ pub fn change(
     };
     let change = PartitionChange {
         leader: if is_same_epoch { NO_LEADER_CHANGE } else { leader },
-        // The last in-sync replica stays in the set when it fails, because only it has all records.
-        isr: (!in_sync.is_empty() && in_sync != partition.isr).then_some(in_sync),
+        isr: (in_sync != partition.isr).then_some(in_sync),
+        eligible_leader_replicas: (eligible != partition.elr).then_some(eligible),
+        last_known_elr: (last_known != partition.last_known_elr).then_some(last_known),
+        leader_recovery_state: match is_recovering == partition.leader_recovering {
+            true => unchanged.leader_recovery_state,
+            false => i8::from(is_recovering),
+        },
         replicas: has_new_replicas.then_some(replicas),
         removing_replicas: (removing != partition.removing_replicas).then_some(removing),
         adding_replicas: (adding != partition.adding_replicas).then_some(adding),

@@ -14,7 +14,8 @@ use millrace::protocol::messages::{
     AssignReplicasToDirsResponse,
 };
 use millrace_engine::metadata::cluster::BrokerImage;
-use millrace_engine::metadata::record::MetadataRecord;
+use millrace_engine::metadata::features::ELR_VERSION;
+use millrace_engine::metadata::record::{FeatureLevel, MetadataRecord};
 use millrace_engine::metadata::topics::PartitionImage;
 use millrace_engine::types::{NodeId, TopicPartition, Uuid};
 
@@ -37,9 +38,39 @@ impl Controller {
             Some(replica) != without
                 && broker.zip(log_dir).is_some_and(|(it, dir)| it.is_online(dir))
         };
-        let brokers =
-            Brokers { is_acceptable: &is_acceptable, directory: &|id| self.directory(id) };
+        let brokers = Brokers {
+            is_acceptable: &is_acceptable,
+            directory: &|id| self.directory(id),
+            min_in_sync: self.min_in_sync(id),
+        };
         election::change(id, partition, target, election, &brokers).map(Into::into)
+    }
+
+    /// Lets replicas that leave too small a set of in-sync replicas stay eligible as leaders (KIP-966).
+    pub fn enable_eligible_leaders(&mut self) {
+        self.commit(vec![FeatureLevel { name: ELR_VERSION.into(), feature_level: 1 }.into()]);
+    }
+
+    /// The `min.insync.replicas` of a partition, if eligible leader replicas are enabled.
+    fn min_in_sync(&self, id: TopicPartition) -> Option<usize> {
+        let image = self.image();
+        let topic = image.topics.by_id(id.topic_id)?;
+        let configs = image.configs.get_topic(&topic.name);
+        let configured = configs.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
+        let minimum = configured.unwrap_or(1).min(topic.partition(0)?.replicas.len());
+        (image.features.level(ELR_VERSION) > 0).then_some(minimum)
+    }
+
+    /// Removes a broker that may have lost records from all in-sync replicas and eligible leader replicas.
+    pub(super) fn remove_unclean(&self, broker: NodeId) -> Vec<MetadataRecord> {
+        let partitions = self.partitions().into_iter();
+        let own = partitions.filter(|(_, it)| it.isr.contains(&broker) || it.elr.contains(&broker));
+        let remove = |(id, partition): (TopicPartition, PartitionImage)| {
+            let mut target = Target { unclean: Some(broker), ..Target::unchanged(&partition) };
+            target.in_sync.retain(|replica| *replica != broker);
+            self.change(id, &partition, target, Election::Any, Some(broker))
+        };
+        own.filter_map(remove).collect()
     }
 
     /// Removes a broker from the in-sync replicas of the selected partitions, and elects other leaders for them.
@@ -152,7 +183,10 @@ impl Controller {
         if let Some((_, error)) = refusals.into_iter().find(|(applies, _)| *applies) {
             return Err(error);
         }
-        self.update(id, Election::Any, |target| target.in_sync = proposed);
+        self.update(id, Election::Any, |target| {
+            target.in_sync = proposed;
+            target.is_recovered = proposal.leader_recovery_state == 0;
+        });
         let partition = self.image().topics.partition(id).ok_or(missing)?;
         if partition.leader != broker {
             return Err(ErrorCode::NewLeaderElected);

@@ -51,7 +51,7 @@ pub struct TopicConfigDef {
     pub validator: Validator,
     /// The broker settings that determine the default. The first one that is set wins.
     pub synonyms: &'static [(&'static str, SynonymUnit)],
-    /// Whether the setting is accepted, but neither listed nor documented.
+    /// Whether it is listed only where it is set: it exists for tests, or only since Kafka 4.4.
     pub internal: bool,
     /// The reason why the setting has no effect, if that is so.
     pub no_effect: Option<&'static str>,
@@ -272,6 +272,9 @@ topic_settings! {
     delete_retention_ms: i64 = "delete.retention.ms" Long "86400000"
         [Validator::AtLeast(0)] ["log.cleaner.delete.retention.ms" Same]
         "How long a compacted topic keeps tombstones, so that slow consumers still see them.";
+    errors_deadletterqueue_group_enable: bool = "errors.deadletterqueue.group.enable" Boolean "false"
+        [Validator::Any] [] internal
+        "Whether share groups can use the topic as a dead-letter queue.";
     file_delete_delay_ms: i64 = "file.delete.delay.ms" Long "60000"
         [Validator::AtLeast(0)] ["log.segment.delete.delay.ms" Same]
         "How long the renamed files of a deleted segment stay on disk.";
@@ -305,6 +308,9 @@ topic_settings! {
     max_compaction_lag_ms: i64 = "max.compaction.lag.ms" Long "9223372036854775807"
         [Validator::AtLeast(1)] ["log.cleaner.max.compaction.lag.ms" Same]
         "The maximum time before a record becomes eligible for compaction.";
+    max_decompressed_message_bytes: i32 = "max.decompressed.message.bytes" Int "2147483639"
+        [Validator::Between(1, 2_147_483_639)] ["max.decompressed.message.bytes" Same] internal
+        "The maximum size of a record in a compressed batch, after decompression.";
     max_message_bytes: i32 = "max.message.bytes" Int "1048588"
         [Validator::AtLeast(0)] ["message.max.bytes" Same]
         "The maximum size of a record batch after compression. Values above 100 MiB count as 100 MiB.";
@@ -329,6 +335,12 @@ topic_settings! {
     preallocate: bool = "preallocate" Boolean "false"
         [Validator::Any] ["log.preallocate" Same] (ALLOCATED_IN_STEPS)
         "Whether new segment files are allocated at their full size.";
+    remote_copy_lag_bytes: i64 = "remote.copy.lag.bytes" Long "-1"
+        [Validator::AtLeast(-1)] ["log.remote.copy.lag.bytes" Same] internal
+        "With tiered storage, how many bytes follow a segment before it is copied.";
+    remote_copy_lag_ms: i64 = "remote.copy.lag.ms" Long "0"
+        [Validator::AtLeast(-1)] ["log.remote.copy.lag.ms" Same] internal
+        "With tiered storage, the age at which a segment is copied.";
     remote_log_copy_disable: bool = "remote.log.copy.disable" Boolean "false"
         [Validator::Any] [] (NO_TIERED_STORAGE)
         "Whether tiered storage stops copying segments to the remote tier.";

@@ -472,14 +472,15 @@ fn settings_are_converted_to_types() {
 fn definitions_match_kafkas_except_for_listed_differences() {
     let kafka = include_str!("../src/config/kafka-4.3.1.tsv");
     let mut seen = Vec::new();
-    for line in kafka.lines().filter(|line| !line.starts_with('#')) {
+    let added = include_str!("../src/config/kafka-4.4.0.tsv");
+    for line in kafka.lines().chain(added.lines()).filter(|line| !line.starts_with('#')) {
         let fields: Vec<&str> = line.split('\t').collect();
         let &[name, config_type, default, validator, internal, update_mode] = &fields[..] else {
             panic!("{line}");
         };
         let definition = definitions::find(name).unwrap_or_else(|| panic!("{name} is missing"));
         assert_eq!(definition.config_type.kafka_name(), config_type, "{name}");
-        assert_eq!(definition.internal.to_string(), internal, "{name}");
+        assert_eq!(definition.internal, internal == "true" || added.contains(line), "{name}");
         assert_eq!(
             definition.validator.to_string().to_uppercase(),
             validator.to_uppercase(),

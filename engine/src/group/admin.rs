@@ -1,6 +1,6 @@
 //! Describes, lists and deletes groups.
 
-use super::call::{DescribedGroup, GroupError, GroupState, ListCall};
+use super::call::{DescribedGroup, GroupError, GroupState, ListCall, ListedGroup};
 use super::classic::ClassicGroup;
 use super::context::Context;
 use super::expiration::group_tombstones;
@@ -26,17 +26,23 @@ pub(super) fn describe(groups: &Groups, group_id: String, token: Token, ctx: &mu
 }
 
 /// Handles `ListGroups`.
-pub(super) fn list(groups: &Groups, call: &ListCall, token: Token, ctx: &mut Context<'_>) {
+pub(super) fn list(
+    groups: &Groups,
+    foreign: Vec<ListedGroup>,
+    call: &ListCall,
+    token: Token,
+    ctx: &mut Context<'_>,
+) {
     let listed = groups.values().filter(|group| {
         matches_filter(&call.types, group.group_type().name())
             && matches_filter(&call.states, group.state().name())
     });
-    let listed = listed.map(Group::list).collect();
+    let listed = listed.map(Group::list).chain(foreign).collect();
     ctx.reply(token, GroupReply::List(listed));
 }
 
 /// Whether `name` passes a filter. An empty filter matches everything.
-fn matches_filter(filter: &[String], name: &str) -> bool {
+pub(super) fn matches_filter(filter: &[String], name: &str) -> bool {
     filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
 }
 

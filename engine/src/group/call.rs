@@ -6,6 +6,7 @@ use super::consumer::call::{
     ConsumerDescribeCall, ConsumerHeartbeatCall, ConsumerHeartbeatReply, DescribedConsumerGroup,
     ResolvePatternsCall,
 };
+use super::foreign::ForeignGroupType;
 use crate::coordinator::ProducerIdAndEpoch;
 use crate::typed_call::typed_calls;
 use crate::types::{LeaderEpoch, Offset, TopicId, Verification};
@@ -512,6 +513,8 @@ pub enum GroupState {
     Assigning,
     /// Members of a consumer group have not reached the target assignment yet.
     Reconciling,
+    /// The group is one that only Apache Kafka serves.
+    Unknown,
 }
 
 impl GroupState {
@@ -526,6 +529,7 @@ impl GroupState {
             Self::Dead => "Dead",
             Self::Assigning => "Assigning",
             Self::Reconciling => "Reconciling",
+            Self::Unknown => "Unknown",
         }
     }
 }
@@ -537,6 +541,8 @@ pub enum GroupType {
     Classic,
     /// `ConsumerGroupHeartbeat` (KIP-848).
     Consumer,
+    /// A share group or a streams group, which only Apache Kafka serves.
+    Foreign(ForeignGroupType),
 }
 
 impl GroupType {
@@ -546,6 +552,7 @@ impl GroupType {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Foreign(group_type) => group_type.name(),
         }
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::classic::ClassicGroup;
 use super::context::{Context, KnownMetadata};
+use super::foreign::ForeignGroups;
 use super::in_flight::InFlightAppends;
 use super::kind::{Group, find_consumer_group, replay_consumer_record};
 use super::offsets::OffsetStore;
@@ -45,6 +46,7 @@ pub struct GroupCoordinator {
     config: GroupConfig,
     metadata: KnownMetadata,
     pub(super) groups: Groups,
+    foreign: ForeignGroups,
     pub(super) offsets: OffsetStore,
     pub(super) timers: Timers,
     appends: InFlightAppends,
@@ -140,8 +142,13 @@ impl Coordinator for GroupCoordinator {
         call: GroupCall,
         actions: &mut Vec<Action<GroupReply>>,
     ) {
+        let reply = self.foreign.reject(&call);
+        let foreign = self.foreign.list(&call);
         let (groups, offsets, mut ctx) = self.split_context(clock, actions);
         let ctx = &mut ctx;
+        if let Some(reply) = reply {
+            return ctx.reply(token, reply);
+        }
         match call {
             GroupCall::Join(call) => membership::join(groups, offsets, &call, token, ctx),
             GroupCall::Sync(call) => membership::sync(groups, &call, token, ctx),
@@ -171,7 +178,7 @@ impl Coordinator for GroupCoordinator {
             GroupCall::OffsetFetch(call) => offsets.fetch(groups, &call, token, ctx),
             GroupCall::OffsetDelete(call) => offsets.delete(groups, call, token, ctx),
             GroupCall::Describe(call) => admin::describe(groups, call.group_id, token, ctx),
-            GroupCall::List(call) => admin::list(groups, &call, token, ctx),
+            GroupCall::List(call) => admin::list(groups, foreign, &call, token, ctx),
             GroupCall::Delete(call) => admin::delete(groups, offsets, call.group_ids, token, ctx),
         }
         self.schedule_expiration(clock.monotonic);
@@ -253,6 +260,7 @@ impl Coordinator for GroupCoordinator {
         }
         ctx.timers.clear();
         *offsets = OffsetStore::default();
+        self.foreign = ForeignGroups::default();
     }
 }
 
@@ -264,6 +272,7 @@ impl GroupCoordinator {
             config,
             metadata: KnownMetadata::default(),
             groups: Groups::new(),
+            foreign: ForeignGroups::default(),
             offsets: OffsetStore::default(),
             timers: Timers::default(),
             appends: InFlightAppends::default(),
@@ -323,7 +332,10 @@ impl GroupCoordinator {
             GroupRecord::Consumer { group_id, record } => {
                 replay_consumer_record(&mut self.groups, &group_id, record, value.is_none());
             }
-            GroupRecord::Unknown(key_type) => return Ok(ReplayOutcome::Skipped { key_type }),
+            GroupRecord::Unknown(key_type) => {
+                self.foreign.replay(key.map_or(&[], |key| key), value.is_some());
+                return Ok(ReplayOutcome::Skipped { key_type });
+            }
         }
         Ok(ReplayOutcome::Applied)
     }
@@ -334,6 +346,7 @@ impl GroupCoordinator {
             let new = || Group::simple(group_id.clone(), clock.wall_ms);
             self.groups.entry(group_id.clone()).or_insert_with(new);
         }
+        self.foreign.protect(&mut self.groups);
         self.renew_sessions(clock, actions);
         let (groups, _, mut ctx) = self.split_context(clock, actions);
         for group in groups.values_mut() {

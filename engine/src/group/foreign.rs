@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use super::GroupId;
+use super::admin::matches_filter;
+use super::call::{GroupType, ListedGroup};
+use super::{GroupCall, GroupError, GroupId, GroupReply, GroupState, Groups};
 use crate::metadata::features::{SHARE_VERSION, STREAMS_VERSION};
 
 /// The key types of the records with the epoch of a group. A group exists as long as this record does.
@@ -11,7 +13,7 @@ const SHARE_GROUP_KEY: i16 = 11;
 const STREAMS_GROUP_KEY: i16 = 17;
 
 /// A type of group that only Apache Kafka serves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ForeignGroupType {
     /// A share group.
     Share,
@@ -55,6 +57,58 @@ impl ForeignGroups {
         } else if self.0.get(&group_id) == Some(&group_type) {
             self.0.remove(&group_id);
         }
+    }
+
+    /// After the log has been replayed, removes the groups that the offsets of these ones have created. Their offsets would expire.
+    pub(super) fn protect(&self, groups: &mut Groups) {
+        groups.retain(|group_id, _| !self.0.contains_key(group_id));
+        if let Some((first, _)) = self.iter().next() {
+            tracing::warn!(
+                groups = self.0.len(),
+                first,
+                "share groups or streams groups do not work while this broker is their coordinator: their records are kept; move \
+                 their partition of __consumer_offsets to a broker of Apache Kafka"
+            );
+        }
+    }
+
+    /// The reply to a call that would write records with the id of such a group. All other calls find no group.
+    pub(super) fn reject(&self, call: &GroupCall) -> Option<GroupReply> {
+        let missing = GroupError::GroupIdNotFound;
+        let (group_id, reply) = match call {
+            _ if self.0.is_empty() => return None,
+            GroupCall::Join(call) => {
+                (&call.group_id, GroupReply::Join(Err(GroupError::InconsistentGroupProtocol)))
+            }
+            GroupCall::ConsumerHeartbeat(call) => {
+                (&call.group_id, GroupReply::ConsumerHeartbeat(Err(GroupError::NotConsumerGroup)))
+            }
+            GroupCall::OffsetCommit(call) => {
+                (&call.group_id, GroupReply::OffsetCommit(Err(missing)))
+            }
+            GroupCall::TxnOffsetCommit(call) => {
+                (&call.commit.group_id, GroupReply::TxnOffsetCommit(Err(missing.into())))
+            }
+            _ => return None,
+        };
+        self.0.contains_key(group_id.as_str()).then_some(reply)
+    }
+
+    /// The groups that a call lists, if it is `ListGroups`.
+    pub(super) fn list(&self, call: &GroupCall) -> Vec<ListedGroup> {
+        let GroupCall::List(call) = call else { return Vec::new() };
+        let state = GroupState::Unknown;
+        let listed = self.iter().filter(|(_, group_type)| {
+            matches_filter(&call.types, group_type.name())
+                && matches_filter(&call.states, state.name())
+        });
+        let list = |(group_id, group_type): (&str, ForeignGroupType)| ListedGroup {
+            group_id: group_id.to_owned(),
+            protocol_type: group_type.name().to_owned(),
+            state,
+            group_type: GroupType::Foreign(group_type),
+        };
+        listed.map(list).collect()
     }
 
     /// The ids and types, in the order of the ids.

@@ -86,6 +86,9 @@ pub fn produce_rules(
         compacted: config.cleanup_policy.compact,
         validate_compressed,
         decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
+        record_bytes_max: u64::try_from(config.max_decompressed_message_bytes)
+            .ok()
+            .filter(|max| *max < DECOMPRESSED_BYTES_MAX),
         zstd_allowed,
     }
 }

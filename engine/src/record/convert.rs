@@ -65,7 +65,12 @@ pub fn convert_produce(
     let too_large =
         |size: usize| BatchValidationError::TooLarge { size: size as u64, max: bytes_max };
     let plain = decompress_records(&header, bytes, plain_bytes_max).map_err(codec_error)?;
-    for record in Records::new(&plain, header.record_count) {
+    let is_compressed = header.compression_type() != Some(CompressionType::None);
+    let mut records = Records::new(&plain, header.record_count);
+    while let (length, Some(record)) = (records.next_length(), records.next()) {
+        if is_compressed {
+            check.check_size(length)?;
+        }
         let record = record.map_err(|error| check.invalid_record(error))?;
         let timestamp = check.check_record(record.timestamp_delta, record.key.is_some());
         let headers: Vec<_> = record.headers.iter().collect();

@@ -60,6 +60,15 @@ impl<'a> RecordValidator<'a> {
         Err(BatchValidationError::Invalid(InvalidBatchReason::OffsetDelta { index, offset_delta }))
     }
 
+    /// Checks the size of the next record of a compressed batch.
+    #[inline]
+    pub fn check_size(&self, bytes: u64) -> Result<(), BatchValidationError> {
+        if self.rules.record_bytes_max.is_some_and(|max| bytes > max) {
+            return Err(BatchValidationError::Invalid(InvalidBatchReason::RecordSize(bytes)));
+        }
+        Ok(())
+    }
+
     /// Checks the next record and returns its timestamp.
     #[inline(always)]
     pub fn check_record(&mut self, timestamp_delta: i64, has_key: bool) -> TimestampMs {

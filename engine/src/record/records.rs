@@ -67,6 +67,13 @@ impl<'a> Records<'a> {
     pub const fn new(bytes: &'a [u8], count: i32) -> Self {
         Self { rest: bytes, left: count, failed: false }
     }
+
+    /// The size in bytes that the next record claims to have, or 0.
+    pub(super) fn next_length(&self) -> u64 {
+        take_varint(&mut { self.rest })
+            .and_then(|length| length.try_into().ok())
+            .unwrap_or_default()
+    }
 }
 
 impl<'a> Iterator for Records<'a> {

@@ -15,6 +15,8 @@ pub struct PartialRecord {
     pub offset_delta: i32,
     /// Whether the record has a key.
     pub has_key: bool,
+    /// The size in bytes, without the field that contains it.
+    pub length: u64,
 }
 
 /// The records cannot be read.
@@ -85,7 +87,7 @@ impl<'a> RecordStream<'a> {
         if self.position() != end {
             return Err(RecordError::TrailingBytes.into());
         }
-        Ok(PartialRecord { timestamp_delta, offset_delta, has_key })
+        Ok(PartialRecord { timestamp_delta, offset_delta, has_key, length })
     }
 
     /// Skips a byte string with its length, which must not exceed `end`. Returns false if it is

@@ -111,6 +111,7 @@ fn rules() -> ProduceRules {
         compacted: false,
         validate_compressed: true,
         decompressed_bytes_max: 8 * 1024 * 1024,
+        record_bytes_max: None,
         zstd_allowed: true,
     }
 }

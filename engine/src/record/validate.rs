@@ -27,6 +27,8 @@ pub struct ProduceRules {
     pub validate_compressed: bool,
     /// The size limit of a decompressed batch, in bytes.
     pub decompressed_bytes_max: u64,
+    /// `max.decompressed.message.bytes`, if it limits the size of each record in a compressed batch.
+    pub record_bytes_max: Option<u64>,
     /// Whether the request is Produce version 7 or later (KIP-110).
     pub zstd_allowed: bool,
 }
@@ -36,7 +38,10 @@ impl ProduceRules {
     /// not in the header.
     #[must_use]
     pub const fn must_decompress(&self) -> bool {
-        self.validate_compressed || self.compacted || self.timestamp_before_max_ms != i64::MAX
+        self.validate_compressed
+            || self.compacted
+            || self.record_bytes_max.is_some()
+            || self.timestamp_before_max_ms != i64::MAX
     }
 }
 
@@ -157,6 +162,9 @@ pub enum InvalidBatchReason {
         /// The relative offset of the record.
         offset_delta: i32,
     },
+    /// A record of a compressed batch exceeds `max.decompressed.message.bytes`.
+    #[error("a record of {0} bytes exceeds max.decompressed.message.bytes")]
+    RecordSize(u64),
     /// The records cannot be decompressed.
     #[error("cannot decompress the records")]
     Compression,
@@ -344,6 +352,7 @@ fn check_compressed(
     loop {
         match stream.next_record() {
             Ok(Some(record)) => {
+                check.check_size(record.length)?;
                 check.check_offset(record.offset_delta)?;
                 check.check_record(record.timestamp_delta, record.has_key);
             }

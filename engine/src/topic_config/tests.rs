@@ -89,8 +89,8 @@ fn defaults_match_their_definitions() {
     assert!(DEFINITIONS.is_sorted_by_key(|def| def.name));
     assert_eq!(
         config.entries().count(),
-        DEFINITIONS.len() - 1,
-        "internal.segment.bytes is not listed"
+        DEFINITIONS.len() - 5,
+        "internal.segment.bytes and the settings of Kafka 4.4 are not listed"
     );
     assert_eq!(config.get("no.such.key"), None);
 }

@@ -15,6 +15,7 @@ use millrace_engine::group::consumer::call::{
     ConsumerHeartbeatCall, JOIN_EPOCH, ResolvePatternsCall, STATIC_LEAVE_EPOCH,
 };
 use millrace_engine::io::Env;
+use millrace_engine::metadata::features::GROUP_VERSION;
 use millrace_engine::metadata::topics::Topics;
 use millrace_engine::text::pattern::NamePattern;
 use millrace_engine::types::Uuid;
@@ -88,6 +89,7 @@ async fn heartbeat<E: Env>(
     let configured = &broker.config.consumer_groups.assignors;
     let assignor = request.server_assignor.as_ref().map(|name| find_assignor(name, configured));
     let assignor = assignor.transpose()?;
+    super::update_features::store_if_implied(broker, GROUP_VERSION).await;
     if let Some(pattern) = &request.subscribed_topic_regex
         && request.member_epoch >= JOIN_EPOCH
         && !pattern.is_empty()

@@ -8,6 +8,7 @@
 use millrace_engine::coordinator::ProducerIdAndEpoch;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::{AllocateProducerIds, ProducerIdBlock};
+use millrace_engine::metadata::features::TRANSACTION_VERSION;
 use millrace_engine::transaction::call::InitProducer;
 use millrace_engine::transaction::{TransactionCall, TransactionError};
 use millrace_engine::typed_call::TypedCall;
@@ -93,6 +94,7 @@ async fn init<E: Env>(
         // Like in Kafka, a producer without a transactional id gets a new producer id even if it already has one.
         return Ok(ProducerIdAndEpoch { id: next_producer_id(broker).await?, epoch: 0 });
     };
+    super::update_features::store_if_implied(broker, TRANSACTION_VERSION).await;
     let call = |new_producer_id| InitProducer {
         transactional_id: id.into(),
         timeout_ms: request.transaction_timeout_ms,

@@ -4,7 +4,7 @@
 //! has a flag that allows safe downgrades. Up to version 1, a successful response has a result for each feature.
 
 use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::call::{FeatureUpdate, UpdateFeatures};
+use millrace_engine::metadata::controller::call::{FeatureUpdate, StoreFeature, UpdateFeatures};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -35,6 +35,15 @@ pub(super) async fn handle<E: Env>(
         error_message: error.message,
         results: results.collect(),
         ..UpdateFeaturesResponse::default()
+    }
+}
+
+/// Stores a feature that a client is about to use, if the metadata only imply it. The release before, which cannot continue with the
+/// client's records, refuses to start from then on.
+pub(super) async fn store_if_implied<E: Env>(broker: &Broker<E>, name: &'static str) {
+    if broker.image().features.is_implied(name) {
+        // If the metadata log is offline, the next start implies the feature again.
+        broker.client.call_controller(StoreFeature { name }).await.ok();
     }
 }
 

@@ -1,7 +1,7 @@
-//! Definitions of all broker settings: those of Apache Kafka 4.3, and millrace's own.
+//! Definitions of all broker settings: those of Apache Kafka 4.4, and millrace's own.
 //!
 //! Names, types, defaults and validators are the same as in Kafka, except for [`DIFFERENCES`]. A test compares them with
-//! `kafka-4.3.1.tsv`, which was generated from Kafka's `AbstractKafkaConfig.CONFIG_DEF`.
+//! `kafka-4.3.1.tsv` and `kafka-4.4.0.tsv`, which were generated from Kafka's `AbstractKafkaConfig.CONFIG_DEF`.
 
 use millrace_engine::topic_config::value::{
     self, ConfigType, ConfigValue, ConfigValueError, Validator,
@@ -55,7 +55,7 @@ pub struct Definition {
     pub importance: Importance,
     /// What this broker does with it.
     pub status: Status,
-    /// Whether it exists only for Kafka's tests. Such settings are accepted, but neither listed nor documented.
+    /// Whether it exists only for Kafka's tests, or only since Kafka 4.4. Such settings are accepted, but neither listed nor documented.
     pub internal: bool,
     /// The documentation.
     pub doc: &'static str,

@@ -123,6 +123,7 @@ const BROKER: &[(&[&str], &[Test])] = &[
             "compression.gzip.level",
             "compression.lz4.level",
             "compression.zstd.level",
+            "max.decompressed.message.bytes",
         ],
         &[DEFAULTS],
     ),

@@ -4,6 +4,7 @@ mod administration;
 mod commits;
 mod consumer;
 mod expiration;
+mod foreign;
 mod harness;
 mod membership;
 mod rebalances;

@@ -121,13 +121,16 @@ const TOPIC_SETTINGS: &[Row] = &[
        "min.cleanable.dirty.ratio", "segment.bytes", "internal.segment.bytes", "segment.index.bytes", "segment.jitter.ms", "segment.ms",
        "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"],
         Honoured("A value that is invalid in Kafka 4.3 is logged, and the default of the broker applies.")),
+    (&["max.decompressed.message.bytes"], Honoured("It applies to what producers send, but not to compaction and lookups by time.")),
+    (&["errors.deadletterqueue.group.enable"], NoEffect("Only share groups use it.")),
     (&["flush.messages", "flush.ms"],
         NoEffect("Records are flushed before they are acknowledged, unless the operator chooses `millrace.durability=written`.")),
     (&["preallocate"], NoEffect("Segment files are always allocated in large steps.")),
     (&["unclean.leader.election.enable"], NoEffect("Only controllers use it.")),
-    (&["local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable"],
+    (&["local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
+       "remote.copy.lag.bytes", "remote.copy.lag.ms"],
         NoEffect("They apply only to tiered topics, which are refused.")),
-    (&[ANY_OTHER], NoEffect("It is logged. Kafka 4.3 ignores it too.")),
+    (&[ANY_OTHER], NoEffect("It is logged. Kafka 4.4 ignores it too.")),
 ];
 
 /// The definitions of the server list the settings that are honoured or have no effect. These rows are the rest.
@@ -144,9 +147,9 @@ const BROKER_SETTINGS: &[Row] = &[
         Refused("A single node does not start if only this directory has a metadata log. A broker of a cluster needs none.")),
     (&["ssl.*", "sasl.*", "delegation.token.*", "security.providers", "principal.builder.class"],
         NoEffect("They apply only to listeners and authorizers that are refused.")),
-    (&["remote.*", "log.local.retention.*", "follower.fetch.last.tiered.offset.enable"],
+    (&["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
         NoEffect("They apply only to tiered topics, which are refused.")),
-    (&["group.share.*", "group.streams.*", "share.coordinator.*"],
+    (&["group.share.*", "group.streams.*", "share.coordinator.*", "errors.deadletterqueue.*"],
         NoEffect("They apply only to the kinds of groups that the broker does not serve.")),
     (&["transaction.*", "transactional.id.*", "add.partitions.to.txn.*"],
         NoEffect("The broker rejects the requests of transactional producers.")),
@@ -156,7 +159,7 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
     (&["offsets.topic.compression.codec"], Reported("The broker reads compressed offsets, and writes them uncompressed.")),
     (&["listener.name.*"], Reported("Limits of a single listener are not applied.")),
-    (&[ANY_OTHER], NoEffect("An unknown setting, and a dynamic value that is invalid or read-only, are logged. Kafka 4.3 ignores them too. \
+    (&[ANY_OTHER], NoEffect("An unknown setting, and a dynamic value that is invalid or read-only, are logged. Kafka 4.4 ignores them too. \
                              The same holds for a dynamic value that contradicts another setting.")),
 ];
 

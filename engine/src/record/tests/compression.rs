@@ -83,3 +83,25 @@ fn every_codec_round_trips() {
         Decompressor::new(CompressionType::Lz4, &[4, 0x22, 0x4d, 0x18, 0x40, 0x40], 9).is_err()
     );
 }
+
+#[test]
+fn each_record_of_a_compressed_batch_can_be_limited() {
+    use crate::record::convert::{Compression, convert_produce};
+    use crate::record::validate::InvalidBatchReason::RecordSize;
+    // With its other fields, such a record has 46 bytes.
+    let value = "x".repeat(40);
+    let records = [record(NOW, None, &value), record(NOW, None, &value)];
+    for (codec, max, is_valid) in [
+        (CompressionType::Gzip, 46, true),
+        (CompressionType::Gzip, 45, false),
+        (CompressionType::None, 45, true),
+    ] {
+        let batch = reference_batch(&BatchOptions::default(), &records, codec);
+        let rules =
+            ProduceRules { record_bytes_max: Some(max), validate_compressed: false, ..rules() };
+        let expected = (!is_valid).then_some(BatchValidationError::Invalid(RecordSize(46)));
+        assert_eq!(validate_produce(&batch, &rules, NOW).err(), expected, "{codec:?} {max}");
+        let target = Compression { codec: CompressionType::Lz4, level: None };
+        assert_eq!(convert_produce(&batch, &rules, target, NOW).err(), expected, "{codec:?} {max}");
+    }
+}

@@ -85,4 +85,6 @@ definitions! {
         "Whether API versions under development are enabled.";
     "unstable.feature.versions.enable" Boolean "false" [Any] High ignored UNSTABLE internal
         "Whether feature versions under development are enabled.";
+    "max.decompressed.message.bytes" Int "2147483639" [Between(1, 2_147_483_639)] Medium supported internal
+        "Maximum size of a record in a compressed batch, after decompression. Topics can override it.";
 }

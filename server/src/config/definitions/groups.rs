@@ -91,4 +91,24 @@ definitions! {
         "How many standby replicas each task of a streams group has.";
     "group.streams.session.timeout.ms" Int "45000" [AtLeast(1)] Medium unsupported STREAMS
         "How long the coordinator waits for a heartbeat before it removes a member from a streams group.";
+    "group.consumer.assignor.offload.enable" Boolean "true" [Any] Medium ignored THREADS internal
+        "Whether background threads compute the assignments of consumer groups.";
+    "group.streams.acceptable.recovery.lag" Long "10000" [AtLeast(0)] Medium unsupported STREAMS internal
+        "The lag up to which a task counts as caught up.";
+    "group.streams.assignor.offload.enable" Boolean "true" [Any] Medium unsupported STREAMS internal
+        "Whether background threads compute the assignments of streams groups.";
+    "group.streams.assignors" List "sticky" [Any] Medium unsupported STREAMS internal
+        "The assignors of streams groups.";
+    "group.streams.max.warmup.replicas" Int "20" [AtLeast(0)] Medium unsupported STREAMS internal
+        "Maximum number of warm-up tasks that a group can be configured with.";
+    "group.streams.min.task.offset.interval.ms" Int "15000" [AtLeast(1)] Medium unsupported STREAMS internal
+        "Minimum interval between reports of task offsets.";
+    "group.streams.num.warmup.replicas" Int "2" [AtLeast(0)] Medium unsupported STREAMS internal
+        "Default number of warm-up tasks.";
+    "group.streams.rack.aware.assignment.tags" List "" [Any] Low unsupported STREAMS internal
+        "The client tags by which standby tasks are spread.";
+    "group.streams.task.offset.interval.ms" Int "60000" [AtLeast(1)] Medium unsupported STREAMS internal
+        "Default interval between reports of task offsets.";
+    "group.streams.topology.description.plugin.class" Class null [Any] Medium unsupported STREAMS internal
+        "The Java class that stores descriptions of topologies.";
 }

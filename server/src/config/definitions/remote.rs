@@ -61,4 +61,8 @@ definitions! {
         "Prefix for the settings of the remote storage manager.";
     "remote.log.storage.system.enable" Boolean "false" [Any] Medium unsupported TIERED
         "Whether tiered storage is enabled.";
+    "log.remote.copy.lag.bytes" Long "-1" [AtLeast(-1)] Medium unsupported TIERED internal
+        "How many bytes follow a segment before it is copied to the remote tier.";
+    "log.remote.copy.lag.ms" Long "0" [AtLeast(-1)] Medium unsupported TIERED internal
+        "The age at which a segment is copied to the remote tier.";
 }

@@ -159,4 +159,8 @@ definitions! {
         "Java class that handles SASL callbacks on the broker.";
     "sasl.server.max.receive.size" Int "524288" [Any] Medium unsupported SASL
         "Maximum size of a message before and during authentication.";
+    "sasl.oauthbearer.allow.unverified.audience" Boolean "false" [Any] Medium unsupported OAUTH internal
+        "Whether tokens are accepted without an expected audience.";
+    "sasl.oauthbearer.allow.unverified.issuer" Boolean "false" [Any] Medium unsupported OAUTH internal
+        "Whether tokens are accepted without an expected issuer.";
 }

@@ -75,4 +75,12 @@ definitions! {
         "Number of threads of the share coordinator.";
     "share.coordinator.write.timeout.ms" Int "5000" [AtLeast(1)] High unsupported SHARE
         "How long a write of share state waits for the replicas.";
+    "errors.deadletterqueue.auto.create.topics.enable" Boolean "false" [Any] Medium unsupported SHARE internal
+        "Whether dead-letter queues of share groups are created automatically.";
+    "errors.deadletterqueue.topic.name.prefix" String "dlq." [Any] Medium unsupported SHARE internal
+        "How the names of dead-letter queues begin.";
+    "group.share.assignor.offload.enable" Boolean "true" [Any] Medium unsupported SHARE internal
+        "Whether background threads compute the assignments of share groups.";
+    "group.share.dlq.manager.class.name" String "org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager" [Any] Medium unsupported SHARE internal
+        "The Java class that writes to dead-letter queues.";
 }

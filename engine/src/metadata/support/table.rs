@@ -151,8 +151,6 @@ const BROKER_SETTINGS: &[Row] = &[
         NoEffect("They apply only to tiered topics, which are refused.")),
     (&["group.share.*", "group.streams.*", "share.coordinator.*", "errors.deadletterqueue.*"],
         NoEffect("They apply only to the kinds of groups that the broker does not serve.")),
-    (&["transaction.*", "transactional.id.*", "add.partitions.to.txn.*"],
-        NoEffect("The broker rejects the requests of transactional producers.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
         Reported("In a cluster, the controllers apply the policies. A single node has none.")),
     (&["client.quota.callback.class"], Reported("Clients are not throttled.")),

@@ -18,6 +18,7 @@ const SIMULATED: &str = "server/src/launch/settings_tests.rs";
 const METADATA_SNAPSHOTS: &str = "server/src/launch/settings_tests/metadata_snapshots.rs";
 const CONSUMER_GROUPS: &str = "server/src/launch/settings_tests/consumer_groups.rs";
 const LOG_CLEANER: &str = "server/src/launch/settings_tests/log_cleaner.rs";
+const TRANSACTION_COORDINATOR: &str = "server/src/launch/settings_tests/transaction_coordinator.rs";
 const ENGINE_SETTINGS: &str = "server/src/launch/engine_settings.rs";
 const CLEANING: &str = "engine/src/partition/cleaning.rs";
 const COMPACTION_JOBS: &str = "engine/tests/jobs/compaction.rs";
@@ -266,6 +267,27 @@ const BROKER: &[(&[&str], &[Test])] = &[
     (
         &["offsets.topic.num.partitions", "offsets.topic.segment.bytes"],
         &[(SIMULATED, "new_topics_follow_the_broker_settings")],
+    ),
+    (
+        &[
+            "transaction.state.log.num.partitions",
+            "transaction.state.log.segment.bytes",
+            "transaction.state.log.min.isr",
+        ],
+        &[(TRANSACTION_COORDINATOR, "transaction_log_follows_its_settings")],
+    ),
+    (
+        &["transaction.state.log.replication.factor"],
+        &[(TRANSACTION_COORDINATOR, "cluster_asks_for_the_configured_replicas")],
+    ),
+    (
+        &[
+            "transaction.max.timeout.ms",
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+            "transaction.remove.expired.transaction.cleanup.interval.ms",
+            "transactional.id.expiration.ms",
+        ],
+        &[(TRANSACTION_COORDINATOR, "transactions_time_out_and_ids_expire_as_configured")],
     ),
     (
         &["controller.listener.names"],

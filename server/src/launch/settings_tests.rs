@@ -22,6 +22,7 @@ use millrace_engine::shard::call::GetStats;
 use millrace_engine::types::Uuid;
 
 use super::engine_settings::engine_settings;
+use crate::api::authorization::Authorizer;
 use crate::api::simulated_broker::{self, Client};
 use crate::config::{HostEnvironment, load};
 use crate::protocol::ErrorCode;
@@ -35,12 +36,23 @@ fn run<F>(sim: &Sim, properties: &str, test: impl FnOnce(Client) -> F + 'static)
 where
     F: Future<Output = ()> + 'static,
 {
+    run_with_authorizer(sim, properties, None, test);
+}
+
+fn run_with_authorizer<F>(
+    sim: &Sim,
+    properties: &str,
+    authorizer: Option<Box<dyn Authorizer>>,
+    test: impl FnOnce(Client) -> F + 'static,
+) where
+    F: Future<Output = ()> + 'static,
+{
     let common = "log.dirs=/data\nmillrace.shards=1\nmillrace.memory.bytes=67108864\nmillrace.wal.bytes=16777216\n";
     let host = HostEnvironment { cores: 1, host_name: None };
     let loaded = load(format!("{common}{properties}").as_bytes(), &[], &host);
     let config = Arc::new(loaded.map_err(|errors| errors.to_string()).unwrap().config);
     let settings = engine_settings(&config, &Vec::new());
-    simulated_broker::run(sim, settings, config, None, test);
+    simulated_broker::run(sim, settings, config, authorizer, test);
 }
 
 fn with_broker<F>(properties: &str, test: impl FnOnce(Client) -> F + 'static)

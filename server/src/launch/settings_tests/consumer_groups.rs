@@ -1,10 +1,12 @@
 //! The consumer protocol (KIP-848), from the settings and the requests to the responses.
 
+use std::cell::Cell;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_engine::io::sim::Sim;
 
-use super::{Client, GROUP, TOPIC, code, with_broker};
+use super::{Client, GROUP, TOPIC, code, run_with_authorizer, with_broker};
 use crate::api::Peer;
 use crate::api::authorization::{Authorizer, Operation, Resource};
 use crate::config::{HostEnvironment, load};
@@ -140,36 +142,36 @@ fn a_classic_group_with_an_unreadable_subscription_is_not_converted() {
 }
 
 /// Denies all access to one topic.
-struct Hide(&'static str);
+struct Hide(Rc<Cell<&'static str>>);
 
 impl Authorizer for Hide {
     fn is_allowed(&self, _: &Peer, _: Operation, resource: Resource<'_>) -> bool {
-        resource != Resource::Topic(self.0)
+        resource != Resource::Topic(self.0.get())
     }
 }
 
 #[test]
 fn hidden_topics_are_matched_only_when_a_refresh_finds_them_allowed() {
-    with_broker("group.consumer.regex.refresh.interval.ms=20000", |mut client| async move {
-        let hide = |client: &mut Client, topic| {
-            Rc::get_mut(&mut client.broker).unwrap().authorizer = Some(Box::new(Hide(topic)));
-        };
+    let hidden = Rc::new(Cell::new("other"));
+    let authorizer = Box::new(Hide(Rc::clone(&hidden)));
+    let properties = "group.consumer.regex.refresh.interval.ms=20000";
+    run_with_authorizer(&Sim::new(1), properties, Some(authorizer), |client| async move {
         client.prepare_groups().await;
         client.create_topic("offers").await;
         client.create_topic("not-orders").await;
-        hide(&mut client, TOPIC);
+        hidden.set(TOPIC);
         assert_eq!(client.heartbeat_error(join("a")).await, ErrorCode::TopicAuthorizationFailed);
         let request = join_with_pattern("a", "o.*");
         assert_eq!(client.assigned_topics(&request).await, 0);
         assert_eq!(client.assigned_topics(&request).await, 1);
-        hide(&mut client, "other");
+        hidden.set("other");
         for (wait_ms, topics) in [(15_000, 1), (6_000, 2)] {
             client.sleep_ms(wait_ms).await;
             client.send(&request).await;
             assert_eq!(client.assigned_topics(&request).await, topics);
         }
         assert_eq!(client.consumer_group().await.members[0].assignment.topic_partitions.len(), 2);
-        hide(&mut client, TOPIC);
+        hidden.set(TOPIC);
         let group = client.consumer_group().await;
         assert_eq!(code(group.error_code), ErrorCode::TopicAuthorizationFailed);
         assert_eq!(group.members, []);

@@ -1,9 +1,11 @@
 //! Offsets with member epochs, and the administration of consumer groups.
 
 use super::host::*;
+use crate::coordinator::ProducerIdAndEpoch;
 use crate::group::call::*;
 use crate::group::consumer::call::LEAVE_EPOCH;
 use crate::group::tests::harness::commit_of;
+use crate::types::Verification;
 
 fn commit(member: (&str, i32), partition: i32) -> OffsetCommitCall {
     let mut call = commit_of("orders", partition, member, 5);
@@ -32,6 +34,24 @@ fn an_older_epoch_commits_only_partitions_that_the_member_has_kept() {
     let old = OffsetCommitCall { supports_member_epoch: false, ..commit(("a", 3), moved) };
     assert_eq!(host.commit(old), Err(GroupError::UnsupportedVersion));
     assert_eq!(host.offsets(), [("orders".to_owned(), kept, 5)]);
+}
+
+#[test]
+fn a_transaction_commits_offsets_with_a_current_epoch_or_without_a_member() {
+    let mut host = Host::new();
+    host.pair();
+    for (member, expected) in [
+        (("a", 3), Ok(())),
+        (("", -1), Ok(())),
+        (("a", 1), Err(GroupError::StaleMemberEpoch)),
+        (("x", 3), Err(GroupError::UnknownMemberId)),
+    ] {
+        let (commit, producer) = (commit(member, 0), ProducerIdAndEpoch { id: 1, epoch: 0 });
+        let call = TxnOffsetCommitCall { commit, producer, verification: Verification::Disabled };
+        let reply = host.call(GroupCall::TxnOffsetCommit(call));
+        let Some(GroupReply::TxnOffsetCommit(result)) = reply else { panic!("{reply:?}") };
+        assert_eq!(result.map(drop), expected.map_err(Into::into), "{member:?}");
+    }
 }
 
 #[test]

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::host::*;
-use crate::group::call::GroupState;
+use crate::coordinator::to_batch;
+use crate::group::call::{GroupCall, GroupState};
 
 const MEMBERS: usize = 200;
 const PARTITIONS: usize = 1_000;
@@ -81,11 +82,21 @@ fn a_large_group_is_assigned_within_one_heartbeat_interval_and_moves_few_partiti
 }
 
 #[test]
-fn records_that_exceed_one_batch_are_split() {
+fn a_crash_between_the_batches_of_a_large_target_is_harmless() {
     let mut fleet = Fleet::new();
-    fleet.host.coordinator.set_batch_bytes_max(1_000);
     (0..MEMBERS).for_each(|_| fleet.add());
-    fleet.run(2 * HEARTBEAT_INTERVAL_MS);
-    fleet.host.reload();
+    fleet.run(0);
+    let host = &mut fleet.host;
+    host.advance(1_000);
+    host.coordinator.set_batch_bytes_max(1_000);
+    host.auto_commit = false;
+    host.send(GroupCall::ConsumerHeartbeat(fleet.clients[1].call()));
+    assert!(host.in_flight.len() > 2);
+    assert!(host.in_flight.iter().all(|(records, _)| to_batch(records).len() <= 1_000));
+    host.commit_one();
+    host.auto_commit = true;
+    host.reload();
+    fleet.due = (0..MEMBERS).map(|index| (host.now_ms, index)).collect();
+    fleet.run(HEARTBEAT_INTERVAL_MS);
     fleet.assert_balanced();
 }

@@ -1,3 +1,5 @@
+//! Properties of the assignors, for arbitrary groups and for large ones.
+
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 

@@ -1,14 +1,15 @@
+//! Compares expressions with RE2/J, and checks the limits.
+
 use proptest::prelude::*;
 
 use super::*;
 
 /// The answers of RE2/J 1.8, as `Answers.java` beside them prints them.
-const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/re2j/answers.tsv");
+const ANSWERS: &str = include_str!("../../../tests/fixtures/re2j/answers.tsv");
 
 #[test]
 fn errors_and_matches_are_those_of_re2j() {
-    let text = std::fs::read_to_string(ANSWERS).unwrap();
-    let mut lines = text.lines();
+    let mut lines = ANSWERS.lines();
     let names: Vec<String> =
         lines.next().unwrap().split('\t').map(|name| name.replace(r"\n", "\n")).collect();
     let mut differences = Vec::new();
@@ -23,7 +24,7 @@ fn errors_and_matches_are_those_of_re2j() {
             differences.push(format!("{expression}: {answer}, but RE2/J has {expected}"));
         }
     }
-    assert!(text.lines().count() > 500);
+    assert!(ANSWERS.lines().count() > 500);
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 

@@ -204,7 +204,7 @@ A check sends requests of every API to clusters of Kafka and of millrace in seve
 | APIs | requests | fields | difference and reason |
 |--|--|--|--|
 | `*` | `*` | `*ErrorMessage` | Error messages have their own wording. Clients act on the codes. |
-| `ApiVersions` | `*` | `ApiKeys[*]`, `SupportedFeatures*` | Unsupported APIs and features are not announced. The range of `metadata.version` ends at a higher level. |
+| `ApiVersions` | `*` | `ApiKeys[*]`, `ApiKeys[18].MaxVersion`, `ApiKeys[28].MaxVersion`, `ApiKeys[42].MaxVersion`, `SupportedFeatures*` | Unsupported APIs are not announced. Versions of APIs and features go up to those of Kafka 4.4. |
 | `Fetch`, `ListOffsets` | `partition named twice` | `* again]` | Each entry of the request gets an answer. Kafka merges them. |
 | `Fetch`, `ListOffsets` | `undefined isolation level` | `*` | It counts as `read_uncommitted`. Kafka fails with `UNKNOWN_SERVER_ERROR`. |
 | `ListOffsets` | `earliest*, replica id -2` | `*LeaderEpoch` | A follower with an empty log returns the current leader epoch. Kafka returns -1, because it has no epoch with records. |
@@ -225,7 +225,10 @@ A check sends requests of every API to clusters of Kafka and of millrace in seve
 | `DescribeConfigs` | `all brokers` | `*[millrace.offsets.topic.partitions.*` | The cluster records the number of partitions by which groups are assigned to coordinators. |
 | `AlterConfigs`, `IncrementalAlterConfigs` | `null value`, `undefined type` | `*ErrorCode` | The controllers decide: a null value removes the setting, and an undefined type is `UNSUPPORTED_VERSION`. Kafka's brokers return `INVALID_REQUEST` first. |
 | `AlterClientQuotas`, `DescribeClientQuotas` | `set`, `remove`, `undefined entity` | `*ErrorCode`, `Entries` | There are no quotas. |
-| `FindCoordinator`, `InitProducerId`, `DescribeTransactions` | `transaction`, `share group`, `transactional producer`, `unknown id` | `*ErrorCode` | There are no coordinators of transactions and share groups, so the error is one that clients do not retry. |
+| `FindCoordinator` | `share group` | `*ErrorCode` | There are no coordinators of share groups, so the error is `UNSUPPORTED_VERSION`. |
+| `ConsumerGroupHeartbeat` | `revocation`, `revoked`, `still owns the partitions`, `unreleased partitions`, `other subscription` | `HeartbeatIntervalMs` | It is shorter during a rebalance, so that partitions move sooner ([GROUPS.md](GROUPS.md)). |
+| `ConsumerGroupDescribe` | `empty`, `after a static member` | `*AssignmentEpoch` | It equals the group epoch in an empty group, as in Kafka 4.4. |
+| `DescribeConfigs` | `group with settings` | `*[errors.deadletterqueue.*]`, `*[streams.assignor.name]`, `*[streams.rack.aware.assignment.tags]` | Kafka 4.4 has added these settings. |
 ";
 
 /// Checked with the tools of Kafka 4.3.1.

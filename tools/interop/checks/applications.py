@@ -202,7 +202,7 @@ class Group:
 
     def __init__(self, context, name, numbers):
         self.context, self.name, self.numbers = context, name, numbers
-        self.members, self.former, self.admin = [], [], confluent.admin(context)
+        self.members, self.former = [], []
 
     def join(self, kind, protocol):
         self.members.append(kind(self.context, self.name, self.numbers.topic, protocol))
@@ -213,8 +213,23 @@ class Group:
         self.members.remove(member)
         self.former.append(member)
 
+    def ask(self, request):
+        """Repeats a request of an admin client until it succeeds. Each attempt has a new client, because an idle one does not notice
+        that the coordinator has moved."""
+        from confluent_kafka import KafkaException
+        errors = []
+
+        def attempt():
+            admin = confluent.admin(self.context)
+            try:
+                return request(admin)[self.name].result()
+            except KafkaException as error:
+                errors.append(error)
+
+        return confluent.until(attempt, lambda: f"{self.name}: {errors[-1]}", WAIT_SECONDS)
+
     def describe(self):
-        return self.admin.describe_consumer_groups([self.name], request_timeout=WAIT_SECONDS)[self.name].result()
+        return self.ask(lambda admin: admin.describe_consumer_groups([self.name], request_timeout=20))
 
     def wait_until_stable(self, protocol):
         """Waits until the members have divided the partitions, the coordinator agrees, and the group has this protocol."""
@@ -252,6 +267,6 @@ class Group:
         self.wait_for_progress("end")
         for member in list(self.members):
             self.leave(member)
-        offsets = self.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(self.name)])[self.name].result()
+        offsets = self.ask(lambda admin: admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(self.name)], request_timeout=20))
         committed = sum(each.offset for each in offsets.topic_partitions)
         expect(committed == count, f"{self.name} has committed {committed} of {count} records")

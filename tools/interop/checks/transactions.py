@@ -87,6 +87,9 @@ def exchange_directory(context, order):
                 "group.consumer.max.session.timeout.ms": 600_000}
     brokers = {"millrace": context.fresh(settings), "kafka": Kafka(context.work, "data", settings)}
     brokers["kafka"].port = brokers["millrace"].port
+    if order[0] == "millrace":
+        # The metadata log of a directory that millrace has created names no voters.
+        brokers["kafka"].overrides["controller.quorum.voters"] = f"1@127.0.0.1:{brokers['kafka'].controller_port}"
     committed, begun, members = [], None, None
     for number, name in enumerate(order):
         with brokers[name] as context.broker:

@@ -147,7 +147,8 @@ def ask_static_members(probe: Probe) -> None:
 def ask_regular_expressions(probe: Probe) -> None:
     def join_with(case: str, expression: str) -> Member:
         member = Member(probe, new_group(probe, case), "a", SubscribedTopicNames=None, SubscribedTopicRegex=expression)
-        member.join(case)
+        # Naming an assignor raises the epoch in Kafka 4.4, but not in 4.3.
+        member.join(case, ServerAssignor=None)
         return member
 
     for case, expression in {"unbalanced": "(", "look-ahead": "(?=a)", "back reference": r"(a)\1", "large repetition": "a{1001}"}.items():

@@ -64,7 +64,9 @@ def expect_classic_member_to_fail(context):
 @check("cluster: with Kafka's default features, an eligible leader replica is elected, and a share group stays intact", needs=NEEDS,
        stage=FRESH, seconds=600, targets=("millrace",), long=True)
 def default_cluster(context):
-    cluster = context.broker = Cluster(context.work, brokers=2, controllers=1, overrides={**SETTINGS, **SHARE_SETTINGS})
+    # The broker of Kafka 4.3 cannot join newer controllers at their default level.
+    cluster = context.broker = Cluster(context.work, brokers=2, controllers=1, overrides={**SETTINGS, **SHARE_SETTINGS},
+                                       features=["metadata.version=30"])
     kafka, ours = cluster.brokers.values()
     kafka.kind = "kafka"
     with cluster:

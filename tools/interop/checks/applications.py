@@ -38,20 +38,16 @@ class Numbers(threading.Thread):
         from confluent_kafka import Producer
         confluent.create(context, topic, PARTITIONS, replicas=replicas)
         self.topic, self.count, self.failed, self.done = topic, 0, [], threading.Event()
-        self.client = Producer({"bootstrap.servers": context.bootstrap, "enable.idempotence": True, **RECONNECT})
-        # A later batch must not overtake the first one of a partition (KAFKA-15591).
-        for _ in range(PARTITIONS):
-            self.send()
-        self.flush()
+        # A broker that becomes the leader between two pipelined batches rejects the second one as out of order. librdkafka then sends
+        # the first one again with a new epoch, which duplicates it if the previous leader has replicated it.
+        self.client = Producer({"bootstrap.servers": context.bootstrap, "enable.idempotence": True, "max.in.flight": 1, **RECONNECT})
+        self.send()
         self.start()
 
     def send(self):
         self.client.produce(self.topic, str(self.count), key="number", partition=self.count % PARTITIONS,
                             callback=lambda error, _: self.failed.append(str(error)) if error else None)
         self.count += 1
-
-    def flush(self):
-        expect(self.client.flush(WAIT_SECONDS) == 0 and not self.failed, f"{self.topic}: {self.failed[:1] or 'records are left'}")
 
     def run(self):
         while not self.done.wait(0.005):
@@ -62,7 +58,7 @@ class Numbers(threading.Thread):
         """Returns how many numbers there are."""
         self.done.set()
         self.join()
-        self.flush()
+        expect(self.client.flush(WAIT_SECONDS) == 0 and not self.failed, f"{self.topic}: {self.failed[:1] or 'records are left'}")
         return self.count
 
 

@@ -101,6 +101,14 @@ define_faults! {
     RetryWithNewBrokerEpoch = "retry-with-new-broker-epoch",
     /// A replica on a lost disk begins again if metadata from before the broker's registration have another one in sync.
     ReplaceBeforeRegistration = "replace-before-registration",
+    /// A transaction coordinator sometimes sends no marker to the partitions of one topic.
+    LoseMarker = "lose-marker",
+    /// A marker that arrives twice is written again, and ends the next transaction of its producer.
+    WriteMarkerTwice = "write-marker-twice",
+    /// The last stable offset waits for the newest open transaction instead of the oldest one.
+    AdvanceLastStableEarly = "advance-last-stable-early",
+    /// A transaction coordinator lets a producer with an earlier epoch end the current transaction.
+    SkipProducerFencing = "skip-producer-fencing",
 }
 
 #[cfg(feature = "injected_faults")]

@@ -14,7 +14,6 @@ use millrace_client::properties::SettingError;
 use millrace_client::request_error::RequestError;
 use millrace_client::workload::WorkloadError;
 
-use self::transactions::ProtocolChoice;
 use super::target::{RunningTarget, TargetArgs};
 use crate::batch::compression::CompressionType;
 use crate::batch::payload::Prng;
@@ -44,6 +43,15 @@ const EXAMPLES: &str = "Examples:
     millrace-bench verify --millrace --transactions --kill-every 5s --duration 30s
 Exit status: 0 no violations, 5 violations found, 1 failure, 2 wrong usage, 4 interrupted or ended early, without
 violations in the records written until then.";
+
+/// The value of `--transactions`.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum ProtocolChoice {
+    /// Version 2 if the cluster has `transaction.version=2`, like Kafka's Java client.
+    Auto,
+    /// Version 1, in which the producer adds its partitions and keeps its epoch.
+    V1,
+}
 
 /// Flags of `verify`.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::RequestError;
 use millrace_client::transactions::router::Router;
 use millrace_client::transactions::transport::complete;
-use millrace_client::workload::worker::TransactionWorker;
+use millrace_client::workload::worker::{TransactionEnd, TransactionWorker};
 use millrace_client::workload::{TransactionWorkload, WorkloadError};
 
 use super::PROGRESS_INTERVAL_NS;
@@ -98,12 +98,16 @@ impl TransactionRun {
         let router = connect(&self.cluster, self.retry_timeout);
         let mut worker = TransactionWorker::new(&self.workload, number, router, random);
         let (mut results, mut since_success) = (WorkerResults::default(), Clock::start());
-        while !is_over.load(Ordering::Relaxed) {
+        // A run without a commit would verify nothing, so the first worker continues until there is one.
+        let needs_commit =
+            || number == 0 && commits.load(Ordering::Relaxed) == 0 && !sys::is_interrupted();
+        while !is_over.load(Ordering::Relaxed) || needs_commit() {
             match complete(worker.run_transaction()) {
-                Ok(is_committed) => {
-                    commits.fetch_add(u64::from(is_committed), Ordering::Relaxed);
+                Ok(TransactionEnd::Committed) => {
+                    commits.fetch_add(1, Ordering::Relaxed);
                     since_success = Clock::start();
                 }
+                Ok(TransactionEnd::Abandoned | TransactionEnd::Empty) => {}
                 Err(WorkloadError::Request(RequestError::ErrorResponse { code, .. }))
                     if u128::from(since_success.now_ns()) < self.retry_timeout.as_nanos() =>
                 {

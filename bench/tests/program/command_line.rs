@@ -40,6 +40,7 @@ fn invalid_command_lines_are_rejected_with_a_reason() {
         (&["verify", "--bootstrap", "h:1", "--kill-every", "1s"], "--kill-every"),
         (&["scenario", "nonsense"], "expected producers-1"),
         (&["verify", "--bootstrap", "h:1", "--check"], "--state-file"),
+        (&["verify", "--bootstrap", "h:1", "--transactions", "--topic", "t"], "--topic"),
         (&["run", "--bootstrap", "h:1", "--workload", "/nowhere.toml"], "/nowhere.toml"),
         #[cfg(not(feature = "librdkafka"))]
         (&["run", "--bootstrap", "h:1", "--client", "librdkafka"], "--features librdkafka"),

@@ -19,4 +19,5 @@ mod stalls;
 #[path = "../support/mod.rs"]
 mod support;
 mod targets;
+mod transactions;
 mod workloads;

@@ -415,7 +415,7 @@ impl ProducerStates {
     ) -> Result<(), ProducerError> {
         let Some(producer) = self.get(header.producer_id) else { return Ok(()) };
         let (epoch, current) = (header.producer_epoch, producer.epoch);
-        let refused = if transaction_version >= 2 {
+        let refused = if transaction_version >= 2 && !inject_fault!(WriteMarkerTwice) {
             let repeated = epoch == current
                 && (producer.transaction_first_offset.is_none() || epoch == ProducerEpoch::MAX);
             epoch <= current && !repeated
@@ -485,7 +485,9 @@ impl ProducerStates {
     /// The first offset of a transaction that is open, or whose marker is not below the high watermark.
     #[must_use]
     pub fn first_unstable_offset(&self) -> Option<Offset> {
-        let undecided = self.open.first_key_value().map(|(&offset, _)| offset);
+        let mut open = self.open.keys().copied();
+        let undecided =
+            if inject_fault!(AdvanceLastStableEarly) { open.next_back() } else { open.next() };
         let unreplicated = self.unreplicated.first_offset();
         match (undecided, unreplicated) {
             (Some(a), Some(b)) => Some(a.min(b)),

@@ -150,6 +150,9 @@ impl Transaction {
     }
 
     pub(super) fn end(&self, call: &EndTransaction, now_ms: TimestampMs) -> Outcome {
+        if inject_fault!(SkipProducerFencing) && call.producer != self.producer {
+            return self.end(&EndTransaction { producer: self.producer, ..call.clone() }, now_ms);
+        }
         if call.transaction_version >= EPOCH_PER_TRANSACTION {
             return self.end_epoch(call, now_ms);
         }
@@ -205,7 +208,11 @@ impl Transaction {
     fn decided(&self, commit: bool, now_ms: TimestampMs) -> Self {
         let state =
             if commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
-        Self { next_producer_id: -1, ..self.changed_to(state, now_ms) }
+        let mut next = Self { next_producer_id: -1, ..self.changed_to(state, now_ms) };
+        if inject_fault!(LoseMarker) && now_ms % 4 == 0 {
+            next.partitions.pop_last();
+        }
+        next
     }
 
     /// Checks that a repeated call asks for the outcome that the transaction had.

@@ -62,9 +62,12 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::ReorderWhileOpening
         | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
         InjectedFault::ReleaseLockEarly => &[Detector::QuickRestarts],
-        InjectedFault::KeepLaggingInSync | InjectedFault::AppendAsFollower => {
-            &[Detector::Clusters(Scenario::Isolation)]
-        }
+        InjectedFault::KeepLaggingInSync
+        | InjectedFault::AppendAsFollower
+        | InjectedFault::LoseMarker
+        | InjectedFault::WriteMarkerTwice
+        | InjectedFault::AdvanceLastStableEarly
+        | InjectedFault::SkipProducerFencing => &[Detector::Clusters(Scenario::Isolation)],
         InjectedFault::RetryWithNewBrokerEpoch | InjectedFault::JoinInSyncEarly => {
             &[Detector::Clusters(Scenario::LossDuringProposal)]
         }

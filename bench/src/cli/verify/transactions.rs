@@ -15,7 +15,7 @@ use millrace_client::transaction_requests::TransactionProtocol;
 use millrace_client::workload::TransactionWorkload;
 use serde::Serialize;
 
-use super::{VerifyArgs, VerifyCommandError, exit_code, new_topic_name};
+use super::{ProtocolChoice, VerifyArgs, VerifyCommandError, exit_code, new_topic_name};
 use crate::cli::target::RunningTarget;
 use crate::client::setup;
 use crate::verify::transactions::{TransactionRun, WORKERS, WorkerResults};
@@ -24,15 +24,6 @@ use crate::{terminal, wire};
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The report describes this many anomalies of each kind.
 const EXAMPLES_MAX: usize = 3;
-
-/// The value of `--transactions`.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub enum ProtocolChoice {
-    /// Version 2 if the cluster has `transaction.version=2`, like Kafka's Java client.
-    Auto,
-    /// Version 1, in which the producer adds its partitions and keeps its epoch.
-    V1,
-}
 
 /// The content of `--json`.
 #[derive(Serialize)]
@@ -120,8 +111,7 @@ impl VerifyArgs {
         if anomalies.is_empty() {
             clean_up(&run, topics)?;
         }
-        // A run without commits has verified nothing.
-        Ok(exit_code(anomalies.is_empty(), results.stop_reason.is_some() || report.committed == 0))
+        Ok(exit_code(anomalies.is_empty(), results.stop_reason.is_some()))
     }
 }
 

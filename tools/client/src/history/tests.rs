@@ -180,6 +180,7 @@ fn zombie_must_not_commit() {
     let zombie =
         |completion| Operation { is_zombie: true, ..operation(1, completion, &[send(0, 0, 1)]) };
     assert_finds(&[], &[zombie(Unknown)]);
+    assert_finds(&[AbortedRead], &[zombie(Failed), done(2, &[poll(0, &[(0, 1)])])]);
     assert_finds(&[UnfencedZombie], &[zombie(Unknown), done(2, &[poll(0, &[(0, 1)])])]);
     assert_finds(&[UnfencedZombie, UnseenValue], &[zombie(Succeeded)]);
 }

@@ -8,7 +8,9 @@ pub(super) fn check(index: &HistoryIndex<'_>, anomalies: &mut Vec<Anomaly>) {
     anomalies
         .extend(index.values.iter().filter_map(|(value, sent)| check_value(index, *value, sent)));
     for (number, operation) in index.history.operations.iter().enumerate() {
-        if operation.is_zombie && index.is_committed[number] {
+        // Visible values of a zombie that was refused are aborted reads.
+        let may_have_committed = operation.completion != Completion::Failed;
+        if operation.is_zombie && may_have_committed && index.is_committed[number] {
             let details = "a transaction was committed after the next producer had started".into();
             anomalies.push(Anomaly::new(AnomalyKind::UnfencedZombie, details, &[number]));
         }

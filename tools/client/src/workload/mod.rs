@@ -85,7 +85,7 @@ impl TransactionWorkload {
     }
 
     /// The group of a worker, if it is a copy loop.
-    fn group(&self, worker: usize) -> Option<String> {
+    pub fn group(&self, worker: usize) -> Option<String> {
         (worker % 3 == 2).then(|| self.transactional_id(worker))
     }
 

@@ -29,6 +29,17 @@ const PAUSE_MS_MAX: u64 = 8;
 /// Returns a random number below its argument.
 pub type RandomBelow<'a> = Box<dyn FnMut(u64) -> u64 + 'a>;
 
+/// How a transaction has ended without an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionEnd {
+    /// It has written records and was committed.
+    Committed,
+    /// It was aborted, or its producer has become a zombie.
+    Abandoned,
+    /// It has only read.
+    Empty,
+}
+
 /// An instance of the producer, with its current transaction.
 struct Instance {
     producer: TransactionalProducer,
@@ -78,8 +89,8 @@ impl<'a, T: Transport> TransactionWorker<'a, T> {
         self.operations
     }
 
-    /// Runs one transaction. Returns whether it was committed. After an error, the next one starts a new producer.
-    pub async fn run_transaction(&mut self) -> Result<bool, WorkloadError> {
+    /// Runs one transaction. After an error, the next one starts a new producer.
+    pub async fn run_transaction(&mut self) -> Result<TransactionEnd, WorkloadError> {
         self.run(ZOMBIE_PERCENT).await
     }
 
@@ -90,7 +101,7 @@ impl<'a, T: Transport> TransactionWorker<'a, T> {
         self.finish()
     }
 
-    async fn run(&mut self, zombie_percent: u64) -> Result<bool, WorkloadError> {
+    async fn run(&mut self, zombie_percent: u64) -> Result<TransactionEnd, WorkloadError> {
         let mut instance = match self.current.take() {
             Some(instance) => instance,
             None => self.start_instance().await?,
@@ -105,7 +116,7 @@ impl<'a, T: Transport> TransactionWorker<'a, T> {
             self.router.transport.sleep(pause).await;
             if self.chance(zombie_percent) && instance.operation.has_sent() {
                 self.zombie = Some(instance);
-                return Ok(false);
+                return Ok(TransactionEnd::Abandoned);
             }
             let ended = match self.chance(ABORT_PERCENT) {
                 true => instance.producer.end(&mut self.router, false).await,
@@ -117,9 +128,14 @@ impl<'a, T: Transport> TransactionWorker<'a, T> {
         let operation = std::mem::replace(&mut instance.operation, next);
         let is_committed = operation.completion == Completion::Succeeded;
         self.has_group_offsets &= is_committed;
+        let end = match operation.has_sent() {
+            true if is_committed => TransactionEnd::Committed,
+            true => TransactionEnd::Abandoned,
+            false => TransactionEnd::Empty,
+        };
         self.operations.extend((!operation.steps.is_empty()).then_some(operation));
         self.current = result.is_ok().then_some(instance);
-        result.map(|()| is_committed)
+        result.map(|()| end)
     }
 
     fn chance(&mut self, percent: u64) -> bool {

@@ -39,6 +39,18 @@ struct Group {
     unanswered: BTreeSet<Offset>,
 }
 
+/// A request that commits an offset for a group without members.
+pub fn commit_request(group: &str, id: TopicPartition, offset: Offset) -> OffsetCommitRequest {
+    let partition = OffsetCommitRequestPartition {
+        partition_index: id.partition,
+        committed_offset: offset,
+        ..Default::default()
+    };
+    let (topic_id, partitions) = (id.topic_id, vec![partition]);
+    let topics = vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
+    OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }
+}
+
 impl Clients {
     /// Commits increasing offsets of one group, and checks that they never go back.
     pub async fn commit_offsets(self: Rc<Self>, number: i32, offsets: TopicId, target: Target) {
@@ -76,14 +88,8 @@ impl Clients {
     }
 
     async fn commit_until_stored(&self, group: &mut Group, offset: Offset) {
-        let partition =
-            OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
-        let (topic_id, partitions) = (group.topic_id, vec![partition]);
-        let request = OffsetCommitRequest {
-            group_id: group.name.as_str().into(),
-            topics: vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }],
-            ..Default::default()
-        };
+        let id = TopicPartition { topic_id: group.topic_id, partition: 0 };
+        let request = commit_request(&group.name, id, offset);
         loop {
             if let Some(leader) = self.find_leader(&mut group.route, group.log).await {
                 match self.call(&mut group.route, leader, &request).await {

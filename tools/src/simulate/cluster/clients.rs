@@ -85,7 +85,7 @@ impl Clients {
     }
 
     /// Waits between two requests.
-    async fn think(&self, ms_max: u64) {
+    pub async fn think(&self, ms_max: u64) {
         self.pause(self.extra_pause_ms.get() + self.context.rng.log_uniform(ms_max)).await;
     }
 
@@ -94,7 +94,7 @@ impl Clients {
         self.pause(RETRY_MS + self.context.rng.log_uniform(RETRY_MS * 4)).await;
     }
 
-    fn random_broker(&self) -> NodeId {
+    pub fn random_broker(&self) -> NodeId {
         self.context.rng.choose(&self.machines).map_or(0, |machine| machine.id)
     }
 
@@ -291,7 +291,7 @@ impl Clients {
     }
 
     /// Fetches committed records. Returns `None` after any error.
-    async fn fetch(
+    pub async fn fetch(
         &self,
         route: &mut Route,
         replica: Option<NodeId>,

@@ -74,6 +74,16 @@ failure_kinds! {
     UnmountedDisk = 0,
     /// A group coordinator moves away and back while it loads.
     MoveDuringLoad = 0,
+    /// An EndTxn request arrives after its repetition.
+    DelayedEndTxn = 0,
+    /// An EndTxn request arrives again after its response.
+    DuplicatedEndTxn = 0,
+    /// Another request of a transactional client arrives late.
+    LateClientRequest = 0,
+    /// A transaction marker arrives again.
+    DuplicatedMarker = 0,
+    /// A producer continues its transaction after its successor has started.
+    Zombie = 0,
 }
 
 /// How often each kind of failure has happened.

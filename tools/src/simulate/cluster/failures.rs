@@ -166,7 +166,12 @@ impl Failures {
             | FailureKind::LostShrink
             | FailureKind::PowerCutDuringStall
             | FailureKind::UnmountedDisk
-            | FailureKind::MoveDuringLoad => unreachable!("{kind:?} has no weight"),
+            | FailureKind::MoveDuringLoad
+            | FailureKind::DelayedEndTxn
+            | FailureKind::DuplicatedEndTxn
+            | FailureKind::LateClientRequest
+            | FailureKind::DuplicatedMarker
+            | FailureKind::Zombie => unreachable!("{kind:?} has no weight"),
         }
         cluster.note(kind, || details);
         Some(())

@@ -190,6 +190,12 @@ impl Machine {
              replica.high.watermark.checkpoint.interval.ms=100
              max.incremental.fetch.session.cache.slots={sessions}
              log.flush.offset.checkpoint.interval.ms=500
+             transaction.abort.timed.out.transaction.cleanup.interval.ms=200
+             group.consumer.min.heartbeat.interval.ms=150
+             group.consumer.heartbeat.interval.ms=150
+             group.consumer.min.session.timeout.ms=900
+             group.consumer.session.timeout.ms=900
+             group.consumer.assignment.interval.ms=100
              offsets.commit.timeout.ms=300"
         )
     }

@@ -6,6 +6,7 @@
 //! * [`scenarios`], [`failures`]: what goes wrong, in a fixed order and at random; [`coverage`]: counts it.
 //! * [`clients`], [`admin`]: clients, which compare everything with the expected state in [`super::model`]; [`replicas`]: compares the
 //!   replicas at the end.
+//! * [`transactions`]: transactional clients, whose history is checked at the end; [`members`]: a consumer group.
 
 mod admin;
 mod clients;
@@ -13,9 +14,11 @@ mod controller;
 pub mod coverage;
 mod failures;
 mod machine;
+mod members;
 mod network;
 mod replicas;
 pub mod scenarios;
+mod transactions;
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -53,6 +56,9 @@ const UNFLUSHED_INTERVAL: u64 = 2;
 /// A scenario needs few records, so clients are slower by this during it. Milliseconds.
 const SCENARIO_PAUSE_MS: u64 = 100;
 const PARTITIONS_PER_TOPIC: i32 = 2;
+/// The settings of the topics in which coordinators store their state.
+const COORDINATOR_LOG_CONFIGS: [(&str, &str); 2] =
+    [("cleanup.policy", "compact"), ("segment.ms", "500")];
 const PRODUCERS_PER_PARTITION: u16 = 2;
 
 /// A simulated cluster.
@@ -196,6 +202,8 @@ impl Cluster {
         let (targets, offsets) = self.create_topics();
         self.targets.replace(targets.clone());
         let positions = self.start_clients(&clients, &targets, offsets);
+        let transactions = self.start_transactions(&clients, offsets);
+        let members = Self::start_members(&clients, offsets);
         self.run_scenario(seed, &targets);
         clients.extra_pause_ms.set(0);
         self.repair();
@@ -217,6 +225,8 @@ impl Cluster {
         }
         if self.context.failure().is_none() {
             self.check_replicas(&targets, &positions);
+            self.check_members(&members, targets.len());
+            self.check_transactions(&transactions);
         }
     }
 
@@ -298,20 +308,13 @@ impl Cluster {
     fn create_topics(&self) -> (Vec<Target>, TopicId) {
         let mut targets = Vec::new();
         let rng = &self.context.rng;
-        let random_id = || {
-            random_uuid(&mut || {
-                u128::from(rng.below(u64::MAX)) << 64 | u128::from(rng.below(u64::MAX))
-            })
-        };
         for min_in_sync in ["1", "2"] {
-            let (name, id) = (format!("min-in-sync-{min_in_sync}"), random_id());
-            let mut replicas = self.brokers.clone();
-            let first = usize::try_from(rng.below(replicas.len() as u64)).unwrap_or_default();
-            replicas.rotate_left(first);
-            replicas.truncate(3);
-            let mut controller = self.controller.borrow_mut();
-            let configs = [("min.insync.replicas", min_in_sync)];
-            controller.create_topic((&name, id), PARTITIONS_PER_TOPIC, &replicas, &configs);
+            let name = format!("min-in-sync-{min_in_sync}");
+            let id = self.create_topic(
+                &name,
+                PARTITIONS_PER_TOPIC,
+                &[("min.insync.replicas", min_in_sync)],
+            );
             let mut model = self.context.model.borrow_mut();
             let topic = model.record_topic_creation(name, PARTITIONS_PER_TOPIC, 1 << 20);
             model.topic_mut(topic).id = Some(id);
@@ -323,14 +326,21 @@ impl Cluster {
                 has_deletions: rng.chance_percent(50),
             }));
         }
-        let (offsets, replicas) = (random_id(), self.brokers.get(..3).unwrap_or(&self.brokers));
-        self.controller.borrow_mut().create_topic(
-            (CONSUMER_OFFSETS, offsets),
-            OFFSETS_PARTITIONS,
-            replicas,
-            &[("cleanup.policy", "compact"), ("segment.ms", "500")],
-        );
-        (targets, offsets)
+        (targets, self.create_topic(CONSUMER_OFFSETS, OFFSETS_PARTITIONS, &COORDINATOR_LOG_CONFIGS))
+    }
+
+    /// Creates a topic on up to three random brokers.
+    fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> TopicId {
+        let rng = &self.context.rng;
+        let id = random_uuid(&mut || {
+            u128::from(rng.below(u64::MAX)) << 64 | u128::from(rng.below(u64::MAX))
+        });
+        let mut replicas = self.brokers.clone();
+        let first = usize::try_from(rng.below(replicas.len() as u64)).unwrap_or_default();
+        replicas.rotate_left(first);
+        replicas.truncate(3);
+        self.controller.borrow_mut().create_topic((name, id), partitions, &replicas, configs);
+        id
     }
 
     /// Starts the clients. Returns the position of the consumer of each partition.

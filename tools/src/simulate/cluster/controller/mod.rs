@@ -17,7 +17,7 @@ use millrace::protocol::messages::{
 };
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::metadata::features::METADATA_VERSION;
+use millrace_engine::metadata::features::{GROUP_VERSION, METADATA_VERSION};
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::{self, MetadataRecord};
 use millrace_engine::metadata::topics::{DIRECTORY_UNASSIGNED, PartitionImage};
@@ -59,9 +59,13 @@ impl Controller {
             sessions: BTreeMap::new(),
             now: Nanos::default(),
         };
-        let level = record::FeatureLevel { name: METADATA_VERSION.into(), feature_level: LEVEL };
-        controller.commit(vec![level.into()]);
+        controller.set_feature(METADATA_VERSION, LEVEL);
+        controller.set_feature(GROUP_VERSION, 1);
         controller
+    }
+
+    pub fn set_feature(&mut self, name: &str, feature_level: i16) {
+        self.commit(vec![record::FeatureLevel { name: name.into(), feature_level }.into()]);
     }
 
     pub fn image(&self) -> &MetadataImage {

@@ -10,6 +10,7 @@ mod downgrade;
 mod error;
 pub mod first_release;
 mod identity;
+mod initial_users;
 mod load_metadata;
 pub mod lock;
 mod lost_replicas;
@@ -45,7 +46,7 @@ use crate::io::backend::Backend;
 use crate::metadata::bootstrap::SUPPORTED_FEATURES;
 use crate::metadata::broker_config::{DynamicBrokerConfig, FixedBrokerConfig};
 use crate::metadata::controller::ControllerSettings;
-use crate::metadata::record::Endpoint;
+use crate::metadata::record::{Endpoint, UserScramCredential};
 use crate::metadata::snapshot_schedule::SnapshotSettings;
 use crate::shard::ShardSettings;
 use crate::topic_config::TopicConfig;
@@ -114,6 +115,8 @@ pub struct EngineSettings {
     pub scrub: ScrubSettings,
     /// The controller's settings.
     pub controller: ControllerSettings,
+    /// The SCRAM credentials that a new metadata log begins with.
+    pub initial_credentials: Vec<UserScramCredential>,
     /// The advertised listeners.
     pub endpoints: Vec<Endpoint>,
     /// The settings that can change while the broker runs.
@@ -160,6 +163,7 @@ impl EngineSettings {
                 delete_topic_enable: true,
                 supported_features: SUPPORTED_FEATURES.to_vec(),
             },
+            initial_credentials: Vec::new(),
             endpoints: Vec::new(),
             broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
         }

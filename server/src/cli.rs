@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Parser;
 
 use crate::config::container::Container;
+use crate::config::initial_users::INITIAL_USERS;
 use crate::config::{self, ConfigErrors, HostEnvironment, LoadedConfig};
 
 const EXAMPLES: &str = "\
@@ -36,6 +37,11 @@ pub struct Cli {
     #[arg(long = "override", value_name = "KEY=VALUE", num_args = 1)]
     pub overrides: Vec<String>,
 
+    /// Create a SCRAM user at the first start, as kafka-storage format does: 'SCRAM-SHA-512=[name=admin,password=secret]'.
+    /// Can be repeated. Other users of this machine can see it: the setting millrace.initial.scram.credentials does the same.
+    #[arg(long, value_name = "MECHANISM=[OPTIONS]", num_args = 1)]
+    pub add_scram: Vec<String>,
+
     /// Validate the configuration, print it in the format of server.properties, and exit. Defaults are commented out.
     #[arg(long)]
     pub print_config: bool,
@@ -54,10 +60,14 @@ impl Cli {
     /// If the file cannot be read, or settings are invalid.
     pub fn load(&self, environment: &HostEnvironment) -> Result<LoadedConfig, ConfigErrors> {
         let path = self.server_properties.as_deref();
+        let mut overrides = self.overrides.clone();
+        if !self.add_scram.is_empty() {
+            overrides.push(format!("{INITIAL_USERS}={}", self.add_scram.join(",")));
+        }
         if self.container {
-            Container::detect().load(path, &self.overrides, environment)
+            Container::detect().load(path, &overrides, environment)
         } else {
-            config::load_file(path, &self.overrides, environment)
+            config::load_file(path, &overrides, environment)
         }
     }
 }

@@ -19,6 +19,7 @@ mod metrics;
 pub mod net;
 pub mod protocol;
 mod repeated_warnings;
+pub mod sasl;
 mod stages;
 mod supervisor;
 pub mod user_file;

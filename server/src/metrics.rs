@@ -76,6 +76,21 @@ pub struct Counters {
     verifications: Counter,
     verification_failures: Counter,
     verification_ns: Counter,
+    /// By [`AuthenticationResult`].
+    authentications: [Counter; 4],
+}
+
+/// How an authentication with SASL, or its session, has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuthenticationResult {
+    /// The first authentication of a connection has succeeded.
+    Authenticated,
+    /// A later one has succeeded.
+    Reauthenticated,
+    /// The broker has closed a connection during an authentication.
+    Failed,
+    /// The broker has closed a connection whose session had expired.
+    Expired,
 }
 
 impl Counters {
@@ -98,6 +113,7 @@ impl Counters {
             verifications: Counter::default(),
             verification_failures: Counter::default(),
             verification_ns: Counter::default(),
+            authentications: Default::default(),
         })
     }
 
@@ -143,6 +159,12 @@ impl Counters {
             failures: self.verification_failures.get(),
             elapsed_ns: self.verification_ns.get(),
         }
+    }
+
+    /// The number of authentications with this result.
+    #[must_use]
+    pub fn authentications(&self, result: AuthenticationResult) -> u64 {
+        self.authentications[result as usize].get()
     }
 
     /// Logs the counters in one line, unless there has been no request.
@@ -283,6 +305,17 @@ impl Metrics {
         let mut keyed = self.keyed.borrow_mut();
         keyed.sent.retain(|topic, _| exists(*topic));
         keyed.clone()
+    }
+
+    /// The counters that this writes.
+    #[cfg(test)]
+    pub fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    /// Counts an authentication.
+    pub fn count_authentication(&self, result: AuthenticationResult) {
+        self.counters.authentications[result as usize].add(1);
     }
 
     /// Counts received bytes.

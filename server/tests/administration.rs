@@ -409,7 +409,7 @@ fn requests_for_security_features_fail_as_without_security() {
     let upsertions = vec![AlterUserScramCredentialsRequestUpsertion::default()];
     let altered = client.call(&AlterUserScramCredentialsRequest { deletions, upsertions }, 0);
     let codes: Vec<_> = altered.results.iter().map(|one| one.error_code).collect();
-    assert_eq!(codes, [91, 33]);
+    assert_eq!(codes, [93]);
 }
 
 #[test]

@@ -385,8 +385,8 @@ fn questionable_settings_cause_warnings() {
             "listener.name.plaintext.max.connections: millrace does not support this Kafka setting: settings of a single listener are not implemented yet",
         ),
         (
-            "listener.name.a.scram-sha-256.sasl.jaas.config=x",
-            "listener.name.a.scram-sha-256.sasl.jaas.config: millrace does not support this Kafka setting: settings of a single listener are not implemented yet",
+            "listener.name.a.max.connections=1",
+            "listener.name.a.max.connections: millrace does not support this Kafka setting: settings of a single listener are not implemented yet",
         ),
         (
             "listener.name.a.max.connection=3",

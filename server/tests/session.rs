@@ -117,10 +117,7 @@ fn invalid_requests_close_the_connection_with_a_logged_reason() {
         (raw(4, 0, false, &[]), "unknown API key 4"),
         (raw(3, 99, false, &[]), "unsupported version 99 of Metadata"),
         (raw(0, 2, false, &[]), "unsupported version 2 of Produce"),
-        (
-            raw(ApiKey::SaslHandshake.code(), 1, false, &[0, 1, b'x']),
-            "unsupported API SaslHandshake",
-        ),
+        (raw(ApiKey::BrokerHeartbeat.code(), 0, true, &[]), "unsupported API BrokerHeartbeat"),
         (raw(3, 1, false, &[]), "malformed Metadata request, version 1"),
         // An array with two billion topics in four bytes.
         (raw(3, 1, false, &[0x7f, 0xff, 0xff, 0xff]), "malformed Metadata request, version 1"),

@@ -14,6 +14,7 @@ use futures_lite::future::BoxedLocal;
 
 use super::cluster::{ClusterMember, ClusterMetadata, JoinContext};
 use super::identity::new_id;
+use super::initial_users::initial_credentials;
 use super::load_metadata::load_metadata_log;
 use super::missing_logs::find_missing_logs;
 use super::partition_dirs::locate_partitions;
@@ -457,7 +458,8 @@ async fn open_metadata_log<E: Env>(
         tracing::warn!(dir = %dir.display(), %error,
             "cannot disable copy-on-write for the metadata log: deleting topics may fail while the disk is full");
     }
-    let loaded = load_metadata_log(env, storage, &dir, &recovered).await?;
+    let mut loaded = load_metadata_log(env, storage, &dir, &recovered).await?;
+    loaded.initial_credentials = initial_credentials(env, settings, &loaded).await?;
     let unsupported = bootstrap::unsupported_features(&loaded.image);
     if !unsupported.is_empty() {
         return Err(BootError::UnsupportedFeatures { features: unsupported.join(", ") });
@@ -472,7 +474,7 @@ async fn open_metadata_log<E: Env>(
     let new_epoch = bootstrap::begin_epoch(&loaded, state, settings.node_id, now_ms)
         .map_err(|error| BootError::MetadataLog(error.to_string()))?;
     if is_new {
-        let snapshot = bootstrap::snapshot(now_ms)
+        let snapshot = bootstrap::snapshot_with(&loaded.initial_credentials, now_ms)
             .map_err(|error| BootError::MetadataLog(error.to_string()))?;
         write_file(env, &dir.join(SnapshotId::BOOTSTRAP.file_name()), snapshot).await?;
     }

@@ -1,6 +1,7 @@
 //! The client quotas, access control entries, credentials and tokens of an image.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::record;
@@ -51,6 +52,9 @@ impl Quotas {
         })
     }
 }
+
+/// The numbers of iterations that Kafka accepts in a SCRAM credential.
+pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
 
 /// The number of a SCRAM mechanism and a user name.
 pub type ScramKey = (i8, String);

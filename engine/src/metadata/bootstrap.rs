@@ -12,7 +12,7 @@ use super::image::{MetadataImage, Provenance};
 use super::image_builder::{ApplyError, ImageBuilder};
 use super::loader::LoadedMetadata;
 use super::quorum_state::QuorumState;
-use super::record::{self, FeatureRange, MetadataRecord};
+use super::record::{self, FeatureRange, MetadataRecord, UserScramCredential};
 use super::snapshot::{self, SnapshotId, SnapshotWriteError};
 use crate::codec::{EncodeError, Str};
 use crate::record::builder::{BatchBuilder, BatchOptions, BatchTooLarge};
@@ -104,14 +104,32 @@ pub fn records() -> Vec<MetadataRecord> {
     INITIAL_FEATURES.iter().map(record).collect()
 }
 
+fn records_with(credentials: &[UserScramCredential]) -> Vec<MetadataRecord> {
+    records().into_iter().chain(credentials.iter().cloned().map(Into::into)).collect()
+}
+
 /// Encodes the [bootstrap snapshot](SnapshotId::BOOTSTRAP).
 ///
 /// # Errors
 /// As [`snapshot::write`].
 pub fn snapshot(now_ms: TimestampMs) -> Result<Bytes, SnapshotWriteError> {
+    snapshot_with(&[], now_ms)
+}
+
+/// The bootstrap snapshot repeats the initial credentials, because it replaces the one that they may come from.
+pub(crate) fn snapshot_with(
+    credentials: &[UserScramCredential],
+    now_ms: TimestampMs,
+) -> Result<Bytes, SnapshotWriteError> {
     let header = [ControlRecord::SnapshotHeader { last_contained_log_timestamp: 0 }];
     let id = SnapshotId::BOOTSTRAP;
-    snapshot::write_records(id, &header, &records(), INITIAL_METADATA_VERSION, now_ms)
+    snapshot::write_records(
+        id,
+        &header,
+        &records_with(credentials),
+        INITIAL_METADATA_VERSION,
+        now_ms,
+    )
 }
 
 /// A leader epoch cannot start.
@@ -225,8 +243,8 @@ fn missing_records(loaded: &LoadedMetadata) -> Vec<MetadataRecord> {
         let reason = Some("the leader has changed".into());
         missing.push(record::AbortTransaction { reason }.into());
     }
-    if !loaded.has_records || loaded.image.features.level(METADATA_VERSION) == 0 {
-        missing.extend(records());
+    if loaded.needs_bootstrap() {
+        missing.extend(records_with(&loaded.initial_credentials));
     }
     missing
 }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use super::batches::{self, BatchContent, MetadataBatchError};
 use super::delta::MetadataUpdate;
+use super::features::METADATA_VERSION;
 use super::image::{MetadataImage, Provenance};
 use super::image_builder::{ApplyError, ImageBuilder};
+use super::record::UserScramCredential;
 use super::snapshot::{Snapshot, SnapshotId};
 use crate::record::control::{ControlRecord, Voter};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
@@ -76,9 +78,17 @@ pub struct LoadedMetadata {
     pub voters: Vec<Voter>,
     /// Size of the batches, apart from those in the snapshot.
     pub bytes: u64,
+    /// The credentials that the log gets with the bootstrap records.
+    pub initial_credentials: Vec<UserScramCredential>,
 }
 
 impl LoadedMetadata {
+    /// Whether the log lacks the records that a new cluster begins with.
+    #[must_use]
+    pub fn needs_bootstrap(&self) -> bool {
+        !self.has_records || self.image.features.level(METADATA_VERSION) == 0
+    }
+
     /// The control records that describe the quorum. A snapshot has to repeat them; there are none
     /// while `kraft.version` is 0.
     #[must_use]
@@ -256,6 +266,7 @@ impl MetadataLoader {
             kraft_version: self.kraft_version,
             voters: self.voters,
             bytes: self.bytes,
+            initial_credentials: Vec::new(),
         }
     }
 }

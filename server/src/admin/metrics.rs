@@ -6,6 +6,7 @@ use millrace_engine::io::ring::uses_buffered_files;
 use millrace_engine::shard::stats::ReplicationStats;
 
 use super::AdminState;
+use super::authentication_metrics::put_authentications;
 use super::cluster_view::ClusterView;
 use super::kafka_metrics::put_kafka_metrics;
 use super::process::ProcessStats;
@@ -34,6 +35,7 @@ pub(super) fn exposition(
     let timeout_ms_max = broker.config.transactions.coordinator.timeout_ms_max;
     put_transactions(&mut out, reports, timeout_ms_max.into());
     put_verifications(&mut out, &broker.counters);
+    put_authentications(&mut out, &broker.counters);
     put_stages(&mut out, reports);
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);

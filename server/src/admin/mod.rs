@@ -3,6 +3,7 @@
 //! The thread reads atomic counters directly, and requests everything else from the shards through a [`queue`]. The number of connections, the
 //! size of requests and all durations are limited.
 
+mod authentication_metrics;
 mod cluster_view;
 mod group_counts;
 mod health;

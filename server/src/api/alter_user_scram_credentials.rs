@@ -1,41 +1,101 @@
 //! AlterUserScramCredentials, version 0.
 //!
-//! Not supported: SASL. Setting credentials fails with `UNSUPPORTED_SASL_MECHANISM`, and there are none to delete.
+//! The client sends the salted password. Only the keys that derive from it are stored.
+
+use std::collections::BTreeSet;
 
 use millrace_engine::io::Env;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::controller::CALL_RECORDS_MAX;
+use millrace_engine::metadata::controller::scram::AlterScramCredentials;
+use millrace_engine::metadata::record::{RemoveUserScramCredential, UserScramCredential};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::forwarding::Forwarded;
 use super::{Broker, RequestContext};
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_user_scram_credentials::AlterUserScramCredentialsResponseResult;
+use crate::protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequestUpsertion as Upsertion,
+    AlterUserScramCredentialsResponseResult as UserResult,
+};
 use crate::protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
+use crate::sasl::scram::ScramHash;
 
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    let authorization = broker.authorize(context, Operation::Alter, Resource::Cluster);
-    let result = |user, error: ErrorCode, message| {
-        let error = match authorization {
-            Ok(()) => ApiError::with_message(error, message),
-            Err(error) => error.into(),
-        };
-        let (error_code, error_message) = (error.code, error.message);
-        AlterUserScramCredentialsResponseResult { user, error_code, error_message }
+    let alter = async {
+        broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+        if request.deletions.len() + request.upsertions.len() > CALL_RECORDS_MAX {
+            let message = "Unable to perform excessively large batch operation.";
+            return Err(ApiError::with_message(ErrorCode::PolicyViolation, message));
+        }
+        let upsertions = request.upsertions.clone();
+        let derive = move || upsertions.iter().map(credential).collect();
+        let upsertions = broker.client.env().compute_for_client(derive).await;
+        let upsertions = upsertions.map_err(|_| ErrorCode::UnknownServerError)?;
+        let deletions = request.deletions.iter().map(|deletion| RemoveUserScramCredential {
+            name: deletion.name.detached(),
+            mechanism: deletion.mechanism,
+        });
+        let call = AlterScramCredentials { deletions: deletions.collect(), upsertions };
+        Ok(broker.client.call_controller(call).await?)
     };
-    let deletions = request.deletions.into_iter().map(|deletion| {
-        let message = "Attempt to delete a user credential that does not exist";
-        result(deletion.name, ErrorCode::ResourceNotFound, message)
+    match alter.await {
+        Ok(results) => {
+            response(results.iter().map(|(user, result)| (user.as_str(), ApiError::from(result))))
+        }
+        Err(error) => request.failed(context.version(), error),
+    }
+}
+
+fn credential(upsertion: &Upsertion) -> UserScramCredential {
+    let Upsertion { name, mechanism, iterations, salt, salted_password } = upsertion;
+    match ScramHash::from_code(*mechanism) {
+        Some(hash) => hash.credential(name, salt, *iterations, salted_password),
+        // The controller rejects it.
+        None => {
+            UserScramCredential { name: name.clone(), mechanism: *mechanism, ..Default::default() }
+        }
+    }
+}
+
+fn response<'a>(
+    results: impl Iterator<Item = (&'a str, ApiError)>,
+) -> AlterUserScramCredentialsResponse {
+    let results = results.map(|(user, error)| UserResult {
+        user: user.into(),
+        error_code: error.code,
+        error_message: error.message,
     });
-    let upsertions = request.upsertions.into_iter().map(|upsertion| {
-        result(upsertion.name, ErrorCode::UnsupportedSaslMechanism, "SASL is not supported.")
-    });
-    AlterUserScramCredentialsResponse {
-        results: deletions.chain(upsertions).collect(),
-        ..AlterUserScramCredentialsResponse::default()
+    AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+impl Forwarded for AlterUserScramCredentialsRequest {
+    fn failed(&self, _version: i16, error: ApiError) -> AlterUserScramCredentialsResponse {
+        let deleted = self.deletions.iter().map(|deletion| deletion.name.as_str());
+        let users: BTreeSet<&str> =
+            deleted.chain(self.upsertions.iter().map(|it| it.name.as_str())).collect();
+        response(users.into_iter().map(|user| (user, error.clone())))
+    }
+
+    fn is_applied(
+        &self,
+        response: &AlterUserScramCredentialsResponse,
+        image: &MetadataImage,
+    ) -> bool {
+        let failed = response.results.iter().filter(|result| result.error_code != 0);
+        let failed: BTreeSet<&str> = failed.map(|result| result.user.as_str()).collect();
+        let deleted = self.deletions.iter().map(|it| (&it.name, it.mechanism, None));
+        let set = self.upsertions.iter().map(|it| (&it.name, it.mechanism, Some(&it.salt)));
+        deleted.chain(set).all(|(user, mechanism, salt)| {
+            let stored = image.access.credentials.get(&(mechanism, user.to_string()));
+            failed.contains(user.as_str()) || stored.map(|stored| &stored.salt) == salt
+        })
     }
 }

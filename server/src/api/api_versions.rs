@@ -10,6 +10,7 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::bootstrap::feature_ranges;
 use millrace_engine::metadata::features::KRAFT_VERSION;
 
+use super::stage::Stage;
 use super::{Broker, Outcome, RequestContext, RequestError, ResponseFuture, SERVED, forwarding};
 use crate::protocol::messages::api_versions::{
     ApiVersionsRequest, ApiVersionsResponse, ApiVersionsResponseApiKey,
@@ -24,6 +25,9 @@ pub(super) async fn handle<E: Env>(
 ) -> ApiVersionsResponse {
     if let Err(error) = check(broker, context, &request) {
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
+    }
+    if context.peer.stage.get() == Stage::Versions {
+        context.peer.stage.set(Stage::Handshake);
     }
     let image = broker.image();
     let registration = image.cluster.broker(broker.node_id());

@@ -39,7 +39,7 @@ struct TestAuthorizer {
 
 impl Authorizer for TestAuthorizer {
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool {
-        assert_eq!(client.principal.to_string(), "User:ANONYMOUS");
+        assert_eq!(client.principal().to_string(), "User:ANONYMOUS");
         let resource_type = match resource {
             Resource::Cluster => ResourceType::Cluster,
             Resource::Group(_) => ResourceType::Group,
@@ -269,6 +269,8 @@ async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
         AlterClientQuotasRequest {}
         DescribeUserScramCredentialsRequest {}
         AlterUserScramCredentialsRequest {}
+        SaslHandshakeRequest {}
+        SaslAuthenticateRequest {}
         UnregisterBrokerRequest { broker_id: 9 }
         UnregisterControllerRequest { controller_id: 9 }
     }

@@ -1,9 +1,8 @@
 //! What request handlers work with: the broker, and the context of the request.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,7 +18,8 @@ use millrace_engine::types::NodeId;
 
 use super::authorization::Authorizer;
 use super::init_producer_id::ProducerIds;
-use super::produce::WaitingProduces;
+use super::peer::Peer;
+use super::sasl::Authenticator;
 use super::transactions::TransactionRequests;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
@@ -41,6 +41,8 @@ pub struct Broker<E: Env> {
     current_config: RefCell<CurrentConfig>,
     /// The cluster id.
     pub cluster_id: Str,
+    /// Authenticates the clients of SASL listeners.
+    pub sasl: Authenticator,
     /// Decides what clients may access. `None` allows everything.
     pub authorizer: Option<Box<dyn Authorizer>>,
     /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
@@ -92,6 +94,7 @@ impl<E: Env> Broker<E> {
         let sent_to_followers = client.signals().throttled.to_followers.clone();
         Self {
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),
+            sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
             client,
             config,
             current_config: RefCell::new(current_config),
@@ -158,48 +161,6 @@ impl<E: Env> Broker<E> {
     }
 }
 
-/// The identity of a client, established by authentication. Its type is always `User`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Principal {
-    /// The user name.
-    pub name: Str,
-}
-
-impl Principal {
-    /// The principal of clients that do not authenticate.
-    pub const ANONYMOUS: Self = Self { name: Str::from_static("ANONYMOUS") };
-}
-
-/// The form used in access control lists: `User:alice`.
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "User:{}", self.name)
-    }
-}
-
-/// The client at the other end of a connection.
-#[derive(Debug)]
-pub struct Peer {
-    /// The network address, unless the connection was already lost when it was accepted.
-    pub address: Option<SocketAddr>,
-    /// The name of the listener that accepted the connection.
-    pub listener: Rc<str>,
-    /// The authenticated identity.
-    pub principal: Principal,
-    /// Whether the client has received at least one response with records, and all bytes of it.
-    pub is_reading: Cell<bool>,
-    /// Its Produce requests that wait for the coordinator of a transaction.
-    pub waiting_produces: WaitingProduces,
-}
-
-impl Peer {
-    /// The client host in Kafka's notation: `/127.0.0.1`.
-    #[must_use]
-    pub fn client_host(&self) -> String {
-        self.address.map_or_else(String::new, |address| format!("/{}", address.ip()))
-    }
-}
-
 /// The context of a request: who sent it, and its header.
 ///
 /// Client quotas are not implemented. Kafka applies them per principal and client id, which are both here.
@@ -219,7 +180,7 @@ impl fmt::Display for RequestContext {
         if let Some(address) = self.peer.address {
             write!(f, "{address}, ")?;
         }
-        write!(f, "{})", self.peer.principal)
+        write!(f, "{})", self.peer.principal())
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
-    let requester = context.peer.principal.name.clone();
+    let requester = context.peer.principal().name.clone();
     let owner = request.owner_principal_name.filter(|name| !name.is_empty());
     let (principal_type, principal_name) = match owner {
         Some(name) => (request.owner_principal_type.unwrap_or_default(), name),

@@ -183,6 +183,10 @@ impl From<&ControllerError> for ErrorCode {
         match error {
             ControllerError::UnknownTopicOrPartition(_) => Self::UnknownTopicOrPartition,
             ControllerError::UnknownTopicId(_) => Self::UnknownTopicId,
+            ControllerError::ResourceNotFound(_) => Self::ResourceNotFound,
+            ControllerError::DuplicateResource(_) => Self::DuplicateResource,
+            ControllerError::UnacceptableCredential(_) => Self::UnacceptableCredential,
+            ControllerError::UnsupportedSaslMechanism(_) => Self::UnsupportedSaslMechanism,
             ControllerError::TopicExists(_) => Self::TopicAlreadyExists,
             ControllerError::InvalidTopic(_) => Self::InvalidTopicException,
             ControllerError::InvalidPartitions(_) => Self::InvalidPartitions,

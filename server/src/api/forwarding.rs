@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::codec::{Frame, Message, Reader};
+use millrace_engine::codec::{Message, Reader};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::configs::ResourceKind;
@@ -32,10 +32,10 @@ use crate::protocol::messages::alter_configs::AlterConfigsResponseResource;
 use crate::protocol::messages::incremental_alter_configs::IncrementalAlterConfigsResponseResource;
 use crate::protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    DescribeQuorumRequest, DescribeQuorumResponse, ElectLeadersRequest, ElectLeadersResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterPartitionReassignmentsResponse, AlterUserScramCredentialsRequest, CreatePartitionsRequest,
+    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest,
+    DeleteTopicsResponse, DescribeQuorumRequest, DescribeQuorumResponse, ElectLeadersRequest,
+    ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, Request,
     UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
     UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
@@ -92,6 +92,7 @@ macro_rules! forwarded {
 forwarded! {
     AlterConfigsRequest,
     AlterPartitionReassignmentsRequest,
+    AlterUserScramCredentialsRequest,
     CreatePartitionsRequest,
     CreateTopicsRequest,
     DeleteTopicsRequest,
@@ -124,7 +125,7 @@ impl RequestContext {
     /// The identity of the client for the controllers.
     pub(super) fn forwarded_client(&self) -> ForwardedClient {
         let address = self.peer.address.map(|address| address.ip());
-        ForwardedClient { user: self.peer.principal.name.clone(), address }
+        ForwardedClient { user: self.peer.principal().name.clone(), address }
     }
 }
 
@@ -172,9 +173,7 @@ async fn forward_frame<E: Env, R: Forwarded>(
         count_errors(&broker.metrics, api, &response);
         await_applied(broker, request, &response).await;
     }
-    let size = i32::try_from(data.len()).unwrap_or(i32::MAX).to_be_bytes();
-    let len = size.len() + data.len();
-    Ok(Outcome::Response(Frame { parts: vec![Bytes::copy_from_slice(&size), data], len }))
+    Ok(Outcome::Response(super::sized_frame(data)))
 }
 
 /// Forwards what this broker does not reject itself.

@@ -13,8 +13,11 @@ pub mod authorization;
 mod auto_create;
 pub mod context;
 mod error_mapping;
+mod peer;
+mod sasl;
 #[cfg(test)]
 pub mod simulated_broker;
+mod stage;
 mod transactions;
 
 mod add_offsets_to_txn;
@@ -70,6 +73,8 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
 mod renew_delegation_token;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -87,8 +92,10 @@ use millrace_engine::io::Env;
 use millrace_engine::types::Nanos;
 
 use authorization::{Operation, Permission, ResourceType};
-pub use context::{Broker, Peer, Principal, RequestContext};
+pub use context::{Broker, RequestContext};
 pub use describe_log_dirs::disk_space;
+pub use peer::{Peer, Principal};
+use stage::Stage;
 pub use transactions::marker_delivery::deliver_markers;
 
 use crate::fetch_sessions::is_follower;
@@ -147,6 +154,19 @@ pub enum RequestError {
         /// Why encoding failed.
         cause: EncodeError,
     },
+    /// The stage of the connection does not allow this API.
+    #[error(
+        "unexpected {0} request before the SASL authentication is complete (check security.protocol in the client)"
+    )]
+    Unauthenticated(ApiKey),
+    /// The client has not authenticated. The text is the cause.
+    #[error("authentication failed: {0}")]
+    AuthenticationFailed(String),
+    /// The client with this principal has not authenticated again in time.
+    #[error(
+        "the SASL session of {0} has expired (connections.max.reauth.ms, or the lifetime of its token)"
+    )]
+    SessionExpired(String),
     /// The broker serves no client at present.
     #[error("the cluster has ACLs, which this broker cannot enforce")]
     Suspended,
@@ -207,6 +227,7 @@ served! {
     sync_group SyncGroupRequest [Read Group],
     describe_groups DescribeGroupsRequest [Describe Group],
     list_groups ListGroupsRequest [Describe Group, Describe Cluster],
+    sasl_handshake SaslHandshakeRequest [],
     api_versions ApiVersionsRequest [],
     create_topics CreateTopicsRequest [Create Topic, Create Cluster, DescribeConfigs Topic],
     delete_topics DeleteTopicsRequest [Delete Topic, Delete Cluster, Describe Topic],
@@ -228,6 +249,7 @@ served! {
     alter_configs AlterConfigsRequest [AlterConfigs Cluster, AlterConfigs Group, AlterConfigs Topic],
     alter_replica_log_dirs AlterReplicaLogDirsRequest [Alter Cluster],
     describe_log_dirs DescribeLogDirsRequest [Describe Cluster],
+    sasl_authenticate SaslAuthenticateRequest [],
     create_partitions CreatePartitionsRequest [Alter Topic],
     create_delegation_token CreateDelegationTokenRequest [],
     renew_delegation_token RenewDelegationTokenRequest [],
@@ -286,16 +308,21 @@ pub fn dispatch<E: Env>(
     if broker.client.signals().suspension.is_active() {
         return Err(RequestError::Suspended);
     }
+    if peer.stage.get() == Stage::RawTokens {
+        return Ok(sasl::answer_raw(Rc::clone(broker), Rc::clone(peer), frame));
+    }
     let bytes = frame.len();
     let mut reader = Reader::new(frame);
     let header = match RequestHeader::get(&mut reader) {
         Ok(header) => header,
         Err(HeaderError::UnknownApiVersions { correlation_id, .. }) => {
+            sasl::admit(broker, peer, ApiKey::ApiVersions)?;
             broker.metrics.count_request(ApiKey::ApiVersions, broker.client.stats());
             return api_versions::unsupported_version(correlation_id);
         }
         Err(error) => return Err(error.into()),
     };
+    sasl::admit(broker, peer, header.api)?;
     broker.metrics.count_request(header.api, broker.client.stats());
     let context = RequestContext { header, peer: Rc::clone(peer) };
     let broker = Rc::clone(broker);
@@ -375,6 +402,14 @@ fn decode_body<M: Message>(header: &RequestHeader, mut reader: Reader) -> Result
     let malformed =
         |cause| RequestError::MalformedBody { api: header.api, version: header.version, cause };
     M::decode(header.version, &mut reader).map_err(malformed)
+}
+
+/// Puts the size prefix before bytes that are already encoded.
+fn sized_frame(data: Bytes) -> Frame {
+    let size = i32::try_from(data.len()).unwrap_or(i32::MAX).to_be_bytes();
+    let len = size.len() + data.len();
+    let parts = [Bytes::copy_from_slice(&size), data];
+    Frame { parts: parts.into_iter().filter(|part| !part.is_empty()).collect(), len }
 }
 
 fn count_errors(metrics: &Metrics, api: ApiKey, response: &impl Wire) {

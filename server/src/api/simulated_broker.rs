@@ -37,13 +37,7 @@ pub struct Client {
 impl Client {
     /// An anonymous client of this broker.
     pub fn new(broker: Broker<SimEnv>) -> Self {
-        let peer = Rc::new(Peer {
-            address: None,
-            listener: "PLAINTEXT".into(),
-            principal: Principal::ANONYMOUS,
-            is_reading: Cell::new(false),
-            waiting_produces: Default::default(),
-        });
+        let peer = Rc::new(Peer::new(None, "PLAINTEXT".into(), Some(Principal::ANONYMOUS)));
         Self { broker: Rc::new(broker), peer }
     }
 

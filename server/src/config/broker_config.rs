@@ -13,6 +13,7 @@ use millrace_engine::topic_config::{TopicConfig, TopicConfigError};
 use super::admin::{self, AdminConfig};
 use super::cluster::{self, ClusterConfig};
 use super::listeners::{self, Listener};
+use super::sasl::{self, SaslConfig};
 use super::settings::Settings;
 use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
@@ -34,6 +35,8 @@ pub struct BrokerConfig {
     pub cordoned_log_dirs: Vec<usize>,
     /// `listeners` and `advertised.listeners`, without those of the controller. At least one.
     pub listeners: Vec<Listener>,
+    /// How clients authenticate with SASL.
+    pub sasl: SaslConfig,
     /// Defaults for the configuration of topics.
     pub topic_defaults: Arc<TopicConfig>,
     /// Limits of connections and requests.
@@ -85,6 +88,8 @@ pub struct NetworkConfig {
     pub backlog: u32,
     /// `connections.max.idle.ms`; `None` keeps idle connections forever.
     pub idle_ms_max: Option<u64>,
+    /// `millrace.handshake.timeout.ms`.
+    pub handshake_timeout_ms: u64,
     /// `max.connections`.
     pub connections_max: u32,
     /// `max.connections.per.ip`.
@@ -223,6 +228,15 @@ pub(crate) const SHARDS_MAX: usize = 64;
 /// Minimum of a topic's `segment.bytes`.
 pub(super) const SEGMENT_BYTES_MIN: u32 = 1 << 20;
 
+fn groups_config(s: &Settings) -> GroupsConfig {
+    GroupsConfig {
+        session_timeout_ms_min: s.count_u32("group.min.session.timeout.ms"),
+        session_timeout_ms_max: s.count_u32("group.max.session.timeout.ms"),
+        initial_rebalance_delay_ms: s.count_u32("group.initial.rebalance.delay.ms"),
+        members_max: s.count_u32("group.max.size"),
+    }
+}
+
 impl BrokerConfig {
     /// Validates combinations of settings and converts them to types. The result must not be used if there are problems.
     pub(super) fn build(
@@ -237,6 +251,7 @@ impl BrokerConfig {
         log_cleaner::check(&settings, problems);
         let listeners = listeners::read(&settings, environment, notices, problems);
         let cluster = cluster::read(&settings, &listeners, notices, problems);
+        let sasl = sasl::read(&settings, &listeners, notices, problems);
         let admin = admin::read(&settings, &listeners, notices, problems);
         let log_dirs = log_dirs(&settings, problems);
         let topic_defaults = topic_defaults(&settings, problems);
@@ -254,6 +269,7 @@ impl BrokerConfig {
             log_dirs,
             cordoned_log_dirs: if cluster.is_some() { cordoned } else { Vec::new() },
             listeners,
+            sasl,
             topic_defaults: Arc::new(topic_defaults),
             network: NetworkConfig {
                 request_bytes_max: usize::try_from(s.count("socket.request.max.bytes"))
@@ -262,6 +278,7 @@ impl BrokerConfig {
                 receive_buffer_bytes: small_limit("socket.receive.buffer.bytes"),
                 backlog: s.count_u32("socket.listen.backlog.size"),
                 idle_ms_max: s.limit("connections.max.idle.ms"),
+                handshake_timeout_ms: s.count("millrace.handshake.timeout.ms"),
                 connections_max: s.count_u32("max.connections"),
                 connections_per_ip_max: s.count_u32("max.connections.per.ip"),
                 connections_per_ip_overrides,
@@ -279,12 +296,7 @@ impl BrokerConfig {
                 bytes_max: s.count_u32("fetch.max.bytes"),
                 sessions_max: s.count_u32("max.incremental.fetch.session.cache.slots"),
             },
-            groups: GroupsConfig {
-                session_timeout_ms_min: s.count_u32("group.min.session.timeout.ms"),
-                session_timeout_ms_max: s.count_u32("group.max.session.timeout.ms"),
-                initial_rebalance_delay_ms: s.count_u32("group.initial.rebalance.delay.ms"),
-                members_max: s.count_u32("group.max.size"),
-            },
+            groups: groups_config(s),
             consumer_groups: consumer_groups::consumer_group_config(s),
             offsets: OffsetsConfig {
                 topic_partitions: s.count_u32("offsets.topic.num.partitions"),

@@ -174,6 +174,7 @@ const FENCED: &str = "the controllers fence a broker whose heartbeats do not rea
 const BUFFERS: &str = "buffers are part of `millrace.memory.bytes`";
 const METADATA_DIR: &str = "the metadata log is in the first of `log.dirs`";
 const METRICS: &str = "metrics are available at `millrace.admin.listener`";
+const KERBEROS: &str = "Kerberos is not implemented yet";
 const OAUTH: &str = "OAUTHBEARER is not implemented yet";
 const OFFSETS_CODEC: &str = "the offsets topic is stored uncompressed";
 const REPLICA_MOVES: &str = "each shard moves one partition at a time";

@@ -17,7 +17,7 @@ use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
 use super::providers::PROVIDERS;
 use super::settings::listener_setting;
-use super::{BrokerConfig, client_metrics, group_settings};
+use super::{BrokerConfig, client_metrics, group_settings, sasl};
 
 /// Where Kafka allows a setting to change, apart from `server.properties`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -194,6 +194,9 @@ pub(super) fn parse(
     let unsupported = |why: &str| {
         Err(format!("Cannot update {name} dynamically: {why}. Use server.properties, and restart."))
     };
+    if sasl::is_sasl_setting(name) && !is_default {
+        return unsupported("SASL is configured at start-up");
+    }
     let Some(definition) = find(name) else {
         return match listener_setting(name) {
             Some(_) => Err(format!(
@@ -321,7 +324,8 @@ impl DynamicBrokerConfig for ServerProperties {
         };
         let reference =
             values().find(|(name, text)| has_providers && text.contains("${") && has_effect(name));
-        other_listeners.or(reference.map(|(name, _)| {
+        let other_sasl = self.0.sasl.refusal(&self.0.settings, overrides);
+        other_listeners.or(other_sasl).or(reference.map(|(name, _)| {
             format!(
                 "the dynamic value of {name} refers to a configuration provider, but millrace resolves only those in server.properties: replace the reference \
                  with its value (`kafka-configs --alter`)"

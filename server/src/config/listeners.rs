@@ -43,11 +43,60 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// A listener of the broker. Its security protocol is PLAINTEXT, the only supported one.
+/// How the connections of a listener are protected. The number is that in Kafka's protocol and records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SecurityProtocol {
+    /// Neither encryption nor authentication.
+    Plaintext = 0,
+    /// TLS.
+    Ssl = 1,
+    /// SASL without encryption.
+    SaslPlaintext = 2,
+    /// SASL inside of TLS.
+    SaslSsl = 3,
+}
+
+impl SecurityProtocol {
+    const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+
+    /// The name in settings.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        PROTOCOLS[self as usize]
+    }
+
+    /// Finds a protocol by its name in upper case.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|protocol| protocol.name() == name)
+    }
+
+    /// The number in Kafka's protocol and records.
+    #[must_use]
+    pub const fn code(self) -> i16 {
+        self as i16
+    }
+
+    /// Whether connections use TLS.
+    #[must_use]
+    pub const fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Whether clients authenticate with SASL.
+    #[must_use]
+    pub const fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+/// A listener of the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
     /// The name in upper case, such as `PLAINTEXT`.
     pub name: String,
+    /// Its entry in `listener.security.protocol.map`.
+    pub protocol: SecurityProtocol,
     /// The address to listen on.
     pub bind: Endpoint,
     /// The address that clients use to connect. Port 0 means the port of `bind`. `None` if `advertised.listeners` does not contain the
@@ -103,13 +152,18 @@ pub(super) fn read(
     }
     let mut listeners = Vec::with_capacity(bound.len());
     for (name, bind) in bound {
-        check_exposure(settings, &name, &bind, notices, problems);
+        // A missing entry has been reported.
+        let protocol = protocols.get(&name).and_then(|name| SecurityProtocol::parse(name));
+        let protocol = protocol.unwrap_or(SecurityProtocol::Plaintext);
+        if !protocol.has_sasl() {
+            check_exposure(settings, &name, &bind, notices, problems);
+        }
         let advertised = if explicit {
             advertised.iter().find(|(n, _)| *n == name).map(|(_, endpoint)| endpoint.clone())
         } else {
             Some(default_advertised(settings, environment, &name, &bind, notices))
         };
-        listeners.push(Listener { name, bind, advertised });
+        listeners.push(Listener { name, protocol, bind, advertised });
     }
     check_inter_broker(settings, &listeners, problems);
     listeners
@@ -201,7 +255,7 @@ fn check_protocols(
                 "listener {name} has no security protocol: add {name}:PLAINTEXT to \
                  listener.security.protocol.map"
             ),
-            Some("PLAINTEXT") => continue,
+            Some("PLAINTEXT" | "SASL_PLAINTEXT") => continue,
             Some(_) if controllers.contains(name) => continue,
             Some(protocol) => format!(
                 "the security protocol {protocol} is not implemented yet: remove listener {name}, or \

@@ -11,6 +11,7 @@ use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
 use super::definitions::{self, Definition, Status};
 use super::describe::synonym_names;
 use super::dynamic;
+use super::jaas_source::JaasFile;
 use super::properties::Property;
 use super::suggest::nearest;
 use super::{Notice, Problem};
@@ -29,6 +30,7 @@ pub struct Settings {
     known: BTreeMap<&'static str, Setting>,
     unknown: BTreeMap<String, String>,
     overrides: BrokerOverrides,
+    pub(super) jaas_file: JaasFile,
 }
 
 pub(super) struct ParsedSettings {
@@ -47,6 +49,7 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
         known: defaults.collect(),
         unknown: BTreeMap::new(),
         overrides: BrokerOverrides::default(),
+        jaas_file: JaasFile::default(),
     };
     let mut read = ParsedSettings { settings, notices: Vec::new(), problems: Vec::new() };
 
@@ -147,10 +150,18 @@ impl ParsedSettings {
         if definition.parse(text).is_err() {
             return self.reject(definition, key, text);
         }
+        if super::sasl::is_sasl_setting(key) {
+            return;
+        }
         let message = "millrace does not support this Kafka setting: settings of a single listener are \
                        not implemented yet";
         self.notices.push(Notice::warning(key, message));
     }
+}
+
+/// The prefix of the settings of a single listener.
+pub(super) fn listener_prefix(listener: &str) -> String {
+    format!("listener.name.{}.", listener.to_lowercase())
 }
 
 /// Returns `<setting>` of `listener.name.<listener>.<setting>`.
@@ -224,6 +235,29 @@ impl Settings {
         if let Some(setting) = self.known.get_mut(definition.name) {
             setting.value = value;
         }
+    }
+
+    /// The settings of a listener: those with its prefix replace the others.
+    pub(super) fn for_listener(&self, listener: &str) -> Self {
+        self.clone().with_prefix(&listener_prefix(listener))
+    }
+
+    /// The settings of a SASL mechanism on a listener.
+    pub(super) fn for_mechanism(&self, listener: &str, mechanism: &str) -> Self {
+        let prefix = format!("{}{}.", listener_prefix(listener), mechanism.to_lowercase());
+        self.for_listener(listener).with_prefix(&prefix)
+    }
+
+    /// Invalid values have been reported when they were read.
+    fn with_prefix(mut self, prefix: &str) -> Self {
+        for (key, text) in &self.unknown {
+            if let Some(definition) = key.strip_prefix(prefix).and_then(definitions::find)
+                && let Ok(value) = definition.parse(text)
+            {
+                self.known.insert(definition.name, Setting { value, explicit: Some(text.clone()) });
+            }
+        }
+        self
     }
 
     /// Replaces the default of a setting that the user has not configured.

@@ -28,7 +28,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
             name: listener.name.as_str().into(),
             host: advertised.host.as_str().into(),
             port: if advertised.port == 0 { bound_port } else { advertised.port },
-            security_protocol: 0,
+            security_protocol: listener.protocol.code(),
         })
     };
     let (millrace, cluster) = (&config.millrace, config.cluster.as_ref());
@@ -77,6 +77,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
             delete_topic_enable: config.topics.delete,
             supported_features: SUPPORTED_FEATURES.to_vec(),
         },
+        initial_credentials: config.sasl.initial_users.iter().map(|it| it.credential()).collect(),
         endpoints: config.listeners.iter().filter_map(endpoint).collect(),
         broker_config: Arc::new(ServerProperties(Arc::clone(config))),
     }

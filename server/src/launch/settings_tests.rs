@@ -5,7 +5,9 @@ mod log_cleaner;
 mod metadata_snapshots;
 mod offsets_topic;
 mod resources;
+mod sasl;
 mod transaction_coordinator;
+mod wire;
 
 use std::future::Future;
 use std::path::Path;
@@ -55,11 +57,8 @@ fn run_with_authorizer<F>(
     simulated_broker::run(sim, settings, config, authorizer, test);
 }
 
-fn with_broker<F>(properties: &str, test: impl FnOnce(Client) -> F + 'static)
-where
-    F: Future<Output = ()> + 'static,
-{
-    run(&Sim::new(1), properties, test);
+fn with_broker(properties: &str, test: impl AsyncFnOnce(Client) + 'static) {
+    run(&Sim::new(1), properties, |client| async move { test(client).await });
 }
 
 fn batch(timestamp: i64, value_bytes: usize) -> Bytes {

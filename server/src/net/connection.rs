@@ -26,14 +26,15 @@ use crate::limits::{
     STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
 };
 use crate::memory_budget::{MemoryBudget, Reservation};
+use crate::metrics::AuthenticationResult;
 use crate::stages::{CompletedRequest, QueueClock};
 
 /// An established connection.
 pub struct Connection<E: Env, S> {
-    broker: Rc<Broker<E>>,
-    stream: S,
-    peer: Rc<Peer>,
-    session: RefCell<Session>,
+    pub(super) broker: Rc<Broker<E>>,
+    pub(super) stream: S,
+    pub(super) peer: Rc<Peer>,
+    pub(super) session: RefCell<Session>,
     /// The memory of requests in progress.
     request_memory: RefCell<Reservation>,
     /// Raised when requests have completed, so that further ones may start.
@@ -42,6 +43,7 @@ pub struct Connection<E: Env, S> {
     last_progress: Cell<Nanos>,
     queue_clock: QueueClock,
     is_sending: Cell<bool>,
+    is_paused: Cell<bool>,
     /// The response with records that is being sent.
     in_flight: RefCell<Option<InFlightResponse>>,
     /// Raised when a response with records starts to be sent.
@@ -80,6 +82,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             last_progress: Cell::new(now),
             queue_clock: QueueClock::default(),
             is_sending: Cell::new(false),
+            is_paused: Cell::new(false),
             in_flight: RefCell::default(),
             send_started: Event::default(),
             has_sent_records: Cell::new(false),
@@ -95,6 +98,9 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         let watch_idleness = pin!(self.watch_idleness());
         let watch_stalled = pin!(self.watch_stalled());
         let reason = race_woken([receive, send, watch_idleness, watch_stalled]).await;
+        if reason.is_error() && !self.peer.is_authenticated() {
+            self.broker.metrics.count_authentication(AuthenticationResult::Failed);
+        }
         // Shutting down fails if the client has already closed the connection.
         match reason {
             CloseReason::Io(_) => {}
@@ -104,7 +110,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         reason
     }
 
-    fn now(&self) -> Nanos {
+    pub(super) fn now(&self) -> Nanos {
         self.broker.client.env().now()
     }
 
@@ -116,9 +122,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 Err(CloseReason::ClosedByClient) => {
                     let is_truncated = self.session.borrow().has_partial_frame();
                     // The client may still read the responses to earlier requests.
-                    while !self.session.borrow().is_idle() || self.is_sending.get() {
-                        self.progress.wait().await;
-                    }
+                    self.await_responses().await;
                     return if is_truncated {
                         CloseReason::Truncated
                     } else {
@@ -130,7 +134,28 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         }
     }
 
+    /// Waits until the responses to all started requests have been sent.
+    pub(super) async fn await_responses(&self) {
+        while !self.session.borrow().is_idle() || self.is_sending.get() {
+            self.progress.wait().await;
+        }
+    }
+
     async fn receive_step(&self, frame_memory: &mut Reservation) -> Result<(), CloseReason> {
+        if !self.peer.is_authenticated() {
+            frame_memory.release(usize::MAX);
+            return Box::pin(self.authenticate()).await;
+        }
+        // A frame that holds memory is completed first, because others may wait for that memory.
+        if frame_memory.bytes() == 0
+            && let Some(until) = self.peer.take_pause()
+        {
+            self.is_paused.set(true);
+            self.broker.client.env().sleep_until(until).await;
+            self.is_paused.set(false);
+            self.last_progress.set(self.now());
+            return Ok(());
+        }
         let next = self.session.borrow_mut().next_step()?;
         match next {
             NextStep::Begin { frame, is_pipelined } => {
@@ -171,7 +196,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         Ok(())
     }
 
-    fn record_received(&self, count: usize) -> Result<(), CloseReason> {
+    pub(super) fn record_received(&self, count: usize) -> Result<(), CloseReason> {
         if count == 0 {
             return Err(CloseReason::ClosedByClient);
         }
@@ -267,14 +292,16 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             }
             self.is_sending.set(false);
             self.progress.raise();
-            if let Some(error) = responses.fatal_error {
+            if let Some(error) =
+                responses.fatal_error.or_else(|| self.peer.authentication_failure())
+            {
                 return CloseReason::RequestError(error);
             }
         }
     }
 
     /// Returns when no byte has been received or sent for `connections.max.idle.ms`. Time during which the
-    /// client waits for a response does not count.
+    /// client waits for a response or is paused does not count.
     async fn watch_idleness(&self) -> CloseReason {
         let Some(idle_ms) = self.broker.config.network.idle_ms_max else {
             return std::future::pending().await;
@@ -283,7 +310,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             let deadline = self.last_progress.get().plus_ms(idle_ms);
             self.broker.client.env().sleep_until(deadline).await;
             let is_processing = !self.session.borrow().is_idle() && !self.is_sending.get();
-            if is_processing {
+            if is_processing || self.is_paused.get() {
                 self.last_progress.set(self.now());
             } else if self.now().ms_since(self.last_progress.get()) >= idle_ms {
                 return CloseReason::Idle(idle_ms);

@@ -27,6 +27,11 @@ pub enum CloseReason {
     /// Neither side sent a byte for `connections.max.idle.ms`.
     #[error("idle for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
+    /// The client has not authenticated in time.
+    #[error(
+        "the client has not completed its handshake within {0} ms (millrace.handshake.timeout.ms)"
+    )]
+    HandshakeTimeout(u64),
     /// A request could not be received for lack of memory.
     #[error("no memory for the request within {MEMORY_WAIT_MS} ms (queued.max.request.bytes)")]
     MemoryTimeout,
@@ -47,6 +52,7 @@ impl CloseReason {
             Self::Truncated
             | Self::Malformed(_)
             | Self::RequestError(_)
+            | Self::HandshakeTimeout(_)
             | Self::MemoryTimeout
             | Self::Stalled(_) => true,
         }

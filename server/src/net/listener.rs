@@ -1,7 +1,7 @@
 //! Accepts connections. Every shard listens on every address (`SO_REUSEPORT`), and the kernel distributes new
 //! connections among them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -298,14 +298,9 @@ impl<E: Env> Acceptor<E> {
             tracing::debug!(%error, "cannot configure the socket of a new connection");
             return;
         }
-        let peer = Rc::new(Peer {
-            address,
-            listener: Rc::clone(listener),
-            // All listeners are PLAINTEXT, which has no authentication.
-            principal: Principal::ANONYMOUS,
-            is_reading: Cell::new(false),
-            waiting_produces: Default::default(),
-        });
+        let has_sasl = self.broker.config.sasl.listeners.contains_key(&**listener);
+        let principal = (!has_sasl).then_some(Principal::ANONYMOUS);
+        let peer = Rc::new(Peer::new(address, Rc::clone(listener), principal));
         let acceptor = Rc::clone(self);
         self.broker.metrics.connection_opened();
         self.broker.client.env().spawn(async move {

@@ -48,6 +48,9 @@ pub enum SessionError {
     /// The size of a frame is invalid.
     #[error("{0}")]
     Frame(#[from] FrameError),
+    /// A client that is not authenticated has announced a frame of this size.
+    #[error("request of {0} bytes before authentication exceeds sasl.server.max.receive.size")]
+    HandshakeTooLarge(usize),
     /// The client started a TLS handshake.
     #[error(
         "TLS handshake on a PLAINTEXT listener (set security.protocol=PLAINTEXT in the client)"
@@ -177,15 +180,41 @@ impl Session {
         if !self.can_start(is_pipelined) {
             return Ok(NextStep::Wait);
         }
+        let frame = self.take_frame()?;
+        Ok(frame.map_or(NextStep::Receive, |frame| NextStep::Begin { frame, is_pipelined }))
+    }
+
+    /// How many received bytes belong to no started request.
+    #[must_use]
+    pub fn received_bytes(&self) -> usize {
+        self.received.len()
+    }
+
+    /// Takes the next frame of a client that is not authenticated, if it is complete.
+    ///
+    /// # Errors
+    /// [`SessionError`] if the received bytes are not a frame of at most `bytes_max`. The connection must be closed.
+    pub fn next_handshake_frame(
+        &mut self,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, SessionError> {
+        let Some(prefix) = self.received.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
+        match self.size_of(*prefix)? {
+            size if size > bytes_max => Err(SessionError::HandshakeTooLarge(size)),
+            _ => self.take_frame(),
+        }
+    }
+
+    fn take_frame(&mut self) -> Result<Option<Bytes>, SessionError> {
         let Some(frame) = split_frame(&mut self.received, self.frame_bytes_max)? else {
-            return Ok(NextStep::Receive);
+            return Ok(None);
         };
         self.last_frame_bytes = SIZE_BYTES + frame.len();
         if self.received.is_empty() {
             // The frame now owns the buffer. Idle connections hold no memory.
             self.received = BytesMut::new();
         }
-        Ok(NextStep::Begin { frame, is_pipelined })
+        Ok(Some(frame))
     }
 
     /// How many bytes [`NextStep::Receive`] receives at most. Only the start of a large frame, because the rest can be received

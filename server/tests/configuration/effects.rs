@@ -22,6 +22,7 @@ const TRANSACTION_COORDINATOR: &str = "server/src/launch/settings_tests/transact
 const ENGINE_SETTINGS: &str = "server/src/launch/engine_settings.rs";
 const CLEANING: &str = "engine/src/partition/cleaning.rs";
 const COMPACTION_JOBS: &str = "engine/tests/jobs/compaction.rs";
+const SASL: &str = "server/src/launch/settings_tests/sasl.rs";
 const LISTENER: &str = "server/src/net/listener.rs";
 
 /// Broker settings, in the order of `docs/CONFIGURATION.md`.
@@ -104,6 +105,19 @@ const BROKER: &[(&[&str], &[Test])] = &[
             "errors_of_a_remote_coordinator_reach_producers_as_their_version_requires",
         )],
     ),
+    (
+        &["sasl.enabled.mechanisms", "sasl.jaas.config", "millrace.initial.scram.credentials"],
+        &[(SASL, "users_authenticate_with_the_enabled_mechanisms")],
+    ),
+    (
+        &["connection.failed.authentication.delay.ms"],
+        &[(SASL, "failures_are_delayed_counted_and_reveal_no_user")],
+    ),
+    (
+        &["millrace.handshake.timeout.ms", "sasl.server.max.receive.size"],
+        &[(SASL, "handshakes_are_limited_in_time_and_memory")],
+    ),
+    (&["connections.max.reauth.ms"], &[(SASL, "sessions_expire_unless_the_same_user_renews_them")]),
     (&["process.roles"], &[(CONFIGURATION, "invalid_settings_are_rejected")]),
     (
         &["node.id", "broker.rack", "num.partitions", "max.request.partition.size.limit"],

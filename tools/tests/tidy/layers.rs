@@ -203,15 +203,16 @@ pub const SERVER: &[Layer] = &[
     layer("user_file", &[], &["text"]),
     layer("protocol", &[], &["codec", "types"]),
     layer("deprecated", &[], &[]),
+    layer("sasl", &["protocol"], &["metadata", "types"]),
     layer(
         "config",
-        &["deprecated", "limits", "user_file"],
+        &["deprecated", "limits", "sasl", "user_file"],
         &["boot", "group", "limits", "metadata", "text", "topic_config", "transaction", "types"],
     ),
     // Speaks Kafka's protocol to other nodes.
     layer(
         "cluster",
-        &["config", "event", "limits", "protocol", "repeated_warnings"],
+        &["config", "event", "limits", "protocol", "repeated_warnings", "sasl"],
         // `boot` for the hook that lets the broker join the cluster.
         // `record` and `topic_config` only for tests, which start a follower.
         &["boot", "codec", "io", "metadata", "record", "rpc", "shard", "topic_config", "types"],
@@ -242,6 +243,7 @@ pub const SERVER: &[Layer] = &[
             "limits",
             "metrics",
             "protocol",
+            "sasl",
             "stages",
         ],
         &[
@@ -307,6 +309,7 @@ pub const SERVER: &[Layer] = &[
             "net",
             "protocol",
             "repeated_warnings",
+            "sasl",
             "supervisor",
         ],
         &[

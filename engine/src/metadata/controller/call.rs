@@ -1,6 +1,7 @@
 //! The calls of the controller and their replies.
 
 use super::error::ControllerError;
+use super::scram::AlterScramCredentials;
 use crate::metadata::configs::ConfigMap;
 use crate::metadata::record::{Endpoint, FeatureRange};
 use crate::typed_call::typed_calls;
@@ -25,6 +26,8 @@ typed_calls! {
     IncrementalAlterConfigs(IncrementalAlterConfigs) -> Vec<AlterConfigResult>,
     /// Replaces whole configurations.
     AlterConfigs(AlterConfigs) -> Vec<AlterConfigResult>,
+    /// Sets and deletes SCRAM credentials. Each user has a single result.
+    AlterScramCredentials(AlterScramCredentials) -> Vec<(String, Result<(), ControllerError>)>,
     /// Allocates a block of producer ids to a broker.
     AllocateProducerIds(AllocateProducerIds) -> Result<ProducerIdBlock, ControllerError>,
     /// Registers a broker that starts, and unfences it. The reply is the broker epoch.

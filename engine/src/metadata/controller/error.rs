@@ -10,6 +10,18 @@ pub enum ControllerError {
     /// The topic id is unknown.
     #[error("{0}")]
     UnknownTopicId(String),
+    /// The credential does not exist.
+    #[error("{0}")]
+    ResourceNotFound(String),
+    /// The call names a user twice.
+    #[error("{0}")]
+    DuplicateResource(String),
+    /// The user name or the number of iterations is invalid.
+    #[error("{0}")]
+    UnacceptableCredential(String),
+    /// The SCRAM mechanism is unknown.
+    #[error("{0}")]
+    UnsupportedSaslMechanism(String),
     /// The topic already exists.
     #[error("{0}")]
     TopicExists(String),

@@ -24,6 +24,7 @@ pub mod offsets_topic;
 mod producer_ids;
 mod reassign_partitions;
 mod register_broker;
+pub mod scram;
 pub mod topic_name;
 mod unregister_controller;
 mod update_features;
@@ -216,6 +217,9 @@ impl Controller {
                 let own_id = self.settings.node_id;
                 let result = unregister_controller::unregister(&mut batch, controller_id, own_id);
                 (ControllerReply::UnregisterController(result), false)
+            }
+            ControllerCall::AlterScramCredentials(call) => {
+                (ControllerReply::AlterScramCredentials(scram::alter(&mut batch, call)), false)
             }
             ControllerCall::UnregisterBroker(call::UnregisterBroker { broker_id }) => {
                 let result =

@@ -62,8 +62,9 @@ const RECORDS: &[Row] = &[
     (&["AccessControlEntry", "RemoveAccessControlEntry"],
         Refused("While any ACL exists, the broker does not start. A running one closes the connections of all clients and followers \
                  and has itself fenced. It returns when the last ACL is removed.")),
-    (&["UserScramCredential", "RemoveUserScramCredential", "DelegationToken", "RemoveDelegationToken"],
-        NoEffect("Only SASL listeners use them, and those are refused. Snapshots keep them.")),
+    (&["UserScramCredential", "RemoveUserScramCredential"], Honoured("")),
+    (&["DelegationToken", "RemoveDelegationToken"],
+        NoEffect("Tokens need `delegation.token.secret.key`, which is refused. Snapshots keep them.")),
     (&["ClientQuota"], Reported("Clients are not throttled. Snapshots keep the quotas.")),
     (&["NoOp", "ZkMigrationState"], NoEffect("Kafka's brokers ignore them too.")),
     (&[ANY_OTHER], Refused("The broker stops at a record of an unknown type or version, and does not start.")),
@@ -104,7 +105,8 @@ const FILES: &[Row] = &[
         Honoured("The interrupted deletion, compaction or move is completed or begins again.")),
     (&["*-stray"], Honoured("The directory is kept, and not served.")),
     (&["bootstrap.checkpoint"],
-        NoEffect("It only seeds an empty metadata log. A single node begins one with the features that it supports.")),
+        Honoured("It only seeds an empty metadata log. A single node begins one with the SCRAM users of `kafka-storage format`, and \
+                  with the features that it supports.")),
     (&["remote-log-index-cache"], NoEffect("It caches indexes of tiered topics, which are refused.")),
     (&[ANY_OTHER], NoEffect("It is left as it is.")),
 ];
@@ -137,7 +139,7 @@ const TOPIC_SETTINGS: &[Row] = &[
 #[rustfmt::skip]
 const BROKER_SETTINGS: &[Row] = &[
     (&["listeners", "listener.security.protocol.map"],
-        HonouredOrRefused("The broker does not start with a listener that uses TLS or SASL. If a dynamic value differs from \
+        HonouredOrRefused("The broker does not start with a listener that uses TLS. If a dynamic value differs from \
                            `server.properties`, the broker stops, and does not start.")),
     (&["authorizer.class.name"], Refused("The broker does not start.")),
     (&["config.providers"],
@@ -145,7 +147,14 @@ const BROKER_SETTINGS: &[Row] = &[
                            refers to a provider, the broker stops, and does not start.")),
     (&["metadata.log.dir"],
         Refused("A single node does not start if only this directory has a metadata log. A broker of a cluster needs none.")),
-    (&["ssl.*", "sasl.*", "delegation.token.*", "security.providers", "principal.builder.class"],
+    (&["sasl.enabled.mechanisms", "sasl.jaas.config", "sasl.server.max.receive.size"],
+        HonouredOrRefused("The broker does not start if it would need Kerberos or a login module that is not Kafka's. With a SASL \
+                           listener, it stops at a dynamic SASL setting that differs from `server.properties`, and does not start.")),
+    (&["sasl.server.callback.handler.class", "sasl.client.callback.handler.class", "sasl.login.callback.handler.class",
+       "sasl.login.class", "delegation.token.secret.key"],
+        Refused("Where SASL is used, the broker does not start with delegation tokens or with a class that is not Kafka's.")),
+    (&["sasl.kerberos.*", "delegation.token.*"], NoEffect("They apply only to Kerberos and to delegation tokens, which are refused.")),
+    (&["ssl.*", "sasl.*", "security.providers", "principal.builder.class"],
         NoEffect("They apply only to listeners and authorizers that are refused.")),
     (&["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
         NoEffect("They apply only to tiered topics, which are refused.")),

@@ -33,6 +33,10 @@ definitions! {
         "Maximum read rate of each shard while scrubbing.";
     "millrace.cluster.id" String null [Any] Low supported
         "The id of the cluster. New log directories get it, and the broker does not start with those of another cluster. By default, a new single node chooses a random id, and a broker of a cluster uses that of its controllers.";
+    "millrace.handshake.timeout.ms" Long "30000" [AtLeast(1)] Low supported
+        "How long a client may take for its TLS handshake, and for each authentication with SASL, before the broker closes the connection.";
+    "millrace.initial.scram.credentials" Password null [Any] Medium supported
+        "The SCRAM users that a single node creates at its first start, such as `SCRAM-SHA-512=[name=admin,password=secret]`, separated by commas. The syntax is that of `kafka-storage format --add-scram`. Later starts change no user.";
     "millrace.allow.plaintext.non.loopback" Boolean null [Any] High supported
         "Whether other machines may connect to listeners without encryption and authentication. `true` allows it, `false` refuses to start with such a listener, and by default the broker starts with a warning.";
 }

@@ -27,9 +27,9 @@ definitions! {
         "Maximum timeout for connecting to another broker.";
     "connections.max.idle.ms" Long "600000" [Any] Medium supported
         "How long a connection may be idle before the broker closes it.";
-    "connection.failed.authentication.delay.ms" Int "100" [AtLeast(0)] Low ignored SASL
+    "connection.failed.authentication.delay.ms" Int "100" [AtLeast(0)] Low supported
         "How long the broker delays closing a connection after a failed authentication.";
-    "connections.max.reauth.ms" Long "0" [Any] Medium ignored SASL
+    "connections.max.reauth.ms" Long "0" [Any] Medium supported
         "How long an authenticated connection may be used before the client has to authenticate again.";
     "max.connections" Int "2147483647" [AtLeast(0)] Medium supported
         "Maximum number of connections.";

@@ -63,27 +63,27 @@ definitions! {
         "Password of the trust store file.";
     "ssl.truststore.type" String "JKS" [Any] Medium unsupported TLS
         "Format of the trust store file.";
-    "sasl.client.callback.handler.class" Class null [Any] Medium unsupported SASL
+    "sasl.client.callback.handler.class" Class null [Any] Medium unsupported CLASSES
         "Java class that handles SASL callbacks on the client side.";
-    "sasl.enabled.mechanisms" List "GSSAPI" [Any] Medium unsupported SASL
-        "Enabled SASL mechanisms.";
-    "sasl.jaas.config" Password null [Any] Medium unsupported SASL
-        "The JAAS login configuration.";
-    "sasl.kerberos.kinit.cmd" String "/usr/bin/kinit" [Any] Medium unsupported SASL
+    "sasl.enabled.mechanisms" List "GSSAPI" [Any] Medium supported
+        "The mechanisms of SASL listeners: `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` and `OAUTHBEARER`. The broker does not start a SASL listener with `GSSAPI`.";
+    "sasl.jaas.config" Password null [Any] Medium supported
+        "The JAAS login module of a mechanism, with the prefix `listener.name.<listener>.<mechanism>.`. It has the users of `PLAIN`, and the credentials with which the broker logs in to other nodes. Without it, the broker reads the file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`.";
+    "sasl.kerberos.kinit.cmd" String "/usr/bin/kinit" [Any] Medium unsupported KERBEROS
         "The path of Kerberos' `kinit`.";
-    "sasl.kerberos.min.time.before.relogin" Long "60000" [Any] Medium unsupported SASL
+    "sasl.kerberos.min.time.before.relogin" Long "60000" [Any] Medium unsupported KERBEROS
         "Minimum time between two Kerberos logins.";
-    "sasl.kerberos.principal.to.local.rules" List "DEFAULT" [Any] Medium unsupported SASL
+    "sasl.kerberos.principal.to.local.rules" List "DEFAULT" [Any] Medium unsupported KERBEROS
         "Rules that map a Kerberos principal to a user name.";
-    "sasl.kerberos.service.name" String null [Any] Medium unsupported SASL
+    "sasl.kerberos.service.name" String null [Any] Medium unsupported KERBEROS
         "The broker's Kerberos service name.";
-    "sasl.kerberos.ticket.renew.jitter" Double "0.05" [Any] Medium unsupported SASL
+    "sasl.kerberos.ticket.renew.jitter" Double "0.05" [Any] Medium unsupported KERBEROS
         "Random jitter of the ticket renewal time, as a fraction.";
-    "sasl.kerberos.ticket.renew.window.factor" Double "0.8" [Any] Medium unsupported SASL
+    "sasl.kerberos.ticket.renew.window.factor" Double "0.8" [Any] Medium unsupported KERBEROS
         "Fraction of a ticket's lifetime after which it is renewed.";
-    "sasl.login.callback.handler.class" Class null [Any] Medium unsupported SASL
+    "sasl.login.callback.handler.class" Class null [Any] Medium unsupported CLASSES
         "Java class that handles login callbacks.";
-    "sasl.login.class" Class null [Any] Medium unsupported SASL
+    "sasl.login.class" Class null [Any] Medium unsupported CLASSES
         "Java class that performs logins.";
     "sasl.login.connect.timeout.ms" Int null [Any] Low unsupported SASL
         "Connection timeout of the login.";
@@ -155,9 +155,9 @@ definitions! {
         "Name of the subject claim in tokens.";
     "sasl.oauthbearer.token.endpoint.url" String null [Any] Medium unsupported OAUTH
         "URL of the token issuer.";
-    "sasl.server.callback.handler.class" Class null [Any] Medium unsupported SASL
+    "sasl.server.callback.handler.class" Class null [Any] Medium unsupported CLASSES
         "Java class that handles SASL callbacks on the broker.";
-    "sasl.server.max.receive.size" Int "524288" [Any] Medium unsupported SASL
+    "sasl.server.max.receive.size" Int "524288" [Any] Medium supported
         "Maximum size of a message before and during authentication.";
     "sasl.oauthbearer.allow.unverified.audience" Boolean "false" [Any] Medium unsupported OAUTH internal
         "Whether tokens are accepted without an expected audience.";

@@ -1,0 +1,20 @@
+//! Metrics of SASL.
+
+use std::sync::Arc;
+
+use super::prometheus::{Exposition, MetricType};
+use crate::metrics::{AuthenticationResult, Counters};
+
+pub(super) fn put_authentications(out: &mut Exposition, counters: &[Arc<Counters>]) {
+    let help = "SASL authentications by result. Expired ones are sessions that their clients did not renew.";
+    let mut family = out.family(MetricType::Counter, "millrace_authentications_total", help);
+    for (result, label) in [
+        (AuthenticationResult::Authenticated, "authenticated"),
+        (AuthenticationResult::Reauthenticated, "reauthenticated"),
+        (AuthenticationResult::Failed, "failed"),
+        (AuthenticationResult::Expired, "expired"),
+    ] {
+        let count: u64 = counters.iter().map(|of_shard| of_shard.authentications(result)).sum();
+        family.put(&[("result", &label)], count as f64);
+    }
+}

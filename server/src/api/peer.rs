@@ -1,0 +1,100 @@
+//! The client at the other end of a connection: who it is, and what it may send next.
+
+use std::cell::{Cell, OnceCell};
+use std::fmt;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use millrace_engine::codec::Str;
+use millrace_engine::types::Nanos;
+
+use super::produce::WaitingProduces;
+use super::sasl::SaslSession;
+use super::stage::Stage;
+
+/// The identity of a client, established by authentication. Its type is always `User`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Principal {
+    /// The user name.
+    pub name: Str,
+}
+
+impl Principal {
+    /// The principal of clients that do not authenticate.
+    pub const ANONYMOUS: Self = Self { name: Str::from_static("ANONYMOUS") };
+}
+
+/// The form used in access control lists: `User:alice`.
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "User:{}", self.name)
+    }
+}
+
+/// The client at the other end of a connection.
+#[derive(Debug)]
+pub struct Peer {
+    /// The network address, unless the connection was already lost when it was accepted.
+    pub address: Option<SocketAddr>,
+    /// The name of the listener that accepted the connection.
+    pub listener: Rc<str>,
+    /// Whether the client has received at least one response with records, and all bytes of it.
+    pub is_reading: Cell<bool>,
+    /// Its Produce requests that wait for the coordinator of a transaction.
+    pub waiting_produces: WaitingProduces,
+    pub(super) principal: OnceCell<Principal>,
+    pub(super) stage: Cell<Stage>,
+    pub(super) sasl: SaslSession,
+    paused_until: Cell<Option<Nanos>>,
+}
+
+impl Peer {
+    /// A new client. `principal` is the one that the transport has established, or `None` if the client has to authenticate with SASL.
+    #[must_use]
+    pub fn new(
+        address: Option<SocketAddr>,
+        listener: Rc<str>,
+        principal: Option<Principal>,
+    ) -> Self {
+        let stage = if principal.is_some() { Stage::Authenticated } else { Stage::Versions };
+        Self {
+            address,
+            listener,
+            is_reading: Cell::new(false),
+            waiting_produces: WaitingProduces::default(),
+            principal: principal.map_or_else(OnceCell::new, OnceCell::from),
+            stage: Cell::new(stage),
+            sasl: SaslSession::default(),
+            paused_until: Cell::new(None),
+        }
+    }
+
+    /// The identity of the client. It is anonymous until the first authentication, and never changes after that.
+    #[must_use]
+    pub fn principal(&self) -> &Principal {
+        static ANONYMOUS: Principal = Principal::ANONYMOUS;
+        self.principal.get().unwrap_or(&ANONYMOUS)
+    }
+
+    /// Whether the client may send requests other than those of an authentication.
+    #[must_use]
+    pub fn is_authenticated(&self) -> bool {
+        self.stage.get() == Stage::Authenticated
+    }
+
+    /// Makes the connection start no further request before `until`. Responses are still sent.
+    pub fn pause_until(&self, until: Nanos) {
+        self.paused_until.set(self.paused_until.get().max(Some(until)));
+    }
+
+    /// Takes the end of a pause that the connection has yet to make.
+    pub(crate) fn take_pause(&self) -> Option<Nanos> {
+        self.paused_until.take()
+    }
+
+    /// The client host in Kafka's notation: `/127.0.0.1`.
+    #[must_use]
+    pub fn client_host(&self) -> String {
+        self.address.map_or_else(String::new, |address| format!("/{}", address.ip()))
+    }
+}

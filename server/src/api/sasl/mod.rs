@@ -1,0 +1,242 @@
+//! Authenticates connections with SASL, and again when their sessions expire (KIP-368).
+
+mod verifiers;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use millrace_engine::io::Env;
+use millrace_engine::types::Nanos;
+
+use super::stage::Stage;
+use super::{Broker, Outcome, Peer, Principal, RequestError, ResponseFuture};
+use crate::config::sasl::{MechanismConfig, SaslConfig, SaslListener};
+use crate::limits::{HANDSHAKE_MEMORY_BYTES, REAUTHENTICATION_INTERVAL_MS_MIN};
+use crate::memory_budget::MemoryBudget;
+use crate::metrics::AuthenticationResult;
+use crate::protocol::ApiKey;
+use crate::sasl::Mechanism;
+use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier};
+
+/// The SASL listeners of one shard.
+pub struct Authenticator {
+    listeners: BTreeMap<String, Listener>,
+    /// The memory for large frames of clients that are not authenticated. They never use that of requests.
+    pub memory: MemoryBudget,
+}
+
+struct Listener {
+    config: SaslListener,
+    /// In the order of the mechanisms.
+    verifiers: Vec<Rc<dyn Verifier>>,
+}
+
+impl Authenticator {
+    pub(super) fn new(env: &impl Env, config: &SaslConfig, cluster_id: &str) -> Self {
+        let listener = |config: &SaslListener| {
+            let verifier = |of: &MechanismConfig| verifiers::verifier(env, &of.users, cluster_id);
+            let verifiers = config.mechanisms.iter().map(verifier).collect();
+            Listener { config: config.clone(), verifiers }
+        };
+        let listeners = config.listeners.iter();
+        let largest = config.listeners.values().map(|it| it.frame_bytes_max).max().unwrap_or(0);
+        Self {
+            listeners: listeners.map(|(name, config)| (name.clone(), listener(config))).collect(),
+            memory: MemoryBudget::new(HANDSHAKE_MEMORY_BYTES.max(largest.saturating_mul(4))),
+        }
+    }
+
+    /// The largest frame that a client may send while it authenticates. Bytes.
+    #[must_use]
+    pub fn frame_bytes_max(&self, peer: &Peer) -> usize {
+        self.listeners.get(&*peer.listener).map_or(0, |listener| listener.config.frame_bytes_max)
+    }
+
+    /// The mechanisms of the client's listener.
+    pub(super) fn mechanisms(
+        &self,
+        peer: &Peer,
+    ) -> impl Iterator<Item = (&MechanismConfig, &Rc<dyn Verifier>)> {
+        let listener = self.listeners.get(&*peer.listener).into_iter();
+        listener.flat_map(|listener| listener.config.mechanisms.iter().zip(&listener.verifiers))
+    }
+}
+
+/// What a connection remembers of SASL.
+#[derive(Default)]
+pub(super) struct SaslSession {
+    /// The mechanism of the first handshake.
+    mechanism: Cell<Option<Mechanism>>,
+    exchange: RefCell<Option<Exchange>>,
+    expires: Cell<Option<Nanos>>,
+    /// When the last re-authentication began.
+    renewed: Cell<Option<Nanos>>,
+    /// The cause, in [`Stage::Failed`].
+    failure: RefCell<String>,
+}
+
+struct Exchange {
+    mechanism: Mechanism,
+    lifetime_ms_max: Option<u64>,
+    steps: Box<dyn ServerExchange>,
+}
+
+impl fmt::Debug for SaslSession {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SaslSession").field("mechanism", &self.mechanism).finish_non_exhaustive()
+    }
+}
+
+impl SaslSession {
+    /// As in Kafka, only sessions that expire can be renewed, and not more often than once per second.
+    pub(super) fn may_renew(&self, now: Nanos) -> bool {
+        let is_due = |last| now.ms_since(last) >= REAUTHENTICATION_INTERVAL_MS_MIN;
+        self.expires.get().is_some() && self.renewed.get().is_none_or(is_due)
+    }
+}
+
+impl Peer {
+    /// Why the connection has to close, if its authentication has failed.
+    pub(crate) fn authentication_failure(&self) -> Option<RequestError> {
+        let cause = || RequestError::AuthenticationFailed(self.sasl.failure.borrow().clone());
+        (self.stage.get() == Stage::Failed).then(cause)
+    }
+}
+
+/// Checks that a request may start: the stage of the connection allows it, and the session has not expired.
+pub(super) fn admit<E: Env>(
+    broker: &Broker<E>,
+    peer: &Peer,
+    api: ApiKey,
+) -> Result<(), RequestError> {
+    if !peer.stage.get().allows(api) {
+        return Err(RequestError::Unauthenticated(api));
+    }
+    let Some(expires) = peer.sasl.expires.get().filter(|_| peer.is_authenticated()) else {
+        return Ok(());
+    };
+    let now = broker.client.env().now();
+    if now < expires || (api == ApiKey::SaslHandshake && peer.sasl.may_renew(now)) {
+        return Ok(());
+    }
+    broker.metrics.count_authentication(AuthenticationResult::Expired);
+    Err(RequestError::SessionExpired(peer.principal().to_string()))
+}
+
+/// Begins an exchange. Returns whether the listener has the mechanism.
+pub(super) fn begin<E: Env>(broker: &Broker<E>, peer: &Peer, name: &str, stage: Stage) -> bool {
+    let mut mechanisms = broker.sasl.mechanisms(peer);
+    let Some((config, verifier)) = mechanisms.find(|(it, _)| it.mechanism.name() == name) else {
+        return false;
+    };
+    if peer.is_authenticated() {
+        peer.sasl.renewed.set(Some(broker.client.env().now()));
+    } else {
+        peer.sasl.mechanism.set(Some(config.mechanism));
+    }
+    let (mechanism, lifetime_ms_max) = (config.mechanism, config.reauth_ms_max);
+    peer.sasl.exchange.replace(Some(Exchange {
+        mechanism,
+        lifetime_ms_max,
+        steps: verifier.start(),
+    }));
+    peer.stage.set(stage);
+    true
+}
+
+/// Waits for `connection.failed.authentication.delay.ms`. The connection closes after the response.
+pub(super) async fn fail<E: Env>(broker: &Broker<E>, peer: &Peer, cause: String) {
+    let env = broker.client.env();
+    env.sleep_until(env.now().plus_ms(broker.config.sasl.failure_delay_ms)).await;
+    peer.sasl.failure.replace(cause);
+    peer.stage.set(Stage::Failed);
+}
+
+/// The answer to a token that the broker accepts.
+pub(super) struct Answer {
+    pub(super) token: Bytes,
+    /// After the last token, if the session expires.
+    pub(super) lifetime_ms: Option<u64>,
+}
+
+/// Processes a token of the client. The error is the message for the client.
+pub(super) async fn answer<E: Env>(
+    broker: &Broker<E>,
+    peer: &Peer,
+    token: &[u8],
+) -> Result<Answer, String> {
+    let exchange = peer.sasl.exchange.take().expect("the stages of tokens have an exchange");
+    let mechanism = exchange.mechanism;
+    let Failure { message, cause } = match step(broker, peer, exchange, token) {
+        Ok(answer) => return Ok(answer),
+        Err(failure) => failure,
+    };
+    fail(broker, peer, format!("{mechanism}: {cause}")).await;
+    let again = if peer.principal.get().is_some() { "re-" } else { "" };
+    Err(message.unwrap_or_else(|| {
+        format!(
+            "Authentication failed during {again}authentication due to invalid credentials with SASL mechanism {mechanism}"
+        )
+    }))
+}
+
+fn step<E: Env>(
+    broker: &Broker<E>,
+    peer: &Peer,
+    mut exchange: Exchange,
+    token: &[u8],
+) -> Result<Answer, Failure> {
+    if let Some(first) = peer.sasl.mechanism.get().filter(|first| *first != exchange.mechanism) {
+        return Err(Failure::told(format!(
+            "SASL mechanism '{}' requested by client is not supported for re-authentication of mechanism '{first}'",
+            exchange.mechanism
+        )));
+    }
+    let (env, image) = (broker.client.env(), broker.image());
+    let context = ServerContext { access: &image.access, now_ms: env.wall_ms() };
+    let (token, user, expires_ms) = match exchange.steps.step(token, &context)? {
+        Step::Done { token, user, expires_ms } => (token, user, expires_ms),
+        Step::Challenge(token) => {
+            peer.sasl.exchange.replace(Some(exchange));
+            return Ok(Answer { token: token.into(), lifetime_ms: None });
+        }
+    };
+    let principal = Principal { name: user.into() };
+    let result = match peer.principal.set(principal) {
+        Ok(()) => AuthenticationResult::Authenticated,
+        Err(principal) if principal == *peer.principal() => AuthenticationResult::Reauthenticated,
+        Err(other) => {
+            return Err(Failure::told(format!(
+                "Cannot change principals during re-authentication from User.{}: User.{}",
+                peer.principal().name,
+                other.name
+            )));
+        }
+    };
+    let left_ms =
+        expires_ms.map(|ms| u64::try_from(ms.saturating_sub(context.now_ms)).unwrap_or(0));
+    let lifetime_ms = left_ms.into_iter().chain(exchange.lifetime_ms_max).min();
+    peer.sasl.expires.set(lifetime_ms.map(|ms| env.now().plus_ms(ms)));
+    peer.stage.set(Stage::Authenticated);
+    broker.metrics.count_authentication(result);
+    let (client, mechanism) = (peer.address, exchange.mechanism);
+    tracing::debug!(?client, principal = %peer.principal(), %mechanism, "client authenticated");
+    Ok(Answer { token: token.into(), lifetime_ms })
+}
+
+/// Answers a token without a request around it. Such clients learn of a failure only by the end of the connection.
+pub(super) fn answer_raw<E: Env>(
+    broker: Rc<Broker<E>>,
+    peer: Rc<Peer>,
+    token: Bytes,
+) -> ResponseFuture {
+    Box::pin(async move {
+        match answer(&broker, &peer, &token).await {
+            Ok(answer) => Outcome::Response(super::sized_frame(answer.token)),
+            Err(_) => Outcome::NoResponse,
+        }
+    })
+}

@@ -1,0 +1,42 @@
+//! SaslHandshake, versions 0 and 1.
+//!
+//! Chooses the mechanism of a first or a repeated authentication. After version 0 the tokens follow without requests around them.
+
+use millrace_engine::io::Env;
+
+use super::stage::Stage;
+use super::{Broker, RequestContext, sasl};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
+use crate::sasl::server::quoted;
+
+pub(super) async fn handle<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
+    let peer = &*context.peer;
+    let illegal = SaslHandshakeResponse {
+        error_code: ErrorCode::IllegalSaslState.code(),
+        mechanisms: Vec::new(),
+    };
+    if peer.is_authenticated() && !peer.sasl.may_renew(broker.client.env().now()) {
+        return illegal;
+    }
+    if peer.stage.get() == Stage::Tokens {
+        sasl::fail(broker, peer, "a second SaslHandshake request".to_owned()).await;
+        return illegal;
+    }
+    let stage = if context.version() == 0 { Stage::RawTokens } else { Stage::Tokens };
+    let error = if sasl::begin(broker, peer, &request.mechanism, stage) {
+        ErrorCode::None
+    } else {
+        let (name, listener) = (quoted(&request.mechanism), &peer.listener);
+        let cause =
+            format!("listener {listener} has no mechanism {name} (sasl.enabled.mechanisms)");
+        sasl::fail(broker, peer, cause).await;
+        ErrorCode::UnsupportedSaslMechanism
+    };
+    let mechanisms = broker.sasl.mechanisms(peer).map(|(it, _)| it.mechanism.name().into());
+    SaslHandshakeResponse { error_code: error.code(), mechanisms: mechanisms.collect() }
+}

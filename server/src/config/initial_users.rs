@@ -1,0 +1,108 @@
+//! The first SCRAM users of a single node, in the syntax of `kafka-storage format --add-scram`.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use millrace_engine::metadata::record::UserScramCredential;
+
+use super::settings::Settings;
+use super::{Problem, cluster};
+use crate::sasl::scram::{ITERATIONS, ScramHash, random_text};
+use crate::sasl::{Mechanism, Secret};
+
+/// The setting. `--add-scram` sets it.
+pub const INITIAL_USERS: &str = "millrace.initial.scram.credentials";
+
+const FORM: &str = "it must have the form SCRAM-SHA-512=[name=alice,password=secret], or SCRAM-SHA-256; separate \
+                    several with commas";
+
+/// A user that a new metadata log begins with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InitialUser {
+    hash: ScramHash,
+    name: String,
+    salt: Option<Vec<u8>>,
+    iterations: i32,
+    password: Password,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Password {
+    Clear(Secret),
+    /// Valid base64.
+    Salted(Secret),
+}
+
+impl InitialUser {
+    /// Derives the record, which takes milliseconds.
+    #[must_use]
+    pub fn credential(&self) -> UserScramCredential {
+        let salt = self.salt.clone().unwrap_or_else(|| random_text().into_bytes());
+        let salted = match &self.password {
+            Password::Clear(text) => {
+                self.hash.salted_password(text.expose(), &salt, self.iterations)
+            }
+            Password::Salted(text) => BASE64_STANDARD.decode(text.expose()).unwrap_or_default(),
+        };
+        self.hash.credential(&self.name, &salt, self.iterations, &salted)
+    }
+}
+
+pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<InitialUser> {
+    let text = settings.explicit(INITIAL_USERS).unwrap_or_default().trim_ascii();
+    let users = if text.is_empty() {
+        Ok(Vec::new())
+    } else if cluster::is_cluster(settings.list("process.roles")) {
+        Err(
+            "the controllers of a cluster store its users: format them with kafka-storage format --add-scram",
+        )
+    } else {
+        parse(text)
+    };
+    users.unwrap_or_else(|message| {
+        problems.push(Problem::new(INITIAL_USERS, "", message));
+        Vec::new()
+    })
+}
+
+/// As in Kafka, a value cannot contain a comma.
+fn parse(text: &str) -> Result<Vec<InitialUser>, &'static str> {
+    let mut users: Vec<(ScramHash, Vec<&str>)> = Vec::new();
+    for part in text.split(',') {
+        let start = part.trim_ascii_start().split_once("=[");
+        match start.and_then(|(name, rest)| Some((Mechanism::parse(name)?, rest))) {
+            Some((Mechanism::Scram(hash), first)) => users.push((hash, vec![first])),
+            _ => users.last_mut().ok_or(FORM)?.1.push(part),
+        }
+    }
+    users.into_iter().map(|(hash, parts)| parse_user(hash, parts)).collect()
+}
+
+fn parse_user(hash: ScramHash, mut parts: Vec<&str>) -> Result<InitialUser, &'static str> {
+    let last = parts.pop().and_then(|last| last.strip_suffix(']')).ok_or(FORM)?;
+    let mut values = BTreeMap::new();
+    for part in parts.into_iter().chain([last]) {
+        let (key, value) = part.split_once('=').ok_or(FORM)?;
+        let unquoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
+        values.insert(key, unquoted.unwrap_or(value));
+    }
+    let mut take = |key| values.remove(key).filter(|value| !value.is_empty());
+    let decode =
+        |text| BASE64_STANDARD.decode(text).map_err(|_| "salt and saltedpassword must be base64");
+    let name = take("name").ok_or("each user needs a name")?.to_owned();
+    let salt = take("salt").map(decode).transpose()?;
+    let iterations = take("iterations").map_or(Ok(*ITERATIONS.start()), str::parse).ok();
+    let iterations = iterations.filter(|count| ITERATIONS.contains(count));
+    let iterations = iterations.ok_or("iterations must be a number from 4096 to 16384")?;
+    let password = match (take("password"), take("saltedpassword")) {
+        (Some(text), _) => Password::Clear(text.into()),
+        (None, Some(text)) if salt.is_some() => {
+            decode(text).map(|_| Password::Salted(text.into()))?
+        }
+        _ => return Err("each user needs a password, or a salt and a saltedpassword"),
+    };
+    if !values.is_empty() {
+        return Err("a user can only have name, password, iterations, salt and saltedpassword");
+    }
+    Ok(InitialUser { hash, name, salt, iterations, password })
+}

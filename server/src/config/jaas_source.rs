@@ -1,0 +1,88 @@
+//! Finds the JAAS modules of a listener and a mechanism, as Kafka does: in `sasl.jaas.config`, or else in the JAAS file.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use super::Problem;
+use super::settings::{Settings, listener_prefix};
+use crate::sasl::Mechanism;
+use crate::sasl::jaas::{self, FILE_PROPERTY, LoginModule, Sections};
+use crate::user_file::{self, FileFormat};
+
+pub(super) const JAAS_CONFIG: &str = "sasl.jaas.config";
+const JAVA_OPTIONS: &str = "KAFKA_OPTS";
+const SECTION: &str = "KafkaServer";
+
+/// The file that `KAFKA_OPTS` names. It is read once, and only if a listener or a connection needs it.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct JaasFile(Arc<OnceLock<Result<Sections, Problem>>>);
+
+impl JaasFile {
+    fn sections(&self) -> Result<&Sections, Problem> {
+        let read = || read_file(&std::env::var(JAVA_OPTIONS).unwrap_or_default());
+        self.0.get_or_init(read).as_ref().map_err(Problem::clone)
+    }
+}
+
+fn read_file(options: &str) -> Result<Sections, Problem> {
+    let Some(name) = jaas::system_property(options, FILE_PROPERTY) else {
+        return Ok(Sections::new());
+    };
+    // Java accepts a URL, and a second equals sign that excludes its other sources.
+    let path = name.trim_start_matches('=');
+    let path = path.strip_prefix("file:").unwrap_or(path);
+    let problem = |message| Problem::new(&format!("-D{FILE_PROPERTY}"), path, message);
+    let text = user_file::read(Path::new(path), FileFormat::Properties).map_err(|error| {
+        problem(format!("cannot read the JAAS file of {JAVA_OPTIONS}: {error}"))
+    })?;
+    jaas::parse_file(&text, &|name| jaas::system_property(options, name))
+        .map_err(|error| problem(error.to_string()))
+}
+
+/// The name of the setting with the JAAS text of a mechanism on a listener.
+pub(super) fn jaas_key(listener: &str, mechanism: Mechanism) -> String {
+    format!("{}{}.{JAAS_CONFIG}", listener_prefix(listener), mechanism.name().to_lowercase())
+}
+
+/// The advice for a listener whose modules lack something.
+pub(super) fn remedy(listener: &str, mechanism: Mechanism) -> String {
+    format!(
+        "set {}, or add a section {SECTION} to the file that -D{FILE_PROPERTY} names in {JAVA_OPTIONS}",
+        jaas_key(listener, mechanism)
+    )
+}
+
+/// The modules, which may be none. `listener` may also be that of the controllers.
+pub(super) fn modules(
+    settings: &Settings,
+    listener: &str,
+    mechanism: Mechanism,
+) -> Result<Vec<LoginModule>, Problem> {
+    let key = jaas_key(listener, mechanism);
+    let for_all_listeners = || settings.configured(&key[listener_prefix(listener).len()..]);
+    let (source, modules) = match settings.configured(&key).or_else(for_all_listeners) {
+        Some(text) => {
+            let module = jaas::parse_config(text);
+            let module = module.map_err(|error| Problem::new(&key, "", error.to_string()))?;
+            (key, vec![module])
+        }
+        None => {
+            let sections = settings.jaas_file.sections()?;
+            let own = sections.get(&format!("{}.{SECTION}", listener.to_lowercase()));
+            let modules = own.or_else(|| sections.get(SECTION)).cloned().unwrap_or_default();
+            (format!("-D{FILE_PROPERTY}"), modules)
+        }
+    };
+    let is_known = |class: &str| Mechanism::ALL.iter().any(|it| it.login_module() == class);
+    match modules.iter().find(|module| !is_known(&module.class)) {
+        None => Ok(modules),
+        Some(module) => {
+            let message = format!(
+                "the login module {} is not supported: millrace has those of PLAIN, SCRAM and OAUTHBEARER, but \
+                 neither Kerberos nor Java classes",
+                module.class
+            );
+            Err(Problem::new(&source, "", message))
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The limits of a connection while its client authenticates with SASL.
+
+use millrace_engine::io::Env;
+use millrace_engine::io::network::StreamSocket;
+
+use super::connection::Connection;
+use super::disconnect::CloseReason;
+use crate::api;
+use crate::event::race;
+use crate::limits::HANDSHAKE_RECEIVE_BYTES;
+
+impl<E: Env, S: StreamSocket> Connection<E, S> {
+    /// Receives and starts requests until the client is authenticated.
+    pub(super) async fn authenticate(&self) -> Result<(), CloseReason> {
+        let timeout_ms = self.broker.config.network.handshake_timeout_ms;
+        let timeout = async {
+            self.broker.client.env().sleep_until(self.now().plus_ms(timeout_ms)).await;
+            Err(CloseReason::HandshakeTimeout(timeout_ms))
+        };
+        race(self.receive_handshake(), timeout).await
+    }
+
+    /// One frame at a time, because each changes what the next one may be. Memory follows the bytes that have arrived, not the size
+    /// that the client announces.
+    async fn receive_handshake(&self) -> Result<(), CloseReason> {
+        let bytes_max = self.broker.sasl.frame_bytes_max(&self.peer);
+        let mut memory = self.broker.sasl.memory.reservation();
+        loop {
+            self.await_responses().await;
+            if self.peer.is_authenticated() {
+                return Ok(());
+            }
+            let frame = self.session.borrow_mut().next_handshake_frame(bytes_max)?;
+            if let Some(frame) = frame {
+                let response = api::dispatch(&self.broker, &self.peer, frame, self.now())?;
+                self.session.borrow_mut().push(response, 0, false);
+                continue;
+            }
+            // Small frames need no reservation, so that clients with large ones cannot lock others out.
+            let buffered = self.session.borrow().received_bytes();
+            if buffered < HANDSHAKE_RECEIVE_BYTES as usize {
+                memory.release(usize::MAX);
+            } else {
+                // The buffer doubles when it grows.
+                memory.reserve((2 * buffered).saturating_sub(memory.bytes())).await;
+            }
+            let received = self.stream.recv_up_to(HANDSHAKE_RECEIVE_BYTES).await?;
+            self.record_received(received.len())?;
+            self.session.borrow_mut().receive(&received);
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! JAAS text as Java reads it.
+
+use super::*;
+
+fn options(module: &LoginModule) -> Vec<(&str, &str)> {
+    module.options.iter().map(|(name, value)| (name.as_str(), value.expose())).collect()
+}
+
+#[test]
+fn options_can_be_words_or_strings_with_escapes() {
+    let text = r#"a.B$c REQUIRED /* x; */ user_a-1=word "user_a@b"='say "x"' // y;
+        p = "\"\\\t\101\z${kept}//";"#;
+    let module = parse_config(text).unwrap();
+    assert_eq!(module.class, "a.B$c");
+    let expected = [("p", "\"\\\tAz${kept}//"), ("user_a-1", "word"), ("user_a@b", "say \"x\"")];
+    assert_eq!(options(&module), expected);
+    assert!(!format!("{module:?}").contains("word"));
+}
+
+#[test]
+fn errors_name_the_line_and_quote_nothing() {
+    for (text, line, expected) in [
+        ("", 1, "the class"),
+        ("A hunter2;", 1, "required"),
+        ("A required\np=\"hunter2\"", 2, "; after"),
+        ("A required p=\"hunter2\n\";", 1, "closing quote"),
+        ("A required p=hunter2/x;", 1, "; after"),
+        ("A required hunter2;", 1, "= after"),
+        ("A required p=;", 1, "the value"),
+        ("A required;\n\nB required;", 3, "one login module"),
+    ] {
+        let error = parse_config(text).unwrap_err();
+        assert_eq!(error.line, line, "{text}");
+        let message = error.to_string();
+        assert!(message.contains(expected) && !message.contains("hunter2"), "{text}: {message}");
+    }
+}
+
+#[test]
+fn files_have_sections_and_refer_to_system_properties() {
+    let properties = |name: &str| system_property("-Xmx1g -Dp=old -Dpp=other\t-Dp=new", name);
+    let text = "KafkaServer { A required x=\"<${p}>\"; B optional; };\nEmpty {};\nin.KafkaServer { C required; };";
+    let sections = parse_file(text, &properties).unwrap();
+    assert_eq!(sections.keys().collect::<Vec<_>>(), ["KafkaServer", "in.KafkaServer"]);
+    assert_eq!(options(&sections["KafkaServer"][0]), [("x", "<new>")]);
+    assert_eq!(sections["KafkaServer"][1].class, "B");
+    for text in
+        ["S { A required; }", "S { A required;", "S { A required x=\"${q}\"; };", &text.repeat(2)]
+    {
+        assert!(parse_file(text, &properties).is_err(), "{text}");
+    }
+}

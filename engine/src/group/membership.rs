@@ -36,19 +36,19 @@ pub(super) fn join(
         Group::Consumer(consumer) => match consumer.classic_join(call, ctx) {
             Err(error) => ctx.reply(token, GroupReply::Join(Err(error))),
             // A static member can replace the last one that used the consumer protocol.
-            Ok(joined) => match ClassicGroup::downgraded(consumer, ctx) {
-                Some(mut classic) => {
+            Ok(mut joined) => {
+                let reason = (consumer.state() != GroupState::Stable)
+                    .then_some("the group was converted in a rebalance");
+                if let Some(classic) = ClassicGroup::downgraded(consumer, reason, ctx) {
+                    // The sync must name the group's protocol, which the member need not prefer.
+                    joined.protocol.clone_from(&classic.protocol);
                     ctx.reply_when_committed(token, GroupReply::Join(Ok(joined)));
-                    if consumer.state() != GroupState::Stable {
-                        classic.prepare_rebalance("the group was converted in a rebalance", ctx);
-                    }
                     *group = Group::Classic(Box::new(classic));
-                }
-                None => {
+                } else {
                     let member_id = joined.member_id.clone();
                     consumer.reply(&member_id, token, GroupReply::Join(Ok(joined)), ctx);
                 }
-            },
+            }
         },
     }
     remove_if_unused(groups, offsets, &call.group_id);
@@ -231,9 +231,8 @@ pub(super) fn remove_consumers(
     let found = find_consumer_group(groups, group_id).ok();
     let Some(group) = found.filter(|_| !members.is_empty()) else { return };
     group.remove_members(members, ctx);
-    match ClassicGroup::downgraded(group, ctx) {
-        Some(mut classic) => {
-            classic.prepare_rebalance(reason, ctx);
+    match ClassicGroup::downgraded(group, Some(reason), ctx) {
+        Some(classic) => {
             groups.insert(classic.id.clone(), Group::Classic(Box::new(classic)));
         }
         None => group.rebalance_remaining(reason, ctx),

@@ -4,8 +4,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::group::ClassicGroup;
 use super::member::Member;
+use crate::coordinator::CoordinatorRecord;
 use crate::group::assignor::Assignment;
 use crate::group::consumer::record::{ConsumerRecord, GroupEpoch, TargetEpoch};
 use crate::group::consumer::{ClassicProfile, ConsumerGroup, CurrentAssignment, Profile};
@@ -13,7 +16,8 @@ use crate::group::context::Context;
 use crate::group::embedded_protocol::{encode_assignment, read_assignment, read_subscription};
 use crate::group::record::group_record;
 use crate::group::subscription::CONSUMER_PROTOCOL;
-use crate::group::{GroupError, GroupState};
+use crate::group::{GroupError, GroupState, MemberId};
+use crate::types::TimestampMs;
 
 impl ClassicGroup {
     /// Builds the consumer group that can replace this one, with the records for that staged.
@@ -98,9 +102,13 @@ impl ClassicGroup {
     }
 
     /// Converts a consumer group that has only classic members left, if the settings allow that, and appends the records. The
-    /// caller replaces `old` with the result, which is stable with the target assignment.
+    /// caller replaces `old` with the result, which rebalances if there is a `rebalance_reason`.
+    ///
+    /// Members keep what they own, not their targets. Otherwise a conversion back before the rebalance ends would take partitions for
+    /// free that are still in use.
     pub(in crate::group) fn downgraded(
         old: &mut ConsumerGroup,
+        rebalance_reason: Option<&str>,
         ctx: &mut Context<'_>,
     ) -> Option<Self> {
         if !old.has_only_classic_members()
@@ -112,8 +120,8 @@ impl ClassicGroup {
         let wall_ms = ctx.clock.wall_ms;
         let mut group = Self::new(old.id.clone(), wall_ms);
         group.protocol_type = Some(CONSUMER_PROTOCOL.to_owned());
-        for (id, member, target) in old.members() {
-            let profile = &member.profile;
+        for (id, member, _) in old.members() {
+            let (profile, owned) = (&member.profile, member.owned());
             let ClassicProfile { session_timeout_ms, protocols } = profile.classic.clone()?;
             group.insert(Member {
                 id: id.clone(),
@@ -122,7 +130,7 @@ impl ClassicGroup {
                 client_host: profile.client_host.clone(),
                 rebalance_timeout_ms: profile.rebalance_timeout_ms.max(0),
                 session_timeout_ms: session_timeout_ms.max(0),
-                assignment: encode_assignment(target, &protocols.first()?.1, &ctx.metadata.image),
+                assignment: encode_assignment(&owned, &protocols.first()?.1, &ctx.metadata.image),
                 protocols,
                 awaiting_join: None,
                 awaiting_sync: None,
@@ -133,7 +141,10 @@ impl ClassicGroup {
         group.generation = old.epoch();
         group.transition_to(GroupState::Stable, wall_ms);
         let mut records = old.tombstones(wall_ms);
-        records.push(group.to_record(wall_ms).ok()?);
+        records.push(match rebalance_reason {
+            Some(_) => group.rebalancing_record(wall_ms)?,
+            None => group.to_record(wall_ms).ok()?,
+        });
         if group.protocol.is_none() || !ctx.fits_in_batch(old.staged().iter().chain(&records)) {
             return None;
         }
@@ -142,6 +153,26 @@ impl ClassicGroup {
         old.cancel_timers(ctx);
         group.members.keys().for_each(|member_id| group.renew_session(member_id, ctx));
         tracing::info!(group = &*group.id, "group converted to the classic protocol");
+        if let Some(reason) = rebalance_reason {
+            group.prepare_rebalance(reason, ctx);
+        }
         Some(group)
+    }
+
+    /// A stored group is loaded as a stable one, in which partitions without an owner would stay so. This record has an additional
+    /// member whose session ends at once, so that the next coordinator rebalances, also one of Kafka.
+    fn rebalancing_record(&mut self, wall_ms: TimestampMs) -> Option<CoordinatorRecord> {
+        let (last_id, last) = self.members.last_key_value()?;
+        let id = MemberId::from(format!("{last_id}-departed"));
+        self.insert(Member {
+            id: id.clone(),
+            instance_id: None,
+            session_timeout_ms: 0,
+            assignment: Bytes::new(),
+            ..last.clone()
+        });
+        let record = self.to_record(wall_ms).ok();
+        self.take(&id);
+        record
     }
 }

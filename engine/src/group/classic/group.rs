@@ -42,7 +42,7 @@ pub(in crate::group) struct ClassicGroup {
     /// Such as `consumer`; none until the first member joins.
     pub(super) protocol_type: Option<String>,
     /// The assignment protocol of this generation.
-    pub(super) protocol: Option<String>,
+    pub(in crate::group) protocol: Option<String>,
     pub(super) generation: i32,
     pub(super) leader: Option<MemberId>,
     pub(super) members: BTreeMap<MemberId, Member>,

@@ -2,7 +2,6 @@
 
 use super::call::{DescribedConsumer, DescribedConsumerGroup};
 use super::group::ConsumerGroup;
-use super::member::to_assignment;
 use crate::group::context::Context;
 
 impl ConsumerGroup {
@@ -16,7 +15,7 @@ impl ConsumerGroup {
             client_host: member.profile.client_host.clone(),
             topics: member.profile.topics.iter().cloned().collect(),
             pattern: member.profile.pattern.clone().unwrap_or_default(),
-            assignment: to_assignment(member.current.owned()),
+            assignment: member.owned(),
             target: target.clone(),
             is_classic: member.profile.classic.is_some(),
         });

@@ -21,6 +21,13 @@ pub(in crate::group) struct Member {
     pub(super) stored_by: Option<AppendNumber>,
 }
 
+impl Member {
+    /// The partitions that it may be consuming, including those that it must give up.
+    pub(in crate::group) fn owned(&self) -> Assignment {
+        to_assignment(self.current.owned())
+    }
+}
+
 /// What a member has said about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Profile {

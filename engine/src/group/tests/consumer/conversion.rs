@@ -59,6 +59,49 @@ fn a_group_converts_in_both_directions_while_it_consumes() {
 }
 
 #[test]
+fn partitions_keep_their_owner_through_two_conversions_in_one_rebalance() {
+    let mut host = Host::new();
+    classic_group(&mut host, classic("old", "", &[]), assignment(None));
+    let mut first = Consumer::new("first");
+    host.poll(&mut first);
+    host.beat(first.call_in(LEAVE_EPOCH)).unwrap();
+    let mut second = Consumer::new("second");
+    host.poll(&mut second);
+    assert_eq!(second.count(), 0, "the classic member has not given up any partition");
+    assert_eq!(host.member_ids().len(), 2);
+}
+
+#[test]
+fn the_rebalance_after_a_downgrade_survives_a_change_of_coordinator() {
+    let mut host = Host::new();
+    let old = classic_group(&mut host, classic("old", "", &[]), assignment(None));
+    let mut new = Consumer::new("new");
+    host.poll(&mut new);
+    assert_eq!(host.classic_round(classic("old", &old, &[])).1.len(), 3);
+    host.beat(new.call_in(LEAVE_EPOCH)).unwrap();
+    assert_eq!(host.describe().members.len(), 1);
+    host.reload();
+    host.advance(1);
+    assert_eq!(host.heartbeat(&old, 2), Err(GroupError::RebalanceInProgress));
+    let joined = host.join(classic("old", &old, &[])).unwrap();
+    assert_eq!((joined.generation, joined.leader, joined.members.len()), (3, old, 1));
+}
+
+#[test]
+fn a_member_whose_join_causes_a_downgrade_learns_the_protocol_of_the_group() {
+    let mut host = Host::new();
+    let old = classic_group(&mut host, classic("old", "", &[]), assignment(None));
+    let mut new = Consumer::with_instance("new", "i");
+    host.poll(&mut new);
+    host.classic_round(classic("old", &old, &[]));
+    host.settle([&mut new]);
+    let mut call = JoinCall { instance_id: Some("i".into()), ..classic("back", "", &[]) };
+    call.protocols.insert(0, ("sticky".into(), call.protocols[0].1.clone()));
+    let (joined, partitions) = host.classic_round(call);
+    assert_eq!((joined.protocol.as_deref(), partitions), (Some("range"), indexes(&new.owned)));
+}
+
+#[test]
 fn a_refused_upgrade_leaves_the_classic_group_as_it_was() {
     let connect = JoinCall { protocol_type: "connect".into(), ..classic("old", "", &[]) };
     let old = || classic("old", "", &[]);

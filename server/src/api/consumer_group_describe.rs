@@ -29,10 +29,18 @@ pub(super) async fn handle<E: Env>(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());
+    // A group that is named again is described once, so that a small request cannot cause a huge response.
+    let mut seen = BTreeSet::new();
     for group_id in request.group_ids {
+        if seen.contains(group_id.as_str()) {
+            continue;
+        }
         let mut group = ConsumerGroupDescribeResponseGroup::default();
         match describe(broker, context, &group_id).await {
-            Ok(described) => group = described,
+            Ok(described) => {
+                seen.insert(group_id.to_string());
+                group = described;
+            }
             Err(error) => (group.error_code, group.error_message) = (error.code, error.message),
         }
         if request.include_authorized_operations && group.error_code == ErrorCode::None.code() {

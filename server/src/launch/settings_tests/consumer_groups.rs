@@ -131,6 +131,17 @@ fn invalid_heartbeats_are_refused_and_create_no_group() {
 }
 
 #[test]
+fn a_group_that_is_named_many_times_is_described_once() {
+    with_broker("", |client| async move {
+        client.prepare_groups().await;
+        client.send(&join("a")).await;
+        let group_ids = vec![GROUP.into(); 100];
+        let request = m::ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+        assert_eq!(client.send(&request).await.groups, [client.consumer_group().await]);
+    });
+}
+
+#[test]
 fn a_classic_group_with_an_unreadable_subscription_is_not_converted() {
     with_broker("group.initial.rebalance.delay.ms=0", |client| async move {
         client.prepare_groups().await;

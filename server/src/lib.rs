@@ -22,4 +22,5 @@ mod repeated_warnings;
 pub mod sasl;
 mod stages;
 mod supervisor;
+pub mod tls;
 pub mod user_file;

@@ -1,0 +1,113 @@
+//! The names and the validity of an X.509 certificate.
+
+use std::collections::BTreeSet;
+
+use x509_parser::asn1_rs::{Tag, ToDer};
+use x509_parser::extensions::GeneralName;
+use x509_parser::x509::{AttributeTypeAndValue, X509Name};
+
+/// What a certificate says. Nothing of it has been verified.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Certificate {
+    /// The distinguished name as Java writes it, which is Kafka's principal.
+    pub(super) subject: String,
+    /// The encoded name of the issuer.
+    pub(super) issuer: Vec<u8>,
+    pub(super) alternative_names: BTreeSet<String>,
+    /// The common name, if there is no DNS name. Java then compares it with the host name.
+    pub(super) fallback_host: Option<String>,
+    /// The encoded `SubjectPublicKeyInfo`.
+    pub(super) public_key: Vec<u8>,
+    /// Seconds since the epoch.
+    pub(super) not_before: i64,
+    /// Seconds since the epoch.
+    pub(super) not_after: i64,
+}
+
+impl Certificate {
+    pub(super) fn parse(der: &[u8]) -> Option<Self> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        let extension = parsed.subject_alternative_name().ok()?;
+        let names = extension.map_or(&[][..], |extension| &extension.value.general_names);
+        let has_dns_name = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
+        let common_name = parsed.subject().iter_common_name().last().and_then(text);
+        Some(Self {
+            subject: distinguished_name(parsed.subject()),
+            issuer: parsed.issuer().as_raw().to_vec(),
+            alternative_names: names.iter().map(ToString::to_string).collect(),
+            fallback_host: common_name.filter(|_| !has_dns_name),
+            public_key: parsed.public_key().raw.to_vec(),
+            not_before: parsed.validity().not_before.timestamp(),
+            not_after: parsed.validity().not_after.timestamp(),
+        })
+    }
+}
+
+/// A time in seconds since the epoch, for messages.
+pub(super) fn date(seconds: i64) -> String {
+    let time = x509_parser::time::ASN1Time::from_timestamp(seconds);
+    time.map_or_else(|_| seconds.to_string(), |time| time.to_string())
+}
+
+/// The format of RFC 2253, as `X500Principal.getName` has it.
+fn distinguished_name(name: &X509Name<'_>) -> String {
+    let parts = name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+"));
+    let mut parts: Vec<String> = parts.collect();
+    parts.reverse();
+    parts.join(",")
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
+    let oid = attribute.attr_type().to_id_string();
+    let keyword = match oid.as_str() {
+        "2.5.4.3" => Some("CN"),
+        "2.5.4.6" => Some("C"),
+        "2.5.4.7" => Some("L"),
+        "2.5.4.8" => Some("ST"),
+        "2.5.4.9" => Some("STREET"),
+        "2.5.4.10" => Some("O"),
+        "2.5.4.11" => Some("OU"),
+        "0.9.2342.19200300.100.1.1" => Some("UID"),
+        "0.9.2342.19200300.100.1.25" => Some("DC"),
+        _ => None,
+    };
+    if let (Some(keyword), Some(text)) = (keyword, text(attribute)) {
+        return format!("{keyword}={}", escape(&text));
+    }
+    let encoded = attribute.attr_value().to_der_vec().unwrap_or_default();
+    let digits: Vec<String> = encoded.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{}=#{}", keyword.unwrap_or(&oid), digits.concat())
+}
+
+fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let bytes = attribute.attr_value().data;
+    match attribute.attr_value().tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
+            String::from_utf8(bytes.to_vec()).ok()
+        }
+        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let units = bytes.chunks(2).map(|pair| Some(u16::from_be_bytes(pair.try_into().ok()?)));
+            String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
+        }
+        _ => None,
+    }
+}
+
+fn escape(text: &str) -> String {
+    const BLANKS: [char; 2] = [' ', '\r'];
+    let start = text.len() - text.trim_start_matches(BLANKS).len();
+    let inner = start..text.trim_end_matches(BLANKS).len();
+    let mut escaped = String::with_capacity(text.len());
+    for (index, c) in text.char_indices() {
+        if c == '\0' {
+            escaped.push_str("\\00");
+            continue;
+        }
+        if ",=+<>#;\"\\".contains(c) || !inner.contains(&index) {
+            escaped.push('\\');
+        }
+        escaped.push(c);
+    }
+    escaped
+}

@@ -1,0 +1,265 @@
+//! Decodes PEM, PKCS12 and JKS. Errors never quote the input.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Buf;
+use p12_keystore::{KeyStoreEntry, Pkcs12Archive, Pkcs12ImportPolicy};
+use pkcs8::der::asn1::AnyRef;
+use pkcs8::der::{Decode, Encode, Tag, TagNumber};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// Why a store cannot be decoded.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum FormatError {
+    StorePassword,
+    KeyPassword,
+    /// What is wrong, and what to do.
+    Content(String),
+}
+
+fn content(message: impl Into<String>) -> FormatError {
+    FormatError::Content(message.into())
+}
+
+/// A private key with its certificate, which comes first, and those of the issuers.
+pub(super) type KeyEntry = (PrivateKeyDer<'static>, Vec<CertificateDer<'static>>);
+
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const PEM_BEGIN: &str = "-----BEGIN ";
+
+enum Format {
+    Jks,
+    Pkcs12,
+    Pem,
+}
+
+/// The content decides, because Java also opens PKCS12 files under the default type, JKS.
+fn format_of(bytes: &[u8]) -> Result<Format, FormatError> {
+    if bytes.starts_with(&JKS_MAGIC) {
+        Ok(Format::Jks)
+    } else if String::from_utf8_lossy(bytes).contains(PEM_BEGIN) {
+        Ok(Format::Pem)
+    } else if bytes.starts_with(&[0x30]) {
+        Ok(Format::Pkcs12)
+    } else {
+        Err(content("it is not in the format PEM, PKCS12 or JKS"))
+    }
+}
+
+/// The keys of a key store. Without a password of their own, they have that of the store.
+pub(super) fn keys(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: Option<&str>,
+) -> Result<Vec<KeyEntry>, FormatError> {
+    let own_password = key_password.or(password);
+    match format_of(bytes)? {
+        Format::Pem => {
+            let text = String::from_utf8_lossy(bytes);
+            Ok(vec![(pem_key(&text, own_password)?, pem_certificates(&text)?)])
+        }
+        Format::Pkcs12 => {
+            let store = open_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict)?;
+            let entries = store.entries().filter_map(|(_, entry)| match entry {
+                KeyStoreEntry::PrivateKeyChain(entry) => Some(entry),
+                _ => None,
+            });
+            let convert = |entry: &p12_keystore::PrivateKeyChain| {
+                let chain = entry.certs().iter().map(|it| it.as_der().to_vec().into());
+                (pkcs8_key(entry.key().as_der()), chain.collect())
+            };
+            Ok(entries.map(convert).collect())
+        }
+        Format::Jks => {
+            let store = open_jks(bytes, Some(password.ok_or(FormatError::StorePassword)?))?;
+            let aliases = store.aliases().into_iter().filter(|it| store.is_private_key_entry(it));
+            let decrypt = |alias: String| {
+                let entry = store.get_private_key_entry(&alias, &latin1(own_password));
+                let entry = entry.map_err(|_| FormatError::KeyPassword)?;
+                let chain = entry.certificate_chain.into_iter().map(|it| it.content.into());
+                Ok((pkcs8_key(&entry.private_key), chain.collect()))
+            };
+            aliases.map(decrypt).collect()
+        }
+    }
+}
+
+/// The certificates of a trust store. Like Java, trusts the certificate of a key, but not its issuers.
+pub(super) fn trusted(
+    bytes: &[u8],
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, FormatError> {
+    match format_of(bytes)? {
+        Format::Pem => pem_certificates(&String::from_utf8_lossy(bytes)),
+        Format::Pkcs12 => {
+            let mut store = open_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict)?;
+            if store.entries_len() == 0 {
+                // OpenSSL does not mark certificates as trusted.
+                store = open_pkcs12(bytes, password, Pkcs12ImportPolicy::Raw)?;
+            }
+            let certificates = store.entries().filter_map(|(_, entry)| match entry {
+                KeyStoreEntry::PrivateKeyChain(entry) => entry.certs().first(),
+                KeyStoreEntry::Certificate(certificate) => Some(certificate),
+                KeyStoreEntry::Secret(_) => None,
+            });
+            Ok(certificates.map(|it| it.as_der().to_vec().into()).collect())
+        }
+        Format::Jks => {
+            let store = open_jks(bytes, password)?;
+            let certificate = |alias: &String| match store.get_trusted_certificate_entry(alias) {
+                Ok(entry) => Some(entry.certificate),
+                Err(_) => {
+                    store.get_private_key_entry_certificate_chain(alias).ok()?.into_iter().next()
+                }
+            };
+            Ok(store.aliases().iter().filter_map(certificate).map(|it| it.content.into()).collect())
+        }
+    }
+}
+
+fn pkcs8_key(der: &[u8]) -> PrivateKeyDer<'static> {
+    PrivateKeyDer::Pkcs8(der.to_vec().into())
+}
+
+fn open_pkcs12(
+    bytes: &[u8],
+    password: Option<&str>,
+    policy: Pkcs12ImportPolicy,
+) -> Result<p12_keystore::KeyStore, FormatError> {
+    let store = p12_keystore::KeyStore::from_pkcs12(bytes, password.unwrap_or_default(), policy);
+    store.map_err(|error| match error {
+        p12_keystore::error::Error::MacError(_) => FormatError::StorePassword,
+        _ => content(
+            "it is not a PKCS12 file with one password for the store and its keys: convert it with `keytool \
+             -importkeystore`, or use PEM",
+        ),
+    })
+}
+
+/// The library takes one byte per character.
+fn latin1(password: Option<&str>) -> Vec<u8> {
+    password.unwrap_or_default().chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect()
+}
+
+/// Like Java, skips the checksum if there is no password.
+fn open_jks(bytes: &[u8], password: Option<&str>) -> Result<jks::KeyStore, FormatError> {
+    let corrupt = || content("the JKS file is truncated or corrupt");
+    check_jks_lengths(bytes).ok_or_else(corrupt)?;
+    let options = jks::KeyStoreOptions {
+        ordered_aliases: true,
+        case_exact_aliases: true,
+        ..jks::KeyStoreOptions::default()
+    };
+    let mut store = jks::KeyStore::with_options(options);
+    match store.load(bytes, &latin1(password)) {
+        Err(jks::KeyStoreError::InvalidDigest) if password.is_some() => {
+            Err(FormatError::StorePassword)
+        }
+        Ok(()) | Err(jks::KeyStoreError::InvalidDigest) => Ok(store),
+        Err(_) => Err(corrupt()),
+    }
+}
+
+/// The library allocates what the lengths in a file ask for before it reads, so they must fit.
+fn check_jks_lengths(bytes: &[u8]) -> Option<()> {
+    fn skip_field(rest: &mut &[u8], length_bytes: usize) -> Option<()> {
+        let length = usize::try_from(rest.try_get_uint(length_bytes).ok()?).ok()?;
+        *rest = rest.get(length..)?;
+        Some(())
+    }
+    let rest = &mut bytes.get(JKS_MAGIC.len()..)?;
+    let has_certificate_types = rest.try_get_u32().ok()? == jks::common::VERSION_02;
+    for _ in 0..rest.try_get_u32().ok()? {
+        let is_key = rest.try_get_u32().ok()? == jks::common::PRIVATE_KEY_TAG;
+        // The alias and the time of creation.
+        skip_field(rest, 2)?;
+        rest.try_get_u64().ok()?;
+        let mut certificates = 1;
+        if is_key {
+            skip_field(rest, 4)?;
+            certificates = rest.try_get_u32().ok()?;
+        }
+        for _ in 0..certificates {
+            if has_certificate_types {
+                skip_field(rest, 2)?;
+            }
+            skip_field(rest, 4)?;
+        }
+    }
+    Some(())
+}
+
+/// The labels and contents of the sections whose label ends with `kind`. Properties files have spaces in place of line breaks.
+fn pem_sections<'t>(text: &'t str, kind: &str) -> Result<Vec<(&'t str, Vec<u8>)>, FormatError> {
+    let mut sections = Vec::new();
+    for section in text.split(PEM_BEGIN).skip(1) {
+        let invalid = || content("a PEM section is truncated or corrupt");
+        let (label, rest) = section.split_once("-----").ok_or_else(invalid)?;
+        let (body, _) = rest.split_once("-----END ").ok_or_else(invalid)?;
+        if !label.ends_with(kind) {
+            continue;
+        }
+        if body.contains("Proc-Type") {
+            return Err(content(
+                "the key has OpenSSL's old encryption: convert it with `openssl pkcs8 -topk8`",
+            ));
+        }
+        let body: String = body.split_ascii_whitespace().collect();
+        sections.push((label, STANDARD.decode(body).map_err(|_| invalid())?));
+    }
+    Ok(sections)
+}
+
+pub(super) fn pem_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, FormatError> {
+    let sections = pem_sections(text, "CERTIFICATE")?;
+    if sections.is_empty() {
+        return Err(content("it has no section `BEGIN CERTIFICATE`"));
+    }
+    Ok(sections.into_iter().map(|(_, der)| der.into()).collect())
+}
+
+pub(super) fn pem_key(
+    text: &str,
+    password: Option<&str>,
+) -> Result<PrivateKeyDer<'static>, FormatError> {
+    let sections = pem_sections(text, "PRIVATE KEY")?;
+    let [(label, der)] = &sections[..] else {
+        let count = sections.len();
+        return Err(content(format!(
+            "it must have one section `BEGIN PRIVATE KEY`, but has {count}"
+        )));
+    };
+    match *label {
+        "RSA PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs1(der.clone().into())),
+        "EC PRIVATE KEY" => Ok(PrivateKeyDer::Sec1(der.clone().into())),
+        "ENCRYPTED PRIVATE KEY" => {
+            password.and_then(|password| decrypt(der, password)).ok_or(FormatError::KeyPassword)
+        }
+        _ => Ok(pkcs8_key(der)),
+    }
+}
+
+fn decrypt(der: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
+    if let Ok(info) = pkcs8::EncryptedPrivateKeyInfoRef::from_der(der) {
+        return Some(pkcs8_key(info.decrypt(password).ok()?.as_bytes()));
+    }
+    // Older versions of Java read only `PBE-SHA1-3DES`, which is a scheme of PKCS12.
+    let archive = Pkcs12Archive::from_pkcs12(&pkcs12_with_key(der)?, password).ok()?;
+    Some(pkcs8_key(archive.keys.first()?.key.as_der()))
+}
+
+/// A PKCS12 file (RFC 7292) with nothing but an encrypted key.
+fn pkcs12_with_key(encrypted_key: &[u8]) -> Option<Vec<u8>> {
+    const VERSION_3: &[u8] = &[2, 1, 3];
+    let wrap = |tag, content: &[u8]| AnyRef::new(tag, content).ok()?.to_der().ok();
+    let typed = |oid: &str, value: &[u8]| {
+        let oid = pkcs8::ObjectIdentifier::new(oid).ok()?.to_der().ok()?;
+        let explicit = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
+        wrap(Tag::Sequence, &[oid, wrap(explicit, value)?].concat())
+    };
+    let data_with = |item: &[u8]| {
+        typed("1.2.840.113549.1.7.1", &wrap(Tag::OctetString, &wrap(Tag::Sequence, item)?)?)
+    };
+    let bag = typed("1.2.840.113549.1.12.10.1.2", encrypted_key)?;
+    wrap(Tag::Sequence, &[VERSION_3, &data_with(&data_with(&bag)?)?].concat())
+}

@@ -1,0 +1,80 @@
+//! Certificates for tests.
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
+};
+
+use super::{TlsError, TlsSettings};
+
+/// A certificate authority.
+pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+/// A certificate and its key, as PEM.
+pub(crate) struct Issued {
+    pub(crate) certificate: String,
+    pub(crate) key: String,
+}
+
+/// The fields of a certificate that is valid now.
+pub(crate) fn fields(common_name: &str, hosts: &[&str]) -> CertificateParams {
+    let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+    let mut fields = CertificateParams::new(hosts).unwrap();
+    fields.distinguished_name = DistinguishedName::new();
+    fields.distinguished_name.push(DnType::CommonName, common_name);
+    fields
+}
+
+impl Authority {
+    pub(crate) fn new(name: &str) -> Self {
+        let mut fields = fields(name, &[]);
+        fields.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self(CertifiedIssuer::self_signed(fields, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    pub(crate) fn pem(&self) -> String {
+        self.0.pem()
+    }
+
+    /// The authority's own certificate and key.
+    pub(crate) fn own(&self) -> Issued {
+        Issued { certificate: self.pem(), key: self.0.key().serialize_pem() }
+    }
+
+    pub(crate) fn issue(&self, common_name: &str, hosts: &[&str]) -> Issued {
+        self.sign(&fields(common_name, hosts))
+    }
+
+    /// A certificate that expired at the start of 2020.
+    pub(crate) fn issue_expired(&self, common_name: &str, hosts: &[&str]) -> Issued {
+        let mut fields = fields(common_name, hosts);
+        fields.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        self.sign(&fields)
+    }
+
+    pub(crate) fn sign(&self, fields: &CertificateParams) -> Issued {
+        let key = KeyPair::generate().unwrap();
+        Issued {
+            certificate: fields.signed_by(&key, &self.0).unwrap().pem(),
+            key: key.serialize_pem(),
+        }
+    }
+
+    /// Settings that trust this authority, with a key if there is one, and with `more`.
+    pub(crate) fn settings(&self, own: Option<&Issued>, more: &[(&str, &str)]) -> TlsSettings {
+        let trusted = self.pem();
+        let mut all = more.to_vec();
+        all.push(("ssl.truststore.certificates", &trusted));
+        if let Some(own) = own {
+            all.push(("ssl.keystore.certificate.chain", &own.certificate));
+            all.push(("ssl.keystore.key", &own.key));
+        }
+        read(&all).unwrap()
+    }
+}
+
+pub(crate) fn read(settings: &[(&str, &str)]) -> Result<TlsSettings, TlsError> {
+    TlsSettings::read(&|name| {
+        assert!(super::SETTINGS.contains(&name), "{name} is not listed");
+        settings.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
+    })
+}

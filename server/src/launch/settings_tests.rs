@@ -57,8 +57,11 @@ fn run_with_authorizer<F>(
     simulated_broker::run(sim, settings, config, authorizer, test);
 }
 
-fn with_broker(properties: &str, test: impl AsyncFnOnce(Client) + 'static) {
-    run(&Sim::new(1), properties, |client| async move { test(client).await });
+fn with_broker<F>(properties: &str, test: impl FnOnce(Client) -> F + 'static)
+where
+    F: Future<Output = ()> + 'static,
+{
+    run(&Sim::new(1), properties, test);
 }
 
 fn batch(timestamp: i64, value_bytes: usize) -> Bytes {

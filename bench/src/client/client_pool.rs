@@ -181,8 +181,10 @@ impl ClientFactory<'_> {
                 let key_partitions = Rc::clone(&payload.key_partitions);
                 RecordAccumulator::keyed(accumulator_config, key_partitions, &mut prng)
             };
-            let connect_coordinator =
-                |spec| Transactions::connect(self, spec, index, Rc::clone(&payload.partitions));
+            let connect_coordinator = |spec| {
+                let (context, id) = ((workload, self.target, self.poll), (self.run_id, index));
+                Transactions::connect(context, spec, id, Rc::clone(&payload.partitions))
+            };
             let transactions = workload.transactions.map(connect_coordinator).transpose()?;
             let id = match &transactions {
                 Some(transactions) => Some((transactions.id.producer_id, transactions.id.epoch)),

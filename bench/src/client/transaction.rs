@@ -15,7 +15,6 @@ use millrace_client::request_error::RequestError;
 use millrace_client::transaction_requests::{TransactionProtocol, TransactionalProducerId};
 
 use super::accumulator::{Drained, ProducerBatch, RecordAccumulator};
-use super::client_pool::ClientFactory;
 use super::connection::Connection;
 use super::run_error::RunError;
 use super::schedule::Schedule;
@@ -23,7 +22,7 @@ use super::setup::{REQUEST_TIMEOUT, Target, retry};
 use crate::measure::recorder::Recorder;
 use crate::sys::Poll;
 use crate::wire;
-use crate::workload::TransactionSpec;
+use crate::workload::{TransactionSpec, Workload};
 
 /// The default of Kafka's producers.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -85,12 +84,11 @@ pub struct Transactions {
 impl Transactions {
     /// Initializes a transactional id. The connection to its coordinator has the epoll token of the producer.
     pub fn connect(
-        factory: &ClientFactory<'_>,
+        (workload, target, poll): (&Workload, &Target, &Poll),
         TransactionSpec { records, protocol }: TransactionSpec,
-        producer_index: usize,
+        (run_id, producer_index): (u32, usize),
         partitions: Rc<[i32]>,
     ) -> Result<Self, RunError> {
-        let ClientFactory { workload, target, run_id, poll, .. } = *factory;
         let transactional_id = format!("{}-{run_id:08x}-{producer_index}", wire::CLIENT_ID);
         let (id, mut client) = retry(|| init(&transactional_id, target))?;
         let add_version =

@@ -215,7 +215,19 @@ pub const SERVER: &[Layer] = &[
         &["config", "event", "limits", "protocol", "repeated_warnings", "sasl"],
         // `boot` for the hook that lets the broker join the cluster.
         // `record` and `topic_config` only for tests, which start a follower.
-        &["boot", "codec", "io", "metadata", "record", "rpc", "shard", "topic_config", "types"],
+        // `group` for the types of groups that keep a broker from joining.
+        &[
+            "boot",
+            "codec",
+            "group",
+            "io",
+            "metadata",
+            "record",
+            "rpc",
+            "shard",
+            "topic_config",
+            "types",
+        ],
     ),
     layer("fetch_sessions", &["limits", "protocol"], &["codec", "types"]),
     layer(

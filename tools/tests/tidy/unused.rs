@@ -12,7 +12,6 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("markdown", "a test generates the reference pages"),
     ("read_ahead_hits", "its effect cannot be observed otherwise"),
     ("replay_record", "it was released; tests use it to replay single records"),
-    ("version_max", "the tests encode every version"),
 ];
 
 /// Keywords that begin an item with a name.

@@ -19,6 +19,7 @@ pub mod memory;
 pub mod metadata;
 pub mod partition;
 mod prefault;
+mod quota_usage;
 pub mod record;
 pub mod rpc;
 pub mod shard;

@@ -208,6 +208,12 @@ impl<E: Env> ShardClient<E> {
         Arc::clone(&self.0.image.borrow())
     }
 
+    /// Whether the metadata have a client quota. Unlike [`Self::image`], this writes no memory that shards share.
+    #[must_use]
+    pub fn has_quotas(&self) -> bool {
+        !self.0.image.borrow().quotas.entities.is_empty()
+    }
+
     pub(crate) fn set_image(&self, image: Arc<MetadataImage>) {
         *self.0.image.borrow_mut() = image;
     }

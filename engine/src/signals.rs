@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use crate::disk_health::DiskHealth;
 use crate::io::Wake;
 use crate::io::notify::Notify;
+use crate::quota_usage::QuotaUsage;
 use crate::types::{Nanos, ShardId};
 use crate::wakers::Wakers;
 
@@ -27,6 +28,8 @@ pub struct BrokerSignals {
     pub suspension: Suspension,
     /// What throttled replicas have copied.
     pub throttled: ThrottledTransfers,
+    /// How much of their quotas clients have used.
+    pub quota_usage: QuotaUsage,
 }
 
 impl BrokerSignals {
@@ -47,6 +50,7 @@ impl BrokerSignals {
             broker_epoch: BrokerEpoch::default(),
             suspension: Suspension::default(),
             throttled: ThrottledTransfers::default(),
+            quota_usage: QuotaUsage::default(),
         }
     }
 }

@@ -24,9 +24,7 @@ pub(super) async fn check_first_metadata<E: Env>(
     if let Some(refusal) = refusal.or_else(|| support::access_refusal(image)) {
         return Err(refusal.into());
     }
-    check_tiered_replicas(env, settings, image).await?;
-    support::log_unenforced(image);
-    Ok(())
+    check_tiered_replicas(env, settings, image).await
 }
 
 /// Refuses a replica whose first records may be in the remote tier only. Opening it would advance its log start offset, and Kafka
@@ -70,9 +68,6 @@ pub(super) fn check_update(
     if delta.features.is_some() || delta.has_broker_configs() {
         support::broker_refusal(image, settings.node_id, &*settings.broker_config)
             .map_or(Ok(()), Err)?;
-    }
-    if delta.quotas.is_some() {
-        support::log_unenforced(image);
     }
     let refusal = support::access_refusal(image);
     match (suspension.replace(refusal.is_some()), refusal) {

@@ -29,6 +29,7 @@ pub mod persistent_map;
 pub mod placement;
 pub mod publisher;
 pub mod quorum_state;
+pub mod quota_kind;
 pub mod record;
 pub mod snapshot;
 pub mod snapshot_schedule;

@@ -125,14 +125,3 @@ fn needs_valid_value(setting: &TopicConfigDef) -> bool {
     let handling = table::handling(Kind::TopicSetting, setting.name);
     matches!(handling, Some(Handling::HonouredOrRefused(_) | Handling::Refused(_)))
 }
-
-/// Logs what these metadata ask for without effect, although nothing has to be refused.
-pub fn log_unenforced(image: &MetadataImage) {
-    let entities = image.quotas.entities.len();
-    if entities > 0 {
-        tracing::warn!(
-            entities,
-            "client quotas are not enforced on this broker: keep using Apache Kafka if clients have to be throttled"
-        );
-    }
-}

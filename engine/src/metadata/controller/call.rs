@@ -1,7 +1,9 @@
 //! The calls of the controller and their replies.
 
+use super::client_quotas::AlterClientQuotas;
 use super::error::ControllerError;
 use super::scram::AlterScramCredentials;
+use crate::metadata::access::QuotaEntity;
 use crate::metadata::configs::ConfigMap;
 use crate::metadata::record::{Endpoint, FeatureRange};
 use crate::typed_call::typed_calls;
@@ -28,6 +30,8 @@ typed_calls! {
     AlterConfigs(AlterConfigs) -> Vec<AlterConfigResult>,
     /// Sets and deletes SCRAM credentials. Each user has a single result.
     AlterScramCredentials(AlterScramCredentials) -> Vec<(String, Result<(), ControllerError>)>,
+    /// Sets and removes client quotas. Each entity has a single result.
+    AlterClientQuotas(AlterClientQuotas) -> Vec<(QuotaEntity, Result<(), ControllerError>)>,
     /// Allocates a block of producer ids to a broker.
     AllocateProducerIds(AllocateProducerIds) -> Result<ProducerIdBlock, ControllerError>,
     /// Registers a broker that starts, and unfences it. The reply is the broker epoch.

@@ -13,6 +13,7 @@
 mod alter_configs;
 mod assignment;
 pub mod call;
+pub mod client_quotas;
 mod create_partitions;
 mod create_topics;
 mod delete_topics;
@@ -172,6 +173,10 @@ impl Controller {
             ControllerCall::AlterConfigs(call::AlterConfigs { resources, validate_only }) => {
                 let results = self.alter_configs(&mut batch, resources);
                 (ControllerReply::AlterConfigs(results), validate_only)
+            }
+            ControllerCall::AlterClientQuotas(call) => {
+                let results = client_quotas::alter(&mut batch, call.changes);
+                (ControllerReply::AlterClientQuotas(results), call.validate_only)
             }
             ControllerCall::AllocateProducerIds(call::AllocateProducerIds {
                 broker_id,

@@ -65,7 +65,7 @@ const RECORDS: &[Row] = &[
     (&["UserScramCredential", "RemoveUserScramCredential"], Honoured("")),
     (&["DelegationToken", "RemoveDelegationToken"],
         NoEffect("Tokens need `delegation.token.secret.key`, which is refused. Snapshots keep them.")),
-    (&["ClientQuota"], Reported("Clients are not throttled. Snapshots keep the quotas.")),
+    (&["ClientQuota"], Honoured("See [QUOTAS.md](QUOTAS.md).")),
     (&["NoOp", "ZkMigrationState"], NoEffect("Kafka's brokers ignore them too.")),
     (&[ANY_OTHER], Refused("The broker stops at a record of an unknown type or version, and does not start.")),
 ];
@@ -162,7 +162,7 @@ const BROKER_SETTINGS: &[Row] = &[
         NoEffect("They apply only to the kinds of groups that the broker does not serve.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
         Reported("In a cluster, the controllers apply the policies. A single node has none.")),
-    (&["client.quota.callback.class"], Reported("Clients are not throttled.")),
+    (&["client.quota.callback.class"], Refused("The broker does not start.")),
     (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
     (&["offsets.topic.compression.codec"], Reported("The broker reads compressed offsets, and writes them uncompressed.")),
     (&["listener.name.*"], Reported("Limits of a single listener are not applied.")),

@@ -136,6 +136,22 @@ groups:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to store records (p99)"
           description: The panel "Produce latency by stage" of the dashboard shows where the time goes. `flushed` is the disk.
 
+      - alert: MillraceCertificateExpiring
+        expr: millrace_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.store }} store of listener {{ $labels.listener }} on {{ $labels.instance }} expires within 14 days"
+          description: Renew the certificate and replace the file. The broker reloads it without a restart.
+
+      - alert: MillraceCertificateRejected
+        expr: millrace_tls_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the new certificates of listener {{ $labels.listener }}"
+          description: The broker keeps the old ones, but may not start again. Its log has the reason.
+
       - alert: MillraceMetricsTruncated
         expr: millrace_metrics_truncated == 1
         for: 10m

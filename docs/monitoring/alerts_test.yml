@@ -23,6 +23,31 @@ tests:
       - alertname: MillraceDown
         eval_time: 6m
 
+  - name: a certificate that expires, and a new one that is rejected
+    interval: 1m
+    input_series:
+      - series: millrace_tls_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="key"}
+        values: 86400x10
+      - series: millrace_tls_certificate_expiry_timestamp_seconds{instance="a", listener="SSL", store="trust"}
+        values: 8640000x10
+      - series: millrace_tls_reload_failed{instance="a", listener="SSL"}
+        values: 0 1x10
+    alert_rule_test:
+      - alertname: MillraceCertificateExpiring
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, listener: SSL, store: key}
+            exp_annotations:
+              summary: The key store of listener SSL on a expires within 14 days
+              description: Renew the certificate and replace the file. The broker reloads it without a restart.
+      - alertname: MillraceCertificateRejected
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, listener: SSL}
+            exp_annotations:
+              summary: a cannot use the new certificates of listener SSL
+              description: The broker keeps the old ones, but may not start again. Its log has the reason.
+
   - name: a failed disk
     interval: 1m
     input_series:

@@ -1,5 +1,6 @@
 //! Starts the broker from its command line, runs it until a signal arrives, and shuts it down.
 
+mod certificates;
 mod engine_settings;
 mod listeners;
 mod log_dir_location;
@@ -39,6 +40,7 @@ use crate::cli::Cli;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
 use crate::config::broker_config::Durability;
 use crate::config::resource_limits::ResourceLimits;
+use crate::config::tls::ListenerTlsError;
 use crate::config::{BrokerConfig, HostEnvironment, Level, LoadedConfig, document};
 use crate::limits::{
     CONTROLLED_SHUTDOWN_TIMEOUT_S, REPEATED_WARNINGS_INTERVAL_MS, WATCHDOG_INTERVAL_MS,
@@ -73,6 +75,9 @@ pub enum LaunchError {
     /// The configured admin port cannot be opened.
     #[error(transparent)]
     Admin(#[from] AdminError),
+    /// A key store or a trust store cannot be used.
+    #[error(transparent)]
+    Tls(#[from] ListenerTlsError),
     /// The limit of open files is too low.
     #[error(transparent)]
     Descriptors(#[from] TooFewDescriptors),
@@ -182,6 +187,7 @@ struct Resources {
 
 impl Resources {
     fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
+        config.tls.open(&config.tls)?;
         let descriptors = Descriptors::acquire(config)?;
         let io =
             BackendChoice::new(engine_settings::forced_backend(config)).map_err(engine_error)?;

@@ -23,4 +23,5 @@ pub mod sasl;
 mod stages;
 mod supervisor;
 pub mod tls;
+mod tls_stream;
 pub mod user_file;

@@ -281,7 +281,7 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "listeners=SSL://127.0.0.1:1",
-        "listeners=SSL://127.0.0.1:1: the security protocol SSL is not implemented yet: remove listener SSL, or use a TLS proxy in front of a PLAINTEXT listener on 127.0.0.1",
+        "ssl.keystore.location: listener SSL: a TLS listener needs a key: set this, or ssl.keystore.key and ssl.keystore.certificate.chain",
     ),
     (
         "listeners=INTERNAL://127.0.0.1:1",
@@ -378,7 +378,7 @@ fn questionable_settings_cause_warnings() {
         ),
         (
             "ssl.keystore.password=x",
-            "ssl.keystore.password: millrace does not support this Kafka setting: TLS is not implemented yet",
+            "ssl.keystore.password: this setting has no effect, because no listener uses SSL or SASL_SSL",
         ),
         (
             "listener.name.plaintext.max.connections=3",

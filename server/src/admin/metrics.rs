@@ -12,6 +12,7 @@ use super::kafka_metrics::put_kafka_metrics;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
 use super::queue::ShardReport;
+use super::tls_metrics::put_certificates;
 use super::transaction_metrics::{put_transactions, put_verifications};
 use crate::api::disk_space;
 use crate::deprecated::{self, Place};
@@ -36,6 +37,7 @@ pub(super) fn exposition(
     put_transactions(&mut out, reports, timeout_ms_max.into());
     put_verifications(&mut out, &broker.counters);
     put_authentications(&mut out, &broker.counters);
+    put_certificates(&mut out, &broker.config.tls);
     put_stages(&mut out, reports);
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);

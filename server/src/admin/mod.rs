@@ -14,6 +14,7 @@ mod process;
 mod prometheus;
 pub mod queue;
 mod stages;
+mod tls_metrics;
 mod transaction_metrics;
 
 use std::io;

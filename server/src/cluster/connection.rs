@@ -19,7 +19,7 @@ use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::features::METADATA_VERSION;
 use millrace_engine::types::NodeId;
 
-use crate::config::cluster::ClusterConfig;
+use crate::config::cluster::{ClusterConfig, NodeSecurity};
 pub use crate::config::listeners::Endpoint as HostPort;
 use crate::event::{Event, Slot, race};
 use crate::limits::{NODE_RESPONSE_BYTES_MAX, NODE_RESPONSE_STEP_BYTES};
@@ -27,6 +27,7 @@ use crate::protocol::frame::{SIZE_BYTES, frame_size, request_frame, split_frame}
 use crate::protocol::header::get_response_header;
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request};
 use crate::protocol::{ApiKey, ErrorCode};
+use crate::tls_stream::{Either, EitherStream, TlsStream};
 
 /// The version of the first request. Every node that a cluster can contain supports it.
 const API_VERSIONS_VERSION: i16 = 3;
@@ -50,6 +51,9 @@ pub enum NodeErrorCause {
     /// The node does not accept the connection.
     #[error("cannot connect: {0}")]
     Connect(String),
+    /// One side does not accept the other's certificate, or does not use TLS.
+    #[error("TLS handshake failed: {0}")]
+    Tls(String),
     /// There was no response in time. The connection has been closed.
     #[error("no response to {api} within {timeout_ms} ms")]
     Timeout {
@@ -227,7 +231,7 @@ fn missing_bytes(buffer: &[u8]) -> usize {
 /// [can be retried](NodeErrorCause::is_retriable), the caller has to open a new connection.
 pub struct NodeConnection<E: Env> {
     env: E,
-    shared: Rc<Shared<E::Stream>>,
+    shared: Rc<Shared<EitherStream<E, E::Stream>>>,
     node: Arc<str>,
     client_id: String,
     next_correlation_id: Cell<i32>,
@@ -249,7 +253,7 @@ pub(super) fn api_versions_request() -> ApiVersionsRequest {
 }
 
 impl<E: Env> NodeConnection<E> {
-    /// Connects to a node and negotiates versions. Host names are resolved on the shard's helper thread.
+    /// Like [`NodeConnection::connect_with`], for a `PLAINTEXT` listener.
     ///
     /// # Errors
     /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
@@ -259,9 +263,23 @@ impl<E: Env> NodeConnection<E> {
         client_id: &str,
         timeout_ms: u64,
     ) -> Result<Self, NodeError> {
+        Self::connect_with(env, address, client_id, timeout_ms, &NodeSecurity::default()).await
+    }
+
+    /// Connects to a node and negotiates versions. Host names are resolved on the shard's helper thread.
+    ///
+    /// # Errors
+    /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
+    pub async fn connect_with(
+        env: &E,
+        address: &HostPort,
+        client_id: &str,
+        timeout_ms: u64,
+        security: &NodeSecurity,
+    ) -> Result<Self, NodeError> {
         let node = Arc::from(address.to_string());
         let deadline = env.now().plus_ms(timeout_ms);
-        let connected = race(open(env, address), async {
+        let connected = race(open_transport(env, address, security), async {
             env.sleep_until(deadline).await;
             Err(NodeErrorCause::Connect(format!("no connection within {timeout_ms} ms")))
         });
@@ -432,6 +450,23 @@ pub(super) fn broker_address(
         format!("the broker has no listener {listener}, which inter.broker.listener.name names")
     })?;
     Ok(HostPort { host: endpoint.host.to_string(), port: endpoint.port })
+}
+
+/// Connects, with TLS if the protocol has it.
+async fn open_transport<E: Env>(
+    env: &E,
+    address: &HostPort,
+    security: &NodeSecurity,
+) -> Result<EitherStream<E, E::Stream>, NodeErrorCause> {
+    let stream = open(env, address).await?;
+    if !security.protocol.has_tls() {
+        return Ok(Either::Plain(stream));
+    }
+    let config = security.tls.as_ref().and_then(|context| context.client());
+    let config =
+        config.ok_or_else(|| NodeErrorCause::Tls("no certificates are loaded".to_owned()))?;
+    let connected = Box::pin(TlsStream::connect(env, stream, config, &address.host)).await;
+    connected.map(Either::Tls).map_err(|error| NodeErrorCause::Tls(error.to_string()))
 }
 
 /// Tries the addresses of the host until one accepts the connection.

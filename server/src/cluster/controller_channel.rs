@@ -9,7 +9,7 @@ use millrace_engine::io::Env;
 use millrace_engine::types::{Nanos, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
-use crate::config::cluster::ControllerTimeouts;
+use crate::config::cluster::{ControllerTimeouts, NodeSecurity};
 use crate::limits::CONTROLLER_RETRY_MS;
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use crate::protocol::messages::{FetchRequest, Request};
@@ -21,6 +21,7 @@ pub struct ControllerChannel<E: Env> {
     client_id: String,
     timeout_ms: u64,
     attempt: ControllerTimeouts,
+    security: NodeSecurity,
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     /// Index of the next one to ask for the leader of the quorum.
@@ -43,6 +44,7 @@ impl<E: Env> ControllerChannel<E> {
             client_id,
             timeout_ms,
             attempt: ControllerTimeouts::default(),
+            security: NodeSecurity::default(),
             controllers,
             next: Cell::new(0),
             connection: RefCell::default(),
@@ -56,6 +58,12 @@ impl<E: Env> ControllerChannel<E> {
     #[must_use]
     pub fn with_timeouts(self, attempt: ControllerTimeouts) -> Self {
         Self { attempt, ..self }
+    }
+
+    /// Sets how connections are protected.
+    #[must_use]
+    pub fn with_security(self, security: &NodeSecurity) -> Self {
+        Self { security: security.clone(), ..self }
     }
 
     /// Sends a request to the active controller and waits for its response. Sends it again if the controller changes or does not respond,
@@ -167,7 +175,14 @@ impl<E: Env> ControllerChannel<E> {
 
     async fn connect(&self, address: &HostPort) -> Result<NodeConnection<E>, NodeError> {
         let timeout_ms = self.attempt.connect_ms;
-        NodeConnection::connect(&self.env, address, &self.client_id, timeout_ms).await
+        NodeConnection::connect_with(
+            &self.env,
+            address,
+            &self.client_id,
+            timeout_ms,
+            &self.security,
+        )
+        .await
     }
 }
 

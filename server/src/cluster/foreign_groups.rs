@@ -4,6 +4,7 @@ use millrace_engine::group::foreign::ForeignGroupType;
 use millrace_engine::io::Env;
 
 use super::connection::{HostPort, NodeConnection};
+use crate::config::cluster::NodeSecurity;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::ListGroupsRequest;
 
@@ -18,8 +19,10 @@ pub(super) async fn list<E: Env>(
     env: &E,
     address: &HostPort,
     client_id: &str,
+    security: &NodeSecurity,
 ) -> Result<Vec<(String, ForeignGroupType)>, String> {
-    let connection = NodeConnection::connect(env, address, client_id, TIMEOUT_MS).await;
+    let connection =
+        NodeConnection::connect_with(env, address, client_id, TIMEOUT_MS, security).await;
     let connection = connection.map_err(|error| error.to_string())?;
     let types_filter = ForeignGroupType::ALL.map(|group_type| group_type.name().into()).to_vec();
     let request = ListGroupsRequest { types_filter, ..Default::default() };

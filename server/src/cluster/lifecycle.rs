@@ -175,7 +175,8 @@ impl<E: Env> Member<E> {
             settings.node_id.to_string(),
             settings.cluster.session_timeout_ms / 2,
         )
-        .with_timeouts(settings.cluster.controller_timeouts);
+        .with_timeouts(settings.cluster.controller_timeouts)
+        .with_security(&settings.cluster.controller_security);
         Self {
             incarnation_id: incarnation_id.unwrap_or(Uuid::ZERO),
             client,

@@ -24,7 +24,7 @@ use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
 use super::foreign_groups;
 use super::lifecycle::JoinError;
 use crate::config::BrokerConfig;
-use crate::config::cluster::{ClusterConfig, QuorumConfig};
+use crate::config::cluster::{ClusterConfig, NodeSecurity, QuorumConfig};
 use crate::limits::METADATA_FETCH_WAIT_MS;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -57,7 +57,8 @@ struct State<E: Env> {
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     config: QuorumConfig,
-    inter_broker_listener: String,
+    broker_security: NodeSecurity,
+    controller_security: NodeSecurity,
     /// Index of the next address to use while the leader is unknown.
     next: Cell<usize>,
     /// The addresses of leaders, as controllers have reported them.
@@ -78,7 +79,8 @@ impl<E: Env> MetadataFetcher<E> {
             node_id: config.node_id,
             controllers: cluster.controllers.clone(),
             config: cluster.quorum,
-            inter_broker_listener: cluster.inter_broker_listener.clone(),
+            broker_security: cluster.broker_security.clone(),
+            controller_security: cluster.controller_security.clone(),
             next: Cell::new(0),
             endpoints: RefCell::default(),
             connection: RefCell::default(),
@@ -126,14 +128,16 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
         broker: &BrokerImage,
     ) -> BoxedLocal<Vec<(String, ForeignGroupType)>> {
         let (state, id) = (Rc::clone(&self.0), broker.id);
-        let endpoint = broker.endpoint(&state.inter_broker_listener);
+        let endpoint = broker.endpoint(&state.broker_security.listener);
         let address = endpoint.map(|it| HostPort { host: it.host.to_string(), port: it.port });
         Box::pin(async move {
             let listed = match address {
                 Some(address) => {
-                    foreign_groups::list(&state.env, &address, &state.node_id.to_string()).await
+                    let client_id = state.node_id.to_string();
+                    foreign_groups::list(&state.env, &address, &client_id, &state.broker_security)
+                        .await
                 }
-                None => Err(format!("it has no listener {}", state.inter_broker_listener)),
+                None => Err(format!("it has no listener {}", state.broker_security.listener)),
             };
             listed.unwrap_or_else(|error| {
                 tracing::warn!(
@@ -191,7 +195,9 @@ impl<E: Env> State<E> {
         });
         let client_id = format!("raft-client-{}", self.node_id);
         let timeout_ms = self.config.request_timeout_ms;
-        let connected = NodeConnection::connect(&self.env, &address, &client_id, timeout_ms).await;
+        let (env, security) = (&self.env, &self.controller_security);
+        let connected =
+            NodeConnection::connect_with(env, &address, &client_id, timeout_ms, security).await;
         let connection = Rc::new(connected.map_err(|error| quorum_error(&error))?);
         *self.connection.borrow_mut() = Some((address, Rc::clone(&connection)));
         Ok(connection)

@@ -182,8 +182,9 @@ impl<E: Env> Fetcher<E> {
         let address = broker_address(&self.client.image(), &self.config, self.leader)?;
         let client_id = format!("broker-{}-fetcher-{}", self.node_id, self.client.shard());
         let timeout_ms = self.config.connect_timeout_ms;
+        let (env, security) = (self.client.env(), &self.config.broker_security);
         let connected =
-            NodeConnection::connect(self.client.env(), &address, &client_id, timeout_ms);
+            NodeConnection::connect_with(env, &address, &client_id, timeout_ms, security);
         connected.await.map_err(|error| error.to_string())
     }
 

@@ -161,7 +161,9 @@ impl<E: Env> Sender<E> {
             Some((_, connection)) => connection,
             None => {
                 let (env, timeout_ms) = (self.client.env(), self.cluster.connect_timeout_ms);
-                let connected = NodeConnection::connect(env, &address, &self.client_id, timeout_ms);
+                let (id, security) = (&self.client_id, &self.cluster.broker_security);
+                let connected =
+                    NodeConnection::connect_with(env, &address, id, timeout_ms, security);
                 connected.await.map_err(|error| error.to_string())?
             }
         };

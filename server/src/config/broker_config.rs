@@ -15,6 +15,7 @@ use super::cluster::{self, ClusterConfig};
 use super::listeners::{self, Listener};
 use super::sasl::{self, SaslConfig};
 use super::settings::Settings;
+use super::tls::{self, TlsConfig};
 use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
 use super::{HostEnvironment, Notice, Problem};
@@ -35,6 +36,8 @@ pub struct BrokerConfig {
     pub cordoned_log_dirs: Vec<usize>,
     /// `listeners` and `advertised.listeners`, without those of the controller. At least one.
     pub listeners: Vec<Listener>,
+    /// The certificates of listeners and of connections to other nodes.
+    pub tls: TlsConfig,
     /// How clients authenticate with SASL.
     pub sasl: SaslConfig,
     /// Defaults for the configuration of topics.
@@ -250,7 +253,8 @@ impl BrokerConfig {
         consumer_groups::check(&settings, problems);
         log_cleaner::check(&settings, problems);
         let listeners = listeners::read(&settings, environment, notices, problems);
-        let cluster = cluster::read(&settings, &listeners, notices, problems);
+        let mut cluster = cluster::read(&settings, &listeners, notices, problems);
+        let tls = tls::read(&settings, &listeners, cluster.as_mut(), notices, problems);
         let sasl = sasl::read(&settings, &listeners, notices, problems);
         let admin = admin::read(&settings, &listeners, notices, problems);
         let log_dirs = log_dirs(&settings, problems);
@@ -269,6 +273,7 @@ impl BrokerConfig {
             log_dirs,
             cordoned_log_dirs: if cluster.is_some() { cordoned } else { Vec::new() },
             listeners,
+            tls,
             sasl,
             topic_defaults: Arc::new(topic_defaults),
             network: NetworkConfig {

@@ -1,9 +1,12 @@
 //! The settings of a broker that belongs to a cluster (`process.roles=broker`).
 
-use super::listeners::{self, Endpoint, Listener};
+use std::sync::Arc;
+
+use super::listeners::{self, Endpoint, Listener, SecurityProtocol};
 use super::settings::Settings;
 use super::{Notice, Problem};
 use crate::limits::{CONTROLLER_CONNECT_TIMEOUT_MS, CONTROLLER_RESPONSE_TIMEOUT_MS};
+use crate::tls::Reloading;
 
 pub(crate) const CLUSTER_ID: &str = "millrace.cluster.id";
 const VOTERS: &str = "controller.quorum.voters";
@@ -21,6 +24,10 @@ pub struct ClusterConfig {
     pub controllers: Vec<Endpoint>,
     /// The listener on which brokers connect to each other, in upper case. It is advertised.
     pub inter_broker_listener: String,
+    /// How connections to other brokers are protected.
+    pub broker_security: NodeSecurity,
+    /// How connections to the controllers are protected.
+    pub controller_security: NodeSecurity,
     /// `request.timeout.ms`: for requests to other brokers.
     pub request_timeout_ms: u64,
     /// `socket.connection.setup.timeout.ms`.
@@ -39,6 +46,17 @@ pub struct ClusterConfig {
     pub quorum: QuorumConfig,
     /// Replication between brokers.
     pub replication: ReplicationConfig,
+}
+
+/// How the connections to one kind of node are protected. The default is not at all.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeSecurity {
+    /// The name of the nodes' listener, whose settings apply.
+    pub listener: String,
+    /// Its security protocol.
+    pub protocol: SecurityProtocol,
+    /// The certificates, if the protocol has TLS.
+    pub tls: Option<Arc<Reloading>>,
 }
 
 /// How long a broker waits for one controller. The defaults are shorter than Kafka's, so that it finds a new active controller sooner.
@@ -136,10 +154,14 @@ pub(super) fn read(
         let message = "each node of a cluster needs an id of its own: set node.id";
         problems.push(Problem::new("node.id", "", message));
     }
-    check_controller_listeners(s, problems);
+    let controller_security = controller_security(s, problems);
     let inter_broker_listener = inter_broker_listener(s, listeners, problems);
+    let listener = listeners.iter().find(|listener| listener.name == inter_broker_listener);
+    let protocol = listener.map(|listener| listener.protocol).unwrap_or_default();
     Some(ClusterConfig {
         controllers: controllers(s, problems),
+        broker_security: node_security(&inter_broker_listener, protocol, problems),
+        controller_security,
         inter_broker_listener,
         request_timeout_ms: s.count("request.timeout.ms"),
         connect_timeout_ms: s.count("socket.connection.setup.timeout.ms"),
@@ -250,25 +272,32 @@ fn controllers(s: &Settings, problems: &mut Vec<Problem>) -> Vec<Endpoint> {
 }
 
 /// Checks the listeners that the controllers have. The broker uses the security protocol of the first one.
-fn check_controller_listeners(s: &Settings, problems: &mut Vec<Problem>) {
+fn controller_security(s: &Settings, problems: &mut Vec<Problem>) -> NodeSecurity {
     let names: Vec<String> =
         s.list(CONTROLLER_LISTENERS).iter().map(|name| name.to_uppercase()).collect();
     // Other problems of this setting have been reported with the listeners.
     let protocols = listeners::protocol_map(s, &names, &mut Vec::new());
-    for name in &names {
-        let message = match protocols.get(name).map(String::as_str) {
-            Some("PLAINTEXT") => continue,
-            Some(protocol) => format!(
-                "the security protocol {protocol} is not implemented yet: use a PLAINTEXT listener of the \
-                 controllers"
-            ),
-            None => format!(
-                "listener {name} has no security protocol: add {name}:PLAINTEXT to \
-                 listener.security.protocol.map"
-            ),
-        };
-        problems.push(Problem::new(CONTROLLER_LISTENERS, name, message));
+    for name in names.iter().filter(|name| !protocols.contains_key(*name)) {
+        problems.push(Problem::new(CONTROLLER_LISTENERS, name, listeners::no_protocol(name)));
     }
+    let name = names.first().map_or("", String::as_str);
+    let protocol = protocols.get(name).and_then(|protocol| SecurityProtocol::parse(protocol));
+    node_security(name, protocol.unwrap_or_default(), problems)
+}
+
+/// The certificates are added with those of the listeners.
+fn node_security(
+    listener: &str,
+    protocol: SecurityProtocol,
+    problems: &mut Vec<Problem>,
+) -> NodeSecurity {
+    if protocol.has_sasl() {
+        let message = format!(
+            "listener {listener}: SASL to other nodes is not implemented yet: use SSL or PLAINTEXT"
+        );
+        problems.push(Problem::new("listener.security.protocol.map", "", message));
+    }
+    NodeSecurity { listener: listener.to_owned(), protocol, tls: None }
 }
 
 /// Finds the listener for other brokers. Like Kafka, it defaults to the listener that has the name of the security protocol.

@@ -189,7 +189,6 @@ const TELEMETRY: &str = "client metrics (KIP-714) are not implemented";
 const TESTS: &str = "the setting exists for Kafka's tests";
 const THREADS: &str = "each shard has a single thread, see `millrace.shards`";
 const TIERED: &str = "tiered storage is not implemented";
-const TLS: &str = "TLS is not implemented yet";
 const TOKENS: &str = "delegation tokens are not implemented yet";
 const GROUP_COMMIT: &str = "each shard batches concurrent writes automatically";
 const TWO_PHASE: &str = "as in Kafka, only an unstable version of InitProducerId can ask for it";

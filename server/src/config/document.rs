@@ -87,10 +87,14 @@ A container is also configured by [`KAFKA_*` variables](CONTAINER.md#configurati
 
 ## Listeners
 
-`PLAINTEXT` is the only security protocol so far, so there is neither encryption nor authentication. By default, the broker
-therefore listens on `127.0.0.1` only. If `listeners` contains an address that other machines can connect to, the broker
+The default listener is `PLAINTEXT`, which has neither encryption nor authentication. By default, the broker
+therefore listens on `127.0.0.1` only. If other machines can connect to a `PLAINTEXT` listener, the broker
 starts with a warning. `millrace.allow.plaintext.non.loopback=true` turns the warning off, and `false` prevents the start.
-The broker does not start with an `SSL`, `SASL_PLAINTEXT` or `SASL_SSL` listener.
+[SECURITY.md](SECURITY.md) explains `SSL`, `SASL_PLAINTEXT` and `SASL_SSL` listeners.
+
+With the prefix `listener.name.<listener>.`, in lower case, a setting of TLS or SASL applies to one listener. Connections to other
+nodes use the settings of the inter-broker listener, or of the first of `controller.listener.names`. A security setting that is not
+supported prevents the start if a listener would use it.
 
 ## Single node or cluster
 

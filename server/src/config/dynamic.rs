@@ -17,7 +17,7 @@ use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
 use super::providers::PROVIDERS;
 use super::settings::listener_setting;
-use super::{BrokerConfig, client_metrics, group_settings, sasl};
+use super::{BrokerConfig, client_metrics, group_settings, sasl, tls};
 
 /// Where Kafka allows a setting to change, apart from `server.properties`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -197,7 +197,14 @@ pub(super) fn parse(
     if sasl::is_sasl_setting(name) && !is_default {
         return unsupported("SASL is configured at start-up");
     }
-    let Some(definition) = find(name) else {
+    let own =
+        listener_setting(name).filter(|base| tls::is_tls_setting(base) && find(base).is_some());
+    if own.is_none() && tls::needs_prefix(name) && find(name).is_some() {
+        return Err(format!(
+            "These security configs can be dynamically updated only per-listener using the listener prefix: [{name}]"
+        ));
+    }
+    let Some(definition) = find(own.unwrap_or(name)) else {
         return match listener_setting(name) {
             Some(_) => Err(format!(
                 "Cannot update {name} dynamically: settings of a single listener are not implemented yet."
@@ -205,7 +212,7 @@ pub(super) fn parse(
             None => Ok(None),
         };
     };
-    match update_mode(name) {
+    match update_mode(definition.name) {
         UpdateMode::ReadOnly => return unsupported("it is read once at start-up"),
         UpdateMode::PerBroker if is_default => {
             return Err(format!(
@@ -257,10 +264,16 @@ impl DynamicBrokerConfig for ServerProperties {
                 tracing::warn!(name, "unknown broker setting: it has no effect");
             }
         }
-        self.0.with_overrides(overrides).map(drop).map_err(|problems| {
+        let changed = self.0.with_overrides(overrides).map_err(|problems| {
             let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
             problems.join("; ")
-        })
+        })?;
+        // Like Kafka, reads the stores now, so that the client learns what is wrong. They are small local files.
+        let keys = changes.keys();
+        self.0
+            .tls
+            .check_change(&changed.tls, keys)
+            .map_err(|error| format!("Invalid TLS configuration: {error}"))
     }
 
     fn list_default(&self, name: &str) -> Option<String> {
@@ -325,7 +338,7 @@ impl DynamicBrokerConfig for ServerProperties {
         let reference =
             values().find(|(name, text)| has_providers && text.contains("${") && has_effect(name));
         let other_sasl = self.0.sasl.refusal(&self.0.settings, overrides);
-        other_listeners.or(other_sasl).or(reference.map(|(name, _)| {
+        other_listeners.or(other_sasl).or(tls::refusal(&self.0, overrides)).or(reference.map(|(name, _)| {
             format!(
                 "the dynamic value of {name} refers to a configuration provider, but millrace resolves only those in server.properties: replace the reference \
                  with its value (`kafka-configs --alter`)"

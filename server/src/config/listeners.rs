@@ -44,9 +44,10 @@ impl fmt::Display for Endpoint {
 }
 
 /// How the connections of a listener are protected. The number is that in Kafka's protocol and records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SecurityProtocol {
     /// Neither encryption nor authentication.
+    #[default]
     Plaintext = 0,
     /// TLS.
     Ssl = 1,
@@ -123,7 +124,7 @@ pub(super) fn read(
     if problems.len() > found {
         return Vec::new();
     }
-    check_protocols(&bound, &controllers, &protocols, problems);
+    check_protocols(&bound, &protocols, problems);
     check_ports(settings, &bound, problems);
     let in_cluster = cluster::is_cluster(settings.list("process.roles"));
     for (name, endpoint) in bound.iter().filter(|(name, _)| controllers.contains(name)) {
@@ -155,8 +156,12 @@ pub(super) fn read(
         // A missing entry has been reported.
         let protocol = protocols.get(&name).and_then(|name| SecurityProtocol::parse(name));
         let protocol = protocol.unwrap_or(SecurityProtocol::Plaintext);
-        if !protocol.has_sasl() {
-            check_exposure(settings, &name, &bind, notices, problems);
+        match protocol {
+            SecurityProtocol::Plaintext => {
+                check_exposure(settings, &name, &bind, notices, problems)
+            }
+            SecurityProtocol::Ssl => check_anonymous_access(settings, &name, &bind, notices),
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => {}
         }
         let advertised = if explicit {
             advertised.iter().find(|(n, _)| *n == name).map(|(_, endpoint)| endpoint.clone())
@@ -244,26 +249,19 @@ pub(super) fn protocol_map(
 
 fn check_protocols(
     bound: &[(String, Endpoint)],
-    controllers: &[String],
     protocols: &BTreeMap<String, String>,
     problems: &mut Vec<Problem>,
 ) {
-    for (name, endpoint) in bound {
-        let text = format!("{name}://{endpoint}");
-        let message = match protocols.get(name).map(String::as_str) {
-            None => format!(
-                "listener {name} has no security protocol: add {name}:PLAINTEXT to \
-                 listener.security.protocol.map"
-            ),
-            Some("PLAINTEXT" | "SASL_PLAINTEXT") => continue,
-            Some(_) if controllers.contains(name) => continue,
-            Some(protocol) => format!(
-                "the security protocol {protocol} is not implemented yet: remove listener {name}, or \
-                 use a TLS proxy in front of a PLAINTEXT listener on 127.0.0.1"
-            ),
-        };
-        problems.push(Problem::new("listeners", text, message));
+    for (name, endpoint) in bound.iter().filter(|(name, _)| !protocols.contains_key(name)) {
+        problems.push(Problem::new("listeners", format!("{name}://{endpoint}"), no_protocol(name)));
     }
+}
+
+/// The problem of a listener that `listener.security.protocol.map` lacks.
+pub(super) fn no_protocol(name: &str) -> String {
+    format!(
+        "listener {name} has no security protocol: add {name}:PLAINTEXT to listener.security.protocol.map"
+    )
 }
 
 /// Two listeners may have the same port only if one address is IPv4 and the other IPv6, or if the operating system chooses the ports.
@@ -342,6 +340,25 @@ fn check_exposure(
             );
             notices.push(Notice::warning("listeners", message));
         }
+    }
+}
+
+/// Warns about an `SSL` listener that encrypts, but admits everybody to everything.
+fn check_anonymous_access(
+    settings: &Settings,
+    name: &str,
+    bind: &Endpoint,
+    notices: &mut Vec<Notice>,
+) {
+    let own = settings.for_listener(name);
+    let is_open = own.text("ssl.client.auth") != Some("required")
+        && own.text("authorizer.class.name").is_none_or(str::is_empty);
+    if is_open && !bind.is_loopback() && settings.boolean_or_null(ALLOW_PLAINTEXT) != Some(true) {
+        let message = format!(
+            "ANYONE who can connect to {name}://{bind} can read, write and delete all data, because the \
+             listener has no authentication: set ssl.client.auth=required, or use SASL_SSL"
+        );
+        notices.push(Notice::warning("listeners", message));
     }
 }
 

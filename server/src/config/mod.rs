@@ -29,6 +29,7 @@ pub mod resource_limits;
 pub mod sasl;
 pub mod settings;
 mod suggest;
+pub mod tls;
 pub mod transactions;
 mod verification;
 

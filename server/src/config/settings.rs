@@ -150,7 +150,7 @@ impl ParsedSettings {
         if definition.parse(text).is_err() {
             return self.reject(definition, key, text);
         }
-        if super::sasl::is_sasl_setting(key) {
+        if super::sasl::is_sasl_setting(key) || super::tls::is_tls_setting(base) {
             return;
         }
         let message = "millrace does not support this Kafka setting: settings of a single listener are \
@@ -248,9 +248,9 @@ impl Settings {
         self.for_listener(listener).with_prefix(&prefix)
     }
 
-    /// Invalid values have been reported when they were read.
+    /// Dynamic values come last. Invalid values have been reported when they were read.
     fn with_prefix(mut self, prefix: &str) -> Self {
-        for (key, text) in &self.unknown {
+        for (key, text) in self.unknown.iter().chain(self.overrides.broker.iter()) {
             if let Some(definition) = key.strip_prefix(prefix).and_then(definitions::find)
                 && let Ok(value) = definition.parse(text)
             {

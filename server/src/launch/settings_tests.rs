@@ -6,6 +6,7 @@ mod metadata_snapshots;
 mod offsets_topic;
 mod resources;
 mod sasl;
+mod tls;
 mod transaction_coordinator;
 mod wire;
 
@@ -575,7 +576,7 @@ fn invalid_dynamic_settings_are_refused_with_a_reason() {
             ),
             ("1", "listeners", "PLAINTEXT://:1", "listeners are opened at start-up"),
             ("", "listeners", "PLAINTEXT://:1", SAME_LEVEL),
-            ("1", "ssl.keystore.location", "/x", "TLS is not implemented yet"),
+            ("1", "ssl.keystore.location", "/x", "using the listener prefix"),
             (
                 "1",
                 "listener.name.a.max.connections",

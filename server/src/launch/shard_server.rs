@@ -11,9 +11,9 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
 
-use super::LaunchError;
 use super::engine_settings::{engine_settings, request_memory_bytes};
 use super::listeners::Addresses;
+use super::{LaunchError, certificates};
 use crate::admin::queue::AdminQueue;
 use crate::api::{Broker, deliver_markers};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
@@ -109,12 +109,13 @@ impl ServerTemplate {
             quotas: self.quotas,
             limits: RefCell::new((self.config, self.limits)),
         });
-        let mut result = Ok(());
+        let mut result = certificates::open(&acceptor.broker).await;
         for (name, address) in self.addresses.iter() {
-            if let Err(source) = acceptor.listen(name, *address).await {
+            if result.is_ok()
+                && let Err(source) = acceptor.listen(name, *address).await
+            {
                 let (listener, address) = (name.clone(), address.to_string());
                 result = Err(LaunchError::Listen { listener, address, source });
-                break;
             }
         }
         drop(self.startup_result.send(result));
@@ -155,6 +156,7 @@ fn controller_channel<E: Env>(broker: &Broker<E>, cluster: &ClusterConfig) -> Co
     let (controllers, client_id) = (cluster.controllers.clone(), broker.node_id().to_string());
     ControllerChannel::new(broker.client.env(), controllers, client_id, cluster.request_timeout_ms)
         .with_timeouts(cluster.controller_timeouts)
+        .with_security(&cluster.controller_security)
 }
 
 /// Logs the counters periodically while there is traffic. An idle broker sets no timer.

@@ -27,6 +27,9 @@ pub enum CloseReason {
     /// Neither side sent a byte for `connections.max.idle.ms`.
     #[error("idle for {0} ms (connections.max.idle.ms)")]
     Idle(u64),
+    /// The TLS handshake has failed, or the client's certificate has no principal.
+    #[error("TLS handshake failed: {0}")]
+    Tls(String),
     /// The client has not authenticated in time.
     #[error(
         "the client has not completed its handshake within {0} ms (millrace.handshake.timeout.ms)"
@@ -46,12 +49,15 @@ pub enum CloseReason {
 impl CloseReason {
     /// Whether this is worth a warning, unlike the normal end of a connection.
     #[must_use]
-    pub const fn is_error(&self) -> bool {
+    pub fn is_error(&self) -> bool {
         match self {
-            Self::ClosedByClient | Self::Io(_) | Self::Idle(_) | Self::BrokerStopping => false,
+            // A TLS record that is invalid, or an alert.
+            Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
+            Self::ClosedByClient | Self::Idle(_) | Self::BrokerStopping => false,
             Self::Truncated
             | Self::Malformed(_)
             | Self::RequestError(_)
+            | Self::Tls(_)
             | Self::HandshakeTimeout(_)
             | Self::MemoryTimeout
             | Self::Stalled(_) => true,

@@ -14,7 +14,8 @@ use millrace_engine::io::network::{ListenSocket, SocketOptions, StreamSocket};
 use millrace_engine::types::Nanos;
 
 use super::connection::Connection;
-use super::disconnect::log_disconnect;
+use super::disconnect::{CloseReason, log_disconnect};
+use super::tls::TlsListener;
 use crate::api::{Broker, Peer, Principal};
 use crate::config::BrokerConfig;
 use crate::config::broker_config::NetworkConfig;
@@ -212,6 +213,7 @@ impl<E: Env> Acceptor<E> {
 
     async fn accept(self: Rc<Self>, listener: &E::Listener, name: &Rc<str>) {
         let env = self.broker.client.env();
+        let tls = TlsListener::new(&self.broker.config, name).map(Rc::new);
         let mut is_paused = false;
         let mut limiter = AcceptRateLimiter::new(self.broker.client.shards());
         loop {
@@ -221,7 +223,7 @@ impl<E: Env> Acceptor<E> {
                     // The limit may have been lowered since.
                     let limits = self.wait_below_limit(&mut is_paused).await;
                     is_paused = false;
-                    self.serve(stream, name, &limits);
+                    self.serve(stream, name, tls.clone(), &limits);
                     if let Some(resume) = limiter.record(env.now(), limits.per_second) {
                         env.sleep_until(resume).await;
                     }
@@ -283,7 +285,13 @@ impl<E: Env> Acceptor<E> {
     }
 
     /// Serves a new connection in a task of its own, unless there are too many.
-    fn serve(self: &Rc<Self>, stream: E::Stream, listener: &Rc<str>, limits: &ConnectionLimits) {
+    fn serve(
+        self: &Rc<Self>,
+        stream: E::Stream,
+        listener: &Rc<str>,
+        tls: Option<Rc<TlsListener>>,
+        limits: &ConnectionLimits,
+    ) {
         let address = stream.peer_addr();
         let permit = match self.quotas.acquire(limits, address.map(|address| address.ip())) {
             Ok(permit) => permit,
@@ -298,23 +306,43 @@ impl<E: Env> Acceptor<E> {
             tracing::debug!(%error, "cannot configure the socket of a new connection");
             return;
         }
-        let has_sasl = self.broker.config.sasl.listeners.contains_key(&**listener);
-        let principal = (!has_sasl).then_some(Principal::ANONYMOUS);
-        let peer = Rc::new(Peer::new(address, Rc::clone(listener), principal));
-        let acceptor = Rc::clone(self);
+        let (acceptor, listener) = (Rc::clone(self), Rc::clone(listener));
+        let has_sasl = self.broker.config.sasl.listeners.contains_key(&*listener);
+        let peer = move |principal| Peer::new(address, listener, principal);
+        let env = self.broker.client.env();
         self.broker.metrics.connection_opened();
-        self.broker.client.env().spawn(async move {
-            let _permit = permit;
-            let Self { broker, request_memory, .. } = &*acceptor;
-            let connection =
-                Connection::new(Rc::clone(broker), stream, Rc::clone(&peer), request_memory);
-            let reason = connection.run(request_memory.reservation()).await;
-            broker.metrics.connection_closed();
-            if reason.is_error() {
-                broker.metrics.connection_failed();
-            }
-            log_disconnect(&peer, &reason);
-        });
+        // Each transport has its own kind of task, so plaintext does not pay for TLS.
+        match tls {
+            None => env.spawn(async move {
+                let _permit = permit;
+                acceptor.run(stream, peer((!has_sasl).then_some(Principal::ANONYMOUS))).await;
+            }),
+            Some(tls) => env.spawn(async move {
+                let _permit = permit;
+                match tls.accept(acceptor.broker.client.env(), stream).await {
+                    // A handshake does not need the memory of a connection.
+                    Ok((stream, principal)) => {
+                        Box::pin(acceptor.run(stream, peer(principal))).await
+                    }
+                    Err(reason) => acceptor.record_end(&peer(None), &reason),
+                }
+            }),
+        }
+    }
+
+    async fn run(&self, stream: impl StreamSocket, peer: Peer) {
+        let (Self { broker, request_memory, .. }, peer) = (self, Rc::new(peer));
+        let connection =
+            Connection::new(Rc::clone(broker), stream, Rc::clone(&peer), request_memory);
+        self.record_end(&peer, &connection.run(request_memory.reservation()).await);
+    }
+
+    fn record_end(&self, peer: &Peer, reason: &CloseReason) {
+        self.broker.metrics.connection_closed();
+        if reason.is_error() {
+            self.broker.metrics.connection_failed();
+        }
+        log_disconnect(peer, reason);
     }
 }
 

@@ -16,3 +16,4 @@ pub mod disconnect;
 mod handshake;
 pub mod listener;
 pub mod session;
+pub(crate) mod tls;

@@ -53,7 +53,7 @@ pub enum SessionError {
     HandshakeTooLarge(usize),
     /// The client started a TLS handshake.
     #[error(
-        "TLS handshake on a PLAINTEXT listener (set security.protocol=PLAINTEXT in the client)"
+        "TLS handshake on a PLAINTEXT listener (set security.protocol to PLAINTEXT or SASL_PLAINTEXT in the client)"
     )]
     Tls,
     /// The client sent an HTTP request, for example a browser or a health check.

@@ -232,6 +232,15 @@ impl TlsSettings {
         &self.unavailable
     }
 
+    /// Checks that a server has a key.
+    ///
+    /// # Errors
+    /// If no setting names one.
+    pub fn require_key(&self) -> Result<(), TlsError> {
+        let message = format!("a TLS listener needs a key: set this, or {KEY} and {CHAIN}");
+        self.keys.as_ref().map(drop).ok_or_else(|| TlsError::new(KEY_STORE.location, message))
+    }
+
     /// The enabled cipher suites of the enabled versions.
     pub(super) fn suites(&self) -> Vec<SupportedCipherSuite> {
         let mut suites = provider().cipher_suites.clone();

@@ -16,8 +16,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use super::certificate::Certificate;
 use super::formats::{self, FormatError, KeyEntry};
 use super::settings::{
-    CHAIN, CIPHER_SUITES, ClientAuth, KEY, KEY_PASSWORD, KEY_STORE, Source, StoreFile, TRUST_STORE,
-    TRUSTED,
+    CHAIN, CIPHER_SUITES, ClientAuth, KEY, KEY_PASSWORD, Source, StoreFile, TRUST_STORE, TRUSTED,
 };
 use super::verifiers::{ClientVerifier, ServerVerifier, Trust};
 use super::{TlsError, TlsSettings, provider};
@@ -201,10 +200,7 @@ impl Stores {
     /// # Errors
     /// If there is no key, or clients need certificates and none are trusted.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        if self.identities.is_empty() {
-            let message = format!("a TLS listener needs a key: set this, or {KEY} and {CHAIN}");
-            return Err(TlsError::new(KEY_STORE.location, message));
-        }
+        self.settings.require_key()?;
         let builder = ServerConfig::builder_with_provider(self.provider())
             .with_protocol_versions(&self.settings.versions(false))
             .map_err(|error| TlsError::new(CIPHER_SUITES, error.to_string()))?;

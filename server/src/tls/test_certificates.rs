@@ -1,5 +1,7 @@
 //! Certificates for tests.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
 };
@@ -77,4 +79,38 @@ pub(crate) fn read(settings: &[(&str, &str)]) -> Result<TlsSettings, TlsError> {
         assert!(super::SETTINGS.contains(&name), "{name} is not listed");
         settings.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
     })
+}
+
+/// A file that is deleted with this value.
+pub(crate) struct StoreFile(pub(crate) String);
+
+impl StoreFile {
+    pub(crate) fn new(content: impl AsRef<[u8]>) -> Self {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let name = format!(
+            "millrace-store-{}-{}",
+            std::process::id(),
+            COUNT.fetch_add(1, Ordering::Relaxed)
+        );
+        let file = Self(std::env::temp_dir().join(name).display().to_string());
+        file.write(content);
+        file
+    }
+
+    pub(crate) fn write(&self, content: impl AsRef<[u8]>) {
+        std::fs::write(&self.0, content).unwrap();
+    }
+}
+
+impl Drop for StoreFile {
+    fn drop(&mut self) {
+        drop(std::fs::remove_file(&self.0));
+    }
+}
+
+impl Issued {
+    /// The content of a key store.
+    pub(crate) fn pem(&self) -> String {
+        format!("{}{}", self.key, self.certificate)
+    }
 }

@@ -1,1 +1,1 @@
-//! Tests.
+//! Settings, stores and handshakes in memory.

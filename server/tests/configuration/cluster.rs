@@ -27,8 +27,8 @@ const REFUSED_IN_CLUSTERS: &[(&str, &str)] = &[
         "controller.quorum.voters=c1:9093: it must have the form id@host:port",
     ),
     (
-        "controller.listener.names=SSL",
-        "controller.listener.names=SSL: the security protocol SSL is not implemented yet: use a PLAINTEXT listener of the controllers",
+        "controller.listener.names=SSL\nssl.truststore.type=BCFKS",
+        "ssl.truststore.type: listener SSL: BCFKS is not implemented: remove the setting, or use JKS or PKCS12 or PEM",
     ),
     (
         "controller.listener.names=C\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT",

@@ -22,6 +22,8 @@ const TRANSACTION_COORDINATOR: &str = "server/src/launch/settings_tests/transact
 const ENGINE_SETTINGS: &str = "server/src/launch/engine_settings.rs";
 const CLEANING: &str = "engine/src/partition/cleaning.rs";
 const COMPACTION_JOBS: &str = "engine/tests/jobs/compaction.rs";
+const TLS: &str = "server/src/tls/tests.rs";
+const TLS_LISTENERS: &str = "server/src/launch/settings_tests/tls.rs";
 const SASL: &str = "server/src/launch/settings_tests/sasl.rs";
 const LISTENER: &str = "server/src/net/listener.rs";
 
@@ -104,6 +106,46 @@ const BROKER: &[(&[&str], &[Test])] = &[
             "server/src/api/transactions/tests/other_brokers.rs",
             "errors_of_a_remote_coordinator_reach_producers_as_their_version_requires",
         )],
+    ),
+    (
+        &["ssl.allow.dn.changes", "ssl.allow.san.changes"],
+        &[(TLS, "bad_new_certificate_keeps_the_old_one")],
+    ),
+    (
+        &["ssl.cipher.suites", "ssl.enabled.protocols", "ssl.protocol"],
+        &[(TLS, "versions_and_cipher_suites_are_negotiated_as_configured")],
+    ),
+    (
+        &["ssl.client.auth", "ssl.principal.mapping.rules"],
+        &[(TLS_LISTENERS, "certificate_decides_the_principal_unless_sasl_does")],
+    ),
+    (
+        &[
+            "ssl.endpoint.identification.algorithm",
+            "ssl.keystore.certificate.chain",
+            "ssl.keystore.key",
+            "ssl.truststore.certificates",
+        ],
+        &[(TLS_LISTENERS, "nodes_verify_each_other_with_the_settings_of_their_listeners")],
+    ),
+    (
+        &[
+            "ssl.key.password",
+            "ssl.keystore.location",
+            "ssl.keystore.password",
+            "ssl.truststore.location",
+            "ssl.truststore.password",
+        ],
+        &[(TLS, "content_decides_the_format_of_a_store")],
+    ),
+    (
+        &[
+            "ssl.keymanager.algorithm",
+            "ssl.keystore.type",
+            "ssl.trustmanager.algorithm",
+            "ssl.truststore.type",
+        ],
+        &[(TLS, "what_is_not_implemented_is_refused")],
     ),
     (
         &["sasl.enabled.mechanisms", "sasl.jaas.config", "millrace.initial.scram.credentials"],

@@ -78,7 +78,7 @@ fn letter_case_matters_only_where_it_does_in_kafka() {
     assert_eq!(config.millrace.watchdog_action, WatchdogAction::Abort);
     assert!(!config.topics.delete);
     let refused = problems("listener.security.protocol.map=PLAINTEXT:ssl");
-    assert!(refused[0].contains("SSL is not implemented"), "{refused:?}");
+    assert!(refused[0].contains("a TLS listener needs a key"), "{refused:?}");
     for key in ["LOG.DIRS", "log_dirs", "KAFKA_LOG_DIRS"] {
         let expected = format!("{key}: unknown setting; did you mean log.dirs?");
         assert_eq!(notices(&format!("{key}=/a"), Level::Warning), [expected]);

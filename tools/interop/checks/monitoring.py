@@ -123,7 +123,8 @@ def real_metrics(context):
         confluent.until(lambda: rules() and all(rule["health"] == "ok" for rule in rules()),
                         "Prometheus cannot evaluate the alerts", seconds=60)
         names = {name for text in queries + [rule["query"] for rule in rules()] for name in METRIC.findall(text)}
-        for name in sorted(names):
+        # Only a listener with TLS has metrics of certificates.
+        for name in sorted(name for name in names if not name.startswith("millrace_tls_")):
             wait_for_results(name)
         context.note(f"{len(queries)} queries, {len(rules())} alerts, {len(names)} metrics")
 

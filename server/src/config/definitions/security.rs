@@ -17,52 +17,52 @@ definitions! {
         "Maximum lifetime of a delegation token, including renewals.";
     "delegation.token.secret.key" Password null [Any] Medium unsupported TOKENS
         "Secret key that signs delegation tokens.";
-    "ssl.allow.dn.changes" Boolean "false" [Any] Low unsupported TLS
+    "ssl.allow.dn.changes" Boolean "false" [Any] Low supported
         "Whether the distinguished name may change when a certificate is replaced.";
-    "ssl.allow.san.changes" Boolean "false" [Any] Low unsupported TLS
-        "Whether the subject alternative names may change when a certificate is replaced.";
-    "ssl.cipher.suites" List "" [Any] Medium unsupported TLS
-        "Enabled cipher suites.";
-    "ssl.client.auth" String "none" [OneOf(&["required", "requested", "none"])] Medium unsupported TLS
-        "Whether clients have to authenticate with a certificate.";
-    "ssl.enabled.protocols" List "TLSv1.2,TLSv1.3" [Any] Medium unsupported TLS
-        "Enabled TLS versions.";
-    "ssl.endpoint.identification.algorithm" String "https" [Any] Low unsupported TLS
-        "Algorithm that verifies the host name in a server's certificate.";
-    "ssl.engine.factory.class" Class null [Any] Low unsupported TLS
+    "ssl.allow.san.changes" Boolean "false" [Any] Low supported
+        "Whether subject alternative names may disappear when a certificate is replaced.";
+    "ssl.cipher.suites" List "" [Any] Medium supported
+        "Enabled cipher suites by Java's names, in the order of preference. Empty means all: AES-GCM and ChaCha20-Poly1305, with ECDHE in TLS 1.2.";
+    "ssl.client.auth" String "none" [OneOf(&["required", "requested", "none"])] Medium supported
+        "Whether clients have to authenticate with a certificate. A `SASL_SSL` listener uses it only with its own prefix.";
+    "ssl.enabled.protocols" List "TLSv1.2,TLSv1.3" [Any] Medium supported
+        "Enabled TLS versions. Those before 1.2 stay off.";
+    "ssl.endpoint.identification.algorithm" String "https" [Any] Low supported
+        "`https` verifies the host names in the certificates of other nodes. Empty turns that off.";
+    "ssl.engine.factory.class" Class null [Any] Low unsupported CLASSES
         "Java class that creates TLS engines.";
-    "ssl.key.password" Password null [Any] Medium unsupported TLS
+    "ssl.key.password" Password null [Any] Medium supported
         "Password of the private key.";
-    "ssl.keymanager.algorithm" String "SunX509" [Any] Medium unsupported TLS
-        "Algorithm of Java's key manager factory.";
-    "ssl.keystore.certificate.chain" Password null [Any] Medium unsupported TLS
+    "ssl.keymanager.algorithm" String "SunX509" [Any] Medium supported
+        "Java's standard algorithms are accepted, and all mean the same: the first key that the peer can verify is used.";
+    "ssl.keystore.certificate.chain" Password null [Any] Medium supported
         "The certificate chain as PEM text.";
-    "ssl.keystore.key" Password null [Any] Medium unsupported TLS
+    "ssl.keystore.key" Password null [Any] Medium supported
         "The private key as PEM text.";
-    "ssl.keystore.location" String null [Any] Medium unsupported TLS
-        "Location of the key store file.";
-    "ssl.keystore.password" Password null [Any] Medium unsupported TLS
+    "ssl.keystore.location" String null [Any] Medium supported
+        "The file with the key and its certificates. The broker reloads it when it changes.";
+    "ssl.keystore.password" Password null [Any] Medium supported
         "Password of the key store file.";
-    "ssl.keystore.type" String "JKS" [Any] Medium unsupported TLS
-        "Format of the key store file.";
-    "ssl.principal.mapping.rules" String "DEFAULT" [Any] Low unsupported TLS
+    "ssl.keystore.type" String "JKS" [Any] Medium supported
+        "`JKS`, `PKCS12` or `PEM`. The content of the file decides among them.";
+    "ssl.principal.mapping.rules" String "DEFAULT" [Any] Low supported
         "Rules that map a certificate's distinguished name to a user name.";
-    "ssl.protocol" String "TLSv1.3" [Any] Medium unsupported TLS
-        "TLS version of Java's SSL context.";
-    "ssl.provider" String null [Any] Medium unsupported TLS
+    "ssl.protocol" String "TLSv1.3" [Any] Medium supported
+        "`TLSv1.2` limits the connections to other nodes to that version.";
+    "ssl.provider" String null [Any] Medium unsupported CLASSES
         "Java security provider for TLS.";
-    "ssl.secure.random.implementation" String null [Any] Low unsupported TLS
+    "ssl.secure.random.implementation" String null [Any] Low unsupported CLASSES
         "Java's random number generator for TLS.";
-    "ssl.trustmanager.algorithm" String "PKIX" [Any] Medium unsupported TLS
-        "Algorithm of Java's trust manager factory.";
-    "ssl.truststore.certificates" Password null [Any] Medium unsupported TLS
+    "ssl.trustmanager.algorithm" String "PKIX" [Any] Medium supported
+        "Java's standard algorithms are accepted, and all mean PKIX.";
+    "ssl.truststore.certificates" Password null [Any] Medium supported
         "The trusted certificates as PEM text.";
-    "ssl.truststore.location" String null [Any] Medium unsupported TLS
-        "Location of the trust store file.";
-    "ssl.truststore.password" Password null [Any] Medium unsupported TLS
+    "ssl.truststore.location" String null [Any] Medium supported
+        "The file with the trusted certificates, by default those of the operating system. The broker reloads it when it changes.";
+    "ssl.truststore.password" Password null [Any] Medium supported
         "Password of the trust store file.";
-    "ssl.truststore.type" String "JKS" [Any] Medium unsupported TLS
-        "Format of the trust store file.";
+    "ssl.truststore.type" String "JKS" [Any] Medium supported
+        "`JKS`, `PKCS12` or `PEM`. The content of the file decides among them.";
     "sasl.client.callback.handler.class" Class null [Any] Medium unsupported CLASSES
         "Java class that handles SASL callbacks on the client side.";
     "sasl.enabled.mechanisms" List "GSSAPI" [Any] Medium supported

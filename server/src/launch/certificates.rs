@@ -1,0 +1,37 @@
+//! Keeps the TLS certificates of a running broker up to date.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use millrace_engine::io::Env;
+
+use super::{LaunchError, engine_error};
+use crate::api::Broker;
+
+/// How often files and dynamic settings are compared with the certificates in use. Milliseconds.
+const RELOAD_INTERVAL_MS: u64 = 1_000;
+
+/// Applies the dynamic settings before a shard accepts its first connection. Shard 0 then watches for changes.
+pub(super) async fn open<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), LaunchError> {
+    if broker.config.tls.contexts.is_empty() {
+        return Ok(());
+    }
+    let (env, config, current) =
+        (broker.client.env(), Arc::clone(&broker.config), broker.current_config());
+    env.run_blocking(move || config.tls.open(&current.tls)).await.map_err(engine_error)??;
+    if broker.client.shard() == 0 {
+        env.spawn(watch(Rc::clone(broker)));
+    }
+    Ok(())
+}
+
+async fn watch<E: Env>(broker: Rc<Broker<E>>) {
+    let env = broker.client.env();
+    while !broker.client.is_stopping() {
+        env.sleep_until(env.now().plus_ms(RELOAD_INTERVAL_MS)).await;
+        let (config, current) = (Arc::clone(&broker.config), broker.current_config());
+        if let Err(error) = env.run_blocking(move || config.tls.refresh(&current.tls)).await {
+            tracing::warn!(%error, "cannot look for new TLS certificates");
+        }
+    }
+}

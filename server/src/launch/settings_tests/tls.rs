@@ -1,0 +1,1 @@
+//! Listeners with TLS, and the broker's own connections as their clients.

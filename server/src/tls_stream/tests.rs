@@ -1,0 +1,1 @@
+//! TLS streams on the simulated network.

@@ -32,7 +32,7 @@ class Producer:
         """Fields that make a request come from somebody else."""
         return {"older epoch": {"ProducerEpoch": self.epoch - 2}, "previous epoch": {"ProducerEpoch": self.epoch - 1},
                 "newer epoch": {"ProducerEpoch": self.epoch + 1}, "other producer id": {"ProducerId": STRANGER},
-                "unknown id": {"TransactionalId": group_at(1, "nobody")}}
+                "unknown id": {"TransactionalId": group_at(1, "unknown")}}
 
     def adopt(self, response: Message) -> None:
         if not response["ErrorCode"] and response.get("ProducerId", -1) >= 0:

@@ -172,6 +172,9 @@ pub const ROLLED_SEGMENT_CHECK_MS: u64 = 1_000;
 /// Calls that wait in one transaction coordinator for the markers of previous transactions. Further calls get a retriable error.
 pub const TRANSACTION_WAITING_CALLS_MAX: usize = 1_000;
 
+/// Calls do not wait for the markers of a transaction whose outcome is older than this. Milliseconds.
+pub const MARKER_LATE_MS: i64 = 1_000;
+
 /// Memory of one transaction coordinator. New transactional ids are refused from half of it on, which is about 150,000 ids. Bytes.
 pub const TRANSACTION_STATE_BYTES_MAX: usize = 64 << 20;
 

@@ -15,7 +15,7 @@ use crate::coordinator::{
     Action, Coordinator, CoordinatorRecord, Markers, ProducerIdAndEpoch, SendError, Token,
 };
 use crate::limits::{
-    MARKER_RETRY_MS_MAX, MARKER_RETRY_MS_MIN, TRANSACTION_STATE_BYTES_MAX,
+    MARKER_LATE_MS, MARKER_RETRY_MS_MAX, MARKER_RETRY_MS_MIN, TRANSACTION_STATE_BYTES_MAX,
     TRANSACTION_WAITING_CALLS_MAX,
 };
 use crate::metadata::MetadataImage;
@@ -51,6 +51,8 @@ pub struct TransactionCoordinator {
     /// Calls that wait for the markers of the previous transaction, in the order of their deadlines.
     waiting: Vec<(Nanos, Token, TransactionCall)>,
     timeout_check: Nanos,
+    /// Whether a stall has put off `timeout_check`.
+    is_timeout_check_postponed: bool,
     expiration_check: Nanos,
     has_reported_full: bool,
 }
@@ -115,7 +117,7 @@ impl Coordinator for TransactionCoordinator {
 
     fn call(&mut self, clock: Clock, token: Token, call: TransactionCall, actions: &mut Actions) {
         let deadline = clock.monotonic.plus_ms(self.config.wait_ms_max);
-        if deadline > clock.monotonic && self.should_wait(&call) {
+        if deadline > clock.monotonic && self.should_wait(&call, clock.wall_ms) {
             self.waiting.push((deadline, token, call));
         } else {
             self.answer(clock, token, &call, actions);
@@ -150,9 +152,12 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn on_stall_ended(&mut self, clock: Clock, _actions: &mut Actions) {
-        // Producers whose EndTxn was queued behind the stall get a chance before their transactions are aborted.
-        self.timeout_check = Nanos::NEVER;
-        self.schedule_checks(clock.monotonic);
+        // Producers whose EndTxn was queued behind the stall get a chance before their transactions are aborted. They get only one,
+        // because a disk that stalls often would keep abandoned transactions open forever.
+        if self.timeout_check != Nanos::NEVER && !self.is_timeout_check_postponed {
+            self.timeout_check = clock.monotonic.plus_ms(self.config.timeout_check_ms);
+            self.is_timeout_check_postponed = true;
+        }
     }
 
     fn next_deadline(&self) -> Nanos {
@@ -177,6 +182,7 @@ impl Coordinator for TransactionCoordinator {
         }
         if self.timeout_check <= now {
             self.timeout_check = Nanos::NEVER;
+            self.is_timeout_check_postponed = false;
             self.abort_timed_out(clock.wall_ms, actions);
         }
         if self.expiration_check <= now {
@@ -212,6 +218,7 @@ impl TransactionCoordinator {
             retries: BTreeSet::new(),
             waiting: Vec::new(),
             timeout_check: Nanos::NEVER,
+            is_timeout_check_postponed: false,
             expiration_check: Nanos::NEVER,
             has_reported_full: false,
         }
@@ -241,12 +248,16 @@ impl TransactionCoordinator {
 
     /// Whether a call would only be told to come again, because markers are being written. Before that, it would wait for the
     /// log, and only the runtime limits that time.
-    fn should_wait(&self, call: &TransactionCall) -> bool {
+    ///
+    /// No call waits for late markers, because another broker sends the calls of many producers in one request.
+    fn should_wait(&self, call: &TransactionCall, now_ms: TimestampMs) -> bool {
+        let ends_soon = |it: &Transaction| {
+            it.state.is_ending() && now_ms.saturating_sub(it.updated_ms) < MARKER_LATE_MS
+        };
         let stored = call.transactional_id().and_then(|id| self.store.get(id));
         Self::is_write(call)
             && self.waiting.len() < TRANSACTION_WAITING_CALLS_MAX
-            && stored
-                .is_some_and(|it| it.transaction.state.is_ending() && it.appends <= self.committed)
+            && stored.is_some_and(|it| ends_soon(&it.transaction) && it.appends <= self.committed)
     }
 
     fn answer(

@@ -169,15 +169,16 @@ impl Transaction {
     fn end_epoch(&self, call: &EndTransaction, now_ms: TimestampMs) -> Outcome {
         self.check_not_ending()?;
         let ProducerIdAndEpoch { id, epoch } = call.producer;
-        let is_complete =
-            !matches!(self.state, TransactionState::Empty | TransactionState::Ongoing);
+        // A classic transaction keeps its epoch, so the epoch before it belongs to a fenced producer.
+        let has_ended_epoch = self.transaction_version >= EPOCH_PER_TRANSACTION
+            && !matches!(self.state, TransactionState::Empty | TransactionState::Ongoing);
         let has_new_epoch =
             id == self.producer.id && epoch.checked_add(1) == Some(self.producer.epoch);
         let has_new_id = id == self.previous_producer_id
             && epoch == LAST_CLIENT_EPOCH
             && self.producer.epoch == 0;
         if has_new_epoch || has_new_id {
-            if !is_complete {
+            if !has_ended_epoch {
                 return Err(TransactionError::ProducerFenced);
             }
             self.check_outcome(call.commit)?;

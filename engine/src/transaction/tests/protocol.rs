@@ -2,7 +2,7 @@
 
 use super::harness::{HOME, Host, ID, TIMEOUT_MS, add, end, init, partitions, producer};
 use crate::coordinator::{Coordinator, ProducerIdAndEpoch};
-use crate::limits::{MARKER_RETRY_MS_MIN, TRANSACTION_STATE_BYTES_MAX};
+use crate::limits::{MARKER_LATE_MS, MARKER_RETRY_MS_MIN, TRANSACTION_STATE_BYTES_MAX};
 use crate::metadata::delta::MetadataDelta;
 use crate::transaction::TransactionError::{
     ConcurrentTransactions, Full, InvalidProducerIdMapping, InvalidState, InvalidTimeout,
@@ -148,6 +148,43 @@ fn producer_returns_after_a_timeout_only_in_version_2() {
             assert_eq!(host.call(init(Some(FIRST))), expected);
         }
     }
+}
+
+#[test]
+fn fenced_producer_does_not_get_the_epoch_of_a_classic_successor() {
+    for (commit, moves) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut host = Host::at_epoch(2, FIRST.epoch);
+        let successor = host.call(init(None)).unwrap();
+        host.call(add(successor, &[0])).unwrap();
+        assert_eq!(host.call(end(successor, commit, 0)), Ok(producer(7, 1)));
+        if moves {
+            host.reload();
+        }
+        assert_eq!(host.call(end(FIRST, commit, 2)), Err(ProducerFenced));
+    }
+}
+
+#[test]
+fn stalls_of_the_log_put_off_a_timeout_only_once() {
+    let mut host = ongoing(2, FIRST);
+    for expected in [Ongoing, Ongoing, CompleteAbort] {
+        host.start(InitProducer { transactional_id: "other".into(), ..init(None) });
+        host.advance(6_000);
+        host.commit();
+        host.advance(1);
+        host.settle();
+        assert_eq!(host.describe().unwrap().state, expected);
+    }
+}
+
+#[test]
+fn calls_do_not_wait_for_late_markers() {
+    let mut host = ongoing(2, FIRST);
+    host.start(end(FIRST, true, 2));
+    host.commit();
+    host.advance(MARKER_LATE_MS.try_into().unwrap());
+    let next = host.start(add(producer(7, 1), &[2]));
+    assert_eq!(host.reply(next), Some(Ok(TransactionReply::Add(Err(ConcurrentTransactions)))));
 }
 
 #[test]

@@ -214,6 +214,11 @@ impl<E: Env> ShardClient<E> {
         !self.0.image.borrow().quotas.entities.is_empty()
     }
 
+    /// Reads [`Self::image`] without changing its reference count, which all shards share.
+    pub fn with_image<T>(&self, read: impl FnOnce(&MetadataImage) -> T) -> T {
+        read(&self.0.image.borrow())
+    }
+
     pub(crate) fn set_image(&self, image: Arc<MetadataImage>) {
         *self.0.image.borrow_mut() = image;
     }

@@ -73,6 +73,7 @@ pub struct Counters {
     cross_shard_calls_sent: Counter,
     cross_shard_calls_received: Counter,
     cross_shard_queue_ns: Counter,
+    denials: Counter,
     verifications: Counter,
     verification_failures: Counter,
     verification_ns: Counter,
@@ -110,6 +111,7 @@ impl Counters {
             cross_shard_calls_sent: Counter::default(),
             cross_shard_calls_received: Counter::default(),
             cross_shard_queue_ns: Counter::default(),
+            denials: Counter::default(),
             verifications: Counter::default(),
             verification_failures: Counter::default(),
             verification_ns: Counter::default(),
@@ -149,6 +151,12 @@ impl Counters {
             cross_shard_calls_received: self.cross_shard_calls_received.get(),
             cross_shard_queue_ns: self.cross_shard_queue_ns.get(),
         }
+    }
+
+    /// The number of times that the authorizer has denied what a request asked for.
+    #[must_use]
+    pub fn denials(&self) -> u64 {
+        self.denials.get()
     }
 
     /// The verifications of transactional writes so far.
@@ -311,6 +319,11 @@ impl Metrics {
     #[cfg(test)]
     pub fn counters(&self) -> &Counters {
         &self.counters
+    }
+
+    /// Counts a denial of the authorizer.
+    pub fn count_denial(&self) {
+        self.counters.denials.add(1);
     }
 
     /// Counts an authentication.

@@ -258,9 +258,14 @@ const REFUSED: &[(&str, &str)] = &[
         "max.connections.per.ip.overrides=a:x",
         "max.connections.per.ip.overrides=a:x: it must have the form host:count",
     ),
+    ("authorizer.class.name=a.B", "authorizer.class.name=a.B: millrace cannot load Java classes"),
     (
-        "authorizer.class.name=a.B",
-        "authorizer.class.name=a.B: this setting is not supported: authorization is not implemented yet",
+        "authorizer.class.name=a.B\nsuper.users=alice",
+        "super.users=alice: it must be principals that are separated by semicolons",
+    ),
+    (
+        "authorizer.class.name=a.B\nallow.everyone.if.no.acl.found=yes",
+        "allow.everyone.if.no.acl.found=yes: it must be true or false",
     ),
     (
         "listeners=PLAINTEXT:/x",
@@ -370,7 +375,7 @@ fn questionable_settings_cause_warnings() {
         ),
         (
             "super.users=User:a",
-            "super.users: millrace does not support this Kafka setting: authorization is not implemented yet",
+            "super.users: every client has full access, because authorizer.class.name is not set",
         ),
         (
             "remote.log.storage.system.enable=true",

@@ -21,10 +21,15 @@ pub(super) async fn check_first_metadata<E: Env>(
     image: &MetadataImage,
 ) -> Result<(), BootError> {
     let refusal = support::broker_refusal(image, settings.node_id, &*settings.broker_config);
-    if let Some(refusal) = refusal.or_else(|| support::access_refusal(image)) {
+    if let Some(refusal) = refusal.or_else(|| access_refusal(settings, image)) {
         return Err(refusal.into());
     }
     check_tiered_replicas(env, settings, image).await
+}
+
+/// Kafka ignores ACLs without an authorizer. That would give every client full access.
+fn access_refusal(settings: &EngineSettings, image: &MetadataImage) -> Option<Refusal> {
+    support::access_refusal(image).filter(|_| !settings.broker_config.has_authorizer())
 }
 
 /// Refuses a replica whose first records may be in the remote tier only. Opening it would advance its log start offset, and Kafka
@@ -69,7 +74,7 @@ pub(super) fn check_update(
         support::broker_refusal(image, settings.node_id, &*settings.broker_config)
             .map_or(Ok(()), Err)?;
     }
-    let refusal = support::access_refusal(image);
+    let refusal = access_refusal(settings, image);
     match (suspension.replace(refusal.is_some()), refusal) {
         (false, Some(refusal)) => {
             tracing::error!("THE BROKER SERVES NO CLIENTS, because {refusal}")

@@ -96,6 +96,11 @@ pub trait DynamicBrokerConfig: fmt::Debug + Send + Sync {
     /// The engine's settings with these overrides. Invalid ones have no effect.
     fn settings(&self, overrides: &BrokerOverrides) -> DynamicSettings;
 
+    /// Whether the server enforces the access control entries of the metadata.
+    fn has_authorizer(&self) -> bool {
+        false
+    }
+
     /// Why the broker must not run with these overrides, and the remedy; `None` if it may.
     fn refusal(&self, _overrides: &BrokerOverrides) -> Option<String> {
         None

@@ -11,6 +11,7 @@
 //! what changed, which the [`publisher`] sends to every shard.
 
 pub mod access;
+pub mod acl;
 pub mod batches;
 pub mod bootstrap;
 pub mod broker_config;

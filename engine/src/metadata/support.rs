@@ -23,10 +23,10 @@ const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 /// Something that this broker cannot honour. The message names the cause and the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The metadata have access control entries.
+    /// The metadata have access control entries, and the broker has no authorizer.
     #[error(
-        "the cluster has ACLs (entries: {count}), which millrace cannot enforce: keep using Apache Kafka, or remove all of them with \
-         `kafka-acls --remove`, which a running Kafka broker or controller has to process"
+        "the cluster has ACLs (entries: {count}), but this broker has no authorizer to enforce them: set \
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove all of them with `kafka-acls --remove`"
     )]
     AccessControl {
         /// The number of entries.

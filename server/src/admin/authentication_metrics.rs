@@ -1,4 +1,4 @@
-//! Metrics of SASL.
+//! Metrics of SASL and of the authorizer.
 
 use std::sync::Arc;
 
@@ -17,4 +17,8 @@ pub(super) fn put_authentications(out: &mut Exposition, counters: &[Arc<Counters
         let count: u64 = counters.iter().map(|of_shard| of_shard.authentications(result)).sum();
         family.put(&[("result", &label)], count as f64);
     }
+    let help = "Operations on a resource that the authorizer has denied.";
+    let denials: u64 = counters.iter().map(|of_shard| of_shard.denials()).sum();
+    out.family(MetricType::Counter, "millrace_authorization_denials_total", help)
+        .put(&[], denials as f64);
 }

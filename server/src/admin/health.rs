@@ -79,7 +79,7 @@ impl Health {
                 "partitions are missing, could not be opened or have lost records ({unserved_partitions}), all others are \
                  served: see the log"
             ),
-            Self::Suspended => "the broker serves no clients, because it cannot enforce the ACLs of its cluster".to_owned(),
+            Self::Suspended => "the broker serves no clients, because it has no authorizer for the ACLs of its cluster".to_owned(),
             Self::LacksResources => {
  "storage waits for file descriptors, memory or threads: the log names the limit".to_owned()
  }

@@ -1,15 +1,25 @@
 //! Authorization, with the operations and resources of Kafka's access control lists.
 //!
 //! The table in `server/src/api/mod.rs` declares which permissions an API needs. Its handler names the
-//! resources and calls [`Broker::authorize`], the only place that consults the [`Authorizer`]. Without an
+//! resources and calls [`Broker::authorize`], or [`Broker::is_authorized`] where a denial does not fail the request. Without an
 //! authorizer, which is the default in Kafka too, every request is allowed.
-//!
-//! Access control lists (KIP-11) are not implemented; they would be an [`Authorizer`].
+
+mod acl_index;
+mod administrative;
+mod audit;
+mod standard;
+
+pub(super) use administrative::audited;
+pub(super) use audit::AuditLog;
+pub(super) use standard::Grants;
 
 use millrace_engine::io::Env;
+use millrace_engine::metadata::acl;
 use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::rpc::ShardClient;
 
 use super::{Broker, Peer, RequestContext, permissions};
+use crate::config::BrokerConfig;
 use crate::protocol::ErrorCode;
 
 /// An operation that a client performs on a resource. The number is that of Kafka's `AclOperation`.
@@ -53,6 +63,18 @@ pub enum ResourceType {
     TransactionalId,
 }
 
+impl ResourceType {
+    /// The number of Kafka's `ResourceType`.
+    const fn code(self) -> i8 {
+        match self {
+            Self::Topic => 2,
+            Self::Group => 3,
+            Self::Cluster => acl::CLUSTER,
+            Self::TransactionalId => 5,
+        }
+    }
+}
+
 /// An operation on resources of a type.
 pub type Permission = (Operation, ResourceType);
 
@@ -62,7 +84,23 @@ pub trait Authorizer {
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool;
 }
 
-impl Resource<'_> {
+/// The authorizer of `authorizer.class.name` for the shard of `client`.
+pub(super) fn configured_authorizer<E: Env>(
+    client: &ShardClient<E>,
+    config: &BrokerConfig,
+) -> Option<Box<dyn Authorizer>> {
+    Some(Box::new(standard::StandardAuthorizer::new(client.clone(), config.authorizer.clone()?)))
+}
+
+impl<'a> Resource<'a> {
+    const fn name(self) -> &'a str {
+        match self {
+            Self::Cluster => acl::CLUSTER_NAME,
+            Self::AnyTopic => acl::WILDCARD,
+            Self::Group(name) | Self::Topic(name) | Self::TransactionalId(name) => name,
+        }
+    }
+
     const fn resource_type(self) -> ResourceType {
         match self {
             Self::Cluster => ResourceType::Cluster,
@@ -107,7 +145,7 @@ impl Resource<'_> {
 }
 
 impl<E: Env> Broker<E> {
-    /// Checks that the client may perform `operation` on `resource`.
+    /// Checks that the client may perform `operation` on `resource`. A denial is counted and goes to the audit log.
     ///
     /// # Errors
     /// The error code for a denied resource of this type, such as `TOPIC_AUTHORIZATION_FAILED`.
@@ -117,17 +155,46 @@ impl<E: Env> Broker<E> {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), ErrorCode> {
-        let Some(authorizer) = &self.authorizer else { return Ok(()) };
+        if self.is_authorized(context, operation, resource) {
+            return Ok(());
+        }
+        self.metrics.count_denial();
+        self.audit.denial(self.client.env(), context, operation, resource);
+        Err(resource.authorization_error())
+    }
+
+    /// Like [`Self::authorize`], but without a trace: for what a list omits, and for the first of two alternative permissions.
+    #[must_use]
+    pub fn is_authorized(
+        &self,
+        context: &RequestContext,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let Some(authorizer) = &self.authorizer else { return true };
         debug_assert!(
             permissions(context.header.api).contains(&(operation, resource.resource_type())),
             "{} does not declare {operation:?} on {resource:?}",
             context.header.api
         );
-        if authorizer.is_allowed(&context.peer, operation, resource) {
-            Ok(())
-        } else {
-            Err(resource.authorization_error())
+        authorizer.is_allowed(&context.peer, operation, resource)
+    }
+
+    /// Like [`Self::authorize`], but the operation `on_cluster` is sufficient too.
+    ///
+    /// # Errors
+    /// The error code for `resource`.
+    pub fn authorize_either(
+        &self,
+        context: &RequestContext,
+        on_cluster: Operation,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), ErrorCode> {
+        if self.is_authorized(context, on_cluster, Resource::Cluster) {
+            return Ok(());
         }
+        self.authorize(context, operation, resource)
     }
 
     /// Checks that the client may create the topic: with a permission for this topic or for the cluster.
@@ -139,8 +206,7 @@ impl<E: Env> Broker<E> {
         context: &RequestContext,
         name: &str,
     ) -> Result<(), ErrorCode> {
-        self.authorize(context, Operation::Create, Resource::Cluster)
-            .or_else(|_| self.authorize(context, Operation::Create, Resource::Topic(name)))
+        self.authorize_either(context, Operation::Create, Operation::Create, Resource::Topic(name))
     }
 
     /// Checks that the client may perform `operation` on the configuration of a resource. For topics and groups this
@@ -167,9 +233,9 @@ impl<E: Env> Broker<E> {
     /// may describe the cluster.
     #[must_use]
     pub fn cluster_authorized_operations(&self, context: &RequestContext) -> i32 {
-        match self.authorize(context, Operation::Describe, Resource::Cluster) {
-            Ok(()) => self.authorized_operations(context, Resource::Cluster),
-            Err(_) => 0,
+        match self.is_authorized(context, Operation::Describe, Resource::Cluster) {
+            true => self.authorized_operations(context, Resource::Cluster),
+            false => 0,
         }
     }
 

@@ -20,15 +20,24 @@ use crate::protocol::messages::create_topics::{
 };
 use crate::protocol::{ApiKey, ErrorCode};
 
+/// Whose permissions the controllers of a cluster check.
+#[derive(Debug, Clone, Copy)]
+enum Creator {
+    Client,
+    /// A client needs no permission for the topics of coordinators.
+    Broker,
+}
+
 /// Creates topics. The future completes when this shard knows them, or when the creation has failed.
-pub(super) async fn create<E: Env>(
+async fn create<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
+    creator: Creator,
     names: &BTreeSet<String>,
 ) {
     let topics: Vec<_> = names.iter().filter_map(|name| new_topic(broker, name)).collect();
     match &broker.controllers {
-        Some(controllers) => create_in_cluster(broker, controllers, context, topics).await,
+        Some(controllers) => create_in_cluster(broker, controllers, context, creator, topics).await,
         None => create_in_single_node(broker, context, topics).await,
     }
 }
@@ -40,7 +49,7 @@ pub(super) async fn create_if_missing<E: Env>(
     name: &str,
 ) {
     if broker.image().topics.by_name(name).is_none() {
-        create(broker, context, &BTreeSet::from([name.to_owned()])).await;
+        create(broker, context, Creator::Broker, &BTreeSet::from([name.to_owned()])).await;
     }
 }
 
@@ -48,6 +57,7 @@ async fn create_in_cluster<E: Env>(
     broker: &Broker<E>,
     controllers: &Controllers<E>,
     context: &RequestContext,
+    creator: Creator,
     topics: Vec<NewTopic>,
 ) {
     let topic = |topic: NewTopic| CreateTopicsRequestTopic {
@@ -67,7 +77,12 @@ async fn create_in_cluster<E: Env>(
     let topics = topics.into_iter().map(topic).collect();
     let request = CreateTopicsRequest { topics, ..Default::default() };
     let version = ApiKey::CreateTopics.spec().max;
-    let response = controllers.call_for(&request, version, &context.forwarded_client()).await;
+    let response = match creator {
+        Creator::Client => {
+            controllers.call_for(&request, version, &context.forwarded_client()).await
+        }
+        Creator::Broker => controllers.call(&request).await,
+    };
     let response = match response {
         Ok(response) => response,
         Err(error) => {
@@ -126,7 +141,7 @@ pub(super) fn create_in_background<E: Env>(
     }
     let (creator, context) = (Rc::clone(broker), context.clone());
     broker.client.env().spawn(async move {
-        create(&creator, &context, &names).await;
+        create(&creator, &context, Creator::Client, &names).await;
         creator.topics_in_creation.borrow_mut().retain(|name| !names.contains(name));
     });
 }

@@ -234,7 +234,7 @@ async fn resolve_patterns<E: Env>(
             Err(_) => return,
         };
         topics.retain(|topic| {
-            broker.authorize(context, Operation::Describe, Resource::Topic(topic)).is_ok()
+            broker.is_authorized(context, Operation::Describe, Resource::Topic(topic))
         });
         patterns.push((expression, topics));
     }

@@ -16,7 +16,7 @@ use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::types::NodeId;
 
-use super::authorization::Authorizer;
+use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::init_producer_id::ProducerIds;
 use super::peer::Peer;
 use super::sasl::Authenticator;
@@ -45,6 +45,7 @@ pub struct Broker<E: Env> {
     pub sasl: Authenticator,
     /// Decides what clients may access. `None` allows everything.
     pub authorizer: Option<Box<dyn Authorizer>>,
+    pub(super) audit: AuditLog,
     /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
     pub controllers: Option<Controllers<E>>,
     /// The request and connection counters of this shard.
@@ -72,7 +73,7 @@ struct CurrentConfig {
 }
 
 impl<E: Env> Broker<E> {
-    /// Creates the handlers' view of the broker on the shard of `client`, without an authorizer.
+    /// Creates the handlers' view of the broker on the shard of `client`.
     #[must_use]
     pub fn new(
         client: ShardClient<E>,
@@ -93,13 +94,14 @@ impl<E: Env> Broker<E> {
         };
         let sent_to_followers = client.signals().throttled.to_followers.clone();
         Self {
+            authorizer: configured_authorizer(&client, &config),
+            audit: AuditLog::default(),
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),
             sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
             client,
             config,
             current_config: RefCell::new(current_config),
             cluster_id: cluster_id.into(),
-            authorizer: None,
             controllers: None,
             metrics: Metrics::new(counters),
             stages: RefCell::default(),

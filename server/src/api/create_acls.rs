@@ -1,14 +1,20 @@
 //! CreateAcls, versions 1 to 3.
 //!
-//! There are no access control lists, so the response is that of a Kafka broker without an authorizer.
+//! Adds access control entries. The response is sent when they are durable in the metadata log and enforced by every shard.
+
+use std::collections::BTreeSet;
 
 use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::acls::{CreateAcls, content};
+use millrace_engine::metadata::record::AccessControlEntry;
+use millrace_engine::metadata::{MetadataImage, acl};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::forwarding::Forwarded;
 use super::{Broker, RequestContext};
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::create_acls::CreateAclsResponseResult;
+use crate::protocol::messages::create_acls::{CreateAclsRequestCreation, CreateAclsResponseResult};
 use crate::protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 
 pub(super) async fn handle<E: Env>(
@@ -16,18 +22,75 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let ApiError { code: error_code, message: error_message } = alter_error(broker, context);
-    let result = CreateAclsResponseResult { error_code, error_message };
-    let results = vec![result; request.creations.len()];
-    CreateAclsResponse { results, ..CreateAclsResponse::default() }
+    let create = async {
+        check_alteration(broker, context)?;
+        if request.creations.iter().any(is_filter) {
+            let message = "An ACL cannot have the values ANY or MATCH, which are for filters.";
+            return Err(ApiError::with_message(ErrorCode::UnknownServerError, message));
+        }
+        let call = CreateAcls(request.creations.iter().map(entry).collect());
+        Ok(broker.client.call_controller(call).await?)
+    };
+    match create.await {
+        Ok(results) => response(results.iter().map(ApiError::from)),
+        Err(error) => request.failed(context.version(), error),
+    }
 }
 
-/// The error of every change to an access control list.
-pub(super) fn alter_error<E: Env>(broker: &Broker<E>, context: &RequestContext) -> ApiError {
-    match broker.authorize(context, Operation::Alter, Resource::Cluster) {
-        Ok(()) => {
-            ApiError::with_message(ErrorCode::SecurityDisabled, "No Authorizer is configured.")
+/// Checks that the client may change access control lists, and that the broker has an authorizer.
+pub(super) fn check_alteration<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+) -> Result<(), ApiError> {
+    broker.authorize(context, Operation::Alter, Resource::Cluster)?;
+    let message = "No Authorizer is configured.";
+    let disabled = || ApiError::with_message(ErrorCode::SecurityDisabled, message);
+    broker.authorizer.as_ref().map(drop).ok_or_else(disabled)
+}
+
+/// Kafka rejects the whole request for one of these.
+fn is_filter(creation: &CreateAclsRequestCreation) -> bool {
+    let pattern_type = creation.resource_pattern_type;
+    let codes =
+        [creation.resource_type, pattern_type, creation.operation, creation.permission_type];
+    codes.contains(&acl::ANY) || pattern_type == acl::MATCH
+}
+
+/// The texts are copied, because the metadata would otherwise keep the whole request.
+fn entry(creation: &CreateAclsRequestCreation) -> AccessControlEntry {
+    AccessControlEntry {
+        resource_type: creation.resource_type,
+        resource_name: creation.resource_name.detached(),
+        pattern_type: creation.resource_pattern_type,
+        principal: creation.principal.detached(),
+        host: creation.host.detached(),
+        operation: creation.operation,
+        permission_type: creation.permission_type,
+        ..AccessControlEntry::default()
+    }
+}
+
+fn response(errors: impl Iterator<Item = ApiError>) -> CreateAclsResponse {
+    let result = |ApiError { code, message }| CreateAclsResponseResult {
+        error_code: code,
+        error_message: message,
+    };
+    CreateAclsResponse { results: errors.map(result).collect(), ..CreateAclsResponse::default() }
+}
+
+impl Forwarded for CreateAclsRequest {
+    fn failed(&self, _version: i16, error: ApiError) -> CreateAclsResponse {
+        response(std::iter::repeat_n(error, self.creations.len()))
+    }
+
+    fn is_applied(&self, response: &CreateAclsResponse, image: &MetadataImage) -> bool {
+        let results = self.creations.iter().zip(&response.results);
+        let created = results.filter(|(_, result)| result.error_code == 0);
+        let created: Vec<_> = created.map(|(creation, _)| entry(creation)).collect();
+        let mut missing: BTreeSet<_> = created.iter().map(content).collect();
+        for entry in image.access.acls.values() {
+            missing.remove(&content(entry));
         }
-        Err(error) => error.into(),
+        missing.is_empty()
     }
 }

@@ -13,6 +13,7 @@ use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::config::describe::{ConfigEntry, describe_topic};
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::create_topics::{
     CreateTopicsRequestTopic, CreateTopicsResponseConfig, CreateTopicsResponseTopic,
 };
@@ -91,8 +92,9 @@ fn created_topic<E: Env>(
         ..CreateTopicsResponseTopic::default()
     };
     let resource = Resource::Topic(name);
-    if let Err(error) = broker.authorize(context, Operation::DescribeConfigs, resource) {
-        return CreateTopicsResponseTopic { topic_config_error_code: error.code(), ..response };
+    if !broker.is_authorized(context, Operation::DescribeConfigs, resource) {
+        let topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+        return CreateTopicsResponseTopic { topic_config_error_code, ..response };
     }
     let config = |entry: ConfigEntry| CreateTopicsResponseConfig {
         name: entry.name.into(),

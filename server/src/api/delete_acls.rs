@@ -1,13 +1,21 @@
 //! DeleteAcls, versions 1 to 3.
 //!
-//! There are no access control lists, so the response is that of a Kafka broker without an authorizer.
+//! Removes the access control entries that match a filter, and lists them. The response is sent when that is durable in the metadata log
+//! and known to every shard.
 
 use millrace_engine::io::Env;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::controller::acls::{DeleteAcls, DeletedAcls};
+use millrace_engine::metadata::record::AccessControlEntry;
 
 use super::api_error::ApiError;
-use super::create_acls::alter_error;
+use super::create_acls::check_alteration;
+use super::describe_acls::filter;
+use super::forwarding::Forwarded;
 use super::{Broker, RequestContext};
-use crate::protocol::messages::delete_acls::DeleteAclsResponseFilterResult;
+use crate::protocol::messages::delete_acls::{
+    DeleteAclsResponseFilterResult, DeleteAclsResponseMatchingAcl,
+};
 use crate::protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 
 pub(super) async fn handle<E: Env>(
@@ -15,12 +23,60 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
-    let ApiError { code: error_code, message: error_message } = alter_error(broker, context);
-    let result = DeleteAclsResponseFilterResult {
-        error_code,
-        error_message,
-        ..DeleteAclsResponseFilterResult::default()
+    let delete = async {
+        check_alteration(broker, context)?;
+        let call = DeleteAcls(request.filters.iter().map(filter).collect());
+        Ok(broker.client.call_controller(call).await?)
     };
-    let filter_results = vec![result; request.filters.len()];
-    DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() }
+    match delete.await {
+        Ok(results) => {
+            let filter_results = results.iter().map(filter_result).collect();
+            DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() }
+        }
+        Err(error) => request.failed(context.version(), error),
+    }
+}
+
+fn filter_result(result: &DeletedAcls) -> DeleteAclsResponseFilterResult {
+    match result {
+        Ok(entries) => DeleteAclsResponseFilterResult {
+            matching_acls: entries.iter().map(|entry| matching_acl(entry)).collect(),
+            ..failed_filter(ApiError::NONE)
+        },
+        Err(error) => failed_filter(error.into()),
+    }
+}
+
+fn failed_filter(ApiError { code, message }: ApiError) -> DeleteAclsResponseFilterResult {
+    let matching_acls = Vec::new();
+    DeleteAclsResponseFilterResult { error_code: code, error_message: message, matching_acls }
+}
+
+fn matching_acl(entry: &AccessControlEntry) -> DeleteAclsResponseMatchingAcl {
+    DeleteAclsResponseMatchingAcl {
+        error_code: 0,
+        error_message: None,
+        resource_type: entry.resource_type,
+        resource_name: entry.resource_name.clone(),
+        pattern_type: entry.pattern_type,
+        principal: entry.principal.clone(),
+        host: entry.host.clone(),
+        operation: entry.operation,
+        permission_type: entry.permission_type,
+    }
+}
+
+impl Forwarded for DeleteAclsRequest {
+    fn failed(&self, _version: i16, error: ApiError) -> DeleteAclsResponse {
+        let filter_results = vec![failed_filter(error); self.filters.len()];
+        DeleteAclsResponse { filter_results, ..DeleteAclsResponse::default() }
+    }
+
+    fn is_applied(&self, response: &DeleteAclsResponse, image: &MetadataImage) -> bool {
+        // The deletions are one batch of the metadata log, so one filter shows whether all are applied.
+        let mut results = self.filters.iter().zip(&response.filter_results);
+        let effective = results.find(|(_, result)| !result.matching_acls.is_empty());
+        let filter = effective.map(|(request, _)| filter(request));
+        filter.is_none_or(|filter| !image.access.acls.values().any(|entry| filter.matches(entry)))
+    }
 }

@@ -74,18 +74,26 @@ fn authorize<E: Env>(
         Some(name) => image.topics.by_name(name),
         None => image.topics.by_id(topic.topic_id),
     };
-    // The controller reports ids that do not exist.
+    // The controller may know a topic that this shard does not know yet, so it gets only what is authorized or malformed.
     let Some(name) = topic.name.as_deref().or(known.map(|topic| &*topic.name)) else {
-        return Ok(());
+        let is_unchecked = broker.authorizer.is_some() && !topic.topic_id.is_zero();
+        let unknown = || response(topic.clone(), ErrorCode::UnknownTopicId.into());
+        return if is_unchecked { Err(unknown()) } else { Ok(()) };
     };
     let resource = Resource::Topic(name);
-    let deletion = broker
-        .authorize(context, Operation::Delete, Resource::Cluster)
-        .or_else(|_| broker.authorize(context, Operation::Delete, resource));
-    let Err(error) = deletion else { return Ok(()) };
-    let is_describable = broker.authorize(context, Operation::Describe, resource).is_ok();
+    let deletion = broker.authorize_either(context, Operation::Delete, Operation::Delete, resource);
+    let Err(error) = deletion else {
+        // As in Kafka, a denial of Describe also prevents the deletion by name.
+        if topic.name.is_none() {
+            return Ok(());
+        }
+        let by_name =
+            broker.authorize_either(context, Operation::Delete, Operation::Describe, resource);
+        return by_name.map_err(|error| response(topic.clone(), error.into()));
+    };
+    let is_describable = broker.is_authorized(context, Operation::Describe, resource);
     if is_describable && known.is_none() {
-        return Ok(());
+        return Err(response(topic.clone(), ErrorCode::UnknownTopicOrPartition.into()));
     }
     let name = (topic.name.is_some() || is_describable).then(|| name.to_owned());
     Err(response(TopicNameOrId { name, topic_id: topic.topic_id }, error.into()))

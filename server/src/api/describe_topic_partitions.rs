@@ -58,11 +58,12 @@ fn page<E: Env>(
     let mut remaining = limit;
     for name in names {
         let resource = Resource::Topic(name);
+        // If all topics are requested, those that the client may not describe are omitted.
+        if is_all && !broker.is_authorized(context, Operation::Describe, resource) {
+            continue;
+        }
         if let Err(error) = broker.authorize(context, Operation::Describe, resource) {
-            // If all topics are requested, those that the client may not describe are omitted.
-            if !is_all {
-                response.topics.push(topic_error(name, error));
-            }
+            response.topics.push(topic_error(name, error));
             continue;
         }
         if remaining == 0 {

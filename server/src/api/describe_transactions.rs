@@ -48,7 +48,7 @@ async fn describe<E: Env>(
     let call = DescribeTransaction(id.as_str().into());
     let transaction = try_call_transaction(&broker.client, id, call).await?;
     let visible = transaction.partitions.into_iter().filter(|(topic, _)| {
-        broker.authorize(context, Operation::Describe, Resource::Topic(topic)).is_ok()
+        broker.is_authorized(context, Operation::Describe, Resource::Topic(topic))
     });
     let topics = visible.map(|(topic, partitions)| DescribeTransactionsResponseTopic {
         topic: topic.to_string().into(),

@@ -102,14 +102,19 @@ pub(super) fn log_changes<'a>(
         }
     });
     let changes = changes.collect::<Vec<_>>().join(", ");
-    let resource_type = match ResourceKind(resource_type) {
+    let resource_type = kind_name(resource_type);
+    tracing::info!(resource_type, name, changes, requested_by = %context, "settings changed");
+}
+
+/// The name of a resource type in the log.
+pub(super) const fn kind_name(resource_type: i8) -> &'static str {
+    match ResourceKind(resource_type) {
         ResourceKind::TOPIC => "topic",
         ResourceKind::BROKER => "broker",
         ResourceKind::GROUP => "group",
         ResourceKind::CLIENT_METRICS => "client-metrics",
         _ => "other",
-    };
-    tracing::info!(resource_type, name, changes, requested_by = %context, "settings changed");
+    }
 }
 
 pub(super) fn changes_of(resource: &IncrementalAlterConfigsRequestResource) -> ResourceChanges {

@@ -79,11 +79,8 @@ async fn init<E: Env>(
     match &request.transactional_id {
         Some(id) => broker.authorize(context, Operation::Write, Resource::TransactionalId(id)),
         // The permission to write to any topic is sufficient (KIP-679), but the error names the cluster.
-        None => broker.authorize(context, Operation::IdempotentWrite, Resource::Cluster).or_else(
-            |error| {
-                broker.authorize(context, Operation::Write, Resource::AnyTopic).map_err(|_| error)
-            },
-        ),
+        None if broker.is_authorized(context, Operation::Write, Resource::AnyTopic) => Ok(()),
+        None => broker.authorize(context, Operation::IdempotentWrite, Resource::Cluster),
     }?;
     let expected = match (request.producer_id, request.producer_epoch) {
         (NO_PRODUCER_ID, NO_PRODUCER_EPOCH) => None,

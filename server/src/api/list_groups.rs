@@ -32,10 +32,10 @@ pub(super) async fn handle<E: Env>(
         }
     }
     // Clients that may not describe the cluster see only the groups that they may describe.
-    if broker.authorize(context, Operation::Describe, Resource::Cluster).is_err() {
+    if !broker.is_authorized(context, Operation::Describe, Resource::Cluster) {
         groups.retain(|group| {
             let group = Resource::Group(&group.group_id);
-            broker.authorize(context, Operation::Describe, group).is_ok()
+            broker.is_authorized(context, Operation::Describe, group)
         });
     }
     ListGroupsResponse {

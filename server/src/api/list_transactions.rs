@@ -79,7 +79,7 @@ async fn list<E: Env>(
                 cost = 0;
                 yield_now().await;
             }
-            if broker.authorize(context, Operation::Describe, Resource::TransactionalId(id)).is_ok()
+            if broker.is_authorized(context, Operation::Describe, Resource::TransactionalId(id))
                 && pattern.as_ref().is_none_or(|pattern| pattern.matches(id))
             {
                 listed.push(ListTransactionsResponseTransaction {

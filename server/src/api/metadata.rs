@@ -5,7 +5,7 @@
 //! `UNKNOWN_TOPIC_OR_PARTITION`, and clients that need the topic ask again. Clients rely on this to see that a topic was
 //! deleted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_engine::codec::Str;
@@ -65,14 +65,14 @@ pub(super) async fn handle<E: Env>(
         {
             create_missing(broker, context, &image, names)
         }
-        _ => Vec::new(),
+        _ => BTreeMap::new(),
     };
     let builder = ResponseBuilder { broker, context, image: &image };
     let mut topics = match requested {
         // Topics that the client may not describe are omitted.
         RequestedTopics::All => {
             let topics = image.topics.iter();
-            let visible = topics.filter(|topic| builder.authorize(&topic.name).is_ok());
+            let visible = topics.filter(|topic| builder.is_visible(&topic.name));
             visible.map(|topic| builder.topic(topic)).collect()
         }
         RequestedTopics::Names(names) => {
@@ -84,7 +84,10 @@ pub(super) async fn handle<E: Env>(
     if request.include_topic_authorized_operations {
         // Like in Kafka, a client also learns what it may do with a topic that does not exist.
         let is_visible = |topic: &&mut MetadataResponseTopic| {
-            topic.name.as_deref().is_some_and(|name| builder.authorize(name).is_ok())
+            topic
+                .name
+                .as_deref()
+                .is_some_and(|name| builder.is_visible(name) && !denied.contains_key(name))
                 && topic.error_code != ErrorCode::InvalidRequest.code()
         };
         for topic in topics.iter_mut().filter(is_visible) {
@@ -112,17 +115,17 @@ fn create_missing<E: Env>(
     context: &RequestContext,
     image: &MetadataImage,
     names: &BTreeSet<String>,
-) -> Vec<(String, ErrorCode)> {
+) -> BTreeMap<String, ErrorCode> {
     let is_missing = |name: &&String| {
         image.topics.by_name(name).is_none()
-            && topic_name::check(name).is_ok()
-            && broker.authorize(context, Operation::Describe, Resource::Topic(name)).is_ok()
+            && broker.is_authorized(context, Operation::Describe, Resource::Topic(name))
     };
-    let (mut allowed, mut denied) = (BTreeSet::new(), Vec::new());
+    let (mut allowed, mut denied) = (BTreeSet::new(), BTreeMap::new());
     for name in names.iter().filter(is_missing) {
         match broker.authorize_topic_creation(context, name) {
+            Ok(()) if topic_name::check(name).is_err() => {}
             Ok(()) => drop(allowed.insert(name.clone())),
-            Err(error) => denied.push((name.clone(), error)),
+            Err(error) => drop(denied.insert(name.clone(), error)),
         }
     }
     auto_create::create_in_background(broker, context, allowed);
@@ -157,6 +160,10 @@ impl<E: Env> ResponseBuilder<'_, E> {
         self.broker.authorize(self.context, Operation::Describe, Resource::Topic(topic))
     }
 
+    fn is_visible(&self, topic: &str) -> bool {
+        self.broker.is_authorized(self.context, Operation::Describe, Resource::Topic(topic))
+    }
+
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         // A broker that is shutting down still leads some partitions.
         let available = self.image.cluster.brokers.values().filter(|broker| !broker.fenced);
@@ -173,7 +180,11 @@ impl<E: Env> ResponseBuilder<'_, E> {
             .collect()
     }
 
-    fn topic_by_name(&self, name: &str, denied: &[(String, ErrorCode)]) -> MetadataResponseTopic {
+    fn topic_by_name(
+        &self,
+        name: &str,
+        denied: &BTreeMap<String, ErrorCode>,
+    ) -> MetadataResponseTopic {
         // Authorization comes first, so that the response does not reveal whether the topic exists.
         if let Err(error) = self.authorize(name) {
             return MetadataResponseTopic { name: Some(name.into()), ..topic_error(error) };
@@ -181,10 +192,10 @@ impl<E: Env> ResponseBuilder<'_, E> {
         if let Some(topic) = self.image.topics.by_name(name) {
             return self.topic(topic);
         }
-        let creation_error = denied.iter().find(|(denied, _)| denied == name);
-        let error = match topic_name::check(name) {
-            Err(_) => ErrorCode::InvalidTopicException,
-            Ok(()) => creation_error.map_or(ErrorCode::UnknownTopicOrPartition, |(_, e)| *e),
+        let error = match (denied.get(name), topic_name::check(name)) {
+            (Some(error), _) => *error,
+            (None, Err(_)) => ErrorCode::InvalidTopicException,
+            (None, Ok(())) => ErrorCode::UnknownTopicOrPartition,
         };
         MetadataResponseTopic {
             name: Some(name.into()),

@@ -168,7 +168,7 @@ pub enum RequestError {
     )]
     SessionExpired(String),
     /// The broker serves no client at present.
-    #[error("the cluster has ACLs, which this broker cannot enforce")]
+    #[error("the cluster has ACLs, but this broker has no authorizer")]
     Suspended,
     /// A Produce request with `acks=0` failed. Closing the connection is the only way to report it.
     #[error("a Produce request with acks=0 failed: {0}")]
@@ -329,9 +329,20 @@ pub fn dispatch<E: Env>(
     match context.header.api {
         ApiKey::Produce => produce(&broker, context, reader, FrameInfo { received, bytes }),
         ApiKey::Fetch => fetch(broker, context, reader, received),
-        _ => forwarding::start(&broker, &context, &reader)
-            .unwrap_or_else(|| handle(broker, context, reader)),
+        _ if broker.authorizer.is_some() => {
+            let response = forward_or_handle(Rc::clone(&broker), context.clone(), reader.clone())?;
+            Ok(authorization::audited(&broker, &context, &reader, response))
+        }
+        _ => forward_or_handle(broker, context, reader),
     }
+}
+
+fn forward_or_handle<E: Env>(
+    broker: Rc<Broker<E>>,
+    context: RequestContext,
+    reader: Reader,
+) -> Result<ResponseFuture, RequestError> {
+    forwarding::start(&broker, &context, &reader).unwrap_or_else(|| handle(broker, context, reader))
 }
 
 struct FrameInfo {

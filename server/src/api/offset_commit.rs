@@ -30,12 +30,15 @@ pub(super) async fn handle<E: Env>(
     let version = context.version();
     let group = Resource::Group(&request.group_id);
     let group_authorization = broker.authorize(context, Operation::Read, group);
-    let authorize = |topic: &str| {
-        group_authorization?;
-        broker.authorize(context, Operation::Read, Resource::Topic(topic))
-    };
-    let (mut response_topics, topics) =
-        check_topics(version >= 10, &broker.image(), &request.topics, authorize);
+    let authorize =
+        |topic: &str| broker.authorize(context, Operation::Read, Resource::Topic(topic));
+    let (mut response_topics, topics) = check_topics(
+        version >= 10,
+        &broker.image(),
+        &request.topics,
+        group_authorization,
+        authorize,
+    );
     let response = |topics| OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
     if topics.is_empty() {
         return response(response_topics);
@@ -62,14 +65,16 @@ pub(super) async fn handle<E: Env>(
 /// Marks partitions whose offsets are being committed, until the result is known.
 const PENDING: i16 = i16::MIN;
 
-/// The responses for topics that are identified by id or by name, and the offsets to commit.
+/// The responses for topics that are identified by id or by name, and the offsets to commit. If the request is not `authorized`, every
+/// topic has that error, whether or not it exists.
 pub(super) fn check_topics(
     by_id: bool,
     image: &MetadataImage,
     topics: &[OffsetCommitRequestTopic],
+    authorized: Result<(), ErrorCode>,
     authorize: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> (Vec<OffsetCommitResponseTopic>, Vec<OffsetCommitTopic>) {
-    let checked = topics.iter().map(|topic| check(by_id, image, topic, &authorize));
+    let checked = topics.iter().map(|topic| check(by_id, image, topic, authorized, &authorize));
     let (responses, valid): (_, Vec<_>) = checked.unzip();
     (responses, valid.into_iter().flatten().collect())
 }
@@ -78,9 +83,12 @@ fn check(
     by_id: bool,
     image: &MetadataImage,
     topic: &OffsetCommitRequestTopic,
+    authorized: Result<(), ErrorCode>,
     authorize: impl Fn(&str) -> Result<(), ErrorCode>,
 ) -> (OffsetCommitResponseTopic, Option<OffsetCommitTopic>) {
-    let found = if by_id {
+    let found = if let Err(error) = authorized {
+        Err(error)
+    } else if by_id {
         let found = image.topics.by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId);
         found.and_then(|found| authorize(&found.name).map(|()| found))
     } else {
@@ -166,11 +174,11 @@ mod tests {
         };
         let image = MetadataImage::default();
         for (version, code, denied_code) in [(2, 3, 29), (9, 3, 29), (10, 100, 100)] {
-            let (response, valid) = check(version >= 10, &image, &topic, |_| Ok(()));
+            let (response, valid) = check(version >= 10, &image, &topic, Ok(()), |_| Ok(()));
             assert_eq!(valid, None);
             assert_eq!(response.partitions[0].error_code, code, "version {version}");
             let denied = |_: &str| Err(ErrorCode::TopicAuthorizationFailed);
-            let (response, _) = check(version >= 10, &image, &topic, denied);
+            let (response, _) = check(version >= 10, &image, &topic, Ok(()), denied);
             assert_eq!(response.partitions[0].error_code, denied_code, "version {version}");
         }
     }

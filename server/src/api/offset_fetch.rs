@@ -97,7 +97,9 @@ async fn fetch_group<E: Env>(
     let call = OffsetFetchCall { group_id, topics, require_stable, member };
     let offsets = fanout::try_call_group(&broker.client, &group.group_id, call).await?;
     // If all topics are requested, those that the client may not describe are omitted.
-    let visible = offsets.into_iter().filter(|topic| !is_all || authorize(&topic.name).is_ok());
+    let is_visible =
+        |topic: &str| broker.is_authorized(context, Operation::Describe, Resource::Topic(topic));
+    let visible = offsets.into_iter().filter(|topic| !is_all || is_visible(&topic.name));
     let topics = visible.filter_map(|topic| topic_response(context.version(), &image, topic));
     Ok(topics.chain(errors).collect())
 }

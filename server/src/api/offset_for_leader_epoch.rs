@@ -26,10 +26,13 @@ pub(super) async fn handle<E: Env>(
     let mut response = OffsetForLeaderEpochResponse::default();
     for (topic_index, topic) in request.topics.iter().enumerate() {
         // Brokers have the permission for the cluster, consumers for the topic.
-        let authorization =
-            broker.authorize(context, Operation::ClusterAction, Resource::Cluster).or_else(|_| {
-                broker.authorize(context, Operation::Describe, Resource::Topic(&topic.topic))
-            });
+        let resource = Resource::Topic(&topic.topic);
+        let authorization = broker.authorize_either(
+            context,
+            Operation::ClusterAction,
+            Operation::Describe,
+            resource,
+        );
         let known = image.topics.by_name(&topic.topic);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (index, requested) in topic.partitions.iter().enumerate() {

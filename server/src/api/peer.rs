@@ -1,6 +1,6 @@
 //! The client at the other end of a connection: who it is, and what it may send next.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -8,6 +8,7 @@ use std::rc::Rc;
 use millrace_engine::codec::Str;
 use millrace_engine::types::Nanos;
 
+use super::authorization::Grants;
 use super::produce::WaitingProduces;
 use super::sasl::SaslSession;
 use super::stage::Stage;
@@ -43,6 +44,7 @@ pub struct Peer {
     /// Its Produce requests that wait for the coordinator of a transaction.
     pub waiting_produces: WaitingProduces,
     pub(super) principal: OnceCell<Principal>,
+    pub(super) grants: RefCell<Grants>,
     pub(super) stage: Cell<Stage>,
     pub(super) sasl: SaslSession,
     paused_until: Cell<Option<Nanos>>,
@@ -63,6 +65,7 @@ impl Peer {
             is_reading: Cell::new(false),
             waiting_produces: WaitingProduces::default(),
             principal: principal.map_or_else(OnceCell::new, OnceCell::from),
+            grants: RefCell::default(),
             stage: Cell::new(stage),
             sasl: SaslSession::default(),
             paused_until: Cell::new(None),

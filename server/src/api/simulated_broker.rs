@@ -120,7 +120,7 @@ pub fn run<F>(
     let serve: ShardServer<SimEnv> = Box::new(move |client, identity| {
         Box::pin(async move {
             let mut broker = Broker::new(client, config, &identity.cluster_id, Counters::new(0));
-            broker.authorizer = authorizer;
+            broker.authorizer = authorizer.or(broker.authorizer.take());
             test(Client::new(broker)).await;
             done.set(true);
         })

@@ -40,13 +40,12 @@ pub(super) async fn handle<E: Env>(
     let authorized = broker.authorize(context, Operation::Write, transactional_id).and_then(|()| {
         broker.authorize(context, Operation::Read, Resource::Group(&request.group_id))
     });
-    let authorize = |topic: &str| {
-        authorized?;
-        broker.authorize(context, Operation::Read, Resource::Topic(topic))
-    };
+    let authorize =
+        |topic: &str| broker.authorize(context, Operation::Read, Resource::Topic(topic));
     let requested: Vec<_> = request.topics.drain(..).map(to_commit_topic).collect();
     let by_id = version >= TOPIC_ID_VERSION;
-    let (mut responses, topics) = check_topics(by_id, &broker.image(), &requested, authorize);
+    let (mut responses, topics) =
+        check_topics(by_id, &broker.image(), &requested, authorized, authorize);
     if !topics.is_empty() {
         let results = commit(broker, version, request, topics).await;
         let results = results.map_err(|error| error_for_producer(version, error));

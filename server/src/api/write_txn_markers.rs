@@ -30,8 +30,12 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let authorize = |operation| broker.authorize(context, operation, Resource::Cluster);
-    let authorized = authorize(Operation::Alter).or_else(|_| authorize(Operation::ClusterAction));
+    let authorized = broker.authorize_either(
+        context,
+        Operation::Alter,
+        Operation::ClusterAction,
+        Resource::Cluster,
+    );
     // All markers are sent before the first is awaited, so that they share a flush.
     let start = |marker| {
         let markers = to_markers(marker);

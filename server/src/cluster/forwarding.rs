@@ -149,6 +149,14 @@ impl<E: Env> Controllers<E> {
         R::Response::decode(version, &mut reader).map_err(malformed)
     }
 
+    /// Sends a request with the identity of this broker.
+    ///
+    /// # Errors
+    /// [`ForwardError`] if the controllers did not process the request.
+    pub async fn call<R: Request>(&self, request: &R) -> Result<R::Response, ForwardError> {
+        Ok(self.channel.call(request).await?)
+    }
+
     /// Reserves producer ids for this broker. Returns the first one and their number.
     ///
     /// # Errors

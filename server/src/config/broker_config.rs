@@ -11,6 +11,7 @@ use millrace_engine::topic_config::value::ConfigValueError;
 use millrace_engine::topic_config::{TopicConfig, TopicConfigError};
 
 use super::admin::{self, AdminConfig};
+use super::authorizer::{self, AuthorizerConfig};
 use super::cluster::{self, ClusterConfig};
 use super::listeners::{self, Listener};
 use super::sasl::{self, SaslConfig};
@@ -38,6 +39,8 @@ pub struct BrokerConfig {
     pub listeners: Vec<Listener>,
     /// The certificates of listeners and of connections to other nodes.
     pub tls: TlsConfig,
+    /// `None` allows every request.
+    pub authorizer: Option<AuthorizerConfig>,
     /// How clients authenticate with SASL.
     pub sasl: SaslConfig,
     /// Defaults for the configuration of topics.
@@ -256,6 +259,7 @@ impl BrokerConfig {
         let mut cluster = cluster::read(&settings, &listeners, notices, problems);
         let tls = tls::read(&settings, &listeners, cluster.as_mut(), notices, problems);
         let sasl = sasl::read(&settings, &listeners, notices, problems);
+        let authorizer = authorizer::read(&settings, notices, problems);
         let admin = admin::read(&settings, &listeners, notices, problems);
         let log_dirs = log_dirs(&settings, problems);
         let topic_defaults = topic_defaults(&settings, problems);
@@ -275,6 +279,7 @@ impl BrokerConfig {
             listeners,
             tls,
             sasl,
+            authorizer,
             topic_defaults: Arc::new(topic_defaults),
             network: NetworkConfig {
                 request_bytes_max: usize::try_from(s.count("socket.request.max.bytes"))

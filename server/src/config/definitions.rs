@@ -156,7 +156,7 @@ mod share;
 mod throttles;
 mod transactions;
 
-const ACL: &str = "authorization is not implemented yet";
+const EARLY_START: &str = "listeners open when the broker has the ACLs";
 const SINGLE_BROKER: &str = "a single node has no other brokers";
 const CONTROLLERS: &str = "only the controllers of a cluster use it";
 const SOCKETS: &str = "the operating system sizes these buffers";
@@ -268,7 +268,7 @@ pub const DIFFERENCES: &[Difference] = &[
     Difference {
         name: "authorizer.class.name",
         kafka_default: None,
-        why: "The broker does not start with an authorizer, because ignoring it would give every client full access.",
+        why: "Without an authorizer, the broker does not start while the cluster has ACLs. Kafka gives every client full access.",
     },
     Difference {
         name: "config.providers",
@@ -279,8 +279,6 @@ pub const DIFFERENCES: &[Difference] = &[
 
 /// Settings outside of Kafka's definitions that occur in configuration files, with the reason why they are not supported.
 pub const UNSUPPORTED_SETTINGS: &[(&str, &str)] = &[
-    ("super.users", ACL),
-    ("allow.everyone.if.no.acl.found", ACL),
     ("metrics.jmx.include", METRICS),
     ("metrics.jmx.exclude", METRICS),
     ("advertised.host.name", "removed in Kafka 3.0, use `advertised.listeners`"),

@@ -316,6 +316,10 @@ impl DynamicBrokerConfig for ServerProperties {
         }
     }
 
+    fn has_authorizer(&self) -> bool {
+        self.0.authorizer.is_some()
+    }
+
     fn refusal(&self, overrides: &BrokerOverrides) -> Option<String> {
         let other_listeners = LISTENERS.iter().find_map(|name| {
             let text = overrides.broker.get(*name)?;

@@ -8,6 +8,7 @@ use std::fmt;
 use std::path::Path;
 
 pub mod admin;
+pub mod authorizer;
 pub mod broker_config;
 mod cgroup;
 mod client_metrics;

@@ -127,6 +127,9 @@ impl ParsedSettings {
 
     fn apply_unknown(&mut self, key: &str, text: &str) {
         self.settings.unknown.insert(key.to_owned(), text.to_owned());
+        if super::authorizer::SETTINGS.contains(&key) {
+            return;
+        }
         let outside = definitions::UNSUPPORTED_SETTINGS.iter().find(|(name, _)| *name == key);
         let prefix =
             definitions::UNSUPPORTED_PREFIXES.iter().find(|(prefix, _)| key.starts_with(prefix));

@@ -148,6 +148,13 @@ const BROKER: &[(&[&str], &[Test])] = &[
         &[(TLS, "what_is_not_implemented_is_refused")],
     ),
     (
+        &["authorizer.class.name"],
+        &[(
+            "server/src/api/authorization/standard_tests.rs",
+            "decisions_follow_random_changes_of_the_acls",
+        )],
+    ),
+    (
         &["sasl.enabled.mechanisms", "sasl.jaas.config", "millrace.initial.scram.credentials"],
         &[(SASL, "users_authenticate_with_the_enabled_mechanisms")],
     ),

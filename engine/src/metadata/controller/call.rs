@@ -1,5 +1,6 @@
 //! The calls of the controller and their replies.
 
+use super::acls::{CreateAcls, DeleteAcls, DeletedAcls};
 use super::client_quotas::AlterClientQuotas;
 use super::error::ControllerError;
 use super::scram::AlterScramCredentials;
@@ -32,6 +33,10 @@ typed_calls! {
     AlterScramCredentials(AlterScramCredentials) -> Vec<(String, Result<(), ControllerError>)>,
     /// Sets and removes client quotas. Each entity has a single result.
     AlterClientQuotas(AlterClientQuotas) -> Vec<(QuotaEntity, Result<(), ControllerError>)>,
+    /// Adds access control entries.
+    CreateAcls(CreateAcls) -> Vec<Result<(), ControllerError>>,
+    /// Removes access control entries.
+    DeleteAcls(DeleteAcls) -> Vec<DeletedAcls>,
     /// Allocates a block of producer ids to a broker.
     AllocateProducerIds(AllocateProducerIds) -> Result<ProducerIdBlock, ControllerError>,
     /// Registers a broker that starts, and unfences it. The reply is the broker epoch.

@@ -10,6 +10,7 @@
 //! replies are sent in order. If a write fails, the controller is ahead of its log and must be
 //! dropped.
 
+pub mod acls;
 mod alter_configs;
 mod assignment;
 pub mod call;
@@ -150,67 +151,81 @@ impl Controller {
         random: Random<'_>,
     ) -> ControllerResult {
         let mut batch = WriteBatch::new(&self.image, self.next_offset);
-        let (reply, validate_only) = match call {
+        let (reply, validate_only) = self.decide(&mut batch, call, random);
+        if validate_only {
+            batch = WriteBatch::new(&self.image, self.next_offset);
+        }
+        self.apply_batch(batch, now_ms, reply)
+    }
+
+    /// Adds the records of a call to `batch`. Returns the reply, and whether the call only validates.
+    fn decide(
+        &self,
+        batch: &mut WriteBatch,
+        call: ControllerCall,
+        random: Random<'_>,
+    ) -> (ControllerReply, bool) {
+        match call {
             ControllerCall::CreateTopics(call::CreateTopics { topics, validate_only }) => {
-                let results = self.create_topics(&mut batch, topics, random);
+                let results = self.create_topics(batch, topics, random);
                 (ControllerReply::CreateTopics(results), validate_only)
             }
             ControllerCall::DeleteTopics(call::DeleteTopics { topics }) => {
-                let results = self.delete_topics(&mut batch, topics);
+                let results = self.delete_topics(batch, topics);
                 (ControllerReply::DeleteTopics(results), false)
             }
             ControllerCall::CreatePartitions(call::CreatePartitions { topics, validate_only }) => {
-                let results = create_partitions::create(&mut batch, topics);
+                let results = create_partitions::create(batch, topics);
                 (ControllerReply::CreatePartitions(results), validate_only)
             }
             ControllerCall::IncrementalAlterConfigs(call::IncrementalAlterConfigs {
                 resources,
                 validate_only,
             }) => {
-                let results = self.incremental_alter_configs(&mut batch, resources);
+                let results = self.incremental_alter_configs(batch, resources);
                 (ControllerReply::IncrementalAlterConfigs(results), validate_only)
             }
             ControllerCall::AlterConfigs(call::AlterConfigs { resources, validate_only }) => {
-                let results = self.alter_configs(&mut batch, resources);
+                let results = self.alter_configs(batch, resources);
                 (ControllerReply::AlterConfigs(results), validate_only)
             }
             ControllerCall::AlterClientQuotas(call) => {
-                let results = client_quotas::alter(&mut batch, call.changes);
+                let results = client_quotas::alter(batch, call.changes);
                 (ControllerReply::AlterClientQuotas(results), call.validate_only)
             }
             ControllerCall::AllocateProducerIds(call::AllocateProducerIds {
                 broker_id,
                 broker_epoch,
             }) => {
-                let result = producer_ids::allocate(&mut batch, broker_id, broker_epoch);
+                let result = producer_ids::allocate(batch, broker_id, broker_epoch);
                 (ControllerReply::AllocateProducerIds(result), false)
             }
             ControllerCall::RegisterBroker(registration) => {
-                let result = register_broker::register(&mut batch, *registration);
+                let result = register_broker::register(batch, *registration);
                 (ControllerReply::RegisterBroker(result), false)
             }
             ControllerCall::ReportOfflineLogDirs(call::ReportOfflineLogDirs {
                 broker_id,
                 log_dirs,
             }) => {
-                register_broker::remove_offline_log_dirs(&mut batch, broker_id, &log_dirs);
+                register_broker::remove_offline_log_dirs(batch, broker_id, &log_dirs);
                 (ControllerReply::ReportOfflineLogDirs(()), false)
             }
             ControllerCall::AssignLogDir(call::AssignLogDir { partition, log_dir }) => {
                 let id = self.settings.node_id;
-                register_broker::assign_log_dir(&mut batch, partition, id, log_dir);
+                register_broker::assign_log_dir(batch, partition, id, log_dir);
                 (ControllerReply::AssignLogDir(()), false)
             }
             ControllerCall::UpdateFeatures(call::UpdateFeatures { updates, validate_only }) => {
-                let result = self.update_features(&mut batch, &updates);
+                let result = self.update_features(batch, &updates);
                 (ControllerReply::UpdateFeatures(result), validate_only)
             }
             ControllerCall::StoreFeature(call::StoreFeature { name }) => {
-                self.store_feature(&mut batch, name);
+                self.store_feature(batch, name);
                 (ControllerReply::StoreFeature(()), false)
             }
             ControllerCall::ElectLeaders(call::ElectLeaders { election_type, partitions }) => {
-                let result = elect_leaders::elect(&mut batch, election_type, partitions);
+                let result = elect_leaders::elect(batch, election_type, partitions);
                 (ControllerReply::ElectLeaders(result), false)
             }
             ControllerCall::ReassignPartitions(call::ReassignPartitions(partitions)) => {
@@ -220,22 +235,23 @@ impl Controller {
             }
             ControllerCall::UnregisterController(call::UnregisterController { controller_id }) => {
                 let own_id = self.settings.node_id;
-                let result = unregister_controller::unregister(&mut batch, controller_id, own_id);
+                let result = unregister_controller::unregister(batch, controller_id, own_id);
                 (ControllerReply::UnregisterController(result), false)
             }
             ControllerCall::AlterScramCredentials(call) => {
-                (ControllerReply::AlterScramCredentials(scram::alter(&mut batch, call)), false)
+                (ControllerReply::AlterScramCredentials(scram::alter(batch, call)), false)
+            }
+            ControllerCall::CreateAcls(call) => {
+                (ControllerReply::CreateAcls(acls::create(batch, &call, random)), false)
+            }
+            ControllerCall::DeleteAcls(call) => {
+                (ControllerReply::DeleteAcls(acls::delete(batch, &call)), false)
             }
             ControllerCall::UnregisterBroker(call::UnregisterBroker { broker_id }) => {
-                let result =
-                    register_broker::unregister(&mut batch, broker_id, self.settings.node_id);
+                let result = register_broker::unregister(batch, broker_id, self.settings.node_id);
                 (ControllerReply::UnregisterBroker(result), false)
             }
-        };
-        if validate_only {
-            batch = WriteBatch::new(&self.image, self.next_offset);
         }
-        self.apply_batch(batch, now_ms, reply)
     }
 
     fn apply_batch(

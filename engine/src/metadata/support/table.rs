@@ -60,8 +60,8 @@ const RECORDS: &[Row] = &[
         Honoured("")),
     (&["Config", "FeatureLevel"], HonouredOrRefused("See the settings and features below.")),
     (&["AccessControlEntry", "RemoveAccessControlEntry"],
-        Refused("While any ACL exists, the broker does not start. A running one closes the connections of all clients and followers \
-                 and has itself fenced. It returns when the last ACL is removed.")),
+        HonouredOrRefused("Without `authorizer.class.name`, the broker does not start while any ACL exists. A running one closes the \
+                           connections of all clients and followers and has itself fenced, until the last ACL is removed.")),
     (&["UserScramCredential", "RemoveUserScramCredential"], Honoured("")),
     (&["DelegationToken", "RemoveDelegationToken"],
         NoEffect("Tokens need `delegation.token.secret.key`, which is refused. Snapshots keep them.")),
@@ -141,7 +141,7 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["listeners", "listener.security.protocol.map"],
         HonouredOrRefused("The broker does not start with a listener that uses TLS. If a dynamic value differs from \
                            `server.properties`, the broker stops, and does not start.")),
-    (&["authorizer.class.name"], Refused("The broker does not start.")),
+    (&["authorizer.class.name"], HonouredOrRefused("The broker does not start with another class than Kafka's `StandardAuthorizer`.")),
     (&["config.providers"],
         HonouredOrRefused("Kafka's own providers resolve references in `server.properties`. If a dynamic value of a supported setting \
                            refers to a provider, the broker stops, and does not start.")),

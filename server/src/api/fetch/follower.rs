@@ -24,7 +24,9 @@ use crate::fetch_sessions::{FetchContext, FetchPartition, FetchedPartition, Topi
 use crate::limits::DELAYED_FETCH_MS_MAX;
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch::{FetchRequest, FetchResponse};
+use crate::protocol::messages::fetch::{
+    FetchRequest, FetchRequestPartition, FetchResponse, FetchResponsePartition, FetchResponseTopic,
+};
 use crate::stages::FetchTimes;
 
 /// The first version with topic ids, which brokers have used since Kafka 3.1.
@@ -41,8 +43,8 @@ pub(super) async fn handle<E: Env>(
     follower: FollowerId,
     memory: &mut Reservation,
 ) -> (FetchResponse, Option<FetchTimes>) {
-    if let Err(error) = ctx.authorize(meta, Operation::ClusterAction, Resource::Cluster) {
-        return (error_response(error), None);
+    if ctx.authorize(meta, Operation::ClusterAction, Resource::Cluster).is_err() {
+        return (denied_response(request), None);
     }
     if meta.version() < VERSION_MIN {
         return (error_response(ErrorCode::UnsupportedVersion), None);
@@ -111,6 +113,23 @@ pub(super) async fn handle<E: Env>(
     drop(sessions);
     let times = FetchTimes { started, waited_ns, read_finished, is_cold };
     (response(ctx, meta, session_id, parts), Some(times))
+}
+
+/// The response to a client that poses as a follower. It gets no session, and cannot change that of a follower.
+fn denied_response(request: FetchRequest) -> FetchResponse {
+    if request.topics.is_empty() {
+        return error_response(ErrorCode::ClusterAuthorizationFailed);
+    }
+    let denied = |wanted: &FetchRequestPartition| FetchResponsePartition {
+        aborted_transactions: Some(Vec::new()),
+        ..super::partition_error(wanted.partition, ErrorCode::TopicAuthorizationFailed)
+    };
+    let responses = request.topics.into_iter().map(|topic| FetchResponseTopic {
+        partitions: topic.partitions.iter().map(denied).collect(),
+        topic: topic.topic,
+        topic_id: topic.topic_id,
+    });
+    FetchResponse { responses: responses.collect(), ..FetchResponse::default() }
 }
 
 /// Whether the follower has to know the result of a read at once.

@@ -65,7 +65,7 @@ definitions! {
         "Java class that validates configuration changes.";
     "config.providers" List "" [Any] Low supported
         "Names of the [configuration providers](#configuration-providers) that resolve `${name:path:key}` references at start-up.";
-    "early.start.listeners" List null [Any] High ignored ACL
+    "early.start.listeners" List null [Any] High ignored EARLY_START
         "Listeners that accept connections before the authorizer has been initialized.";
     "metric.reporters" List "org.apache.kafka.common.metrics.JmxReporter" [Any] Low unsupported METRICS
         "Java classes that report metrics.";

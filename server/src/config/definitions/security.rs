@@ -3,8 +3,8 @@
 use super::*;
 
 definitions! {
-    "authorizer.class.name" String "" [NonNull] Low refused ACL
-        "Java class that authorizes requests.";
+    "authorizer.class.name" String "" [NonNull] Low supported
+        "`org.apache.kafka.metadata.authorizer.StandardAuthorizer` enforces ACLs; no other class is available. `super.users` (such as `User:alice;User:bob`) names the principals that may do everything, and `allow.everyone.if.no.acl.found=true` opens the resources that have no ACL.";
     "principal.builder.class" Class "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder" [Any] Medium unsupported CLASSES
         "Java class that builds the principal of a connection.";
     "security.providers" String null [Any] Low unsupported CLASSES

@@ -1,0 +1,196 @@
+//! The access control entries of the metadata, ordered so that a decision reads only those of its user and its resource.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use millrace_engine::metadata::access::AccessControl;
+use millrace_engine::metadata::acl::{self, Hosts};
+use millrace_engine::metadata::record::AccessControlEntry;
+use millrace_engine::types::Uuid;
+
+use super::{Operation, ResourceType};
+
+/// Who asks for which operation.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Question<'a> {
+    pub(super) user: &'a str,
+    pub(super) address: SocketAddr,
+    pub(super) operation: Operation,
+}
+
+/// An entry without its principal and its resource.
+#[derive(Debug)]
+struct Rule {
+    hosts: Option<Hosts>,
+    operation: i8,
+    allows: bool,
+}
+
+impl Rule {
+    fn applies_to(&self, question: Question<'_>) -> bool {
+        // Only a permission implies another one: a user who must not write may still describe.
+        let implying: &[Operation] = match question.operation {
+            Operation::Describe if self.allows => {
+                &[Operation::Read, Operation::Write, Operation::Delete, Operation::Alter]
+            }
+            Operation::DescribeConfigs if self.allows => &[Operation::AlterConfigs],
+            _ => &[],
+        };
+        let is_named = [acl::ALL, question.operation as i8].contains(&self.operation);
+        (is_named || implying.iter().any(|operation| *operation as i8 == self.operation))
+            && self.hosts.is_some_and(|hosts| hosts.contains(question.address))
+    }
+}
+
+/// By the ids of their entries. Never empty.
+type Rules = BTreeMap<Uuid, Rule>;
+
+fn decides(rules: &Rules, question: Question<'_>, allows: bool) -> bool {
+    rules.values().any(|rule| rule.allows == allows && rule.applies_to(question))
+}
+
+/// The rules for one type of resource, by name and by prefix.
+#[derive(Debug, Default)]
+struct Patterns {
+    literal: BTreeMap<Vec<u8>, Rules>,
+    prefixed: BTreeMap<Vec<u8>, Rules>,
+}
+
+impl Patterns {
+    /// The rules of all prefixes of `name`. Each step skips the patterns that differ from it at the same byte.
+    fn of_prefixes<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a Rules> {
+        let mut end = Bound::Included(name);
+        std::iter::from_fn(move || {
+            loop {
+                let (prefix, rules) =
+                    self.prefixed.range::<[u8], _>((Bound::Unbounded, end)).next_back()?;
+                let common = prefix.iter().zip(name).take_while(|(a, b)| a == b).count();
+                if common == prefix.len() {
+                    end = Bound::Excluded(&name[..common]);
+                    return Some(rules);
+                }
+                end = Bound::Included(&name[..common]);
+            }
+        })
+    }
+
+    fn of_name<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a Rules> {
+        let literal = [name, acl::WILDCARD.as_bytes()].map(|name| self.literal.get(name));
+        literal.into_iter().flatten().chain(self.of_prefixes(name))
+    }
+}
+
+/// Patterns by the code of their resource type.
+#[derive(Debug, Default)]
+struct Resources(BTreeMap<i8, Patterns>);
+
+impl Resources {
+    fn set(&mut self, entry: &AccessControlEntry, exists: bool) {
+        let patterns = self.0.entry(entry.resource_type).or_default();
+        let by_name = match entry.pattern_type {
+            acl::LITERAL => &mut patterns.literal,
+            _ => &mut patterns.prefixed,
+        };
+        let name = entry.resource_name.as_str().as_bytes();
+        let rules = by_name.entry(name.to_vec()).or_default();
+        if exists {
+            let (hosts, allows) = (Hosts::parse(&entry.host), entry.permission_type == acl::ALLOW);
+            rules.insert(entry.id, Rule { hosts, operation: entry.operation, allows });
+        } else if rules.remove(&entry.id).is_some() && rules.is_empty() {
+            by_name.remove(name);
+            self.0.retain(|_, other| !other.literal.is_empty() || !other.prefixed.is_empty());
+        }
+    }
+}
+
+/// The index of one shard.
+#[derive(Debug, Default)]
+pub(super) struct AclIndex {
+    source: Arc<AccessControl>,
+    /// Increases with every change of an entry.
+    generation: u64,
+    by_user: BTreeMap<String, Resources>,
+    /// The entries of all principals, also of other types than `User`.
+    all: Resources,
+}
+
+impl AclIndex {
+    pub(super) const fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Applies the differences to `access`, so that a change of one entry does not rebuild the index.
+    pub(super) fn update(&mut self, access: &Arc<AccessControl>) {
+        if Arc::ptr_eq(&self.source, access) {
+            return;
+        }
+        let old = std::mem::replace(&mut self.source, Arc::clone(access));
+        for (from, other, exists) in [(&old, access, false), (access, &old, true)] {
+            let mut others = other.acls.iter().peekable();
+            for (id, entry) in &from.acls {
+                while others.next_if(|(other, _)| *other < id).is_some() {}
+                if !others.peek().is_some_and(|(_, other)| Arc::ptr_eq(other, entry)) {
+                    self.set(entry, exists);
+                }
+            }
+        }
+    }
+
+    fn set(&mut self, entry: &AccessControlEntry, exists: bool) {
+        self.generation += 1;
+        self.all.set(entry, exists);
+        let Some(user) = entry.principal.strip_prefix("User:") else { return };
+        let resources = self.by_user.entry(user.to_owned()).or_default();
+        resources.set(entry, exists);
+        if resources.0.is_empty() {
+            self.by_user.remove(user);
+        }
+    }
+
+    fn of_user(&self, user: &str, kind: ResourceType) -> impl Iterator<Item = &Patterns> + Clone {
+        let own = [user, acl::WILDCARD].map(|user| self.by_user.get(user)?.0.get(&kind.code()));
+        own.into_iter().flatten()
+    }
+
+    /// Whether an entry allows the operation, and none denies it.
+    pub(super) fn allows(&self, question: Question<'_>, kind: ResourceType, name: &str) -> bool {
+        let own = self.of_user(question.user, kind);
+        let mut is_allowed = false;
+        for rules in own.flat_map(|patterns| patterns.of_name(name.as_bytes())) {
+            if decides(rules, question, false) {
+                return false;
+            }
+            is_allowed = is_allowed || decides(rules, question, true);
+        }
+        is_allowed
+    }
+
+    /// Whether an entry of any principal applies to the resource.
+    pub(super) fn protects(&self, kind: ResourceType, name: &str) -> bool {
+        let patterns = self.all.0.get(&kind.code());
+        patterns.is_some_and(|patterns| patterns.of_name(name.as_bytes()).next().is_some())
+    }
+
+    /// Whether an entry allows the operation on a pattern that no denial covers completely.
+    pub(super) fn allows_any(&self, question: Question<'_>, kind: ResourceType) -> bool {
+        let own = self.of_user(question.user, kind);
+        let denies = |rules: &Rules| decides(rules, question, false);
+        let wildcard = acl::WILDCARD.as_bytes();
+        let is_denied = |name: &[u8], is_literal: bool| {
+            own.clone().any(|patterns| {
+                let mut by_prefix = patterns.of_prefixes(name);
+                (is_literal && patterns.literal.get(name).is_some_and(denies))
+                    || (!(is_literal && name == wildcard) && by_prefix.any(denies))
+            })
+        };
+        let allows = |by_name: &BTreeMap<Vec<u8>, Rules>, is_literal| {
+            let mut patterns = by_name.iter();
+            patterns
+                .any(|(name, rules)| decides(rules, question, true) && !is_denied(name, is_literal))
+        };
+        !is_denied(wildcard, true)
+            && own.clone().any(|own| allows(&own.literal, true) || allows(&own.prefixed, false))
+    }
+}

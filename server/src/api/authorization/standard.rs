@@ -1,0 +1,84 @@
+//! The authorizer that decides as Kafka's `StandardAuthorizer` does, from the ACLs in the metadata of its shard.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use millrace_engine::io::Env;
+use millrace_engine::rpc::ShardClient;
+
+use super::acl_index::{AclIndex, Question};
+use super::{Authorizer, Operation, Resource, ResourceType};
+use crate::api::Peer;
+use crate::config::authorizer::AuthorizerConfig;
+
+/// Limits the memory of a connection's [`Grants`].
+const GRANTS_MAX: usize = 128;
+/// Longer names cannot be those of topics.
+const TOPIC_NAME_BYTES_MAX: usize = 249;
+/// Kafka decides whether "any topic" is free of ACLs by trying this name.
+const SOME_TOPIC: &str = "hardcode";
+
+/// The topics that a connection was allowed to read or write. With them, the cost of Produce and Fetch does not depend on the ACLs.
+#[derive(Debug, Default)]
+pub struct Grants {
+    /// The generation of the index that has granted them.
+    generation: u64,
+    /// A bit for each operation.
+    topics: BTreeMap<Box<str>, u16>,
+}
+
+pub(super) struct StandardAuthorizer<E: Env> {
+    client: ShardClient<E>,
+    config: AuthorizerConfig,
+    index: RefCell<AclIndex>,
+}
+
+impl<E: Env> StandardAuthorizer<E> {
+    pub(super) fn new(client: ShardClient<E>, config: AuthorizerConfig) -> Self {
+        Self { client, config, index: RefCell::default() }
+    }
+
+    fn decide(&self, index: &AclIndex, question: Question<'_>, resource: Resource<'_>) -> bool {
+        let kind = resource.resource_type();
+        if resource == Resource::AnyTopic {
+            return self.decide(index, question, Resource::Topic(SOME_TOPIC))
+                || index.allows_any(question, ResourceType::Topic);
+        }
+        index.allows(question, kind, resource.name())
+            || (self.config.allows_unprotected && !index.protects(kind, resource.name()))
+    }
+}
+
+impl<E: Env> Authorizer for StandardAuthorizer<E> {
+    fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool {
+        let user = client.principal().name.as_str();
+        if self.config.super_users.contains(user) {
+            return true;
+        }
+        let mut index = self.index.borrow_mut();
+        // A shard starts its server after it has the metadata. If that ever changed, missing ACLs must not look like no ACLs.
+        let is_loaded = self.client.with_image(|image| {
+            index.update(&image.access);
+            image.provenance.offset >= 0
+        });
+        // A denial for an address could not be applied to a client whose address is unknown.
+        let Some(address) = client.address.filter(|_| is_loaded) else { return false };
+        let question = Question { user, address, operation };
+        let (Resource::Topic(topic), Operation::Read | Operation::Write) = (resource, operation)
+        else {
+            return self.decide(&index, question, resource);
+        };
+        let (mut grants, bit) = (client.grants.borrow_mut(), 1 << operation as u16);
+        if grants.generation != index.generation() {
+            *grants = Grants { generation: index.generation(), topics: BTreeMap::new() };
+        }
+        if grants.topics.get(topic).is_some_and(|granted| granted & bit != 0) {
+            return true;
+        }
+        let is_allowed = self.decide(&index, question, resource);
+        if is_allowed && grants.topics.len() < GRANTS_MAX && topic.len() <= TOPIC_NAME_BYTES_MAX {
+            *grants.topics.entry(topic.into()).or_default() |= bit;
+        }
+        is_allowed
+    }
+}

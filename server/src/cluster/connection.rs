@@ -19,6 +19,7 @@ use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::features::METADATA_VERSION;
 use millrace_engine::types::NodeId;
 
+use super::login::NodeSession;
 use crate::config::cluster::{ClusterConfig, NodeSecurity};
 pub use crate::config::listeners::Endpoint as HostPort;
 use crate::event::{Event, Slot, race};
@@ -54,6 +55,9 @@ pub enum NodeErrorCause {
     /// One side does not accept the other's certificate, or does not use TLS.
     #[error("TLS handshake failed: {0}")]
     Tls(String),
+    /// The node does not accept the credentials of this broker, or the reverse.
+    #[error("SASL authentication failed: {0}")]
+    Authentication(String),
     /// There was no response in time. The connection has been closed.
     #[error("no response to {api} within {timeout_ms} ms")]
     Timeout {
@@ -230,7 +234,8 @@ fn missing_bytes(buffer: &[u8]) -> usize {
 /// A connection to another node. Several requests may be in flight. After an error that
 /// [can be retried](NodeErrorCause::is_retriable), the caller has to open a new connection.
 pub struct NodeConnection<E: Env> {
-    env: E,
+    pub(super) env: E,
+    pub(super) session: Option<NodeSession>,
     shared: Rc<Shared<EitherStream<E, E::Stream>>>,
     node: Arc<str>,
     client_id: String,
@@ -266,7 +271,7 @@ impl<E: Env> NodeConnection<E> {
         Self::connect_with(env, address, client_id, timeout_ms, &NodeSecurity::default()).await
     }
 
-    /// Connects to a node and negotiates versions. Host names are resolved on the shard's helper thread.
+    /// Connects to a node, negotiates versions and authenticates. Host names are resolved on the shard's helper thread.
     ///
     /// # Errors
     /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
@@ -298,6 +303,7 @@ impl<E: Env> NodeConnection<E> {
         env.spawn(async move { task.run().await });
         let mut connection = Self {
             env: env.clone(),
+            session: security.login.clone().map(NodeSession::new),
             shared,
             node,
             client_id: client_id.to_owned(),
@@ -308,8 +314,10 @@ impl<E: Env> NodeConnection<E> {
             metadata_version_max: None,
         };
         let left_ms = deadline.ms_since(env.now()).max(1);
-        let response = connection.call(&api_versions_request(), left_ms).await?;
-        connection.accept_versions(&response)?;
+        let response = connection.exchange(&api_versions_request(), left_ms).await;
+        connection.accept_versions(&response.map_err(|cause| connection.error(cause))?)?;
+        // A node that has answered is worth waiting for.
+        connection.ensure_session(timeout_ms).await.map_err(|cause| connection.error(cause))?;
         Ok(connection)
     }
 
@@ -391,10 +399,16 @@ impl<E: Env> NodeConnection<E> {
         request: &R,
         timeout_ms: u64,
     ) -> Result<R::Response, NodeError> {
+        self.ensure_session(timeout_ms).await.map_err(|cause| self.error(cause))?;
         self.exchange(request, timeout_ms).await.map_err(|cause| self.error(cause))
     }
 
-    async fn exchange<R: Request>(
+    /// Fails all requests, also later ones.
+    pub(super) fn close(&self, cause: NodeErrorCause) {
+        self.shared.close(cause);
+    }
+
+    pub(super) async fn exchange<R: Request>(
         &self,
         request: &R,
         timeout_ms: u64,

@@ -19,6 +19,7 @@ mod full_disk;
 pub mod in_sync_replicas;
 pub mod lifecycle;
 mod log_dir_assignments;
+mod login;
 pub mod metadata_fetcher;
 pub mod offsets_topic;
 pub mod replica_fetcher;

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use super::listeners::{self, Endpoint, Listener, SecurityProtocol};
+use super::sasl::{self, CONTROLLER_MECHANISM, INTER_BROKER_MECHANISM};
 use super::settings::Settings;
 use super::{Notice, Problem};
 use crate::limits::{CONTROLLER_CONNECT_TIMEOUT_MS, CONTROLLER_RESPONSE_TIMEOUT_MS};
+use crate::sasl::client::Login;
 use crate::tls::Reloading;
 
 pub(crate) const CLUSTER_ID: &str = "millrace.cluster.id";
@@ -57,6 +59,8 @@ pub struct NodeSecurity {
     pub protocol: SecurityProtocol,
     /// The certificates, if the protocol has TLS.
     pub tls: Option<Arc<Reloading>>,
+    /// The credentials of this broker, if the protocol has SASL.
+    pub login: Option<Login>,
 }
 
 /// How long a broker waits for one controller. The defaults are shorter than Kafka's, so that it finds a new active controller sooner.
@@ -160,7 +164,12 @@ pub(super) fn read(
     let protocol = listener.map(|listener| listener.protocol).unwrap_or_default();
     Some(ClusterConfig {
         controllers: controllers(s, problems),
-        broker_security: node_security(&inter_broker_listener, protocol, problems),
+        broker_security: node_security(
+            s,
+            (&inter_broker_listener, protocol),
+            INTER_BROKER_MECHANISM,
+            problems,
+        ),
         controller_security,
         inter_broker_listener,
         request_timeout_ms: s.count("request.timeout.ms"),
@@ -282,22 +291,19 @@ fn controller_security(s: &Settings, problems: &mut Vec<Problem>) -> NodeSecurit
     }
     let name = names.first().map_or("", String::as_str);
     let protocol = protocols.get(name).and_then(|protocol| SecurityProtocol::parse(protocol));
-    node_security(name, protocol.unwrap_or_default(), problems)
+    node_security(s, (name, protocol.unwrap_or_default()), CONTROLLER_MECHANISM, problems)
 }
 
 /// The certificates are added with those of the listeners.
 fn node_security(
-    listener: &str,
-    protocol: SecurityProtocol,
+    s: &Settings,
+    (listener, protocol): (&str, SecurityProtocol),
+    mechanism_key: &str,
     problems: &mut Vec<Problem>,
 ) -> NodeSecurity {
-    if protocol.has_sasl() {
-        let message = format!(
-            "listener {listener}: SASL to other nodes is not implemented yet: use SSL or PLAINTEXT"
-        );
-        problems.push(Problem::new("listener.security.protocol.map", "", message));
-    }
-    NodeSecurity { listener: listener.to_owned(), protocol, tls: None }
+    let login = protocol.has_sasl().then(|| sasl::node_login(s, listener, mechanism_key));
+    let login = login.and_then(|login| login.map_err(|problem| problems.push(problem)).ok());
+    NodeSecurity { listener: listener.to_owned(), protocol, tls: None, login }
 }
 
 /// Finds the listener for other brokers. Like Kafka, it defaults to the listener that has the name of the security protocol.

@@ -12,11 +12,14 @@ use super::listeners::{ALLOW_PLAINTEXT, Listener};
 use super::settings::{Settings, listener_setting};
 use super::{Notice, Problem};
 use crate::sasl::Mechanism;
+use crate::sasl::client::Login;
 use crate::sasl::jaas::LoginModule;
 use crate::sasl::plain::PlainUsers;
 use crate::sasl::scram::ScramHash;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
+pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const TOKEN_KEY: &str = "delegation.token.secret.key";
 
 /// The settings that name Java classes, with the classes that Kafka uses for PLAIN and SCRAM by default.
@@ -173,6 +176,22 @@ fn users(
         Mechanism::Scram(hash) => Ok(Users::Scram(hash)),
         Mechanism::OAuthBearer => Err("this mechanism is not implemented yet".to_owned()),
     }
+}
+
+/// The credentials for a listener of other nodes. `key` is the setting with the mechanism.
+pub(super) fn node_login(settings: &Settings, listener: &str, key: &str) -> Result<Login, Problem> {
+    let mechanism = mechanism(key, settings.text(key).unwrap_or_default())?;
+    let problem = |message| Problem::new(key, mechanism.name(), message);
+    let own = settings.for_mechanism(listener, mechanism.name());
+    if key == INTER_BROKER_MECHANISM
+        && !own.list(MECHANISMS).iter().any(|it| it == mechanism.name())
+    {
+        return Err(problem(format!("it must be one of {MECHANISMS} of listener {listener}")));
+    }
+    check_classes(mechanism, &own)?;
+    let modules = jaas_source::modules(settings, listener, mechanism)?;
+    Login::new(mechanism, &modules)
+        .map_err(|error| problem(format!("{error}: {}", remedy(listener, mechanism))))
 }
 
 /// Ignoring a class could admit clients that it rejects. OAUTHBEARER chooses its behaviour by class, and checks them itself.

@@ -23,7 +23,6 @@ const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
 const QUORUM: &str =
     "a single node is its only voter, and the controllers of a cluster serve it themselves";
-const SASL: &str = "SASL is not implemented yet";
 const SHARE: &str = "share groups are not implemented yet";
 const STREAMS: &str =
     "streams groups (KIP-1071) are not implemented yet; applications use the classic protocol";
@@ -54,7 +53,7 @@ kafka_apis! {
     14 SyncGroup 0 5 "";
     15 DescribeGroups 0 6 "";
     16 ListGroups 0 5 "";
-    17 SaslHandshake 0 1 SASL;
+    17 SaslHandshake 0 1 "there is no Kerberos; other requests before the end of an authentication close the connection without a response";
     18 ApiVersions 0 5 "";
     19 CreateTopics 2 7 "no `create.topic.policy.class.name`";
     20 DeleteTopics 1 6 "";
@@ -73,7 +72,7 @@ kafka_apis! {
     33 AlterConfigs 0 2 "not loggers";
     34 AlterReplicaLogDirs 1 2 "";
     35 DescribeLogDirs 1 5 "";
-    36 SaslAuthenticate 0 2 SASL;
+    36 SaslAuthenticate 0 2 "SCRAM answers an unknown user with a made-up salt, and rejects it at the next step";
     37 CreatePartitions 0 3 "not for `__consumer_offsets` in a cluster";
     38 CreateDelegationToken 1 3 NO_TOKENS;
     39 RenewDelegationToken 1 2 NO_TOKENS;
@@ -87,8 +86,8 @@ kafka_apis! {
     47 OffsetDelete 0 0 "";
     48 DescribeClientQuotas 0 1 NO_QUOTAS;
     49 AlterClientQuotas 0 1 "quotas can only be removed, and only on a single node";
-    50 DescribeUserScramCredentials 0 0 "there is no SASL, so no user has credentials";
-    51 AlterUserScramCredentials 0 0 "there is no SASL: setting credentials fails with `UNSUPPORTED_SASL_MECHANISM`";
+    50 DescribeUserScramCredentials 0 0 "";
+    51 AlterUserScramCredentials 0 0 "";
     55 DescribeQuorum 0 2 "the response contains no controller listeners";
     57 UpdateFeatures 0 2 "a single node cannot raise `kraft.version`";
     60 DescribeCluster 0 2 "";

@@ -8,6 +8,7 @@ mod resources;
 mod sasl;
 mod tls;
 mod transaction_coordinator;
+mod validation;
 mod wire;
 
 use std::future::Future;
@@ -19,7 +20,6 @@ use futures_lite::future;
 use millrace_engine::codec::{Records, Str};
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{OpKind, Sim};
-use millrace_engine::record::batch::checksum;
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::types::Uuid;
@@ -485,24 +485,6 @@ fn metadata_log_has_segments_of_the_configured_size_and_age() {
     with_broker("metadata.log.segment.bytes=8388608", move |client| async move {
         assert_eq!(fill(client, 270).await, 2);
     });
-}
-
-#[test]
-fn records_are_validated_as_configured() {
-    // A batch that claims to be compressed with gzip, with a correct checksum.
-    let mut bytes = batch(-1, 10).to_vec();
-    bytes[22] |= 1;
-    let (head, records) = bytes.split_first_chunk().unwrap();
-    let crc = checksum(head, records);
-    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
-    for (validation, expected) in [("deep", ErrorCode::InvalidRecord), ("headers", ErrorCode::None)]
-    {
-        let bytes = Bytes::from(bytes.clone());
-        with_broker(&format!("millrace.validate.records={validation}"), move |client| async move {
-            client.topic().await;
-            assert_eq!(client.produce(bytes).await, expected, "{validation}");
-        });
-    }
 }
 
 #[test]

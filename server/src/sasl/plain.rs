@@ -26,7 +26,7 @@ impl PlainUsers {
         Self(Arc::new(users.collect()))
     }
 
-    /// Whether nobody can authenticate.
+    /// Whether there is no user.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

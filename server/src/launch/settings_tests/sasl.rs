@@ -3,11 +3,15 @@
 use std::rc::Rc;
 
 use millrace_engine::io::network::{ListenSocket, Network};
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::snapshot::{self, SnapshotId};
 use millrace_engine::types::Nanos;
 
 use super::wire::{ADDRESS, Wire};
 use super::*;
 use crate::api::{Peer, Principal, RequestError, dispatch};
+use crate::cluster::connection::{HostPort, NodeConnection, NodeErrorCause};
+use crate::config::cluster::NodeSecurity;
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::AuthenticationResult;
 use crate::net::connection::Connection;
@@ -22,7 +26,7 @@ listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.secu
 millrace.initial.scram.credentials=SCRAM-SHA-512=[name=alice,password=s]
 ";
 
-pub(super) fn with_listener<F>(properties: &str, test: impl FnOnce(Client) -> F + 'static)
+fn with_listener<F>(properties: &str, test: impl FnOnce(Client) -> F + 'static)
 where
     F: Future<Output = ()> + 'static,
 {
@@ -32,11 +36,11 @@ where
     });
 }
 
-pub(super) fn plain(user: &str, password: &str) -> Login {
+fn plain(user: &str, password: &str) -> Login {
     Login::Plain(Password { user: user.to_owned(), password: password.into() })
 }
 
-pub(super) fn scram(hash: ScramHash, user: &str, password: &str) -> Login {
+fn scram(hash: ScramHash, user: &str, password: &str) -> Login {
     Login::Scram(hash, Password { user: user.to_owned(), password: password.into() })
 }
 
@@ -76,7 +80,7 @@ impl Client {
         self.broker.client.env().now()
     }
 
-    pub(super) fn authentications(&self, result: AuthenticationResult) -> u64 {
+    fn authentications(&self, result: AuthenticationResult) -> u64 {
         self.broker.metrics.counters().authentications(result)
     }
 
@@ -332,5 +336,54 @@ fn paused_connection_starts_no_request_and_is_not_idle() {
         peer.pause_until(start.plus_ms(100));
         assert!(wire.is_served().await);
         assert!(client.now().ms_since(start) >= 5000);
+    });
+}
+
+#[test]
+fn connections_to_other_nodes_authenticate_and_renew_their_sessions() {
+    with_listener("connections.max.reauth.ms=10000", |client| async move {
+        let connect = async |login| {
+            let address = HostPort { host: "127.0.0.1".to_owned(), port: 9092 };
+            let security = NodeSecurity { login: Some(login), ..NodeSecurity::default() };
+            NodeConnection::connect_with(client.broker.client.env(), &address, "", 5000, &security)
+                .await
+        };
+        let error = connect(scram(Sha512, "alice", "wrong")).await.unwrap_err();
+        assert!(matches!(error.cause, NodeErrorCause::Authentication(_)), "{error}");
+        let node = connect(scram(Sha512, "alice", "s")).await.unwrap();
+        let request = m::MetadataRequest::default();
+        for (pause_ms, renewals) in [(8000, 0), (1000, 1), (60_000, 2)] {
+            client.sleep_ms(pause_ms).await;
+            let (a, b) = future::zip(node.call(&request, 5000), node.call(&request, 5000)).await;
+            assert_eq!(a.unwrap(), b.unwrap());
+            assert_eq!(client.authentications(AuthenticationResult::Reauthenticated), renewals);
+        }
+        // The node would not accept a request in the middle of the exchange.
+        client.sleep_ms(9000).await;
+        assert!(future::poll_once(node.call(&request, 5000)).await.is_none());
+        assert!(node.is_closed());
+    });
+}
+
+#[test]
+fn users_of_kafka_storage_format_are_created_at_the_first_start() {
+    let sim = Sim::new(1);
+    let credential = Sha256.credential("admin", b"salt", 4096, &[]);
+    let mut image = MetadataImage::default();
+    Arc::make_mut(&mut image.access).credentials.insert((1, "admin".into()), Arc::new(credential));
+    let snapshot = snapshot::write(&image, &[], 0).unwrap();
+    let env = sim.env(0);
+    let format = async move {
+        let dir = Path::new("/data/__cluster_metadata-0");
+        env.create_dir(dir).await.unwrap();
+        let identity =
+            Bytes::from_static(b"version=1\ncluster.id=4L6g3nShT-eMCtK--X86sw\nnode.id=1\n");
+        env.write_file_atomically(Path::new("/data/meta.properties"), identity).await.unwrap();
+        let path = dir.join(SnapshotId::BOOTSTRAP.file_name());
+        env.write_file_atomically(&path, snapshot).await.unwrap();
+    };
+    sim.run(format).unwrap();
+    run(&sim, LISTENER, |client| async move {
+        assert_eq!(client.users().await, ["admin 1 4096", "alice 2 4096"]);
     });
 }

@@ -40,7 +40,8 @@ class Load:
         for topic in (TOPIC, "java"):
             confluent.create(context, topic, PARTITIONS, replicas=REPLICAS)
         # In a long run, the records must fit on the disk.
-        self.producer = Producer(context.bootstrap, self.expected, seed, TOPIC, pause=0.02 if ROUNDS else 0)
+        # Only Java pipelines its requests: librdkafka can duplicate a batch if the leader changes between two, also with Kafka.
+        self.producer = Producer(context.bootstrap, self.expected, seed, TOPIC, pause=0.02 if ROUNDS else 0, in_flight=1)
         self.reader = Reader(context, self.expected, TOPIC)
         self.java = JavaProducer(context, "java", PARTITIONS)
         self.producer.start()

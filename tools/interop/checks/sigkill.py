@@ -28,13 +28,13 @@ RECONNECT = {"log_level": 2, "reconnect.backoff.ms": 20, "reconnect.backoff.max.
 class Producer(threading.Thread):
     """An idempotent producer that retries across restarts and numbers its records. It sends ten at once, and then pauses."""
 
-    def __init__(self, bootstrap, expected, seed, topic=TOPIC, pause=0):
+    def __init__(self, bootstrap, expected, seed, topic=TOPIC, pause=0, in_flight=5):
         super().__init__(daemon=True)
         from confluent_kafka import Producer as Client
         self.client = Client({"bootstrap.servers": bootstrap, "enable.idempotence": True, "acks": "all",
                               "message.timeout.ms": 600_000, "linger.ms": 2, "retry.backoff.ms": 20,
                               "retry.backoff.max.ms": 200, "queue.buffering.max.messages": 20_000,
-                              "compression.type": "lz4", **RECONNECT})
+                              "compression.type": "lz4", "max.in.flight": in_flight, **RECONNECT})
         self.expected, self.random, self.done = expected, random.Random(seed), threading.Event()
         self.topic, self.pause = topic, pause
 

@@ -1,1 +1,135 @@
 //! TLS streams on the simulated network.
+
+use futures_lite::future::zip;
+use millrace_engine::io::network::{ListenSocket, Network};
+use millrace_engine::io::sim::{Sim, SimEnv, SimStream};
+
+use super::*;
+use crate::memory_budget::MemoryBudget;
+use crate::tls::test_certificates::Authority;
+
+type Stream = TlsStream<SimEnv, SimStream>;
+
+async fn sockets(env: &SimEnv) -> (SimStream, SimStream) {
+    let listener = env.listen("127.0.0.1:0".parse().unwrap(), 1).await.unwrap();
+    let (client, server) =
+        zip(env.connect(listener.local_addr().unwrap()), listener.accept()).await;
+    (client.unwrap(), server.unwrap())
+}
+
+async fn accept(
+    env: &SimEnv,
+    socket: SimStream,
+    authority: &Authority,
+) -> Result<Stream, HandshakeError> {
+    let stores = authority.settings(Some(&authority.issue("localhost", &[])), &[]).load().unwrap();
+    TlsStream::accept(env, socket, stores.server_config().unwrap(), &MemoryBudget::new(1)).await
+}
+
+async fn streams(env: &SimEnv, version: &str) -> (Stream, Stream) {
+    let (authority, (client, server)) = (Authority::new("ca"), sockets(env).await);
+    let stores = authority.settings(None, &[("ssl.enabled.protocols", version)]).load().unwrap();
+    let client = TlsStream::connect(env, client, stores.client_config().unwrap(), "localhost");
+    let (client, server) = zip(client, accept(env, server, &authority)).await;
+    (client.unwrap(), server.unwrap())
+}
+
+fn simulate<F: Future<Output = ()> + 'static>(seed: u64, test: impl FnOnce(SimEnv) -> F) {
+    let sim = Sim::new(seed);
+    sim.run(test(sim.env(0))).unwrap();
+}
+
+/// A size between 1 byte and 512 KiB, more often a small one.
+fn random_size(env: &SimEnv) -> usize {
+    1 + (env.random() % (1 << (env.random() % 20))) as usize
+}
+
+/// Sends `data` in random parts, and expects it in random pieces without anything after it.
+async fn transfer(env: &SimEnv, from: &Stream, to: &Stream, data: &Bytes) {
+    let send = async {
+        let mut rest = data.clone();
+        while !rest.is_empty() {
+            let mut part = |_| rest.split_to((random_size(env) - 1).min(rest.len()));
+            from.send([(); 5].map(&mut part).to_vec()).await.unwrap();
+            from.session.borrow_mut().tls.refresh_traffic_keys().unwrap_or_default();
+        }
+    };
+    let receive = async {
+        let mut received = Vec::new();
+        while received.len() < data.len() {
+            let size = random_size(env).min(data.len() - received.len());
+            let piece = if env.random().is_multiple_of(2) {
+                to.recv_up_to(size as u32).await.unwrap()
+            } else {
+                let (piece, count) =
+                    to.recv_into(BytesMut::with_capacity(size), size).await.unwrap();
+                assert_eq!(count, size);
+                piece
+            };
+            assert!((1..=size).contains(&piece.len()));
+            received.extend_from_slice(&piece);
+        }
+        assert!(received == *data);
+    };
+    zip(send, receive).await;
+}
+
+#[test]
+fn bytes_arrive_in_order_in_both_directions_and_idle_streams_hold_no_block() {
+    let data: Bytes = (0..1_500_000_u32).map(|index| (index % 251) as u8).collect();
+    for (seed, version) in (0..6).zip(["TLSv1.2", "TLSv1.3"].into_iter().cycle()) {
+        let data = data.clone();
+        simulate(seed, |env| async move {
+            let (client, server) = streams(&env, version).await;
+            zip(transfer(&env, &client, &server, &data), transfer(&env, &server, &client, &data))
+                .await;
+            let idle = async { panic!("unexpected {:?}", server.recv_up_to(1).await) };
+            race(idle, env.sleep_until(env.now().plus_ms(1_000))).await;
+            assert_eq!(server.session.borrow().ciphertext.capacity(), 0);
+            client.shutdown(Shutdown::Both).unwrap();
+            assert!(server.recv_up_to(1).await.unwrap().is_empty());
+            assert!(
+                server.session.borrow_mut().tls.process_new_packets().unwrap().peer_has_closed()
+            );
+        });
+    }
+}
+
+#[test]
+fn corrupt_record_is_an_error() {
+    simulate(1, |env| async move {
+        let (client, server) = streams(&env, "TLSv1.3").await;
+        let mut record =
+            client.session.borrow_mut().encrypt(&mut [Bytes::from("text")].into(), 4).unwrap();
+        record[6] ^= 1;
+        client.inner.send(vec![record.into()]).await.unwrap();
+        assert_eq!(server.recv_up_to(4).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+    });
+}
+
+#[test]
+fn failed_handshakes_have_a_cause() {
+    // A ClientHello of 60,000 bytes, in records of one byte.
+    let hello = [1, 0, 0xea, 0x60].into_iter().chain(std::iter::repeat_n(0, 17_000));
+    let fragments: Vec<u8> = hello.flat_map(|byte| [22, 3, 1, 0, 1, byte]).collect();
+    for (input, cause) in [
+        (Vec::new(), "the client closed the connection"),
+        (vec![0, 0, 0, 10], "the client does not use TLS"),
+        (vec![22, 3, 1, 2, 0, 1], "the peer closed the connection"),
+        (vec![22, 3, 1, 0xff, 0xff], "corrupt message"),
+        (fragments, ""),
+    ] {
+        simulate(1, |env| async move {
+            let (client, server) = sockets(&env).await;
+            let send = async {
+                drop(client.send(vec![input.into()]).await);
+                drop(client.shutdown(Shutdown::Write));
+            };
+            let error =
+                zip(accept(&env, server, &Authority::new("ca")), send).await.0.err().unwrap();
+            assert!(error.to_string().contains(cause), "{error}");
+            // Too many bytes end a handshake before the peer does.
+            assert!(!cause.is_empty() || !matches!(error, HandshakeError::Closed), "{error}");
+        });
+    }
+}

@@ -7,7 +7,8 @@ use millrace_engine::topic_config::{self, TopicConfig, TopicConfigDef};
 use super::definitions::{self, Definition};
 use super::dynamic::{self, UpdateMode};
 use super::group_settings::{self, ResourceSetting};
-use super::{BrokerConfig, client_metrics};
+use super::settings::listener_setting;
+use super::{BrokerConfig, client_metrics, tls};
 
 /// The source of a value, with the numbers of `DescribeConfigs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,11 +119,11 @@ pub fn describe_broker_defaults(config: &BrokerConfig) -> Vec<ConfigEntry> {
 }
 
 fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<ConfigSynonym>) -> ConfigEntry {
-    let definition = dynamic::find(name);
+    let definition = dynamic::find(base_name(name));
     ConfigEntry {
         name: name.to_owned(),
         value,
-        read_only: dynamic::update_mode(name) == UpdateMode::ReadOnly,
+        read_only: dynamic::update_mode(base_name(name)) == UpdateMode::ReadOnly,
         sensitive: is_sensitive(name),
         source: synonyms.first().map_or(ConfigSource::Default, |first| first.source),
         synonyms,
@@ -131,9 +132,14 @@ fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<ConfigSynonym>)
     }
 }
 
+/// A TLS setting of a listener has the definition of the setting without the prefix.
+fn base_name(name: &str) -> &str {
+    listener_setting(name).filter(|base| tls::is_tls_setting(base)).unwrap_or(name)
+}
+
 /// Whether the value must not be shown. That of an unknown setting could be a secret.
 fn is_sensitive(name: &str) -> bool {
-    dynamic::find(name).is_none_or(Definition::is_sensitive)
+    dynamic::find(base_name(name)).is_none_or(Definition::is_sensitive)
 }
 
 /// Names that set the same value as `name`, in order of precedence, including itself.

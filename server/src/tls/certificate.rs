@@ -1,10 +1,13 @@
 //! The names and the validity of an X.509 certificate.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use rustls::CertificateError;
+use rustls::pki_types::UnixTime;
 use x509_parser::asn1_rs::{Tag, ToDer};
 use x509_parser::extensions::GeneralName;
-use x509_parser::x509::{AttributeTypeAndValue, X509Name};
+use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
 
 /// What a certificate says. Nothing of it has been verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +25,7 @@ pub(super) struct Certificate {
     pub(super) not_before: i64,
     /// Seconds since the epoch.
     pub(super) not_after: i64,
+    pub(super) is_version_1: bool,
 }
 
 impl Certificate {
@@ -39,7 +43,22 @@ impl Certificate {
             public_key: parsed.public_key().raw.to_vec(),
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
+            is_version_1: parsed.version() == X509Version::V1 && parsed.extensions().is_empty(),
         })
+    }
+
+    pub(super) fn check_dates(&self, time: UnixTime) -> Result<(), CertificateError> {
+        let unix = |seconds: i64| {
+            UnixTime::since_unix_epoch(Duration::from_secs(seconds.max(0).unsigned_abs()))
+        };
+        let (not_before, not_after) = (unix(self.not_before), unix(self.not_after));
+        if time > not_after {
+            Err(CertificateError::ExpiredContext { time, not_after })
+        } else if time < not_before {
+            Err(CertificateError::NotValidYetContext { time, not_before })
+        } else {
+            Ok(())
+        }
     }
 }
 

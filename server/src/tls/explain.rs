@@ -9,7 +9,9 @@ use super::certificate::date;
 #[must_use]
 pub fn explain(error: &Error) -> String {
     let remedy = match error {
-        Error::InvalidCertificate(error) => return explain_certificate(error),
+        Error::InvalidCertificate(error) => {
+            return format!("the peer's certificate {}", certificate_fault(error));
+        }
         Error::NoCertificatesPresented => {
             return "the client has sent no certificate, but ssl.client.auth is required: give it a key store \
                     with a certificate from a trusted issuer"
@@ -46,9 +48,10 @@ pub fn explain(error: &Error) -> String {
     format!("{error} ({remedy})")
 }
 
-fn explain_certificate(error: &CertificateError) -> String {
+/// Completes a sentence about a certificate.
+pub(super) fn certificate_fault(error: &CertificateError) -> String {
     let shown = |time: &UnixTime| date(i64::try_from(time.as_secs()).unwrap_or(i64::MAX));
-    let cause = match error {
+    match error {
         CertificateError::ExpiredContext { not_after, .. } => {
             format!("expired on {}: renew it", shown(not_after))
         }
@@ -64,11 +67,8 @@ fn explain_certificate(error: &CertificateError) -> String {
             expected.to_str(),
             presented.join(", ")
         ),
-        // rustls has no variants for these errors of its verifier.
+        // rustls has no variant for this error of its verifier.
         CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
-            "UnsupportedCertVersion" => {
-                "has X.509 version 1: issue it again with an extension, such as subjectAltName".to_owned()
-            }
             "CaUsedAsEndEntity" => {
                 "belongs to an authority: add it to ssl.truststore.location, or issue one with CA:FALSE"
                     .to_owned()
@@ -76,6 +76,5 @@ fn explain_certificate(error: &CertificateError) -> String {
             _ => format!("is invalid: {other}"),
         },
         other => format!("is invalid: {other}"),
-    };
-    format!("the peer's certificate {cause}")
+    }
 }

@@ -15,6 +15,7 @@ pub(crate) mod test_certificates;
 #[cfg(test)]
 mod tests;
 mod verifiers;
+mod version_1;
 
 use std::sync::Arc;
 

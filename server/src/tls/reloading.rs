@@ -6,7 +6,8 @@ use std::sync::{Arc, PoisonError};
 use rustls::pki_types::UnixTime;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-use super::certificate::{Certificate, date};
+use super::certificate::Certificate;
+use super::explain::certificate_fault;
 use super::settings::{KEY_STORE, TRUST_STORE};
 use super::stores::Files;
 use super::{Stores, TlsError, TlsSettings, explain, server_name};
@@ -204,21 +205,13 @@ fn own_certificates(stores: &Stores) -> Vec<&Certificate> {
 }
 
 fn check_dates(stores: &Stores) -> Result<(), TlsError> {
-    let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
-    for Certificate { subject, not_before, not_after, .. } in own_certificates(stores) {
-        let cause = if now > *not_after {
-            format!("expired on {}", date(*not_after))
-        } else if now < *not_before {
-            format!("is not valid before {}", date(*not_before))
-        } else {
-            continue;
-        };
-        return Err(TlsError::new(
-            KEY_STORE.location,
-            format!("the certificate of {subject} {cause}"),
-        ));
-    }
-    Ok(())
+    own_certificates(stores).into_iter().try_for_each(|certificate| {
+        certificate.check_dates(UnixTime::now()).map_err(|error| {
+            let message =
+                format!("the certificate of {} {}", certificate.subject, certificate_fault(&error));
+            TlsError::new(KEY_STORE.location, message)
+        })
+    })
 }
 
 /// As in Kafka, a new certificate must serve the clients of the old one.

@@ -3,6 +3,7 @@
 use std::time::SystemTime;
 
 use p12_keystore::{KeyStoreEntry, PrivateKey, PrivateKeyChain};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, Connection, ProtocolVersion};
 
 use super::reloading::shake_hands;
@@ -269,4 +270,43 @@ fn bad_new_certificate_keeps_the_old_one() {
     file.write(authority.issue("broker", &["a", "b"]).pem());
     context.refresh(&strict);
     assert!(!context.has_failed() && !Arc::ptr_eq(&first, &context.server().unwrap()));
+}
+
+#[test]
+fn certificates_of_version_1_need_the_signature_of_a_trusted_one() {
+    const END: &str = "END CERTIFICATE-----";
+    let mut sections = include_str!("test_version_1.pem").split_inclusive(END);
+    let (own, issuer) = (sections.next().unwrap(), sections.next().unwrap());
+    let key = OPENSSL.split_inclusive("END ENCRYPTED PRIVATE KEY-----").nth(1).unwrap();
+    // This one has the name of the issuer, but another key.
+    let namesake = Authority::new("ca").pem();
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let trusting = |trusted| {
+            read(&[
+                ("ssl.keystore.certificate.chain", own),
+                ("ssl.keystore.key", key),
+                ("ssl.key.password", "secret"),
+                ("ssl.truststore.certificates", trusted),
+                ("ssl.enabled.protocols", version),
+                REQUIRED,
+            ])
+            .unwrap()
+        };
+        let (valid, other) = (trusting(issuer), trusting(&namesake));
+        assert!(connect(&valid, &valid).unwrap().peer_certificates().is_some());
+        assert_fails(connect(&valid, &other), "trusted issuer");
+        assert_fails(connect(&other, &valid), "trusted issuer");
+        // A client that has the certificate, but not its key.
+        let same_curve = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let wrong_key = formats::pem_key(&same_curve.serialize_pem(), None).unwrap();
+        let wrong_key = provider().key_provider.load_private_key(wrong_key).unwrap();
+        let identity = CertifiedKey::new(formats::pem_certificates(own).unwrap(), wrong_key);
+        let stores = valid.load().unwrap();
+        let mut client = Arc::unwrap_or_clone(stores.client_config().unwrap());
+        client.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
+        assert_fails(
+            shake_hands(Arc::new(client), stores.server_config().unwrap()),
+            "BadSignature",
+        );
+    }
 }

@@ -1,5 +1,5 @@
-//! Verifies the certificates of peers with rustls, and accepts two things that Java accepts too: a certificate that is itself in the trust
-//! store, and a host name in the common name.
+//! Verifies the certificates of peers with rustls, and accepts three things that Java accepts too: a certificate that is itself in the
+//! trust store, one of version 1, and a host name in the common name.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
+use super::version_1::Version1;
 
 /// The content of a trust store.
 #[derive(Debug)]
@@ -25,12 +26,16 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// Whether the certificate is in the trust store and valid now.
-    fn contains(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        self.certificates.iter().any(|trusted| trusted == certificate)
-            && Certificate::parse(certificate)
-                .is_some_and(|it| (it.not_before..=it.not_after).contains(&now))
+    /// Verifies a certificate that is in the trust store or has version 1. `None` leaves it to rustls.
+    fn verify_like_java(
+        &self,
+        certificate: &CertificateDer<'_>,
+        now: UnixTime,
+    ) -> Option<Result<(), Error>> {
+        if self.certificates.iter().any(|trusted| trusted == certificate) {
+            return Some(Certificate::parse(certificate)?.check_dates(now).map_err(Error::from));
+        }
+        Some(Version1::parse(certificate)?.verify(&self.roots.roots, &self.algorithms, now))
     }
 }
 
@@ -43,7 +48,10 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            $method(message, certificate, signature, &self.trust.algorithms)
+            match Version1::parse(certificate) {
+                Some(certificate) => certificate.$method(message, signature, &self.trust.algorithms),
+                None => $method(message, certificate, signature, &self.trust.algorithms),
+            }
         })+
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -67,25 +75,23 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
+        let parsed = || ParsedCertificate::try_from(certificate);
         let Trust { roots, algorithms, .. } = &self.trust;
-        if !self.trust.contains(certificate, now) {
+        self.trust.verify_like_java(certificate, now).unwrap_or_else(|| {
             verify_server_cert_signed_by_trust_anchor(
-                &parsed,
+                &parsed()?,
                 roots,
                 issuers,
                 now,
                 algorithms.all,
-            )?;
-        }
-        if self.verifies_host_name {
-            match verify_server_name(&parsed, name) {
-                Err(Error::InvalidCertificate(
-                    CertificateError::NotValidForName
-                    | CertificateError::NotValidForNameContext { .. },
-                )) if has_common_name(certificate, name) => {}
-                result => result?,
+            )
+        })?;
+        if self.verifies_host_name && !has_common_name(certificate, name) {
+            if Version1::parse(certificate).is_some() {
+                let (expected, presented) = (name.to_owned(), Vec::new());
+                return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
             }
+            verify_server_name(&parsed()?, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -129,10 +135,10 @@ impl ClientCertVerifier for ClientVerifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.trust.contains(certificate, now) {
-            return Ok(ClientCertVerified::assertion());
+        match self.trust.verify_like_java(certificate, now) {
+            Some(result) => result.map(|()| ClientCertVerified::assertion()),
+            None => self.chains.verify_client_cert(certificate, issuers, now),
         }
-        self.chains.verify_client_cert(certificate, issuers, now)
     }
 
     verify_signatures!(verify_tls12_signature, verify_tls13_signature);

@@ -6,6 +6,7 @@ use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerCon
 use super::wire::ADDRESS;
 use super::*;
 use crate::cluster::connection::{HostPort, NodeConnection};
+use crate::config::describe::describe_broker;
 use crate::config::dynamic::ServerProperties;
 use crate::config::listeners::SecurityProtocol;
 use crate::config::{BrokerConfig, Level};
@@ -135,15 +136,15 @@ fn half_open_handshakes_disturb_nobody_and_end_at_their_deadline() {
         &format!("{LISTENER}{own}millrace.handshake.timeout.ms=600000"),
         |client| async move {
             client.listen_with_tls().await;
-            let mut half_open = Vec::new();
+            let env = client.broker.client.env();
+            let (deadline, mut half_open) = (env.now().plus_ms(600_000), Vec::new());
             for _ in 0..2_000 {
                 let wire = client.connect().await;
                 wire.send(&[22_u8, 3, 1, 2, 0, 1][..]).await;
                 half_open.push(wire);
             }
             client.connect_as_broker(&own).await.unwrap();
-            let env = client.broker.client.env();
-            assert!(env.now() < millrace_engine::types::Nanos(0).plus_ms(600_000));
+            assert!(env.now() < deadline);
             for wire in &mut half_open {
                 assert!(wire.receive().await.is_none());
             }
@@ -178,6 +179,9 @@ fn certificates_are_replaced_by_files_and_by_dynamic_settings() {
         assert_eq!(client.alter("", KEY, Some(&other_file.0)).await.0, ErrorCode::InvalidRequest);
         assert_eq!(client.alter("1", KEY, Some(&other_file.0)).await.0, ErrorCode::None);
         expect_issuer(2).await;
+        let entries = describe_broker(&client.broker.current_config());
+        let entry = entries.iter().find(|entry| entry.name == KEY).unwrap();
+        assert!(entry.value.as_ref() == Some(&other_file.0) && !entry.read_only);
         assert_eq!(client.alter("1", KEY, None).await.0, ErrorCode::None);
         expect_issuer(1).await;
     });

@@ -122,6 +122,17 @@ pub struct FetchContext {
     pub follower: Option<FollowerState>,
 }
 
+impl FetchContext {
+    /// The session that the request continues, or 0.
+    #[must_use]
+    pub const fn session_id(&self) -> i32 {
+        match self.kind {
+            SessionKind::Incremental { id, .. } => id,
+            SessionKind::Sessionless | SessionKind::Full => 0,
+        }
+    }
+}
+
 /// The fetch sessions of one shard.
 #[derive(Debug)]
 pub struct FetchSessions {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_engine::io::notify::Notify;
+use millrace_engine::metadata::quota_kind::QuotaKind;
 use millrace_engine::rpc::ClientStats;
 use millrace_engine::types::{ShardId, TopicId};
 
@@ -77,6 +78,8 @@ pub struct Counters {
     verifications: Counter,
     verification_failures: Counter,
     verification_ns: Counter,
+    throttles: [Counter; QuotaKind::ALL.len()],
+    throttle_ms: [Counter; QuotaKind::ALL.len()],
     /// By [`AuthenticationResult`].
     authentications: [Counter; 4],
 }
@@ -115,6 +118,8 @@ impl Counters {
             verifications: Counter::default(),
             verification_failures: Counter::default(),
             verification_ns: Counter::default(),
+            throttles: Default::default(),
+            throttle_ms: Default::default(),
             authentications: Default::default(),
         })
     }
@@ -173,6 +178,18 @@ impl Counters {
     #[must_use]
     pub fn authentications(&self, result: AuthenticationResult) -> u64 {
         self.authentications[result as usize].get()
+    }
+
+    /// How many requests or connections have exceeded a quota of this kind.
+    #[must_use]
+    pub fn throttles(&self, kind: QuotaKind) -> u64 {
+        self.throttles[kind as usize].get()
+    }
+
+    /// The sum of their throttle times.
+    #[must_use]
+    pub fn throttle_ms(&self, kind: QuotaKind) -> u64 {
+        self.throttle_ms[kind as usize].get()
     }
 
     /// Logs the counters in one line, unless there has been no request.
@@ -329,6 +346,12 @@ impl Metrics {
     /// Counts an authentication.
     pub fn count_authentication(&self, result: AuthenticationResult) {
         self.counters.authentications[result as usize].add(1);
+    }
+
+    /// Counts a request or a connection that has exceeded a quota.
+    pub fn count_throttle(&self, kind: QuotaKind, ms: u64) {
+        self.counters.throttles[kind as usize].add(1);
+        self.counters.throttle_ms[kind as usize].add(ms);
     }
 
     /// Counts received bytes.

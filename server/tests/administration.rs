@@ -8,9 +8,7 @@
 mod broker;
 
 use broker::{Broker, Client, pause};
-use millrace::protocol::messages::alter_client_quotas::{
-    AlterClientQuotasRequestEntry, AlterClientQuotasRequestOp,
-};
+use millrace::protocol::messages::alter_client_quotas::AlterClientQuotasRequestEntry;
 use millrace::protocol::messages::alter_configs::{
     AlterConfigsRequestConfig, AlterConfigsRequestResource,
 };
@@ -419,14 +417,10 @@ fn there_are_no_quotas_transactions_and_other_brokers() {
     for version in 0..=1 {
         let quotas = client.call(&DescribeClientQuotasRequest::default(), version);
         assert_eq!((quotas.error_code, quotas.entries), (0, Some(vec![])));
-        let entry = |remove| AlterClientQuotasRequestEntry {
-            ops: vec![AlterClientQuotasRequestOp { remove, ..Default::default() }],
-            ..AlterClientQuotasRequestEntry::default()
-        };
-        let entries = vec![entry(true), entry(false)];
+        let entries = vec![AlterClientQuotasRequestEntry::default()];
         let request = AlterClientQuotasRequest { entries, ..AlterClientQuotasRequest::default() };
         let altered = client.call(&request, version).entries;
-        assert_eq!(altered.iter().map(|one| one.error_code).collect::<Vec<_>>(), [0, 35]);
+        assert_eq!(altered.iter().map(|one| one.error_code).collect::<Vec<_>>(), [42]);
 
         let replicas = [Some(vec![1]), Some(vec![2]), None];
         let partitions = replicas.map(|replicas| AlterPartitionReassignmentsRequestPartition {

@@ -12,6 +12,7 @@ use super::kafka_metrics::put_kafka_metrics;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
 use super::queue::ShardReport;
+use super::quota_metrics::put_throttles;
 use super::tls_metrics::put_certificates;
 use super::transaction_metrics::{put_transactions, put_verifications};
 use crate::api::disk_space;
@@ -38,6 +39,7 @@ pub(super) fn exposition(
     put_verifications(&mut out, &broker.counters);
     put_authentications(&mut out, &broker.counters);
     put_certificates(&mut out, &broker.config.tls);
+    put_throttles(&mut out, &broker.counters);
     put_stages(&mut out, reports);
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);

@@ -13,6 +13,7 @@ mod metrics;
 mod process;
 mod prometheus;
 pub mod queue;
+mod quota_metrics;
 mod stages;
 mod tls_metrics;
 mod transaction_metrics;

@@ -1,15 +1,23 @@
 //! AlterClientQuotas, versions 0 to 1.
 //!
-//! Not supported: client quotas. Setting one fails with `UNSUPPORTED_VERSION`. On a single node, removing one succeeds, as in
-//! Kafka if there is none. In a cluster it fails, too, because brokers of Apache Kafka would continue to enforce the quota.
+//! Sets and removes quotas. The response is sent when they are durable in the metadata log and known to every shard.
+
+use std::collections::BTreeMap;
 
 use millrace_engine::io::Env;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::access::QuotaEntity;
+use millrace_engine::metadata::controller::client_quotas::{AlterClientQuotas, QuotaChanges};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::describe_client_quotas::entity_parts;
+use super::forwarding::Forwarded;
 use super::{Broker, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_client_quotas::AlterClientQuotasResponseEntry;
+use crate::protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequestEntry, AlterClientQuotasResponseEntry,
+};
+use crate::protocol::messages::describe_client_quotas::ClientQuotaEntity;
 use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 
 pub(super) async fn handle<E: Env>(
@@ -17,23 +25,62 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
-    let authorization = broker.authorize(context, Operation::AlterConfigs, Resource::Cluster);
-    let entries = request.entries.into_iter().map(|entry| {
-        let error = match authorization {
-            Err(error) => error.into(),
-            Ok(()) if broker.controllers.is_none() && entry.ops.iter().all(|op| op.remove) => {
-                ApiError::NONE
-            }
-            Ok(()) => {
-                let message = "Client quotas are not supported.";
-                ApiError::with_message(ErrorCode::UnsupportedVersion, message)
-            }
-        };
-        AlterClientQuotasResponseEntry {
-            error_code: error.code,
-            error_message: error.message,
-            entity: entry.entity,
+    if let Err(error) = broker.authorize(context, Operation::AlterConfigs, Resource::Cluster) {
+        return request.failed(context.version(), error.into());
+    }
+    let validate_only = request.validate_only;
+    let call =
+        AlterClientQuotas { changes: request.entries.iter().map(changes).collect(), validate_only };
+    let results = match broker.client.call_controller(call).await {
+        Ok(results) => results,
+        Err(error) => return request.failed(context.version(), error.into()),
+    };
+    let entries = results.iter().map(|(entity, result)| {
+        if result.is_ok() && !validate_only {
+            let image = broker.image();
+            let quotas = image.quotas.entities.get(entity);
+            tracing::info!(?entity, ?quotas, requested_by = %context, "client quotas changed");
         }
+        response_entry(entity_parts(entity), result.into())
     });
     AlterClientQuotasResponse { entries: entries.collect(), ..AlterClientQuotasResponse::default() }
+}
+
+fn entity(parts: &[ClientQuotaEntity]) -> QuotaEntity {
+    let name = |part: &ClientQuotaEntity| part.entity_name.as_deref().map(str::to_owned);
+    parts.iter().map(|part| (part.entity_type.to_string(), name(part))).collect()
+}
+
+fn changes(entry: &AlterClientQuotasRequestEntry) -> QuotaChanges {
+    let values = entry.ops.iter().map(|op| (op.key.to_string(), (!op.remove).then_some(op.value)));
+    QuotaChanges { entity: entity(&entry.entity), values: values.collect() }
+}
+
+fn response_entry(
+    entity: Vec<ClientQuotaEntity>,
+    error: ApiError,
+) -> AlterClientQuotasResponseEntry {
+    AlterClientQuotasResponseEntry { error_code: error.code, error_message: error.message, entity }
+}
+
+impl Forwarded for AlterClientQuotasRequest {
+    fn failed(&self, _version: i16, error: ApiError) -> AlterClientQuotasResponse {
+        let entries =
+            self.entries.iter().map(|it| response_entry(it.entity.clone(), error.clone()));
+        AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }
+    }
+
+    fn is_applied(&self, response: &AlterClientQuotasResponse, image: &MetadataImage) -> bool {
+        let errors: BTreeMap<_, _> =
+            response.entries.iter().map(|it| (entity(&it.entity), it.error_code)).collect();
+        let mut made =
+            self.entries.iter().map(changes).filter(|it| errors.get(&it.entity) == Some(&0));
+        self.validate_only
+            || made.all(|QuotaChanges { entity, values }| {
+                let current = image.quotas.entities.get(&entity);
+                values
+                    .iter()
+                    .all(|(key, value)| current.and_then(|it| it.get(key)) == value.as_ref())
+            })
+    }
 }

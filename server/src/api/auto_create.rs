@@ -12,6 +12,7 @@ use millrace_engine::metadata::controller::topic_name::{
 };
 
 use super::create_topics::log_created_topic;
+use super::quotas::Mutations;
 use super::{Broker, RequestContext, forwarding};
 use crate::cluster::forwarding::Controllers;
 use crate::protocol::messages::CreateTopicsRequest;
@@ -110,13 +111,17 @@ async fn create_in_cluster<E: Env>(
 async fn create_in_single_node<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
-    topics: Vec<NewTopic>,
+    mut topics: Vec<NewTopic>,
 ) {
+    let mut mutations = Mutations::new(broker, context, false);
+    // The client asks again for the topics that exceed its quota.
+    topics.retain(|topic| mutations.admit_creation(topic).is_ok());
     let results = broker.client.call_controller(CreateTopics { topics, validate_only: false });
     let results = results.await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot create topics on demand");
         Vec::new()
     });
+    mutations.finish(results.iter().filter(|it| it.result.is_ok()).map(|it| it.name.as_str()));
     for created in results {
         match created.result {
             Ok(topic) => log_created_topic(&created.name, &topic, context),

@@ -19,6 +19,7 @@ use millrace_engine::types::NodeId;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::init_producer_id::ProducerIds;
 use super::peer::Peer;
+use super::quotas::ClientQuotas;
 use super::sasl::Authenticator;
 use super::transactions::TransactionRequests;
 use crate::cluster::forwarding::Controllers;
@@ -54,6 +55,7 @@ pub struct Broker<E: Env> {
     pub stages: RefCell<StageMetrics>,
     /// The incremental fetch sessions of this shard's connections (KIP-227).
     pub fetch_sessions: RefCell<FetchSessions>,
+    pub(super) quotas: ClientQuotas,
     pub(super) producer_ids: RefCell<ProducerIds>,
     /// The topics that Metadata requests to this shard are creating.
     pub(super) topics_in_creation: RefCell<BTreeSet<String>>,
@@ -98,6 +100,7 @@ impl<E: Env> Broker<E> {
             audit: AuditLog::default(),
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),
             sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
+            quotas: ClientQuotas::new(&config),
             client,
             config,
             current_config: RefCell::new(current_config),
@@ -164,8 +167,6 @@ impl<E: Env> Broker<E> {
 }
 
 /// The context of a request: who sent it, and its header.
-///
-/// Client quotas are not implemented. Kafka applies them per principal and client id, which are both here.
 #[derive(Debug, Clone)]
 pub struct RequestContext {
     /// The request header.

@@ -2,14 +2,13 @@
 //!
 //! Adds partitions to topics, or with `validate_only` checks whether they could be added. The response is sent when
 //! the partitions are durable in the metadata log and known to every shard.
-//!
-//! Not supported: controller mutation quotas (KIP-599).
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::{CreatePartitions, NewPartitions};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::quotas::Mutations;
 use super::{Broker, RequestContext};
 use crate::protocol::messages::create_partitions::{
     CreatePartitionsRequestTopic, CreatePartitionsResponseTopic,
@@ -27,6 +26,13 @@ pub(super) async fn handle<E: Env>(
         let authorization = broker.authorize(context, Operation::Alter, resource);
         let error = authorization.map_err(|error| response(&topic.name, error.into()));
         error.map_err(|response| denied.push(response)).is_ok()
+    });
+    let mut mutations = Mutations::new(broker, context, request.validate_only);
+    request.topics.retain(|topic| {
+        let current = mutations.partitions_of(&topic.name);
+        let added = current.map_or(0, |current| i64::from(topic.count) - current);
+        let admission = mutations.admit(&topic.name, added);
+        admission.map_err(|error| denied.push(response(&topic.name, error.into()))).is_ok()
     });
     let call = CreatePartitions {
         topics: request.topics.iter().map(new_partitions).collect(),
@@ -46,6 +52,7 @@ pub(super) async fn handle<E: Env>(
             topics.map(|topic| response(&topic.name, error.into())).collect()
         }
     };
+    mutations.finish(results.iter().filter(|it| it.error_code == 0).map(|it| it.name.as_str()));
     results.append(&mut denied);
     CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() }
 }

@@ -4,13 +4,14 @@
 //! topics are durable in the metadata log and known to every shard, so `timeout_ms` has no effect. It contains the
 //! topic configuration from version 5 (KIP-525), and the topic ids from version 7.
 //!
-//! Not supported: `create.topic.policy.class.name`, controller mutation quotas (KIP-599).
+//! Not supported: `create.topic.policy.class.name`.
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::{CreateTopics, CreatedTopic, NewTopic};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::quotas::Mutations;
 use super::{Broker, RequestContext};
 use crate::config::describe::{ConfigEntry, describe_topic};
 use crate::protocol::ErrorCode;
@@ -29,6 +30,11 @@ pub(super) async fn handle<E: Env>(
         let authorization = broker.authorize_topic_creation(context, &topic.name);
         let error = authorization.map_err(|error| error_response(&topic.name, error.into()));
         error.map_err(|response| denied.push(response)).is_ok()
+    });
+    let mut mutations = Mutations::new(broker, context, request.validate_only);
+    request.topics.retain(|topic| {
+        let admission = mutations.admit_creation(&new_topic(topic));
+        admission.map_err(|error| denied.push(error_response(&topic.name, error.into()))).is_ok()
     });
     let call = CreateTopics {
         topics: request.topics.iter().map(new_topic).collect(),
@@ -52,6 +58,7 @@ pub(super) async fn handle<E: Env>(
             topics.map(|topic| error_response(&topic.name, error.into())).collect()
         }
     };
+    mutations.finish(topics.iter().filter(|it| it.error_code == 0).map(|it| it.name.as_str()));
     topics.append(&mut denied);
     CreateTopicsResponse { topics, ..CreateTopicsResponse::default() }
 }

@@ -2,8 +2,6 @@
 //!
 //! Deletes topics by name, or from version 6 also by id. The response is sent when the deletion is durable in the
 //! metadata log and known to every shard. The files are removed later.
-//!
-//! Not supported: controller mutation quotas (KIP-599).
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
@@ -13,6 +11,7 @@ use millrace_engine::types::TopicId;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::quotas::Mutations;
 use super::{Broker, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_topics::DeleteTopicsResponseTopic;
@@ -31,6 +30,11 @@ pub(super) async fn handle<E: Env>(
             Err(response) => denied.push(response),
         }
     }
+    let mut mutations = Mutations::new(broker, context, false);
+    topics.retain(|topic| {
+        let admission = mutations.admit_deletion(topic);
+        admission.map_err(|error| denied.push(response(topic.clone(), error.into()))).is_ok()
+    });
     let call = DeleteTopics { topics: topics.clone() };
     let mut responses: Vec<_> = match broker.client.call_controller(call).await {
         Ok(results) => {
@@ -42,6 +46,8 @@ pub(super) async fn handle<E: Env>(
         }
         Err(error) => topics.into_iter().map(|topic| response(topic, error.into())).collect(),
     };
+    let deleted = responses.iter().filter(|topic| topic.error_code == 0);
+    mutations.finish(deleted.filter_map(|topic| topic.name.as_deref()));
     responses.append(&mut denied);
     DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use millrace_engine::codec::Records;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::quota_kind::QuotaKind;
 use millrace_engine::metadata::topics::PartitionImage;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadItem, ReadPart, Reader};
 use millrace_engine::types::{Nanos, TopicPartition};
@@ -60,6 +61,17 @@ pub async fn handle<E: Env>(
     };
     let reader = Reader::Consumer { rack: rack(ctx, &request) };
     let mut bounds = bounds(ctx, &request, reader, begun);
+    let quota = ctx.quota(meta, QuotaKind::Fetch);
+    if let Some(rate) = &quota {
+        let Some(bytes) = ctx.fetch_allowance(meta, rate) else {
+            return (
+                FetchResponse { session_id: context.session_id(), ..Default::default() },
+                None,
+            );
+        };
+        bounds.bytes_max = bounds.bytes_max.min(bytes);
+        bounds.bytes_min = bounds.bytes_min.min(bytes);
+    }
     // The request's frame is let go before a long wait.
     drop(request);
     let mut responses = vec![None; context.partitions.len()];
@@ -91,7 +103,13 @@ pub async fn handle<E: Env>(
     let mut sessions = ctx.fetch_sessions.borrow_mut();
     match sessions.finish(env.now(), &context, &mut parts, || env.random()) {
         Err(error) => (error_response(error), None),
-        Ok(session_id) => (response(ctx, meta, session_id, parts), Some(times)),
+        Ok(session_id) => {
+            let response = response(ctx, meta, session_id, parts);
+            if let Some(rate) = &quota {
+                ctx.record_fetched(meta, rate, &response);
+            }
+            (response, Some(times))
+        }
     }
 }
 

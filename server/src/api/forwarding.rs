@@ -18,12 +18,13 @@ use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::metadata::controller::{
     Controller, ControllerCall, ControllerReply, ControllerSettings,
 };
+use millrace_engine::metadata::quota_kind::QuotaKind;
 
 use super::api_error::ApiError;
 use super::{
     Broker, Outcome, RequestContext, RequestError, ResponseFuture, alter_configs, count_errors,
-    create_partitions, create_topics, decode_body, delete_topics, elect_leaders, encode_response,
-    incremental_alter_configs,
+    create_partitions, create_topics, decode_body, delete_topics, elect_leaders,
+    incremental_alter_configs, respond,
 };
 use crate::cluster::forwarding::{Controllers, ForwardedClient};
 use crate::config::dynamic::ServerProperties;
@@ -31,15 +32,16 @@ use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS};
 use crate::protocol::messages::alter_configs::AlterConfigsResponseResource;
 use crate::protocol::messages::incremental_alter_configs::IncrementalAlterConfigsResponseResource;
 use crate::protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, AlterUserScramCredentialsRequest, CreateAclsRequest,
-    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteAclsRequest, DeleteTopicsRequest, DeleteTopicsResponse, DescribeQuorumRequest,
-    DescribeQuorumResponse, ElectLeadersRequest, ElectLeadersResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, Request,
-    UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
-    UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    AlterClientQuotasRequest, AlterConfigsRequest, AlterConfigsResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterUserScramCredentialsRequest, CreateAclsRequest, CreatePartitionsRequest,
+    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, Request, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 use crate::protocol::{ApiKey, ErrorCode, HeaderError};
 
@@ -91,6 +93,7 @@ macro_rules! forwarded {
 }
 
 forwarded! {
+    AlterClientQuotasRequest,
     AlterConfigsRequest,
     AlterPartitionReassignmentsRequest,
     AlterUserScramCredentialsRequest,
@@ -145,9 +148,7 @@ fn forward<E: Env, R: Forwarded>(
             None => forward_frame(&broker, &context, &request, frame).await,
             Some(rejected) => Ok(forward_rest(&broker, &context, &request, rejected).await),
         };
-        outcome.unwrap_or_else(|response| {
-            encode_response::<R>(&broker.metrics, &context.header, &response)
-        })
+        outcome.unwrap_or_else(|response| respond::<E, R>(&broker, &context, response))
     }))
 }
 
@@ -172,9 +173,15 @@ async fn forward_frame<E: Env, R: Forwarded>(
     };
     let mut reader = Reader::trusted(data.clone());
     let header = crate::protocol::header::get_response_header(api, version, &mut reader);
-    if let Ok(response) = header.and_then(|_| R::Response::decode(version, &mut reader)) {
-        count_errors(&broker.metrics, api, &response);
+    if let Ok(mut response) = header.and_then(|_| R::Response::decode(version, &mut reader)) {
+        // The controllers do not pause a connection that all clients of this shard share.
+        let their_ms = R::throttle_time_ms(&mut response).map_or(0, |ms| *ms);
+        broker.throttle(context, QuotaKind::Mutation, u64::try_from(their_ms).unwrap_or(0));
         await_applied(broker, request, &response).await;
+        if context.peer.throttle.is_unreported() {
+            return Ok(respond::<E, R>(broker, context, response));
+        }
+        count_errors(&broker.metrics, api, &response);
     }
     Ok(Outcome::Response(super::sized_frame(data)))
 }
@@ -196,7 +203,7 @@ async fn forward_rest<E: Env, R: Forwarded>(
         (rejected.merge)(&mut others, response);
         response = others;
     }
-    encode_response::<R>(&broker.metrics, &context.header, &response)
+    respond::<E, R>(broker, context, response)
 }
 
 /// Waits until this broker has applied the changes, but not for long, because they are complete.

@@ -14,6 +14,7 @@ mod auto_create;
 pub mod context;
 mod error_mapping;
 mod peer;
+mod quotas;
 mod sasl;
 #[cfg(test)]
 pub mod simulated_broker;
@@ -95,6 +96,8 @@ use authorization::{Operation, Permission, ResourceType};
 pub use context::{Broker, RequestContext};
 pub use describe_log_dirs::disk_space;
 pub use peer::{Peer, Principal};
+pub use quotas::Rate;
+use quotas::RequestTimer;
 use stage::Stage;
 pub use transactions::marker_delivery::deliver_markers;
 
@@ -200,7 +203,7 @@ macro_rules! served {
                     let request: messages::$request = decode_body(&context.header, reader)?;
                     return Ok(Box::pin(async move {
                         let response = $module::handle(&broker, &context, request).await;
-                        encode_response::<messages::$request>(&broker.metrics, &context.header, &response)
+                        respond::<E, messages::$request>(&broker, &context, response)
                     }));
                 }
             )*
@@ -342,7 +345,9 @@ fn forward_or_handle<E: Env>(
     context: RequestContext,
     reader: Reader,
 ) -> Result<ResponseFuture, RequestError> {
-    forwarding::start(&broker, &context, &reader).unwrap_or_else(|| handle(broker, context, reader))
+    let timer = RequestTimer::start(&broker, &context, false);
+    let forwarded = forwarding::start(&broker, &context, &reader);
+    Ok(timer.measure(forwarded.unwrap_or_else(|| handle(broker, context, reader))?))
 }
 
 struct FrameInfo {
@@ -359,14 +364,18 @@ fn produce<E: Env>(
     // Once the records are appended, nothing refers to the frame, and the next one can use its memory while that is in the cache.
     context.header.client_id = context.header.client_id.map(|id| id.detached());
     let request: ProduceRequest = decode_body(&context.header, reader)?;
+    let timer = RequestTimer::start(broker, &context, request.acks == 0);
+    broker.record_produced(&context, frame.bytes);
+    let throttle_time_ms = context.peer.throttle.take_ms();
     let response = produce::start(broker, &context, request);
     let broker = Rc::clone(broker);
-    Ok(Box::pin(async move {
-        let produce::ProduceResult { response, times, partitions } = match response.await {
+    Ok(timer.measure(Box::pin(async move {
+        let produce::ProduceResult { mut response, times, partitions } = match response.await {
             Ok(Some(result)) => result,
             Ok(None) => return Outcome::NoResponse,
             Err(error) => return Outcome::Close(error),
         };
+        response.throttle_time_ms = throttle_time_ms;
         match (
             encode_response::<ProduceRequest>(&broker.metrics, &context.header, &response),
             times,
@@ -380,7 +389,7 @@ fn produce<E: Env>(
             }
             (outcome, _) => outcome,
         }
-    }))
+    })))
 }
 
 fn fetch<E: Env>(
@@ -390,14 +399,16 @@ fn fetch<E: Env>(
     received: Nanos,
 ) -> Result<ResponseFuture, RequestError> {
     let request: FetchRequest = decode_body(&context.header, reader)?;
-    Ok(Box::pin(async move {
+    let timer = RequestTimer::start(&broker, &context, is_follower(&request));
+    Ok(timer.measure(Box::pin(async move {
         let budget = match context.peer.is_reading.get() {
             _ if is_follower(&request) => broker.response_memory.followers(),
             true => broker.response_memory.active_readers(),
             false => broker.response_memory.unproven_readers(),
         };
         let mut memory = budget.reservation();
-        let (response, times) = fetch::handle(&broker, &context, request, &mut memory).await;
+        let (mut response, times) = fetch::handle(&broker, &context, request, &mut memory).await;
+        response.throttle_time_ms = context.peer.throttle.take_ms();
         match (encode_response::<FetchRequest>(&broker.metrics, &context.header, &response), times)
         {
             (Outcome::Response(response), Some(times)) => {
@@ -405,7 +416,7 @@ fn fetch<E: Env>(
             }
             (outcome, _) => outcome,
         }
-    }))
+    })))
 }
 
 /// Decodes a request body. Like Kafka, it ignores bytes that follow the body.
@@ -425,6 +436,19 @@ fn sized_frame(data: Bytes) -> Frame {
 
 fn count_errors(metrics: &Metrics, api: ApiKey, response: &impl Wire) {
     response.visit_error_codes(false, &mut |code| metrics.count_error(api, code));
+}
+
+/// Encodes the response to a request that is not pipelined, with its throttle time.
+fn respond<E: Env, R: Request>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    mut response: R::Response,
+) -> Outcome {
+    let ms = context.peer.throttle.take_ms();
+    if let Some(field) = R::throttle_time_ms(&mut response) {
+        *field = ms.max(*field);
+    }
+    encode_response::<R>(&broker.metrics, &context.header, &response)
 }
 
 fn encode_response<R: Request>(

@@ -10,6 +10,7 @@ use millrace_engine::types::Nanos;
 
 use super::authorization::Grants;
 use super::produce::WaitingProduces;
+use super::quotas::Throttle;
 use super::sasl::SaslSession;
 use super::stage::Stage;
 
@@ -47,6 +48,7 @@ pub struct Peer {
     pub(super) grants: RefCell<Grants>,
     pub(super) stage: Cell<Stage>,
     pub(super) sasl: SaslSession,
+    pub(super) throttle: Throttle,
     paused_until: Cell<Option<Nanos>>,
 }
 
@@ -68,6 +70,7 @@ impl Peer {
             grants: RefCell::default(),
             stage: Cell::new(stage),
             sasl: SaslSession::default(),
+            throttle: Throttle::default(),
             paused_until: Cell::new(None),
         }
     }

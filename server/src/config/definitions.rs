@@ -180,7 +180,6 @@ const OFFSETS_CODEC: &str = "the offsets topic is stored uncompressed";
 const REPLICA_MOVES: &str = "each shard moves one partition at a time";
 const PREALLOCATION: &str = "segment files are always allocated in large steps";
 const PURGATORY: &str = "completed requests leave the purgatory immediately";
-const QUOTAS: &str = "client quotas are not implemented yet";
 const QUORUM: &str = "the embedded controller needs no quorum protocol";
 const SASL: &str = "SASL is not implemented yet";
 const SHARE: &str = "share groups (KIP-932) are not implemented yet";

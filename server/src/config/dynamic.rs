@@ -16,6 +16,7 @@ use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
 use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
 use super::providers::PROVIDERS;
+use super::quotas::CONNECTION_RATE;
 use super::settings::listener_setting;
 use super::{BrokerConfig, client_metrics, group_settings, sasl, tls};
 
@@ -197,8 +198,9 @@ pub(super) fn parse(
     if sasl::is_sasl_setting(name) && !is_default {
         return unsupported("SASL is configured at start-up");
     }
-    let own =
-        listener_setting(name).filter(|base| tls::is_tls_setting(base) && find(base).is_some());
+    let own = listener_setting(name).filter(|base| {
+        *base == CONNECTION_RATE || (tls::is_tls_setting(base) && find(base).is_some())
+    });
     if own.is_none() && tls::needs_prefix(name) && find(name).is_some() {
         return Err(format!(
             "These security configs can be dynamically updated only per-listener using the listener prefix: [{name}]"

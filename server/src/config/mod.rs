@@ -26,6 +26,7 @@ mod jaas_source;
 pub mod listeners;
 pub mod log_cleaner;
 mod providers;
+pub mod quotas;
 pub mod resource_limits;
 pub mod sasl;
 pub mod settings;

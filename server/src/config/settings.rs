@@ -153,7 +153,10 @@ impl ParsedSettings {
         if definition.parse(text).is_err() {
             return self.reject(definition, key, text);
         }
-        if super::sasl::is_sasl_setting(key) || super::tls::is_tls_setting(base) {
+        if base == super::quotas::CONNECTION_RATE
+            || super::sasl::is_sasl_setting(key)
+            || super::tls::is_tls_setting(base)
+        {
             return;
         }
         let message = "millrace does not support this Kafka setting: settings of a single listener are \

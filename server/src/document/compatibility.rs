@@ -18,7 +18,6 @@ pub struct KafkaApi {
 }
 
 const NO_ACLS: &str = "the response is that of a Kafka broker without an authorizer";
-const NO_QUOTAS: &str = "there are no quotas";
 const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
 const QUORUM: &str =
@@ -84,8 +83,8 @@ kafka_apis! {
     45 AlterPartitionReassignments 0 1 "";
     46 ListPartitionReassignments 0 0 "";
     47 OffsetDelete 0 0 "";
-    48 DescribeClientQuotas 0 1 NO_QUOTAS;
-    49 AlterClientQuotas 0 1 "quotas can only be removed, and only on a single node";
+    48 DescribeClientQuotas 0 1 "";
+    49 AlterClientQuotas 0 1 "a single node accepts addresses, but no host names";
     50 DescribeUserScramCredentials 0 0 "";
     51 AlterUserScramCredentials 0 0 "";
     55 DescribeQuorum 0 2 "the response contains no controller listeners";
@@ -135,7 +134,7 @@ the first table.
   (KAFKA-18659). Versions 0 to 2 are not supported.
 - The oldest supported clients are the same as for Kafka 4.x (KIP-896): Java clients 2.1, librdkafka 1.8.2, sarama 1.29.1
   and kafkajs 1.15.
-- There are no quotas yet, so `throttle_time_ms` is always 0. There is no authorization yet, so every client has full access.
+- [Quotas](QUOTAS.md) allow shorter bursts than in Kafka by default. There is no authorization yet, so every client has full access.
 ";
 
 const SERVED_INTRODUCTION: &str = "
@@ -223,7 +222,6 @@ A check sends requests of every API to clusters of Kafka and of millrace in seve
 | `DescribeConfigs`, `IncrementalAlterConfigs` | `logger` | `*` | Loggers have no settings. |
 | `DescribeConfigs` | `all brokers` | `*[millrace.offsets.topic.partitions.*` | The cluster records the number of partitions by which groups are assigned to coordinators. |
 | `AlterConfigs`, `IncrementalAlterConfigs` | `null value`, `undefined type` | `*ErrorCode` | The controllers decide: a null value removes the setting, and an undefined type is `UNSUPPORTED_VERSION`. Kafka's brokers return `INVALID_REQUEST` first. |
-| `AlterClientQuotas`, `DescribeClientQuotas` | `set`, `remove`, `undefined entity` | `*ErrorCode`, `Entries` | There are no quotas. |
 | `FindCoordinator` | `share group` | `*ErrorCode` | There are no coordinators of share groups, so the error is `UNSUPPORTED_VERSION`. |
 | `ConsumerGroupHeartbeat` | `revocation`, `revoked`, `still owns the partitions`, `unreleased partitions`, `other subscription` | `HeartbeatIntervalMs` | It is shorter during a rebalance, so that partitions move sooner ([GROUPS.md](GROUPS.md)). |
 | `ConsumerGroupDescribe` | `empty`, `after a static member` | `*AssignmentEpoch` | It equals the group epoch in an empty group, as in Kafka 4.4. |

@@ -4,6 +4,7 @@ mod consumer_groups;
 mod log_cleaner;
 mod metadata_snapshots;
 mod offsets_topic;
+mod quotas;
 mod resources;
 mod sasl;
 mod tls;

@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use millrace_engine::io::Env;
 use millrace_engine::io::network::{ListenSocket, SocketOptions, StreamSocket};
-use millrace_engine::types::Nanos;
 
 use super::connection::Connection;
+use super::connection_rate::ConnectionRates;
 use super::disconnect::{CloseReason, log_disconnect};
 use super::tls::TlsListener;
 use crate::api::{Broker, Peer, Principal};
@@ -39,7 +39,6 @@ pub struct ConnectionLimits {
     total: u32,
     per_ip: u32,
     overrides: BTreeMap<IpAddr, u32>,
-    per_second: u32,
 }
 
 impl ConnectionLimits {
@@ -53,7 +52,6 @@ impl ConnectionLimits {
             overrides: overrides
                 .flat_map(|(host, max)| resolve_host(host).into_iter().map(|ip| (ip, *max)))
                 .collect(),
-            per_second: network.connection_rate_max,
         }
     }
 }
@@ -125,14 +123,14 @@ impl ConnectionQuotas {
     }
 }
 
-fn resolve_host(host: &str) -> Vec<IpAddr> {
+pub(super) fn resolve_host(host: &str) -> Vec<IpAddr> {
     use std::net::ToSocketAddrs;
     match host.parse::<IpAddr>() {
         Ok(ip) => vec![ip.to_canonical()],
         Err(_) => match (host, 0).to_socket_addrs() {
             Ok(found) => found.map(|address| address.ip().to_canonical()).collect(),
             Err(error) => {
-                tracing::warn!(host, %error, "cannot resolve a host in max.connections.per.ip.overrides");
+                tracing::warn!(host, %error, "cannot resolve a host in max.connections.per.ip.overrides or a quota");
                 Vec::new()
             }
         },
@@ -151,31 +149,6 @@ impl Drop for ConnectionPermit {
         if let Some(bucket) = self.address.and_then(|address| self.quotas.bucket(address)) {
             bucket.fetch_sub(1, Ordering::Relaxed);
         }
-    }
-}
-
-/// Limits new connections per second (`max.connection.creation.rate`).
-#[derive(Debug)]
-struct AcceptRateLimiter {
-    /// All shards have the same share of the rate.
-    shards: u16,
-    window_start: Nanos,
-    count: u32,
-}
-
-impl AcceptRateLimiter {
-    const fn new(shards: u16) -> Self {
-        Self { shards, window_start: Nanos(0), count: 0 }
-    }
-
-    /// Counts a connection. If the limit has been reached, returns when to accept the next one.
-    fn record(&mut self, now: Nanos, rate: u32) -> Option<Nanos> {
-        let per_second = rate.div_ceil(u32::from(self.shards.max(1))).max(1);
-        if now.ms_since(self.window_start) >= 1000 {
-            (self.window_start, self.count) = (now, 0);
-        }
-        self.count += 1;
-        (self.count >= per_second).then(|| self.window_start.plus_ms(1000))
     }
 }
 
@@ -215,18 +188,16 @@ impl<E: Env> Acceptor<E> {
         let env = self.broker.client.env();
         let tls = TlsListener::new(&self.broker.config, name).map(Rc::new);
         let mut is_paused = false;
-        let mut limiter = AcceptRateLimiter::new(self.broker.client.shards());
+        let mut rates = ConnectionRates::new(&self.broker, name);
         loop {
             self.wait_below_limit(&mut is_paused).await;
             match listener.accept().await {
                 Ok(stream) => {
+                    let Some(stream) = rates.admit(stream).await else { continue };
                     // The limit may have been lowered since.
                     let limits = self.wait_below_limit(&mut is_paused).await;
                     is_paused = false;
                     self.serve(stream, name, tls.clone(), &limits);
-                    if let Some(resume) = limiter.record(env.now(), limits.per_second) {
-                        env.sleep_until(resume).await;
-                    }
                 }
                 Err(error) if is_resource_exhausted(&error) => {
                     if !std::mem::replace(&mut is_paused, true) {
@@ -415,16 +386,5 @@ mod tests {
         assert_eq!(acquire(&new, b).err(), Some(TooManyConnections::PerIp));
         drop((first, second));
         assert!(acquire(&new, b).is_ok());
-    }
-
-    #[test]
-    fn accept_rate_is_limited_per_second() {
-        let mut limiter = AcceptRateLimiter::new(2);
-        let at = |ms: u64| Nanos(7).plus_ms(2000 + ms);
-        assert_eq!(limiter.record(at(0), 5), None);
-        assert_eq!(limiter.record(at(10), 5), None);
-        assert_eq!(limiter.record(at(20), 5), Some(at(1000)));
-        assert_eq!(limiter.record(at(1000), 5), None);
-        assert_eq!(limiter.record(at(1001), 2), Some(at(2000)));
     }
 }

@@ -12,6 +12,7 @@
 //!    with that context and computes the response.
 
 pub mod connection;
+mod connection_rate;
 pub mod disconnect;
 mod handshake;
 pub mod listener;

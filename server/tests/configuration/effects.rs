@@ -25,6 +25,7 @@ const COMPACTION_JOBS: &str = "engine/tests/jobs/compaction.rs";
 const TLS: &str = "server/src/tls/tests.rs";
 const TLS_LISTENERS: &str = "server/src/launch/settings_tests/tls.rs";
 const SASL: &str = "server/src/launch/settings_tests/sasl.rs";
+const QUOTAS: &str = "server/src/launch/settings_tests/quotas.rs";
 const LISTENER: &str = "server/src/net/listener.rs";
 
 /// Broker settings, in the order of `docs/CONFIGURATION.md`.
@@ -229,7 +230,18 @@ const BROKER: &[(&[&str], &[Test])] = &[
             "connection_limits_can_be_changed_while_the_broker_runs",
         )],
     ),
-    (&["max.connection.creation.rate"], &[(LISTENER, "accept_rate_is_limited_per_second")]),
+    (
+        &["max.connection.creation.rate"],
+        &[(QUOTAS, "connections_wait_for_the_rate_of_the_broker_and_the_listener")],
+    ),
+    (
+        &["quota.window.num", "quota.window.size.seconds"],
+        &[(QUOTAS, "producers_can_save_up_their_quota_for_the_window")],
+    ),
+    (
+        &["controller.quota.window.num", "controller.quota.window.size.seconds"],
+        &[(QUOTAS, "mutations_are_rejected_or_delayed_beyond_the_quota")],
+    ),
     (
         &["queued.max.request.bytes"],
         &[(ENGINE_SETTINGS, "memory_is_divided_between_requests_and_the_engine")],

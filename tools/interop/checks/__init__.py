@@ -9,4 +9,4 @@ from . import compaction, compaction_oracle, monitoring, cluster, cluster_failur
 from . import backup, cluster_log_dirs, cluster_tools, features, same_answers  # noqa: F401
 from . import packages, released_names, releases  # noqa: F401
 from . import chart, commands, commands_compared, examples, image  # noqa: F401
-from . import consumer_protocol, exactly_once, transactions  # noqa: F401
+from . import consumer_protocol, exactly_once, quotas, transactions  # noqa: F401

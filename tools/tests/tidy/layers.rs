@@ -107,7 +107,8 @@ pub const ENGINE: &[Layer] = &[
     ),
     layer("wakers", &["io"], &[]),
     layer("disk_health", &["shard", "wakers"], &[]),
-    layer("signals", &["disk_health", "io", "types", "wakers"], &[]),
+    layer("quota_usage", &["types"], &[]),
+    layer("signals", &["disk_health", "io", "quota_usage", "types", "wakers"], &[]),
     layer(
         "rpc",
         &[
@@ -235,7 +236,7 @@ pub const SERVER: &[Layer] = &[
         &["limits", "memory_budget", "stages"],
         &["io", "record", "rpc", "shard", "types"],
     ),
-    layer("metrics", &["protocol"], &["io", "rpc", "types"]),
+    layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
     layer("stages", &["limits"], &["codec", "shard", "types"]),
     layer(
         "fanout",
@@ -281,7 +282,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "net",
         &["api", "memory_budget", "config", "event", "limits", "metrics", "protocol", "stages"],
-        &["rpc", "codec", "io", "limits", "types"],
+        &["rpc", "codec", "io", "limits", "metadata", "types"],
     ),
     // HTTP on its own thread. It reads counters, and calls the shards for everything else.
     layer(
@@ -296,7 +297,7 @@ pub const SERVER: &[Layer] = &[
             "repeated_warnings",
             "stages",
         ],
-        &["boot", "group", "io", "shard", "text", "types"],
+        &["boot", "group", "io", "shard", "text", "metadata", "types"],
     ),
     // Generates documents from tables in the code.
     layer(

@@ -37,15 +37,15 @@ definitions! {
         "How often the controller checks for partitions that need an unclean leader election.";
     "follower.fetch.last.tiered.offset.enable" Boolean "false" [Any] Medium unsupported TIERED
         "Whether a new follower starts replication at the last tiered offset.";
-    "client.quota.callback.class" Class null [Any] Low unsupported CLASSES
+    "client.quota.callback.class" Class null [Any] Low refused CLASSES
         "Java class that computes client quotas.";
-    "quota.window.num" Int "11" [AtLeast(1)] Low ignored QUOTAS
-        "Number of samples for client quotas.";
-    "quota.window.size.seconds" Int "1" [AtLeast(1)] Low ignored QUOTAS
+    "quota.window.num" Int "11" [AtLeast(1)] Low supported
+        "Number of samples for client quotas. If it is set, clients can save up bytes and request time for all but one of them; otherwise for one.";
+    "quota.window.size.seconds" Int "1" [AtLeast(1)] Low supported
         "Time window of a sample for client quotas.";
-    "controller.quota.window.num" Int "11" [AtLeast(1)] Low ignored QUOTAS
+    "controller.quota.window.num" Int "11" [AtLeast(1)] Low supported
         "Number of samples for quotas of topic creation and deletion.";
-    "controller.quota.window.size.seconds" Int "1" [AtLeast(1)] Low ignored QUOTAS
+    "controller.quota.window.size.seconds" Int "1" [AtLeast(1)] Low supported
         "Time window of a sample for quotas of topic creation and deletion.";
     "replication.quota.window.num" Int "11" [AtLeast(1)] Low ignored REPLICATION_QUOTAS
         "Number of samples for replication quotas.";

@@ -77,6 +77,24 @@ pub trait Request: Message {
     const API: ApiKey;
     /// The response type.
     type Response: Message;
+
+    /// The throttle time of a response, if the API has one.
+    fn throttle_time_ms(_response: &mut Self::Response) -> Option<&mut i32> {
+        None
+    }
+}
+
+macro_rules! throttle_time {
+    (DescribeQuorum) => {};
+    (Envelope) => {};
+    (SaslAuthenticate) => {};
+    (SaslHandshake) => {};
+    (WriteTxnMarkers) => {};
+    ($api:ident) => {
+        fn throttle_time_ms(response: &mut Self::Response) -> Option<&mut i32> {
+            Some(&mut response.throttle_time_ms)
+        }
+    };
 }
 
 macro_rules! requests {
@@ -87,6 +105,7 @@ macro_rules! requests {
             impl Request for $request {
                 const API: ApiKey = ApiKey::$api;
                 type Response = $response;
+                throttle_time!($api);
             }
         )*
 

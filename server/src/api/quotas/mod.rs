@@ -1,0 +1,140 @@
+//! Client quotas (`docs/QUOTAS.md`). A request that exceeds one is answered at once with the throttle time, and its connection then pauses.
+
+mod mutations;
+mod precedence;
+mod rate;
+mod request_time;
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use millrace_engine::codec::Records;
+use millrace_engine::io::Env;
+use millrace_engine::metadata::access::Quotas;
+use millrace_engine::metadata::quota_kind::QuotaKind;
+
+pub(super) use mutations::Mutations;
+use precedence::QuotaIndex;
+pub use rate::Rate;
+pub(super) use request_time::RequestTimer;
+
+use super::{Broker, RequestContext};
+use crate::config::BrokerConfig;
+use crate::config::quotas::QuotaWindows;
+use crate::protocol::messages::FetchResponse;
+
+/// The longest pause. A paused connection does not notice that its client has left.
+const THROTTLE_MS_MAX: u64 = 600_000;
+/// A consumer at its limit gets this many responses per second, so that none of them is a large burst.
+const FETCHES_PER_SECOND: f64 = 10.0;
+/// The approximate size of a partition without records in a Fetch response.
+const FETCHED_PARTITION_BYTES: usize = 40;
+const NANOS_PER_SECOND_AND_PERCENT: f64 = 1e7;
+
+/// The quotas as one shard knows them.
+#[derive(Debug)]
+pub(super) struct ClientQuotas {
+    windows: QuotaWindows,
+    /// The index, and the metadata that it comes from.
+    index: RefCell<(Arc<Quotas>, QuotaIndex)>,
+}
+
+impl ClientQuotas {
+    pub(super) fn new(config: &BrokerConfig) -> Self {
+        Self { windows: QuotaWindows::of(&config.settings), index: RefCell::default() }
+    }
+}
+
+/// How a connection is throttled.
+#[derive(Debug, Default)]
+pub(super) struct Throttle {
+    /// The throttle time for the response to the latest request.
+    unreported_ms: Cell<i32>,
+    /// Whether the last Fetch request has exceeded `consumer_byte_rate`.
+    has_waited_to_fetch: Cell<bool>,
+}
+
+impl Throttle {
+    /// Takes the throttle time of the latest request. Pipelined requests have to do so before the next one starts.
+    pub(super) fn take_ms(&self) -> i32 {
+        self.unreported_ms.take()
+    }
+
+    /// Whether the latest request has a throttle time.
+    pub(super) fn is_unreported(&self) -> bool {
+        self.unreported_ms.get() > 0
+    }
+}
+
+impl<E: Env> Broker<E> {
+    /// The quota that applies to a request.
+    #[inline]
+    pub(super) fn quota(&self, context: &RequestContext, kind: QuotaKind) -> Option<Rate> {
+        if self.client.has_quotas() { self.find_quota(context, kind) } else { None }
+    }
+
+    fn find_quota(&self, context: &RequestContext, kind: QuotaKind) -> Option<Rate> {
+        let image = self.image();
+        let mut index = self.quotas.index.borrow_mut();
+        if !Arc::ptr_eq(&index.0, &image.quotas) {
+            *index = (Arc::clone(&image.quotas), QuotaIndex::new(&image.quotas));
+        }
+        let user = context.peer.principal().name.as_str();
+        let (owner, value) = index.1.find(kind, user, context.client_id())?;
+        let windows = &self.quotas.windows;
+        let (per_second, window_ms) = match kind {
+            QuotaKind::Request => (value * NANOS_PER_SECOND_AND_PERCENT, windows.traffic_ms),
+            QuotaKind::Mutation => (value, windows.mutations_ms),
+            _ => (value, windows.traffic_ms),
+        };
+        Some(Rate::new(kind, owner, per_second, window_ms))
+    }
+
+    /// Pauses the connection of a request, unless `ms` is 0.
+    pub(super) fn throttle(&self, context: &RequestContext, kind: QuotaKind, ms: u64) {
+        if ms == 0 {
+            return;
+        }
+        let ms = ms.min(THROTTLE_MS_MAX);
+        tracing::debug!(quota = kind.name(), ms, requested_by = %context, "client throttled");
+        self.metrics.count_throttle(kind, ms);
+        context.peer.pause_until(self.client.env().now().plus_ms(ms));
+        let unreported = &context.peer.throttle.unreported_ms;
+        unreported.set(unreported.get().max(i32::try_from(ms).unwrap_or(i32::MAX)));
+    }
+
+    /// Counts a Produce request when it starts, so that the pause precedes the requests that are pipelined behind it.
+    pub(super) fn record_produced(&self, context: &RequestContext, bytes: usize) {
+        if let Some(rate) = self.quota(context, QuotaKind::Produce) {
+            self.throttle(context, rate.kind, rate.record(&self.client, bytes as f64));
+        }
+    }
+
+    /// How many bytes a consumer may fetch. `None` if it has been throttled and gets an empty response.
+    ///
+    /// A connection that has made its pause gets records even if others have used the quota since. Thus they take turns.
+    pub(super) fn fetch_allowance(&self, context: &RequestContext, rate: &Rate) -> Option<usize> {
+        let has_waited = &context.peer.throttle.has_waited_to_fetch;
+        let excess_ms = if has_waited.get() { 0 } else { rate.excess_ms(&self.client, 0.0) };
+        has_waited.set(excess_ms > 0);
+        self.throttle(context, rate.kind, excess_ms);
+        let bytes = rate.available(&self.client).max(rate.per_second / FETCHES_PER_SECOND);
+        (excess_ms == 0).then_some(bytes.max(1.0) as usize)
+    }
+
+    /// Counts the response to a consumer.
+    pub(super) fn record_fetched(
+        &self,
+        context: &RequestContext,
+        rate: &Rate,
+        response: &FetchResponse,
+    ) {
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let bytes: usize = partitions
+            .map(|it| FETCHED_PARTITION_BYTES + it.records.as_ref().map_or(0, Records::len))
+            .sum();
+        let excess_ms = rate.record(&self.client, bytes as f64);
+        context.peer.throttle.has_waited_to_fetch.set(excess_ms > 0);
+        self.throttle(context, rate.kind, excess_ms);
+    }
+}

@@ -1,0 +1,56 @@
+//! One quota of one owner, as a token bucket that all shards share.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use millrace_engine::io::Env;
+use millrace_engine::metadata::quota_kind::QuotaKind;
+use millrace_engine::rpc::ShardClient;
+use millrace_engine::types::Nanos;
+
+const NANOS_PER_SECOND: f64 = 1e9;
+
+/// A limit on what its owner uses per second: bytes, nanoseconds, partitions or connections.
+#[derive(Debug, Clone, Copy)]
+pub struct Rate {
+    pub(super) kind: QuotaKind,
+    key: u64,
+    pub(super) per_second: f64,
+    window_ms: u64,
+}
+
+impl Rate {
+    /// The owner can save up the quota of `window_ms`. Usage is counted for this value of the quota only, so that a new value applies at once.
+    #[must_use]
+    pub fn new(kind: QuotaKind, owner: impl Hash, per_second: f64, window_ms: u64) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (kind, owner, per_second.to_bits()).hash(&mut hasher);
+        Self { kind, key: hasher.finish(), per_second, window_ms }
+    }
+
+    /// Counts a usage. Returns for how many milliseconds the owner has to pause to be within the limit.
+    #[must_use]
+    pub fn record<E: Env>(&self, client: &ShardClient<E>, amount: f64) -> u64 {
+        let now = client.env().now();
+        let at = client.signals().quota_usage.record(self.key, now, self.duration_ns(amount));
+        at.ms_since(now.plus_ms(self.window_ms))
+    }
+
+    /// What [`Self::record`] would return.
+    #[must_use]
+    pub fn excess_ms<E: Env>(&self, client: &ShardClient<E>, amount: f64) -> u64 {
+        let now = client.env().now();
+        let at = client.signals().quota_usage.within_limit_at(self.key).max(now);
+        Nanos(at.0.saturating_add(self.duration_ns(amount))).ms_since(now.plus_ms(self.window_ms))
+    }
+
+    /// How much the owner can use now without a pause.
+    pub(super) fn available<E: Env>(&self, client: &ShardClient<E>) -> f64 {
+        let now = client.env().now();
+        let at = client.signals().quota_usage.within_limit_at(self.key).max(now);
+        now.plus_ms(self.window_ms).ms_since(at) as f64 / 1000.0 * self.per_second
+    }
+
+    fn duration_ns(&self, amount: f64) -> u64 {
+        (amount * NANOS_PER_SECOND / self.per_second) as u64
+    }
+}

@@ -1,0 +1,45 @@
+//! The settings of client quotas.
+
+use super::settings::{Settings, listener_prefix};
+
+/// The setting that limits new connections. A listener can have its own.
+pub(super) const CONNECTION_RATE: &str = "max.connection.creation.rate";
+
+/// For how long clients can save up unused quota. All values are milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QuotaWindows {
+    /// `quota.window.size.seconds`.
+    pub sample_ms: u64,
+    /// For bytes and request time. Kafka's default would let a greedy client disturb the others with a long burst.
+    pub traffic_ms: u64,
+    /// For the connections of an address.
+    pub connections_ms: u64,
+    /// For created and deleted partitions.
+    pub mutations_ms: u64,
+}
+
+impl QuotaWindows {
+    /// Reads the settings.
+    #[must_use]
+    pub fn of(s: &Settings) -> Self {
+        let sample_ms = s.count("quota.window.size.seconds") * 1000;
+        // Kafka computes a rate over all samples except the incomplete one.
+        let all_ms = sample_ms.saturating_mul(s.count("quota.window.num").max(2) - 1);
+        let mutation_sample_ms = s.count("controller.quota.window.size.seconds") * 1000;
+        Self {
+            sample_ms,
+            traffic_ms: if s.is_explicit("quota.window.num") { all_ms } else { sample_ms },
+            connections_ms: all_ms,
+            mutations_ms: mutation_sample_ms.saturating_mul(s.count("controller.quota.window.num")),
+        }
+    }
+}
+
+/// The limit of new connections per second that a listener has in addition to that of the broker.
+#[must_use]
+pub fn listener_connection_rate(settings: &Settings, listener: &str) -> Option<u32> {
+    let key = format!("{}{CONNECTION_RATE}", listener_prefix(listener));
+    let overrides = settings.overrides();
+    let dynamic = overrides.broker.get(&key).or_else(|| overrides.default.get(&key));
+    dynamic.map(String::as_str).or_else(|| settings.configured(&key))?.trim().parse().ok()
+}

@@ -10,6 +10,8 @@ mod effects;
 mod files;
 #[path = "configuration/host.rs"]
 mod host;
+#[path = "configuration/sasl.rs"]
+mod sasl;
 #[path = "configuration/topic_defaults.rs"]
 mod topic_defaults;
 

@@ -147,7 +147,7 @@ const BROKER_SETTINGS: &[Row] = &[
                            refers to a provider, the broker stops, and does not start.")),
     (&["metadata.log.dir"],
         Refused("A single node does not start if only this directory has a metadata log. A broker of a cluster needs none.")),
-    (&["sasl.enabled.mechanisms", "sasl.jaas.config", "sasl.server.max.receive.size"],
+    (&["sasl.enabled.mechanisms", "sasl.jaas.config", "sasl.server.max.receive.size", "sasl.mechanism.*"],
         HonouredOrRefused("The broker does not start if it would need Kerberos or a login module that is not Kafka's. With a SASL \
                            listener, it stops at a dynamic SASL setting that differs from `server.properties`, and does not start.")),
     (&["sasl.server.callback.handler.class", "sasl.client.callback.handler.class", "sasl.login.callback.handler.class",

@@ -39,7 +39,7 @@ definitions! {
         "How long a broker tries to register with the controller at start-up.";
     "server.max.startup.time.ms" Long "9223372036854775807" [AtLeast(0)] Medium ignored TESTS internal
         "Maximum duration of the start-up.";
-    "sasl.mechanism.controller.protocol" String "GSSAPI" [Any] High ignored SASL
+    "sasl.mechanism.controller.protocol" String "GSSAPI" [Any] High cluster QUORUM
         "SASL mechanism for connections to the controllers.";
     "metadata.log.dir" String null [Any] High unsupported METADATA_DIR
         "Separate directory for the metadata log.";

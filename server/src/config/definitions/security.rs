@@ -101,7 +101,7 @@ definitions! {
         "Maximum backoff before a login is retried.";
     "sasl.login.retry.backoff.ms" Long "100" [Any] Low unsupported SASL
         "Initial backoff before a login is retried.";
-    "sasl.mechanism.inter.broker.protocol" String "GSSAPI" [Any] Medium ignored SASL
+    "sasl.mechanism.inter.broker.protocol" String "GSSAPI" [Any] Medium cluster SINGLE_BROKER
         "SASL mechanism between brokers.";
     "sasl.oauthbearer.assertion.algorithm" String "RS256" [OneOfIgnoreCase(&["ES256", "RS256"])] Medium unsupported OAUTH
         "The algorithm that signs assertions.";

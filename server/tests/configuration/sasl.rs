@@ -1,0 +1,157 @@
+//! The settings of SASL: what is refused, and where users and logins come from.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+
+use millrace::config::dynamic::ServerProperties;
+use millrace::sasl::client::{Login, Password};
+use millrace::sasl::scram::ScramHash;
+use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
+
+use super::{load, problems, start};
+
+const LISTENER: &str =
+    "listeners=IN://127.0.0.1:9092\nlistener.security.protocol.map=IN:SASL_PLAINTEXT\n";
+const SCRAM: &str = "sasl.enabled.mechanisms=SCRAM-SHA-256\n";
+const CLUSTER: &str = "process.roles=broker\nnode.id=1\ncontroller.quorum.voters=9@c:1\n\
+                       controller.listener.names=C\ninter.broker.listener.name=IN\n\
+                       listener.security.protocol.map=IN:SASL_PLAINTEXT,C:SASL_PLAINTEXT\n";
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
+
+fn assert_refused(text: &str, cause: &str) {
+    let found = problems(text);
+    assert!(found.len() == 1 && found[0].contains(cause), "{text}: {found:?}");
+    assert!(!found[0].contains("hunter2"), "{found:?}");
+}
+
+#[test]
+fn what_is_not_implemented_is_refused_only_where_sasl_is_used() {
+    let jaas = "listener.name.in.scram-sha-256.sasl.jaas.config";
+    for (setting, cause) in [
+        ("sasl.enabled.mechanisms=GSSAPI,SCRAM-SHA-256", "Kerberos"),
+        ("listener.name.in.sasl.enabled.mechanisms=plain", "unknown"),
+        ("sasl.enabled.mechanisms=", "needs a mechanism"),
+        ("sasl.enabled.mechanisms=PLAIN", "set listener.name.in.plain.sasl.jaas.config"),
+        ("delegation.token.secret.key=hunter2", "delegation tokens"),
+        ("sasl.login.class=a.B", "Java classes"),
+        ("listener.name.in.scram-sha-256.sasl.server.callback.handler.class=a.B", "Java classes"),
+        // CVE-2023-25194
+        (&format!("{jaas}=com.sun.security.auth.module.JndiLoginModule required;"), "JndiLogin"),
+        (&format!("{jaas}={SCRAM_MODULE} password=\"hunter2\""), "; after the last option"),
+    ] {
+        assert_refused(&format!("{LISTENER}{SCRAM}{setting}"), cause);
+        start(setting);
+    }
+    assert_refused(LISTENER, "GSSAPI, which is the default");
+}
+
+#[test]
+fn passwords_without_encryption_are_reported() {
+    let text = format!(
+        "{LISTENER}listeners=IN://192.0.2.1:9092\nsasl.enabled.mechanisms=PLAIN\n\
+         listener.name.in.plain.sasl.jaas.config={PLAIN_MODULE} user_a=hunter2;\n"
+    );
+    let warns = |text: &str| {
+        let notices = load(text).expect("starts").notices;
+        notices.iter().any(|notice| notice.message.contains("PLAIN credentials"))
+    };
+    assert!(warns(&text));
+    assert!(!warns(&format!("{text}millrace.allow.plaintext.non.loopback=true")));
+    assert_refused(&format!("{text}millrace.allow.plaintext.non.loopback=false"), "SASL_SSL");
+}
+
+#[test]
+fn initial_users_have_the_syntax_of_kafka_storage() {
+    let key = "millrace.initial.scram.credentials";
+    let text = "SCRAM-SHA-256=[name=a,password=\"x=]\",salt=c2FsdA==,iterations=5000], \
+                SCRAM-SHA-512=[name=b,salt=c2FsdA==,saltedpassword=AQI=]";
+    let users = start(&format!("{key}={text}")).sasl.initial_users;
+    let salted = ScramHash::Sha256.salted_password("x=]", b"salt", 5000);
+    let expected = [
+        ScramHash::Sha256.credential("a", b"salt", 5000, &salted),
+        ScramHash::Sha512.credential("b", b"salt", 4096, &[1, 2]),
+    ];
+    assert_eq!(users.iter().map(|user| user.credential()).collect::<Vec<_>>(), expected);
+    for (text, cause) in [
+        ("PLAIN=[name=a,password=hunter2]", "the form"),
+        ("SCRAM-SHA-256=[name=a,password=hunter2", "the form"),
+        ("SCRAM-SHA-256=[password=hunter2]", "needs a name"),
+        ("SCRAM-SHA-256=[name=a,saltedpassword=AQI=]", "needs a password"),
+        ("SCRAM-SHA-256=[name=a,password=hunter2,iterations=4095]", "iterations"),
+        ("SCRAM-SHA-256=[name=a,password=x,hunter2=y]", "can only have"),
+    ] {
+        assert_refused(&format!("{key}={text}"), cause);
+    }
+}
+
+#[test]
+fn broker_logs_in_with_the_modules_of_the_listener_that_it_connects_to() {
+    let text = format!(
+        "{LISTENER}{SCRAM}{CLUSTER}sasl.mechanism.inter.broker.protocol=SCRAM-SHA-256\n\
+         sasl.mechanism.controller.protocol=PLAIN\n\
+         listener.name.in.scram-sha-256.sasl.jaas.config={SCRAM_MODULE} username=a password=x;\n\
+         listener.name.c.plain.sasl.jaas.config={PLAIN_MODULE} username=b password=y;\n"
+    );
+    let cluster = start(&text).cluster.expect("a cluster");
+    let password = |user: &str, text: &str| Password { user: user.into(), password: text.into() };
+    let of_brokers = Login::Scram(ScramHash::Sha256, password("a", "x"));
+    assert_eq!(cluster.broker_security.login, Some(of_brokers));
+    assert_eq!(cluster.controller_security.login, Some(Login::Plain(password("b", "y"))));
+    let jaas = format!("listener.name.c.plain.sasl.jaas.config={PLAIN_MODULE}");
+    for (setting, cause) in [
+        ("sasl.mechanism.controller.protocol=GSSAPI", "Kerberos"),
+        ("sasl.enabled.mechanisms=SCRAM-SHA-512", "one of sasl.enabled.mechanisms"),
+        (&format!("{jaas} password=hunter2;"), "username and password"),
+        (&format!("{jaas} username=a password=hunter2 tokenauth=true;"), "delegation tokens"),
+        ("millrace.initial.scram.credentials=SCRAM-SHA-256=[name=a,password=b]", "controllers"),
+    ] {
+        assert_refused(&format!("{text}{setting}"), cause);
+    }
+}
+
+#[test]
+fn jaas_file_is_named_in_kafka_opts() {
+    let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("kafka_server_jaas.conf");
+    let check = |text: &str, protocol: &str| {
+        std::fs::write(&path, text).expect("a new file");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
+        command.env("KAFKA_OPTS", format!("-Djava.security.auth.login.config={}", path.display()));
+        let map = format!("listener.security.protocol.map=IN:{protocol}");
+        for setting in ["listeners=IN://127.0.0.1:0", "sasl.enabled.mechanisms=PLAIN", &map] {
+            command.args(["--override", setting]);
+        }
+        let output = command.arg("--print-config").output().expect("runs");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(!text.contains("hunter2"), "{text}");
+        (output.status.success(), text)
+    };
+    let users = format!("{{ {PLAIN_MODULE} user_a=\"hunter2\"; }};");
+    let kerberos = "KafkaServer { com.sun.security.auth.module.Krb5LoginModule required; };";
+    assert!(check(&format!("KafkaServer {users}"), "SASL_PLAINTEXT").0);
+    assert!(check(&format!("{kerberos} in.KafkaServer {users}"), "SASL_PLAINTEXT").0);
+    for (text, cause) in [
+        (kerberos, "Krb5LoginModule is not supported"),
+        (&format!("KafkaClient {users}"), "has no users"),
+        ("\nKafkaServer hunter2", "line 2"),
+    ] {
+        let (is_valid, output) = check(text, "SASL_PLAINTEXT");
+        assert!(!is_valid && output.contains(cause), "{output}");
+        assert!(check(text, "PLAINTEXT").0);
+    }
+}
+
+#[test]
+fn dynamic_settings_of_sasl_are_refused_unless_they_change_nothing() {
+    let refusal = |text: &str, name: &str, value: &str| {
+        let broker = Arc::new([(name.to_owned(), value.to_owned())].into());
+        let overrides = BrokerOverrides { broker, ..Default::default() };
+        ServerProperties(Arc::new(start(text))).refusal(&overrides)
+    };
+    let (text, jaas) = (format!("{LISTENER}{SCRAM}"), "listener.name.in.plain.sasl.jaas.config");
+    let message = refusal(&text, jaas, "hunter2").expect("refused");
+    assert!(message.contains(jaas) && !message.contains("hunter2"), "{message}");
+    assert_eq!(refusal(&text, "sasl.enabled.mechanisms", "SCRAM-SHA-256"), None);
+    assert_eq!(refusal("", jaas, "hunter2"), None);
+}

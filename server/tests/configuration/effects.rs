@@ -48,7 +48,13 @@ const BROKER: &[(&[&str], &[Test])] = &[
     ),
     (&["millrace.durability"], &[(SIMULATED, "only_durable_acknowledgements_flush_the_disk")]),
     (&["millrace.io.backend"], &[("tools/interop/checks/io_backends.py", "choice")]),
-    (&["millrace.validate.records"], &[(SIMULATED, "records_are_validated_as_configured")]),
+    (
+        &["millrace.validate.records"],
+        &[(
+            "server/src/launch/settings_tests/validation.rs",
+            "records_are_validated_as_configured",
+        )],
+    ),
     (
         &["millrace.watchdog.ms"],
         &[("tools/interop/checks/supervision.py", "stuck_shard_is_logged")],
@@ -166,6 +172,16 @@ const BROKER: &[(&[&str], &[Test])] = &[
     (
         &["millrace.handshake.timeout.ms", "sasl.server.max.receive.size"],
         &[(SASL, "handshakes_are_limited_in_time_and_memory")],
+    ),
+    (
+        &["sasl.mechanism.inter.broker.protocol", "sasl.mechanism.controller.protocol"],
+        &[
+            (
+                "server/tests/configuration/sasl.rs",
+                "broker_logs_in_with_the_modules_of_the_listener_that_it_connects_to",
+            ),
+            (SASL, "connections_to_other_nodes_authenticate_and_renew_their_sessions"),
+        ],
     ),
     (&["connections.max.reauth.ms"], &[(SASL, "sessions_expire_unless_the_same_user_renews_them")]),
     (&["process.roles"], &[(CONFIGURATION, "invalid_settings_are_rejected")]),

@@ -24,6 +24,8 @@ APPLICATIONS = CACHE / "applications"
 VENV = CACHE / "venv"
 QUICKSTART = ROOT / "docs" / "quickstart"
 NODE_MODULES = CACHE / "quickstart"
+GO_SOURCES = HERE / "logins" / "go"
+GO_LOGINS = CACHE / "go" / "logins"
 PROMETHEUS = CACHE / "prometheus"
 SECCOMP_PROFILE = Path("/usr/share/containers/seccomp.json")
 HELM = CACHE / "helm" / "bin" / "helm"
@@ -208,6 +210,20 @@ def kafkajs():
     once(NODE_MODULES, digest(*manifests), build)
 
 
+def go():
+    """The program that logs in with franz-go. Go fetches the version of itself that `go.mod` asks for."""
+
+    def build():
+        compiler = shutil.which("go")
+        if not compiler:
+            conda(CACHE / "go-compiler", "go-nocgo")
+            compiler = CACHE / "go-compiler" / "bin" / "go"
+        run([compiler, "build", "-buildvcs=false", "-o", GO_LOGINS], cwd=GO_SOURCES,
+            env=dict(os.environ, CGO_ENABLED="0", GOTOOLCHAIN="auto"))
+
+    once(GO_LOGINS.parent, digest(*sorted(GO_SOURCES.iterdir())), build)
+
+
 def prometheus():
     """Prometheus and promtool. The package is unpacked but not installed, because its installation starts a service."""
 
@@ -338,7 +354,8 @@ def containers():
 
 PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
-         "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications}
+         "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
+         "go": go, "openssl": lambda: package("openssl", "openssl")}
 
 
 def provide(names):

@@ -44,7 +44,6 @@ millrace server.properties --override num.partitions=3 --override log.dirs=/data
 - **Unknown settings cause a warning**, which suggests the most similar name.
 - **Settings of missing features cause a warning or prevent the start**, unless they have their default value. They are
   [listed at the end](#settings-without-effect).
-- Settings of a single listener (`listener.name.<listener>.<setting>`) are not implemented yet.
 
 ## Changing settings at run time
 

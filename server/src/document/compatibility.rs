@@ -243,7 +243,8 @@ const TOOLS: &str = "
 | `kafka-leader-election`, `kafka-features`, `kafka-cluster`, `kafka-reassign-partitions` | everything |
 | `kafka-metadata-quorum` | describe |
 | `kafka-transactions` | `list`, `describe`, `describe-producers`, `find-hanging` and `abort` |
-| `kafka-acls`, `kafka-delegation-tokens` | the same error as from a Kafka broker without security |
+| `kafka-acls` | everything, with an [authorizer](SECURITY.md#authorization) |
+| `kafka-delegation-tokens` | the same error as from a Kafka broker without delegation tokens |
 | `kafka-client-metrics` | everything; subscriptions are stored, but the broker does not ask clients for metrics |
 | `kafka-broker-api-versions`, `kafka-dump-log` and the performance tools | everything |
 | `kafka-share-groups`, `kafka-streams-groups` | nothing yet |

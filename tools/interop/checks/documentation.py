@@ -27,7 +27,7 @@ ROOT = provision.ROOT
 BUILD = Path("tools/dist/build")
 OURS = ("millrace", "millrace-bench", "millrace-tools")
 # Programs whose arguments are not checked, like those of Kafka's tools. Other checks run the same commands.
-OTHERS = ("chown", "curl", "docker", "helm", "kubectl", "mkdir", "mkfs.ext4", "mount", "npm", "promtool",
+OTHERS = ("cat", "chown", "curl", "docker", "helm", "kubectl", "mkdir", "mkfs.ext4", "mount", "npm", "openssl", "promtool",
           "systemctl", "truncate")
 # Commands that execute their last arguments, with the number of their own.
 WRAPPERS = {"sudo": 0, "taskset": 2}

@@ -8,7 +8,7 @@ definitions! {
     "advertised.listeners" List null [Any] High supported
         "Addresses that clients use to connect, if they differ from `listeners`.";
     "listener.security.protocol.map" String "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT" [Any] Low supported
-        "Security protocol of each listener name. Only `PLAINTEXT` is supported.";
+        "Security protocol of each listener name.";
     "inter.broker.listener.name" String null [Any] Medium cluster SINGLE_BROKER
         "Name of the listener for connections between brokers.";
     "security.inter.broker.protocol" String "PLAINTEXT" [OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])] Medium cluster SINGLE_BROKER

@@ -10,4 +10,4 @@ from . import backup, cluster_log_dirs, cluster_tools, features, same_answers  #
 from . import packages, released_names, releases  # noqa: F401
 from . import chart, commands, commands_compared, examples, image  # noqa: F401
 from . import consumer_protocol, exactly_once, quotas, transactions  # noqa: F401
-from . import secured_bad_input, secured_clients  # noqa: F401
+from . import secured_bad_input, secured_clients, secured_cluster  # noqa: F401

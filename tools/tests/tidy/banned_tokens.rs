@@ -29,6 +29,8 @@ const LAUNCH: (&str, &str) = (
 const ADMIN: (&str, &str) = ("server/src/admin/mod.rs", "the admin port has its own thread");
 const PROCESS: (&str, &str) =
     ("server/src/admin/process.rs", "reads /proc on the admin port's thread, which may block");
+const STORES: (&str, &str) =
+    ("server/src/tls/", "reads key stores on helper threads, and in programs without shards");
 const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the bare device");
 
 const FILES: &str = "use io::Env for files";
@@ -81,7 +83,12 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens { tokens: &["dbg", "!"], scope: &[], except: &[], instead: PRINT },
     BannedTokens { tokens: &["HashMap"], scope: BROKER, except: &[], instead: ORDER },
     BannedTokens { tokens: &["HashSet"], scope: BROKER, except: &[], instead: ORDER },
-    BannedTokens { tokens: &["Mutex"], scope: BROKER, except: &[], instead: LOCKS },
+    BannedTokens {
+        tokens: &["Mutex"],
+        scope: BROKER,
+        except: &[("server/src/tls/reloading.rs", "all threads use the same certificates")],
+        instead: LOCKS,
+    },
     BannedTokens { tokens: &["RwLock"], scope: BROKER, except: &[], instead: LOCKS },
     BannedTokens { tokens: &["Instant", "::", "now"], scope: BROKER, except: &[IO], instead: TIME },
     BannedTokens {
@@ -111,7 +118,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["std", "::", "fs"],
         scope: BROKER,
-        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS],
+        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS, STORES],
         instead: FILES,
     },
 ];

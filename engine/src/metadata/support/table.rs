@@ -139,8 +139,7 @@ const TOPIC_SETTINGS: &[Row] = &[
 #[rustfmt::skip]
 const BROKER_SETTINGS: &[Row] = &[
     (&["listeners", "listener.security.protocol.map"],
-        HonouredOrRefused("The broker does not start with a listener that uses TLS. If a dynamic value differs from \
-                           `server.properties`, the broker stops, and does not start.")),
+        HonouredOrRefused("If a dynamic value differs from `server.properties`, the broker stops, and does not start.")),
     (&["authorizer.class.name"], HonouredOrRefused("The broker does not start with another class than Kafka's `StandardAuthorizer`.")),
     (&["config.providers"],
         HonouredOrRefused("Kafka's own providers resolve references in `server.properties`. If a dynamic value of a supported setting \
@@ -154,8 +153,12 @@ const BROKER_SETTINGS: &[Row] = &[
        "sasl.login.class", "delegation.token.secret.key"],
         Refused("Where SASL is used, the broker does not start with delegation tokens or with a class that is not Kafka's.")),
     (&["sasl.kerberos.*", "delegation.token.*"], NoEffect("They apply only to Kerberos and to delegation tokens, which are refused.")),
-    (&["ssl.*", "sasl.*", "security.providers", "principal.builder.class"],
-        NoEffect("They apply only to listeners and authorizers that are refused.")),
+    (&["sasl.*"], NoEffect("They apply only to mechanisms and login classes that are not in use.")),
+    (&["ssl.engine.factory.class", "ssl.provider", "ssl.secure.random.implementation", "security.providers", "principal.builder.class"],
+        Refused("The broker does not start if a listener would use a class or provider that is not Kafka's default.")),
+    (&["ssl.*"],
+        HonouredOrRefused("Where TLS is used, the broker does not start with a store that is not PEM, \
+                           PKCS12 or JKS, or without a version and a cipher suite that it has. The same holds for dynamic values.")),
     (&["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
         NoEffect("They apply only to tiered topics, which are refused.")),
     (&["group.share.*", "group.streams.*", "share.coordinator.*", "errors.deadletterqueue.*"],

@@ -129,7 +129,7 @@ fn certificate_decides_the_principal_unless_sasl_does() {
 }
 
 #[test]
-fn half_open_handshakes_disturb_nobody_and_end_at_their_deadline() {
+fn half_open_handshakes_disturb_no_client_and_end_at_their_deadline() {
     let authority = Authority::new("ca");
     let own = stores("", &authority, &authority.issue("broker", &["127.0.0.1"]));
     with_broker(

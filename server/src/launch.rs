@@ -11,6 +11,7 @@ mod ready_lines;
 mod settings_tests;
 mod shard_server;
 mod termination;
+mod token_keys;
 
 use std::io::{self, IsTerminal, Write};
 use std::mem::ManuallyDrop;
@@ -188,6 +189,7 @@ struct Resources {
 impl Resources {
     fn acquire(config: &BrokerConfig) -> Result<Self, LaunchError> {
         config.tls.open(&config.tls)?;
+        token_keys::open(config)?;
         let descriptors = Descriptors::acquire(config)?;
         let io =
             BackendChoice::new(engine_settings::forced_backend(config)).map_err(engine_error)?;

@@ -1,10 +1,16 @@
-//! Limits of connections, with a broker process: at start-up and changed while it runs.
+//! Who may connect to a broker process: limits at start-up and changed while it runs, tokens, and the login of the admin port.
 
 #![expect(clippy::unwrap_used, reason = "a test fails if a response is not as expected")]
 
 #[expect(dead_code, reason = "other tests use the rest")]
 #[path = "session/broker.rs"]
 mod broker;
+#[path = "connections/oauth.rs"]
+mod oauth;
+#[path = "connections/provider.rs"]
+mod provider;
+#[path = "connections/secrets.rs"]
+mod secrets;
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

@@ -28,6 +28,10 @@ pub fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
 /// Returns the body if the status is 200.
 fn parse_response(response: &[u8]) -> Result<Vec<u8>, String> {
     const END: &[u8] = b"\r\n\r\n";
+    // An alert record of TLS.
+    if response.starts_with(&[21, 3]) {
+        return Err("the port uses TLS, so the times of the stages cannot be read".into());
+    }
     let at = response.windows(END.len()).position(|window| window == END);
     let (head, body) =
         at.map(|at| response.split_at(at + END.len())).ok_or("not an HTTP response")?;
@@ -55,6 +59,9 @@ mod tests {
         );
         let refused = parse_response(b"HTTP/1.1 503 Busy\r\n\r\nshard 1 does not respond\n");
         assert_eq!(refused, Err("503 shard 1 does not respond".into()));
+        let login = parse_response(b"HTTP/1.0 401 Unauthorized\r\n\r\nthis needs a password\n");
+        assert_eq!(login, Err("401 this needs a password".into()));
+        assert!(parse_response(b"\x15\x03\x03\0\x02\x02\x32").unwrap_err().contains("uses TLS"));
         for garbage in [&b""[..], b"\0\0\0\x10", b"HTTP/1.0 200 OK\r\n", b"KAFKA 200\r\n\r\n"] {
             assert_eq!(parse_response(garbage), Err("not an HTTP response".into()));
         }

@@ -1,5 +1,7 @@
 //! The HTTP server of the admin port: connections, routes and responses.
 
+mod login;
+
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -8,7 +10,7 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header, uri::Authority};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -17,9 +19,11 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use millrace_engine::text::escape::escape_utf16;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
+use tokio_rustls::TlsAcceptor;
 
 use super::cluster_view::ClusterView;
 use super::health::Health;
@@ -27,7 +31,7 @@ use super::metrics::exposition;
 use super::queue::{ReportContent, ShardReport, ShardUnresponsive};
 use super::stages::{StagesResponse, parse_since};
 use super::{AdminListener, AdminState, RunningBroker};
-use crate::config::admin::{ADMIN_REMOTE_ACCESS, RemoteAccess};
+use crate::config::admin::{ADMIN_REMOTE_ACCESS, RemoteAccess, TLS_NAME};
 use crate::deprecated::json::{Document, WithDeprecated};
 use crate::deprecated::table::HEALTH_ROUTE;
 use crate::deprecated::{self, Place};
@@ -35,6 +39,7 @@ use crate::limits::{
     ACCEPT_PAUSE_MS, ADMIN_CONNECTION_TIMEOUT_MS, ADMIN_CONNECTIONS_MAX, ADMIN_HEADER_BYTES_MAX,
     ADMIN_HEADER_TIMEOUT_MS,
 };
+use crate::tls::Reloading;
 
 const TEXT_PLAIN: &str = "text/plain; charset=utf-8";
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -51,10 +56,13 @@ pub(super) async fn serve(
     let AdminListener { listener, address, remote_access } = port;
     let listener = TcpListener::from_std(listener)?;
     let is_public = remote_access == RemoteAccess::All && !address.ip().is_loopback();
+    let tls = broker.config.tls.contexts.get(TLS_NAME).cloned();
+    // The checks apply to all paths, except for the routes that are added after them.
     let mut router = Router::new()
         .route("/metrics", get(metrics))
         .route("/v1/stages", get(stages))
-        .fallback(not_found);
+        .fallback(not_found)
+        .layer(from_fn_with_state(Arc::clone(&broker), login::require_login));
     if !is_public {
         router = router.layer(from_fn(allow_local_only));
     }
@@ -64,7 +72,7 @@ pub(super) async fn serve(
         .route(HEALTH_ROUTE.0, get(deprecated_probe))
         .with_state(broker);
     let served = async {
-        let infallible: Infallible = accept(&listener, &router).await;
+        let infallible: Infallible = accept(&listener, &router, tls).await;
         match infallible {}
     };
     let ended = async { drop(ended.await) };
@@ -73,7 +81,11 @@ pub(super) async fn serve(
 }
 
 /// Accepts connections, at most [`ADMIN_CONNECTIONS_MAX`] at a time.
-async fn accept(listener: &TcpListener, router: &Router) -> Infallible {
+async fn accept(
+    listener: &TcpListener,
+    router: &Router,
+    tls: Option<Arc<Reloading>>,
+) -> Infallible {
     let permits = Arc::new(Semaphore::new(ADMIN_CONNECTIONS_MAX));
     loop {
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
@@ -82,7 +94,14 @@ async fn accept(listener: &TcpListener, router: &Router) -> Infallible {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let router = router.clone().layer(Extension(peer));
-                drop(tokio::spawn(serve_connection(stream, router, permit)));
+                let tls = tls.clone();
+                drop(tokio::spawn(async move {
+                    match tls {
+                        Some(tls) => serve_tls(stream, peer, &tls, router).await,
+                        None => serve_connection(stream, router).await,
+                    }
+                    drop(permit);
+                }));
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection to the admin port");
@@ -92,7 +111,23 @@ async fn accept(listener: &TcpListener, router: &Router) -> Infallible {
     }
 }
 
-async fn serve_connection(stream: TcpStream, router: Router, permit: OwnedSemaphorePermit) {
+async fn serve_tls(stream: TcpStream, peer: SocketAddr, tls: &Reloading, router: Router) {
+    let Some(config) = tls.server() else { return };
+    let handshake = TlsAcceptor::from(config).accept(stream);
+    match timeout(Duration::from_millis(ADMIN_HEADER_TIMEOUT_MS), handshake).await {
+        Ok(Ok(stream)) => serve_connection(stream, router).await,
+        Ok(Err(error)) => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(error) => {
+                let cause = crate::tls::explain(error);
+                tracing::warn!(client = %peer, %cause, "a TLS handshake on the admin port failed");
+            }
+            None => tracing::debug!(%error, "a connection to the admin port failed"),
+        },
+        Err(_) => tracing::debug!("closing a connection to the admin port without a TLS handshake"),
+    }
+}
+
+async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, router: Router) {
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_millis(ADMIN_HEADER_TIMEOUT_MS))
@@ -105,7 +140,6 @@ async fn serve_connection(stream: TcpStream, router: Router, permit: OwnedSemaph
             tracing::debug!("closing a connection to the admin port that was open for too long")
         }
     }
-    drop(permit);
 }
 
 fn plain_text(status: StatusCode, text: &str) -> Response {

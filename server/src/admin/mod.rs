@@ -31,7 +31,9 @@ use millrace_engine::types::ShardId;
 use tokio::sync::oneshot;
 
 use crate::config::BrokerConfig;
-use crate::config::admin::{ADMIN_LISTENER, AdminConfig, METRICS_PARTITIONS_MAX, RemoteAccess};
+use crate::config::admin::{
+    ADMIN_LISTENER, AdminConfig, METRICS_PARTITIONS_MAX, RemoteAccess, TLS_NAME,
+};
 use crate::metrics::Counters;
 use crate::repeated_warnings::RepeatedWarnings;
 use queue::AdminQueue;
@@ -185,7 +187,9 @@ impl AdminListener {
     /// # Errors
     /// If the thread cannot be started.
     pub fn serve(self, broker: Arc<AdminState>) -> io::Result<AdminServer> {
-        tracing::info!("admin port at http://{}", self.address);
+        let scheme =
+            if broker.config.tls.contexts.contains_key(TLS_NAME) { "https" } else { "http" };
+        tracing::info!("admin port at {scheme}://{}", self.address);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (end, ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new().name("admin".to_owned()).spawn(move || {

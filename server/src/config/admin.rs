@@ -3,12 +3,22 @@
 use super::listeners::{ALLOW_PLAINTEXT, Endpoint, Listener, parse_address};
 use super::settings::Settings;
 use super::{Notice, Problem};
+use crate::sasl::plain::PlainUsers;
 
 /// Name of the setting for the address.
 pub const ADMIN_LISTENER: &str = "millrace.admin.listener";
 
 /// Name of the setting for what other machines may request.
 pub const ADMIN_REMOTE_ACCESS: &str = "millrace.admin.remote.access";
+
+/// Name of the setting that turns TLS on.
+pub const ADMIN_TLS: &str = "millrace.admin.tls";
+
+/// Name of the setting with the users and their passwords.
+pub const ADMIN_USERS: &str = "millrace.admin.users";
+
+/// The name of the port as a listener in the settings and metrics of TLS.
+pub const TLS_NAME: &str = "MILLRACE_ADMIN";
 
 /// Name of the setting for the number of partitions with metrics of their own.
 pub const METRICS_PARTITIONS_MAX: &str = "millrace.metrics.partitions.max";
@@ -34,6 +44,20 @@ pub struct AdminConfig {
     pub is_explicit: bool,
     /// `millrace.admin.remote.access`.
     pub remote_access: RemoteAccess,
+}
+
+/// An empty value is invalid too, so that a variable without a value does not open the port.
+pub(super) fn users(settings: &Settings, problems: &mut Vec<Problem>) -> Option<PlainUsers> {
+    let user = |entry: &str| {
+        let (name, password) = entry.trim_ascii().split_once(':')?;
+        (!name.is_empty() && !password.is_empty()).then(|| (name.to_owned(), password.into()))
+    };
+    let users: Option<PlainUsers> = settings.explicit(ADMIN_USERS)?.split(',').map(user).collect();
+    if users.is_none() {
+        let message = "it must have the form name:password, with commas between several users";
+        problems.push(Problem::new(ADMIN_USERS, "", message));
+    }
+    users
 }
 
 /// Parses the settings. Returns `None` if the address is empty or a value is invalid.
@@ -73,12 +97,18 @@ pub(super) fn read(
             Some("all") => RemoteAccess::All,
             _ => RemoteAccess::Probes,
         };
-    if !bind.is_loopback() && remote_access == RemoteAccess::All {
+    let lack = match (settings.boolean(ADMIN_TLS), settings.is_explicit(ADMIN_USERS)) {
+        (true, true) => None,
+        (true, false) => Some("no authentication"),
+        (false, true) => Some("no encryption"),
+        (false, false) => Some("neither encryption nor authentication"),
+    };
+    if let Some(lack) = lack.filter(|_| !bind.is_loopback() && remote_access == RemoteAccess::All) {
         match settings.boolean_or_null(ALLOW_PLAINTEXT) {
             Some(true) => {}
             Some(false) => {
                 let message = format!(
-                    "other machines can read the metrics without encryption and authentication, which \
+                    "other machines can read the metrics from a port with {lack}, which \
                      {ALLOW_PLAINTEXT}=false forbids"
                 );
                 problems.push(Problem::new(ADMIN_REMOTE_ACCESS, "all", message));
@@ -86,8 +116,8 @@ pub(super) fn read(
             }
             None => {
                 let message = format!(
-                    "anyone who can connect to {text} can read the metrics of this broker, because the port \
-                     has neither encryption nor authentication: set it to probes, or set \
+                    "others who can reach {text} can read the metrics of this broker, because the port \
+                     has {lack}: set it to probes, set {ADMIN_TLS} and {ADMIN_USERS}, or set \
                      {ALLOW_PLAINTEXT}=true if this is intended"
                 );
                 notices.push(Notice::warning(ADMIN_REMOTE_ACCESS, message));
@@ -141,6 +171,13 @@ mod tests {
         assert_eq!(access(&[open, all, &allowed]), (RemoteAccess::All, false));
         let errors = read(&[open, all, &format!("{ALLOW_PLAINTEXT}=false")]).unwrap_err();
         assert!(errors.to_string().contains("forbids"), "{errors}");
+        let login = "millrace.admin.users=a:b";
+        assert_eq!(access(&[open, all, login]), (RemoteAccess::All, true));
+        let tls = ["millrace.admin.tls=true", "ssl.keystore.location=store"];
+        assert_eq!(access(&[open, all, login, tls[0], tls[1]]), (RemoteAccess::All, false));
+        for users in ["", "a", "a:", ":b", "a:b,c"] {
+            assert!(read(&[&format!("{ADMIN_USERS}={users}")]).is_err(), "{users}");
+        }
         assert_eq!(access(&[all]), (RemoteAccess::All, false), "the port is local");
     }
 

@@ -2,6 +2,8 @@
 //!
 //! They are checked only where SASL is used, so that those of a removed listener do not prevent the start.
 
+mod oauth;
+
 use std::collections::BTreeMap;
 
 use millrace_engine::metadata::broker_config::BrokerOverrides;
@@ -14,6 +16,7 @@ use super::{Notice, Problem};
 use crate::sasl::Mechanism;
 use crate::sasl::client::Login;
 use crate::sasl::jaas::LoginModule;
+use crate::sasl::oauth::server::TokenVerifier;
 use crate::sasl::plain::PlainUsers;
 use crate::sasl::scram::ScramHash;
 
@@ -45,6 +48,8 @@ pub struct SaslConfig {
     pub failure_delay_ms: u64,
     /// `millrace.initial.scram.credentials`.
     pub initial_users: Vec<InitialUser>,
+    /// `millrace.admin.users`, who log in to the admin port. Without them, it has no login.
+    pub admin_users: Option<PlainUsers>,
 }
 
 /// The SASL settings of a listener.
@@ -74,6 +79,8 @@ pub enum Users {
     Plain(PlainUsers),
     /// The metadata.
     Scram(ScramHash),
+    /// An identity provider.
+    OAuthBearer(TokenVerifier),
 }
 
 pub(super) fn read(
@@ -102,6 +109,7 @@ pub(super) fn read(
         listeners,
         failure_delay_ms: settings.count("connection.failed.authentication.delay.ms"),
         initial_users: initial_users::read(settings, problems),
+        admin_users: super::admin::users(settings, problems),
     }
 }
 
@@ -168,13 +176,13 @@ fn read_mechanism(
 
 fn users(
     mechanism: Mechanism,
-    _settings: &Settings,
+    settings: &Settings,
     modules: &[LoginModule],
 ) -> Result<Users, String> {
     match mechanism {
         Mechanism::Plain => Ok(Users::Plain(PlainUsers::new(modules))),
         Mechanism::Scram(hash) => Ok(Users::Scram(hash)),
-        Mechanism::OAuthBearer => Err("this mechanism is not implemented yet".to_owned()),
+        Mechanism::OAuthBearer => oauth::verifier(settings, modules).map(Users::OAuthBearer),
     }
 }
 
@@ -190,8 +198,12 @@ pub(super) fn node_login(settings: &Settings, listener: &str, key: &str) -> Resu
     }
     check_classes(mechanism, &own)?;
     let modules = jaas_source::modules(settings, listener, mechanism)?;
-    Login::new(mechanism, &modules)
-        .map_err(|error| problem(format!("{error}: {}", remedy(listener, mechanism))))
+    Login::with_settings(mechanism, &modules, &|key| own.explicit(key).map(str::to_owned)).map_err(
+        |error| match mechanism {
+            Mechanism::OAuthBearer => problem(error.0),
+            _ => problem(format!("{error}: {}", remedy(listener, mechanism))),
+        },
+    )
 }
 
 /// Ignoring a class could admit clients that it rejects. OAUTHBEARER chooses its behaviour by class, and checks them itself.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use millrace_engine::metadata::broker_config::BrokerOverrides;
 
+use super::admin::{ADMIN_TLS, TLS_NAME};
 use super::cluster::ClusterConfig;
 use super::listeners::{Listener, SecurityProtocol};
 use super::settings::{Settings, listener_prefix, listener_setting};
@@ -136,6 +137,10 @@ pub(super) fn read(
             security.tls = reader.config.contexts.get(&security.listener).cloned();
         }
     }
+    if settings.boolean(ADMIN_TLS) {
+        // As with SASL, the login names the user, and only its own `ssl.client.auth` counts.
+        reader.add(TLS_NAME, SecurityProtocol::SaslSsl, Role::Server);
+    }
     reader.check_unused();
     reader.config
 }
@@ -180,7 +185,7 @@ impl Reader<'_> {
         let has_own =
             own.configured(&own_key).is_some() || own.overrides().broker.contains_key(&own_key);
         let skips_auth = protocol.has_sasl() && !has_own && own.text(CLIENT_AUTH) != Some("none");
-        if skips_auth && role != Role::Client {
+        if skips_auth && role != Role::Client && name != TLS_NAME {
             let message = format!(
                 "as in Kafka, it has no effect on listener {name}, which uses SASL: set {own_key}"
             );

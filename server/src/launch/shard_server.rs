@@ -13,7 +13,7 @@ use millrace_engine::rpc::ShardClient;
 
 use super::engine_settings::{engine_settings, request_memory_bytes};
 use super::listeners::Addresses;
-use super::{LaunchError, certificates};
+use super::{LaunchError, certificates, token_keys};
 use crate::admin::queue::AdminQueue;
 use crate::api::{Broker, deliver_markers};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
@@ -109,6 +109,7 @@ impl ServerTemplate {
             quotas: self.quotas,
             limits: RefCell::new((self.config, self.limits)),
         });
+        token_keys::watch(&acceptor.broker);
         let mut result = certificates::open(&acceptor.broker).await;
         for (name, address) in self.addresses.iter() {
             if result.is_ok()

@@ -1,6 +1,8 @@
 //! The client side of SASL, for the connections to other nodes and for the tools.
 
 use super::jaas::LoginModule;
+use super::oauth::Lookup;
+use super::oauth::client::TokenLogin;
 use super::plain::PlainClient;
 use super::scram::ScramHash;
 use super::scram::client::ScramClient;
@@ -65,18 +67,26 @@ pub enum Login {
     Plain(Password),
     /// SCRAM.
     Scram(ScramHash, Password),
+    /// OAUTHBEARER.
+    OAuthBearer(TokenLogin),
 }
 
 impl Login {
-    /// Takes the credentials for a mechanism from JAAS modules.
+    /// Takes the credentials for a mechanism from JAAS modules, and for OAUTHBEARER also from settings.
     ///
     /// # Errors
     /// [`LoginError`] if they have none.
-    pub fn new(mechanism: Mechanism, modules: &[LoginModule]) -> Result<Self, LoginError> {
+    pub fn with_settings(
+        mechanism: Mechanism,
+        modules: &[LoginModule],
+        get: Lookup<'_>,
+    ) -> Result<Self, LoginError> {
         match mechanism {
             Mechanism::Plain => Ok(Self::Plain(Password::find(mechanism, modules)?)),
             Mechanism::Scram(hash) => Ok(Self::Scram(hash, Password::find(mechanism, modules)?)),
-            Mechanism::OAuthBearer => Err(LoginError(format!("{mechanism} needs a token"))),
+            Mechanism::OAuthBearer => {
+                TokenLogin::new(modules, get).map(Self::OAuthBearer).map_err(LoginError)
+            }
         }
     }
 
@@ -86,6 +96,7 @@ impl Login {
         match self {
             Self::Plain(_) => Mechanism::Plain,
             Self::Scram(hash, _) => Mechanism::Scram(*hash),
+            Self::OAuthBearer(_) => Mechanism::OAuthBearer,
         }
     }
 
@@ -95,6 +106,7 @@ impl Login {
         match self {
             Self::Plain(password) => Box::new(PlainClient::new(password.clone())),
             Self::Scram(hash, password) => Box::new(ScramClient::new(*hash, password.clone())),
+            Self::OAuthBearer(login) => login.start(),
         }
     }
 }

@@ -1,7 +1,8 @@
-//! SASL without I/O: the mechanisms as server and as client, and the JAAS text that configures them.
+//! SASL without connections: the mechanisms as server and as client, and the JAAS text that configures them.
 
 pub mod client;
 pub mod jaas;
+pub mod oauth;
 pub mod plain;
 pub mod scram;
 pub mod server;

@@ -23,7 +23,7 @@ impl PlainUsers {
         let users = modules.flat_map(|module| &module.options).filter_map(|(key, password)| {
             Some((key.strip_prefix("user_")?.to_owned(), password.clone()))
         });
-        Self(Arc::new(users.collect()))
+        users.collect()
     }
 
     /// Whether there is no user.
@@ -33,7 +33,7 @@ impl PlainUsers {
     }
 
     /// Takes the same time whether the user exists or not, and however much of the password is right.
-    fn check(&self, user: &str, password: &str) -> Result<(), String> {
+    pub(crate) fn check(&self, user: &str, password: &str) -> Result<(), String> {
         let expected = self.0.get(user);
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
         let (ours, theirs) = (hash(expected.map_or("", Secret::expose)), hash(password));
@@ -42,6 +42,12 @@ impl PlainUsers {
             (_, Some(_)) => Err(format!("wrong password of user {}", quoted(user))),
             (_, None) => Err(format!("unknown user {}", quoted(user))),
         }
+    }
+}
+
+impl FromIterator<(String, Secret)> for PlainUsers {
+    fn from_iter<I: IntoIterator<Item = (String, Secret)>>(users: I) -> Self {
+        Self(Arc::new(users.into_iter().collect()))
     }
 }
 

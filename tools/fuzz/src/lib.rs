@@ -1,6 +1,7 @@
 //! Fuzz targets for all decoders of untrusted input. `cargo test` runs each of them for a few
 //! seconds with random mutations, and `tools/fuzz/run` for any time with coverage guidance.
 
+mod authentication;
 mod files;
 mod mutate;
 mod records;
@@ -28,6 +29,9 @@ pub const TARGETS: &[Target] = &[
     wire::FRAMES,
     wire::REQUESTS,
     wire::RESPONSES,
+    authentication::SASL,
+    authentication::TOKENS,
+    authentication::CERTIFICATES,
     records::BATCHES,
     records::CODECS,
     files::SEGMENT,

@@ -204,7 +204,7 @@ pub const SERVER: &[Layer] = &[
     layer("user_file", &[], &["text"]),
     layer("protocol", &[], &["codec", "types"]),
     layer("deprecated", &[], &[]),
-    layer("sasl", &["protocol"], &["metadata", "types"]),
+    layer("sasl", &["protocol", "tls"], &["metadata", "types"]),
     layer(
         "config",
         &["deprecated", "limits", "sasl", "user_file"],
@@ -420,7 +420,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "types",
         ],
         // The macro is exported at the root of the crate.
-        server: &["for_each_request", "net", "protocol"],
+        server: &["for_each_request", "net", "protocol", "sasl", "tls"],
     },
 ];
 

@@ -12,5 +12,6 @@ pub(super) fn verifier(_env: &impl Env, users: &Users, cluster_id: &str) -> Rc<d
     match users {
         Users::Plain(users) => Rc::new(users.clone()),
         Users::Scram(hash) => Rc::new(ScramVerifier::new(*hash, cluster_id)),
+        Users::OAuthBearer(verifier) => Rc::new(verifier.clone()),
     }
 }

@@ -24,7 +24,11 @@ definitions! {
     "millrace.admin.listener" String null [Any] Low supported
         "Address (`host:port`) of the HTTP port for probes, metrics and latency by stage. The default is `127.0.0.1:9644`, or `0.0.0.0:9644` if `listeners` accept connections from other machines. These can request what `millrace.admin.remote.access` allows. An empty value turns the port off. If the default address is in use, the broker starts without the port; if a configured address is in use, the broker does not start.";
     "millrace.admin.remote.access" String "probes" [OneOfIgnoreCase(&["probes", "all"])] Low supported
-        "What other machines can request from the admin port, which has no authentication: only `/livez` and `/readyz` (`probes`), or also metrics, which name topics, groups and clients (`all`).";
+        "What other machines can request from the admin port: only `/livez` and `/readyz` (`probes`), or also metrics, which name topics, groups and clients (`all`).";
+    "millrace.admin.tls" Boolean "false" [Any] Low supported
+        "Whether the admin port serves HTTPS instead of HTTP. It uses the settings `ssl.*`, and prefers those with the prefix `listener.name.millrace_admin.`.";
+    "millrace.admin.users" Password null [Any] Low supported
+        "The users of the admin port, as `name:password` with commas between them. If it is set, everything but the probes needs HTTP Basic authentication.";
     "millrace.metrics.partitions.max" Int "10000" [AtLeast(1)] Low supported
         "How many partitions, groups and committed offsets have metrics of their own. If there are more, the rest is left out, the broker logs a warning, and `millrace_metrics_truncated` is 1.";
     "millrace.scrub.interval.ms" Long "86400000" [AtLeast(0)] Low supported

@@ -81,86 +81,86 @@ definitions! {
         "Random jitter of the ticket renewal time, as a fraction.";
     "sasl.kerberos.ticket.renew.window.factor" Double "0.8" [Any] Medium unsupported KERBEROS
         "Fraction of a ticket's lifetime after which it is renewed.";
-    "sasl.login.callback.handler.class" Class null [Any] Medium unsupported CLASSES
-        "Java class that handles login callbacks.";
+    "sasl.login.callback.handler.class" Class null [Any] Medium supported
+        "For `OAUTHBEARER`, it may name Kafka's `OAuthBearerLoginCallbackHandler`. Other Java classes stop the start.";
     "sasl.login.class" Class null [Any] Medium unsupported CLASSES
         "Java class that performs logins.";
-    "sasl.login.connect.timeout.ms" Int null [Any] Low unsupported SASL
-        "Connection timeout of the login.";
-    "sasl.login.read.timeout.ms" Int null [Any] Low unsupported SASL
-        "Read timeout of the login.";
-    "sasl.login.refresh.buffer.seconds" Short "300" [Any] Medium unsupported SASL
+    "sasl.login.connect.timeout.ms" Int null [Any] Low supported
+        "Added to `sasl.login.read.timeout.ms`, the time for a request to the token endpoint. Each is 5 s by default.";
+    "sasl.login.read.timeout.ms" Int null [Any] Low supported
+        "See `sasl.login.connect.timeout.ms`.";
+    "sasl.login.refresh.buffer.seconds" Short "300" [Any] Medium ignored TOKEN_RENEWAL
         "Minimum time between the renewal of a token and its expiration.";
-    "sasl.login.refresh.min.period.seconds" Short "60" [Any] Medium unsupported SASL
+    "sasl.login.refresh.min.period.seconds" Short "60" [Any] Medium ignored TOKEN_RENEWAL
         "Minimum time before a token is renewed.";
-    "sasl.login.refresh.window.factor" Double "0.8" [Any] Medium unsupported SASL
+    "sasl.login.refresh.window.factor" Double "0.8" [Any] Medium supported
         "Fraction of a token's lifetime after which it is renewed.";
-    "sasl.login.refresh.window.jitter" Double "0.05" [Any] Medium unsupported SASL
+    "sasl.login.refresh.window.jitter" Double "0.05" [Any] Medium ignored TOKEN_RENEWAL
         "Random jitter of the token renewal time, as a fraction.";
-    "sasl.login.retry.backoff.max.ms" Long "10000" [Any] Low unsupported SASL
+    "sasl.login.retry.backoff.max.ms" Long "10000" [Any] Low ignored TOKEN_RENEWAL
         "Maximum backoff before a login is retried.";
-    "sasl.login.retry.backoff.ms" Long "100" [Any] Low unsupported SASL
+    "sasl.login.retry.backoff.ms" Long "100" [Any] Low ignored TOKEN_RENEWAL
         "Initial backoff before a login is retried.";
     "sasl.mechanism.inter.broker.protocol" String "GSSAPI" [Any] Medium cluster SINGLE_BROKER
         "SASL mechanism between brokers.";
-    "sasl.oauthbearer.assertion.algorithm" String "RS256" [OneOfIgnoreCase(&["ES256", "RS256"])] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.algorithm" String "RS256" [OneOfIgnoreCase(&["ES256", "RS256"])] Medium unsupported ASSERTIONS
         "The algorithm that signs assertions.";
-    "sasl.oauthbearer.assertion.claim.aud" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.claim.aud" String null [Any] Medium unsupported ASSERTIONS
         "Audience claim of assertions.";
-    "sasl.oauthbearer.assertion.claim.exp.seconds" Int "300" [Between(0, 86_400)] Low unsupported OAUTH
+    "sasl.oauthbearer.assertion.claim.exp.seconds" Int "300" [Between(0, 86_400)] Low unsupported ASSERTIONS
         "How long an assertion is valid.";
-    "sasl.oauthbearer.assertion.claim.iss" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.claim.iss" String null [Any] Medium unsupported ASSERTIONS
         "Issuer claim of assertions.";
-    "sasl.oauthbearer.assertion.claim.jti.include" Boolean "false" [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.claim.jti.include" Boolean "false" [Any] Medium unsupported ASSERTIONS
         "Whether assertions contain a JWT id claim.";
-    "sasl.oauthbearer.assertion.claim.nbf.seconds" Int "60" [Between(0, 3600)] Low unsupported OAUTH
+    "sasl.oauthbearer.assertion.claim.nbf.seconds" Int "60" [Between(0, 3600)] Low unsupported ASSERTIONS
         "How far in the past the not-before claim of assertions is.";
-    "sasl.oauthbearer.assertion.claim.sub" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.claim.sub" String null [Any] Medium unsupported ASSERTIONS
         "Subject claim of assertions.";
-    "sasl.oauthbearer.assertion.file" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.file" String null [Any] Medium unsupported ASSERTIONS
         "File with a prepared assertion.";
-    "sasl.oauthbearer.assertion.private.key.file" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.private.key.file" String null [Any] Medium unsupported ASSERTIONS
         "File with the private key that signs assertions.";
-    "sasl.oauthbearer.assertion.private.key.passphrase" Password null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.private.key.passphrase" Password null [Any] Medium unsupported ASSERTIONS
         "Passphrase of the private key that signs assertions.";
-    "sasl.oauthbearer.assertion.template.file" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.assertion.template.file" String null [Any] Medium unsupported ASSERTIONS
         "File with static headers and claims of assertions.";
-    "sasl.oauthbearer.client.credentials.client.id" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.client.credentials.client.id" String null [Any] Medium supported
         "Client id for the client credentials grant.";
-    "sasl.oauthbearer.client.credentials.client.secret" Password null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.client.credentials.client.secret" Password null [Any] Medium supported
         "Client secret for the client credentials grant.";
-    "sasl.oauthbearer.clock.skew.seconds" Int "30" [Any] Low unsupported OAUTH
+    "sasl.oauthbearer.clock.skew.seconds" Int "30" [Any] Low supported
         "Tolerated difference between the clocks of the token issuer and the broker.";
-    "sasl.oauthbearer.expected.audience" List "" [Any] High unsupported OAUTH
+    "sasl.oauthbearer.expected.audience" List "" [Any] High supported
         "Audiences that the broker accepts in tokens.";
-    "sasl.oauthbearer.expected.issuer" String null [Any] High unsupported OAUTH
+    "sasl.oauthbearer.expected.issuer" String null [Any] High supported
         "Issuer that the broker accepts in tokens.";
-    "sasl.oauthbearer.jwks.endpoint.refresh.ms" Long "3600000" [Any] Low unsupported OAUTH
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms" Long "3600000" [Any] Low supported
         "How often the keys of the token issuer are fetched.";
-    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms" Long "10000" [Any] Low unsupported OAUTH
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms" Long "10000" [Any] Low supported
         "Maximum backoff before fetching the keys is retried.";
-    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms" Long "100" [Any] Low unsupported OAUTH
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms" Long "100" [Any] Low supported
         "Initial backoff before fetching the keys is retried.";
-    "sasl.oauthbearer.jwks.endpoint.url" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.jwks.endpoint.url" String null [Any] Medium supported
         "URL of the keys of the token issuer.";
-    "sasl.oauthbearer.jwt.retriever.class" Class "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever" [Any] Medium unsupported OAUTH
-        "Java class that retrieves tokens.";
-    "sasl.oauthbearer.jwt.validator.class" Class "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator" [Any] Medium unsupported OAUTH
-        "Java class that validates tokens.";
-    "sasl.oauthbearer.scope" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.jwt.retriever.class" Class "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever" [Any] Medium supported
+        "Kafka's `DefaultJwtRetriever`, `ClientCredentialsJwtRetriever` or `FileJwtRetriever`.";
+    "sasl.oauthbearer.jwt.validator.class" Class "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator" [Any] Medium supported
+        "Kafka's `DefaultJwtValidator` or `BrokerJwtValidator`.";
+    "sasl.oauthbearer.scope" String null [Any] Medium supported
         "Scope to request with a token.";
-    "sasl.oauthbearer.scope.claim.name" String "scope" [Any] Low unsupported OAUTH
+    "sasl.oauthbearer.scope.claim.name" String "scope" [Any] Low supported
         "Name of the scope claim in tokens.";
-    "sasl.oauthbearer.sub.claim.name" String "sub" [Any] Low unsupported OAUTH
+    "sasl.oauthbearer.sub.claim.name" String "sub" [Any] Low supported
         "Name of the subject claim in tokens.";
-    "sasl.oauthbearer.token.endpoint.url" String null [Any] Medium unsupported OAUTH
+    "sasl.oauthbearer.token.endpoint.url" String null [Any] Medium supported
         "URL of the token issuer.";
-    "sasl.server.callback.handler.class" Class null [Any] Medium unsupported CLASSES
-        "Java class that handles SASL callbacks on the broker.";
+    "sasl.server.callback.handler.class" Class null [Any] Medium supported
+        "For `OAUTHBEARER`, it must name Kafka's `OAuthBearerValidatorCallbackHandler`. Java classes that are not Kafka's stop the start.";
     "sasl.server.max.receive.size" Int "524288" [Any] Medium supported
         "Maximum size of a message before and during authentication.";
-    "sasl.oauthbearer.allow.unverified.audience" Boolean "false" [Any] Medium unsupported OAUTH internal
+    "sasl.oauthbearer.allow.unverified.audience" Boolean "false" [Any] Medium supported internal
         "Whether tokens are accepted without an expected audience.";
-    "sasl.oauthbearer.allow.unverified.issuer" Boolean "false" [Any] Medium unsupported OAUTH internal
+    "sasl.oauthbearer.allow.unverified.issuer" Boolean "false" [Any] Medium supported internal
         "Whether tokens are accepted without an expected issuer.";
 }

@@ -5,6 +5,7 @@
 
 use millrace_engine::io::Env;
 
+use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::metadata::controller::call::{PartitionReassignment, ReassignPartitions};
 
 use super::api_error::ApiError;
@@ -27,10 +28,15 @@ pub(super) async fn handle<E: Env>(
         allow_replication_factor_change: request.allow_replication_factor_change,
         ..AlterPartitionReassignmentsResponse::default()
     };
-    match reassign(broker, context, request.topics).await {
-        Ok(responses) => AlterPartitionReassignmentsResponse { responses, ..response },
-        Err(ApiError { code: error_code, message: error_message }) => {
-            AlterPartitionReassignmentsResponse { error_code, error_message, ..response }
+    match reassign(broker, context, &request.topics).await {
+        Ok(results) => {
+            let responses = responses(request.topics, results.iter().map(ApiError::from));
+            AlterPartitionReassignmentsResponse { responses, ..response }
+        }
+        Err(error) => {
+            let responses = responses(request.topics, std::iter::repeat(error.clone()));
+            let ApiError { code: error_code, message: error_message } = error;
+            AlterPartitionReassignmentsResponse { error_code, error_message, responses, ..response }
         }
     }
 }
@@ -38,8 +44,8 @@ pub(super) async fn handle<E: Env>(
 async fn reassign<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
-    topics: Vec<AlterPartitionReassignmentsRequestTopic>,
-) -> Result<Vec<AlterPartitionReassignmentsResponseTopic>, ApiError> {
+    topics: &[AlterPartitionReassignmentsRequestTopic],
+) -> Result<Vec<Result<(), ControllerError>>, ApiError> {
     broker.authorize(context, Operation::Alter, Resource::Cluster)?;
     let partitions = topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| PartitionReassignment {
@@ -49,21 +55,26 @@ async fn reassign<E: Env>(
         })
     });
     let call = ReassignPartitions(partitions.collect());
-    let mut results = broker.client.call_controller(call).await?.into_iter();
+    Ok(broker.client.call_controller(call).await?)
+}
+
+/// `errors` has an item for each partition.
+fn responses(
+    topics: Vec<AlterPartitionReassignmentsRequestTopic>,
+    mut errors: impl Iterator<Item = ApiError>,
+) -> Vec<AlterPartitionReassignmentsResponseTopic> {
     let responses = topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut results);
-        let partitions = partitions.map(|(partition, result)| {
-            let error = ApiError::from(&result);
-            AlterPartitionReassignmentsResponsePartition {
+        let partitions = topic.partitions.iter().zip(&mut errors);
+        let partitions =
+            partitions.map(|(partition, error)| AlterPartitionReassignmentsResponsePartition {
                 partition_index: partition.partition_index,
                 error_code: error.code,
                 error_message: error.message,
-            }
-        });
+            });
         AlterPartitionReassignmentsResponseTopic {
             partitions: partitions.collect(),
             name: topic.name,
         }
     });
-    Ok(responses.collect())
+    responses.collect()
 }

@@ -252,5 +252,7 @@ impl<E: Env> Broker<E> {
 }
 
 #[cfg(test)]
+mod standard_tests;
+#[cfg(test)]
 #[path = "authorization_tests.rs"]
 mod tests;

@@ -1,11 +1,11 @@
 //! CreateDelegationToken, versions 1 to 3.
 //!
-//! All listeners are plaintext, on which Kafka does not allow delegation tokens either.
+//! The response is that of a Kafka broker without delegation tokens.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
 
-use super::{Broker, RequestContext};
+use super::{Broker, Principal, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 
@@ -13,6 +13,15 @@ use crate::protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTo
 const USER: Str = Str::from_static("User");
 /// The timestamps of a token that does not exist.
 pub(super) const NO_TIMESTAMP: i64 = -1;
+
+/// The error of every request about tokens.
+pub(super) fn refusal(context: &RequestContext) -> ErrorCode {
+    if *context.peer.principal() == Principal::ANONYMOUS {
+        ErrorCode::DelegationTokenRequestNotAllowed
+    } else {
+        ErrorCode::DelegationTokenAuthDisabled
+    }
+}
 
 pub(super) async fn handle<E: Env>(
     _broker: &Broker<E>,
@@ -26,7 +35,7 @@ pub(super) async fn handle<E: Env>(
         None => (USER, requester.clone()),
     };
     CreateDelegationTokenResponse {
-        error_code: ErrorCode::DelegationTokenRequestNotAllowed.code(),
+        error_code: refusal(context).code(),
         principal_type,
         principal_name,
         token_requester_principal_type: USER,

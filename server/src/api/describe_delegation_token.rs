@@ -1,20 +1,20 @@
 //! DescribeDelegationToken, versions 1 to 3.
 //!
-//! All listeners are plaintext, on which Kafka does not allow delegation tokens either.
+//! The response is that of a Kafka broker without delegation tokens.
 
 use millrace_engine::io::Env;
 
+use super::create_delegation_token::refusal;
 use super::{Broker, RequestContext};
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 
 pub(super) async fn handle<E: Env>(
     _broker: &Broker<E>,
-    _context: &RequestContext,
+    context: &RequestContext,
     _request: DescribeDelegationTokenRequest,
 ) -> DescribeDelegationTokenResponse {
     DescribeDelegationTokenResponse {
-        error_code: ErrorCode::DelegationTokenRequestNotAllowed.code(),
+        error_code: refusal(context).code(),
         ..DescribeDelegationTokenResponse::default()
     }
 }

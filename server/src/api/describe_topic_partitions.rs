@@ -41,7 +41,7 @@ fn page<E: Env>(
     let cursor = request.cursor.as_ref().map(|c| (c.topic_name.as_str(), c.partition_index));
     let (first_topic, first_partition) = cursor.unwrap_or_default();
     let is_all = request.topics.is_empty();
-    let names: BTreeSet<&str> = if is_all {
+    let mut names: BTreeSet<&str> = if is_all {
         image.topics.iter_from(first_topic).map(|topic| &*topic.name).collect()
     } else {
         let requested = request.topics.iter().map(|topic| topic.name.as_str());
@@ -56,16 +56,18 @@ fn page<E: Env>(
     }
     let mut response = DescribeTopicPartitionsResponse::default();
     let mut remaining = limit;
-    for name in names {
+    let mut denied = Vec::new();
+    names.retain(|name| {
         let resource = Resource::Topic(name);
         // If all topics are requested, those that the client may not describe are omitted.
-        if is_all && !broker.is_authorized(context, Operation::Describe, resource) {
-            continue;
+        if is_all {
+            return broker.is_authorized(context, Operation::Describe, resource);
         }
-        if let Err(error) = broker.authorize(context, Operation::Describe, resource) {
-            response.topics.push(topic_error(name, error));
-            continue;
-        }
+        let authorization = broker.authorize(context, Operation::Describe, resource);
+        authorization.map_err(|error| denied.push(topic_error(name, error))).is_ok()
+    });
+    for name in names {
+        let resource = Resource::Topic(name);
         if remaining == 0 {
             response.next_cursor = Some(cursor_at(name, 0));
             break;
@@ -91,6 +93,7 @@ fn page<E: Env>(
             break;
         }
     }
+    response.topics.append(&mut denied);
     response
 }
 

@@ -4,7 +4,7 @@ import os
 
 import provision
 from check import FRESH, check, expect
-from differential import compare, states
+from differential import acl_matrix, compare, states
 
 NEEDS = ("jars",)
 
@@ -25,6 +25,15 @@ def kafka_answers(context):
     if os.environ.get("INTEROP_RECORD"):
         compare.save(answers)
     expect_none(compare.describe(compare.differences(compare.load(), answers)), context, answers)
+
+
+@check("differential: every principal of the ACL matrix gets the answers recorded from Apache Kafka", needs=NEEDS, stage=FRESH, seconds=600,
+       quick=False)
+def acl_answers(context):
+    answers = acl_matrix.run(context.fresh(acl_matrix.SETTINGS))
+    if os.environ.get("INTEROP_RECORD") and context.target.name == "kafka":
+        compare.save(answers, acl_matrix.RECORDED)
+    expect_none(compare.describe(compare.differences(compare.load(acl_matrix.RECORDED), answers)), context, answers)
 
 
 # Controllers of other versions answer forwarded requests differently.

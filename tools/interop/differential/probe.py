@@ -32,6 +32,18 @@ def is_success(response: Message) -> bool:
     return response is not CLOSED and not any(error_codes(response))
 
 
+def exchange(connection: wire.Connection, api: str, request: Message, version: int | None = None) -> Message:
+    """Sends a request, by default in the newest version, and decodes the response."""
+    version = stable_versions(api)[-1] if version is None else version
+    codec = Codec(f"{api}Request", version)
+    data = io.BytesIO(connection.call(codec.schema["apiKey"], version, codec.encode(request), flexible=codec.is_flexible))
+    if codec.is_flexible and api != "ApiVersions":
+        expect(data.read(1) == b"\0", f"{api} v{version}: the response header has tagged fields")
+    response = Codec(f"{api}Response", version).decode(data)
+    expect(not data.read(), f"{api} v{version}: there are bytes after the response")
+    return response
+
+
 class Probe:
     """`answers` has the normalized responses by `API age (version) | case | state | broker`."""
 
@@ -72,21 +84,13 @@ class Probe:
 
     def call(self, broker: int, api: str, request: Message, version: int | None = None) -> Message:
         """Returns the response to a request, by default in the newest version."""
-        version = stable_versions(api)[-1] if version is None else version
-        codec = Codec(f"{api}Request", version)
         if broker not in self.connections:
             self.connections[broker] = wire.Connection(self.cluster.brokers[broker].port, RESPONSE_SECONDS)
         try:
-            body = self.connections[broker].call(codec.schema["apiKey"], version, codec.encode(request), flexible=codec.is_flexible)
+            return exchange(self.connections[broker], api, request, version)
         except ConnectionError:
             self.connections.pop(broker).close()
             return CLOSED
-        data = io.BytesIO(body)
-        if codec.is_flexible and api != "ApiVersions":
-            expect(data.read(1) == b"\0", f"{api} v{version}: the response header has tagged fields")
-        response = Codec(f"{api}Response", version).decode(data)
-        expect(not data.read(), f"{api} v{version}: there are bytes after the response")
-        return response
 
     def succeed(self, api: str, request: Message, broker: int = 1) -> Message:
         response = self.call(broker, api, request)

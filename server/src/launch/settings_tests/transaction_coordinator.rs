@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use millrace_engine::codec::{Message, Reader, Str};
+use millrace_engine::codec::{Message, Str};
 
 use super::{Client, GROUP, TOPIC, code, with_broker};
 use crate::cluster::controller_channel::ControllerChannel;
@@ -16,7 +16,7 @@ use crate::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnResponseTopic,
 };
 use crate::protocol::messages::describe_transactions::DescribeTransactionsResponseTransaction;
-use crate::protocol::{ApiKey, ErrorCode, RequestHeader};
+use crate::protocol::{ApiKey, ErrorCode};
 
 const ID: Str = Str::from_static("payments");
 
@@ -97,13 +97,11 @@ fn cluster_asks_for_the_configured_replicas() {
             if header.api == ApiKey::Fetch {
                 return response_frame(header, &leader_of(None)).ok();
             }
-            let mut inner =
-                Reader::new(m::EnvelopeRequest::decode(0, &mut body).unwrap().request_data);
-            let version = RequestHeader::get(&mut inner).unwrap().version;
-            let request = m::CreateTopicsRequest::decode(version, &mut inner).unwrap();
+            // An envelope would make the controllers check the permissions of the client.
+            assert_eq!(header.api, ApiKey::CreateTopics);
+            let request = m::CreateTopicsRequest::decode(header.version, &mut body).unwrap();
             replicas.set(request.topics[0].replication_factor);
-            let error_code = ErrorCode::ClusterAuthorizationFailed.code();
-            response_frame(header, &m::EnvelopeResponse { response_data: None, error_code }).ok()
+            response_frame(header, &m::CreateTopicsResponse::default()).ok()
         });
         let channel = ControllerChannel::new(&env, vec![controller.await], "1".into(), 1_000);
         Rc::get_mut(&mut client.broker).unwrap().controllers = Some(Controllers::new(channel, 1));

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::cli::load::LoadArgs;
+use crate::client::client_kind::ClientKind;
 use crate::client::driver::Driver;
 use crate::client::outcome::RunOutcome;
 use crate::client::prepared_run::PreparedRun;
@@ -20,6 +21,7 @@ use crate::stages::poller::StagePoller;
 use crate::sys;
 use crate::target::durability;
 use crate::terminal;
+use crate::wire;
 use crate::wire::end_offsets::EndOffsets;
 use crate::workload::Workload;
 
@@ -71,6 +73,10 @@ impl Session<'_> {
         &self,
         on_second: impl FnMut(&SecondStats),
     ) -> Result<Measurement, SessionError> {
+        if self.load.client == ClientKind::Librdkafka && wire::is_secured() {
+            let text = "this build of librdkafka has neither TLS nor SASL (use --client builtin)";
+            return Err(SessionError::Usage(text.into()));
+        }
         let spec = self.load.topic_spec();
         let target = setup::prepare(self.bootstrap, &spec, self.load.timeout)?;
         let measurement = self.run(&spec, &target, on_second);

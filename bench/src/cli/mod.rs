@@ -14,6 +14,7 @@ pub mod perf_tools;
 pub mod report;
 pub mod run;
 pub mod scenario;
+mod security;
 pub mod side_by_side;
 pub mod stub;
 pub mod target;

@@ -131,6 +131,10 @@ const ACKS_ALL: i16 = -1;
 
 impl PerfToolsArgs {
     pub fn execute(&self) -> Result<ExitCode, PerfToolsError> {
+        if self.start.security.is_given() {
+            let text = "perf-tools supports neither TLS nor SASL (use compare)";
+            return Err(StartError::Usage(text.into()).into());
+        }
         let [a, b] = target_pair("perf-tools", &self.targets, self.millrace, self.kafka)?;
         if let Some(path) = &self.out {
             report::save::prepare_directory(path)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::load::LoadArgs;
+use super::security::SecurityArgs;
 use crate::clock::sleep;
 use crate::result::DiskLimitSummary;
 use crate::session::Session;
@@ -57,6 +58,8 @@ pub struct StartArgs {
     /// Directory for downloaded Kafka libraries [default: the cache directory of the user].
     #[arg(long, value_name = "DIR")]
     kafka_cache: Option<PathBuf>,
+    #[command(flatten)]
+    pub security: SecurityArgs,
 }
 
 /// A target on the command line.
@@ -227,6 +230,10 @@ impl StartArgs {
                 self.data_dir.display()
             ));
         }
+        let credentials = match target {
+            TargetSpec::Address(_) => self.security.apply_to_existing().map(|()| None)?,
+            _ => self.security.apply_to_started()?,
+        };
         let mut broker = match target {
             TargetSpec::Address(_) if self.disk_limit.is_some() => {
                 let text =
@@ -245,6 +252,7 @@ impl StartArgs {
                 directory: &directory,
                 overrides: &self.millrace_override,
                 core: self.broker_core,
+                credentials,
             }
             .start()?,
             TargetSpec::Kafka(flush_policy) => Kafka {
@@ -253,11 +261,15 @@ impl StartArgs {
                 cache: self.kafka_cache.as_deref(),
                 core: self.broker_core,
                 overrides: &self.kafka_override,
+                credentials,
             }
             .start(terminal::print_line)?,
         };
         if let Some(limit) = self.disk_limit {
             broker.limit_disk(limit)?;
+        }
+        if credentials.is_some() {
+            broker.label += " with TLS and SCRAM";
         }
         if let TargetSpec::Millrace(Some(program)) = target {
             broker.label = format!("{} ({})", broker.label, program.display());

@@ -5,6 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use millrace_client::blocking_client::BlockingClient;
 use millrace_client::partition::partition_for_key;
 
 use super::accumulator::{AccumulatorConfig, RecordAccumulator};
@@ -31,6 +32,8 @@ use crate::workload::{TransactionSpec, Workload};
 const KEY_SAMPLES: usize = 1 << 16;
 /// Reconnecting blocks the event loop, so it must not take long.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+/// A broker that has just started needs longer for a handshake.
+const SECURED_RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The epoll token of a client is its index: producers first, then consumers, then group members.
 #[derive(Default)]
@@ -65,15 +68,17 @@ struct ProducerPayload {
 }
 
 fn connect(poll: &Poll, address: &str, token: usize) -> Result<Connection, RunError> {
-    let stream = wire::settings(REQUEST_TIMEOUT).open(address)?;
+    let client = BlockingClient::connect(address, &wire::settings(REQUEST_TIMEOUT))?;
     let what = "cannot register a connection with epoll";
-    Connection::new(stream, token as u64, poll).map_err(|source| RunError::Io { what, source })
+    Connection::new(client, token as u64, poll).map_err(|source| RunError::Io { what, source })
 }
 
 /// Replaces a broken connection if the broker accepts one now.
 pub fn reconnect(poll: &Poll, address: &str, token: usize) -> io::Result<Connection> {
-    let stream = wire::settings(RECONNECT_TIMEOUT).open(address).map_err(io::Error::other)?;
-    Connection::new(stream, token as u64, poll)
+    let timeout = if wire::is_secured() { SECURED_RECONNECT_TIMEOUT } else { RECONNECT_TIMEOUT };
+    let client =
+        BlockingClient::connect(address, &wire::settings(timeout)).map_err(io::Error::other)?;
+    Connection::new(client, token as u64, poll)
 }
 
 impl ClientFactory<'_> {

@@ -3,13 +3,15 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
-use std::net::TcpStream;
 use std::ops::Range;
 
 use bytes::Bytes;
 use millrace::protocol::frame::request_frame;
 use millrace::protocol::header::get_response_header;
 use millrace::protocol::messages::Request;
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::sasl_session::SaslSession;
+use millrace_client::stream::Stream;
 use millrace_engine::codec::{Message, Reader};
 
 use super::outgoing_request::OutgoingRequest;
@@ -21,7 +23,10 @@ const WRITE_SLICES_MAX: usize = 64;
 const READ_BYTES: usize = 64 << 10;
 
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
+    sasl: Option<SaslSession>,
+    /// With SASL, requests wait here until the session is known to be valid.
+    held: VecDeque<OutgoingRequest>,
     token: u64,
     send_queue: VecDeque<OutgoingRequest>,
     /// The slice of the first queued request that is being written, and how many of its bytes have been.
@@ -36,13 +41,15 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Registers the connected socket `stream` with `poll` under `token`.
-    pub fn new(stream: TcpStream, token: u64, poll: &Poll) -> io::Result<Self> {
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
-        poll.add(&stream, token, false)?;
+    /// Registers the socket of `client` with `poll` under `token`.
+    pub fn new(client: BlockingClient, token: u64, poll: &Poll) -> io::Result<Self> {
+        let (stream, sasl) = client.into_parts()?;
+        stream.socket().set_nonblocking(true)?;
+        poll.add(stream.socket(), token, false)?;
         Ok(Self {
             stream,
+            sasl,
+            held: VecDeque::new(),
             token,
             send_queue: VecDeque::new(),
             slice_index: 0,
@@ -61,6 +68,29 @@ impl Connection {
 
     /// Queues a request for the next `flush`.
     pub fn enqueue(&mut self, mut request: OutgoingRequest) {
+        request.finish();
+        match self.sasl {
+            Some(_) => self.held.push_back(request),
+            None => self.send_queue.push_back(request),
+        }
+    }
+
+    /// Moves the held requests to the send queue, unless the session has to be renewed first.
+    fn release_held(&mut self) -> io::Result<()> {
+        let Some(session) = self.sasl.as_mut().filter(|_| !self.held.is_empty()) else {
+            return Ok(());
+        };
+        if let Some(frame) = session.begin_if_due().map_err(io::Error::other)? {
+            self.enqueue_sasl_frame(&frame);
+        } else if !session.is_authenticating() {
+            self.send_queue.append(&mut self.held);
+        }
+        Ok(())
+    }
+
+    fn enqueue_sasl_frame(&mut self, frame: &[u8]) {
+        let mut request = self.new_request();
+        request.buffer.extend_from_slice(frame);
         request.finish();
         self.send_queue.push_back(request);
     }
@@ -89,11 +119,22 @@ impl Connection {
 
     /// Whether all requests have been written to the socket.
     pub fn is_flushed(&self) -> bool {
-        self.send_queue.is_empty()
+        self.send_queue.is_empty() && self.held.is_empty() && !self.stream.has_buffered_output()
     }
 
     /// Writes as much as the socket buffer takes. The rest is written when the socket becomes writable.
     pub fn flush(&mut self, poll: &Poll) -> io::Result<()> {
+        self.release_held()?;
+        self.write_queue()?;
+        let needs_write = !self.send_queue.is_empty() || self.stream.has_buffered_output();
+        if needs_write != self.is_write_registered {
+            poll.modify(self.stream.socket(), self.token, needs_write)?;
+            self.is_write_registered = needs_write;
+        }
+        Ok(())
+    }
+
+    fn write_queue(&mut self) -> io::Result<()> {
         while !self.send_queue.is_empty() {
             let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];
             let (count, bytes) =
@@ -102,21 +143,20 @@ impl Connection {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(sent) => {
                     self.advance(sent);
-                    if sent < bytes {
+                    // With TLS, a short write does not mean that the socket is full.
+                    if sent < bytes && !self.stream.is_encrypted() {
                         break;
                     }
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        let needs_write = !self.send_queue.is_empty();
-        if needs_write != self.is_write_registered {
-            poll.modify(&self.stream, self.token, needs_write)?;
-            self.is_write_registered = needs_write;
+        match self.stream.flush() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            result => result,
         }
-        Ok(())
     }
 
     /// Removes `sent` bytes from the front of the queue.
@@ -142,8 +182,15 @@ impl Connection {
         }
     }
 
-    /// Reads once. Returns `false` if the peer closed the connection.
+    /// Reads from the socket once. Returns `false` if the peer closed the connection.
     pub fn read(&mut self) -> io::Result<bool> {
+        let is_open = self.read_stream()?;
+        // The end of the stream waits for the next call, so that the responses before it are handled.
+        while is_open && self.stream.has_buffered_input()? && self.read_stream()? {}
+        Ok(is_open)
+    }
+
+    fn read_stream(&mut self) -> io::Result<bool> {
         if self.filled.is_empty() {
             self.filled = 0..0;
         }
@@ -179,6 +226,22 @@ impl Connection {
 
     /// The range of the next complete response, without its length prefix.
     pub fn next_frame(&mut self) -> io::Result<Option<Range<usize>>> {
+        while let Some(range) = self.split_frame()? {
+            let frame = &self.input[range.clone()];
+            let Some(session) = self.sasl.as_mut().filter(|session| session.expects(frame)) else {
+                return Ok(Some(range));
+            };
+            match session.advance(frame).map_err(io::Error::other)? {
+                Some(frame) => self.enqueue_sasl_frame(&frame),
+                None => self.send_queue.append(&mut self.held),
+            }
+            // The broker has read everything, so small requests fit. Producers call `flush` for the rest.
+            self.write_queue()?;
+        }
+        Ok(None)
+    }
+
+    fn split_frame(&mut self) -> io::Result<Option<Range<usize>>> {
         let Some(length) = self.input[self.filled.clone()].first_chunk::<4>() else {
             return Ok(None);
         };

@@ -64,7 +64,7 @@ impl GroupMember {
         Ok(Self {
             group: group.into(),
             topic: topic.into(),
-            connection: Connection::new(joined.client.into_stream()?, token, poll)?,
+            connection: Connection::new(joined.client, token, poll)?,
             member_id: joined.member_id,
             generation: joined.generation,
             protocol,

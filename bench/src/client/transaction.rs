@@ -95,9 +95,7 @@ impl Transactions {
             client.transaction_request_version(ApiKey::AddPartitionsToTxn, protocol)?;
         let end_version = client.transaction_request_version(ApiKey::EndTxn, protocol)?;
         let what = "cannot register a connection with epoll";
-        let coordinator = client
-            .into_stream()
-            .and_then(|stream| Connection::new(stream, producer_index as u64, poll))
+        let coordinator = Connection::new(client, producer_index as u64, poll)
             .map_err(|source| RunError::Io { what, source })?;
         Ok(Self {
             id,

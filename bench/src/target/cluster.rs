@@ -50,7 +50,7 @@ impl Cluster<'_> {
         let role =
             format!("process.roles=controller\nlisteners=CONTROLLER://{controller_address}\n");
         let settings = self.write_settings(CONTROLLER_ID, &controller_address, &role)?;
-        kafka::format_storage(self.libraries, &settings, &cluster_id)?;
+        kafka::format_storage(self.libraries, &settings, &cluster_id, None)?;
         let controller = kafka::server_command(self.libraries, &CONTROLLER_JVM_OPTIONS, &settings);
         let broker = |id| self.broker_command(id, port + id - 1, &controller_address, &cluster_id);
         let overrides = self.overrides.iter().map(|(name, value)| format!(" {name}={value}"));

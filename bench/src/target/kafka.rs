@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::broker::{BrokerProcess, StartOptions, free_port_pair};
+use super::credentials::{Credentials, protocol};
 use super::start_error::{StartError, io_error};
 
 pub const VERSION: &str = "4.3.1";
@@ -68,6 +69,7 @@ pub struct Kafka<'k> {
     pub cache: Option<&'k Path>,
     pub core: Option<usize>,
     pub overrides: &'k [(String, String)],
+    pub credentials: Option<&'k Credentials>,
 }
 
 impl Kafka<'_> {
@@ -80,9 +82,12 @@ impl Kafka<'_> {
             .map_err(io_error("cannot resolve the data directory"))?;
         let (port, controller) = free_port_pair()?;
         let settings = directory.join("server.properties");
-        let written = fs::write(&settings, self.server_properties(&directory, port, controller));
+        let security = self.credentials.map(|it| it.install(&directory)).transpose()?;
+        let mut lines = security.unwrap_or_default();
+        lines.push(self.server_properties(&directory, port, controller));
+        let written = fs::write(&settings, lines.join("\n"));
         written.map_err(io_error(format!("cannot write {}", settings.display())))?;
-        format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ")?;
+        format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ", self.credentials)?;
         let command = server_command(&libraries, &JVM_OPTIONS, &settings);
         let mut label = self.flush_policy.label();
         for (name, value) in self.overrides {
@@ -102,13 +107,14 @@ impl Kafka<'_> {
     /// The single-node configuration in Kafka's distribution, with ports and directories of this run. The session
     /// timeout is long, because the process may be suspended.
     fn server_properties(&self, directory: &Path, port: u16, controller: u16) -> String {
+        let protocol = protocol(self.credentials);
         let mut settings = format!(
             "process.roles=broker,controller\nnode.id=1\n\
              controller.quorum.bootstrap.servers=127.0.0.1:{controller}\n\
-             listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
-             advertised.listeners=PLAINTEXT://127.0.0.1:{port}\n\
-             inter.broker.listener.name=PLAINTEXT\ncontroller.listener.names=CONTROLLER\n\
-             listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n\
+             listeners={protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
+             advertised.listeners={protocol}://127.0.0.1:{port}\n\
+             inter.broker.listener.name={protocol}\ncontroller.listener.names=CONTROLLER\n\
+             listener.security.protocol.map=CONTROLLER:PLAINTEXT,{protocol}:{protocol}\n\
              num.network.threads=3\nnum.io.threads=8\n\
              socket.send.buffer.bytes=102400\nsocket.receive.buffer.bytes=102400\n\
              log.dirs={}/data\nnum.partitions=1\nnum.recovery.threads.per.data.dir=1\n\
@@ -134,9 +140,11 @@ pub fn format_storage(
     libraries: &Path,
     settings: &Path,
     cluster_id: &str,
+    credentials: Option<&Credentials>,
 ) -> Result<(), StartError> {
     let format = java(libraries, &["-Xmx256M"], "kafka.tools.StorageTool")
         .args(["format", "--standalone", "-t", cluster_id])
+        .args(credentials.map(|it| format!("--add-scram={}", it.first_user())))
         .arg("-c")
         .arg(settings)
         .output()

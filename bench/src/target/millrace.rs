@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::broker::{BrokerProcess, StartOptions, free_port_pair};
+use super::credentials::{Credentials, protocol};
 use super::start_error::{StartError, io_error};
 
 pub struct Millrace<'m> {
@@ -15,6 +16,7 @@ pub struct Millrace<'m> {
     /// `key=value` settings.
     pub overrides: &'m [(String, String)],
     pub core: Option<usize>,
+    pub credentials: Option<&'m Credentials>,
 }
 
 impl Millrace<'_> {
@@ -28,11 +30,17 @@ impl Millrace<'_> {
         let mut command = Command::new(&program);
         command
             .arg("--override")
-            .arg(format!("listeners=PLAINTEXT://{address}"))
+            .arg(format!("listeners={}://{address}", protocol(self.credentials)))
             .arg("--override")
             .arg(format!("log.dirs={}", data.display()))
             .arg("--override")
             .arg(format!("millrace.admin.listener=127.0.0.1:{admin_port}"));
+        if let Some(credentials) = self.credentials {
+            command.arg("--add-scram").arg(credentials.first_user());
+            for setting in credentials.install(self.directory)? {
+                command.arg("--override").arg(setting);
+            }
+        }
         let mut label = "millrace".to_owned();
         for (name, value) in self.overrides {
             command.arg("--override").arg(format!("{name}={value}"));

@@ -2,6 +2,7 @@
 
 pub mod broker;
 pub mod cluster;
+pub mod credentials;
 pub mod disk_limit;
 pub mod durability;
 pub mod filesystem;

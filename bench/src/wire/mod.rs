@@ -11,9 +11,11 @@ pub mod produce;
 pub mod reader;
 pub mod writer;
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use millrace_client::connection_settings::ConnectionSettings;
+use millrace_client::security::Security;
 
 use crate::sys::is_interrupted;
 
@@ -31,7 +33,20 @@ pub mod key {
 
 pub const CLIENT_ID: &str = "millrace-bench";
 
+static SECURITY: OnceLock<Security> = OnceLock::new();
+
+/// Sets TLS and SASL for all connections of this process. Only the first call counts.
+pub fn set_security(security: Security) {
+    SECURITY.get_or_init(|| security);
+}
+
+/// Whether connections use TLS or SASL.
+pub fn is_secured() -> bool {
+    SECURITY.get().is_some_and(|security| !security.is_plaintext())
+}
+
 /// The settings of every connection. `timeout` applies to connecting and to each blocking request.
 pub fn settings(timeout: Duration) -> ConnectionSettings {
-    ConnectionSettings { client_id: CLIENT_ID.into(), timeout, is_interrupted }
+    let security = SECURITY.get().cloned().unwrap_or_default();
+    ConnectionSettings { client_id: CLIENT_ID.into(), timeout, is_interrupted, security }
 }

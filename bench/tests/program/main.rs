@@ -12,6 +12,7 @@ mod output;
 mod report;
 #[path = "../support/running.rs"]
 mod running;
+mod security;
 mod signal;
 mod stages;
 #[path = "../support/stalls.rs"]

@@ -8,13 +8,15 @@ use std::path::{Path, PathBuf};
 use super::cluster::CLUSTER_ID;
 use super::properties::Property;
 use super::providers::Resolution;
-use super::settings::listener_setting;
 use super::{
     BrokerConfig, ConfigErrors, DEVELOPMENT_PROPERTIES, HostEnvironment, Level, LoadedConfig,
-    Notice, Problem, definitions, file, listeners, load_text, properties, read_file,
+    Notice, Problem, file, listeners, load_text, properties, read_file,
 };
+use crate::sasl::jaas;
+use crate::user_file::{self, FileFormat};
 
 const MOUNTED_FILE: &str = "mnt/shared/config/server.properties";
+const SECRETS: &str = "etc/kafka/secrets";
 const DATA_VOLUME: &str = "var/lib/kafka/data";
 /// Where Apache's image keeps the data without `log.dirs`: with its default file, and with any other configuration.
 const APACHE_LOG_DIRS: [&str; 2] = ["tmp/kraft-combined-logs", "tmp/kafka-logs"];
@@ -37,6 +39,18 @@ const JVM_VARIABLES: [&str; 7] = [
 const LOG_VARIABLES: [&str; 4] =
     ["LOG4J_OPTS", "LOG4J_ROOT_LOGLEVEL", "LOG4J_LOGGERS", "TOOLS_LOG4J_LOGLEVEL"];
 
+/// Variables that name a store among the secrets, and the settings that get its path.
+const STORE_VARIABLES: [(&str, &str); 2] = [
+    ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
+    ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
+];
+/// Variables that name a file among the secrets, and the settings that get its content.
+const PASSWORD_VARIABLES: [(&str, &str); 3] = [
+    ("KAFKA_SSL_KEY_CREDENTIALS", "ssl.key.password"),
+    ("KAFKA_SSL_KEYSTORE_CREDENTIALS", "ssl.keystore.password"),
+    ("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", "ssl.truststore.password"),
+];
+
 /// What a container is started with.
 #[derive(Clone)]
 pub struct Container {
@@ -56,8 +70,6 @@ struct Variable {
 #[derive(Default)]
 struct Variables {
     by_setting: BTreeMap<String, Variable>,
-    /// The names of those that ask for encryption or authentication.
-    security: Vec<String>,
     notices: Vec<Notice>,
     problems: Vec<Problem>,
 }
@@ -80,7 +92,7 @@ impl Container {
         overrides: &[String],
         environment: &HostEnvironment,
     ) -> Result<LoadedConfig, ConfigErrors> {
-        let mut variables = Variables::read(&self.variables)?;
+        let mut variables = Variables::read(&self.variables, &self.root.join(SECRETS))?;
         let mounted = self.root.join(MOUNTED_FILE);
         // A file that may exist but is not accessible is an error.
         let path = path.or(mounted.try_exists().unwrap_or(true).then_some(&mounted));
@@ -162,7 +174,7 @@ fn needs_cluster_id(config: &BrokerConfig) -> bool {
 }
 
 impl Variables {
-    fn read(all: &[(OsString, OsString)]) -> Result<Self, ConfigErrors> {
+    fn read(all: &[(OsString, OsString)], secrets: &Path) -> Result<Self, ConfigErrors> {
         let mut read = Self::default();
         for (name, value) in all.iter().cloned().collect::<BTreeMap<_, _>>() {
             let name = name.to_string_lossy();
@@ -174,17 +186,35 @@ impl Variables {
                 None => read.refuse(&name, "the value is not UTF-8: convert it"),
             }
         }
-        if !read.security.is_empty() {
-            read.refuse(
-                &read.security.join(", "),
-                "TLS and SASL are not implemented yet, so connections would not be protected: remove these variables \
-                 and use PLAINTEXT listeners, behind a TLS proxy if necessary",
-            );
-        }
+        read.resolve_secrets(secrets);
         if !read.problems.is_empty() {
             return Err(ConfigErrors { problems: read.problems, notices: Vec::new() });
         }
         Ok(read)
+    }
+
+    /// Replaces the variables that name secrets by the settings that they stand for. As in Apache's image, they take precedence.
+    fn resolve_secrets(&mut self, secrets: &Path) {
+        for entry @ (name, key) in STORE_VARIABLES.into_iter().chain(PASSWORD_VARIABLES) {
+            let file = self.by_setting.remove(&setting_name(name.trim_start_matches("KAFKA_")));
+            let Some(file) = file.filter(|file| !file.value.is_empty()) else { continue };
+            let path = format!("{}/{}", secrets.display(), file.value);
+            if STORE_VARIABLES.contains(&entry) {
+                self.by_setting.insert(key.to_owned(), Variable { value: path, ..file });
+                continue;
+            }
+            match user_file::read(Path::new(&path), FileFormat::Properties) {
+                Ok(password) => self.set(name, key.to_owned(), &password),
+                // The message omits the value, which is easily mistaken for the password itself.
+                Err(error) => {
+                    let secrets = secrets.display();
+                    let message = format!(
+                        "it must name a file in {secrets} that contains the password: {error}"
+                    );
+                    self.refuse(name, &message);
+                }
+            }
+        }
     }
 
     fn refuse(&mut self, name: &str, message: &str) {
@@ -196,9 +226,7 @@ impl Variables {
             None if value.is_empty() => return,
             None => CLUSTER_ID.to_owned(),
             Some("VERSION") => return,
-            Some("OPTS") if value.contains("java.security.auth.login.config") => {
-                return self.security.push(name.to_owned());
-            }
+            Some("OPTS") if jaas::file_name(value).is_some() => return,
             Some(rest) if JVM_VARIABLES.contains(&rest) => {
                 let message = "this variable has no effect: millrace does not run on a JVM";
                 return self.notices.push(Notice::info(name, message));
@@ -212,11 +240,12 @@ impl Variables {
         if key.trim_ascii().is_empty() {
             return self.notices.push(Notice::warning(name, "the variable names no setting"));
         }
+        self.set(name, key, value);
+    }
+
+    fn set(&mut self, name: &str, key: String, value: &str) {
         // Apache's image appends the variable to server.properties as it is, so the escapes of that format apply.
         match properties::parse(format!("key={value}").as_bytes()).as_deref() {
-            Ok([property]) if asks_for_security(&key, &property.value) => {
-                self.security.push(name.to_owned());
-            }
             Ok([property]) => {
                 let variable = Variable { name: name.to_owned(), value: property.value.clone() };
                 self.by_setting.insert(key, variable);
@@ -288,13 +317,4 @@ impl Variables {
 /// In the name of a variable, `_` means `.`, `__` means `_`, and `___` means `-`.
 fn setting_name(variable: &str) -> String {
     variable.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
-}
-
-/// Whether this is a setting of TLS or SASL that is neither empty nor the default.
-fn asks_for_security(key: &str, value: &str) -> bool {
-    let base = listener_setting(key).unwrap_or(key);
-    let is_default = |it: &definitions::Definition| it.parse(value) == Ok(it.default_value());
-    (base.starts_with("ssl.") || base.starts_with("sasl.") || base.contains(".sasl."))
-        && !value.trim_ascii().is_empty()
-        && !definitions::find(base).is_some_and(is_default)
 }

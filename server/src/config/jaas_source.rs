@@ -25,12 +25,7 @@ impl JaasFile {
 }
 
 fn read_file(options: &str) -> Result<Sections, Problem> {
-    let Some(name) = jaas::system_property(options, FILE_PROPERTY) else {
-        return Ok(Sections::new());
-    };
-    // Java accepts a URL, and a second equals sign that excludes its other sources.
-    let path = name.trim_start_matches('=');
-    let path = path.strip_prefix("file:").unwrap_or(path);
+    let Some(path) = &jaas::file_name(options) else { return Ok(Sections::new()) };
     let problem = |message| Problem::new(&format!("-D{FILE_PROPERTY}"), path, message);
     let text = user_file::read(Path::new(path), FileFormat::Properties).map_err(|error| {
         problem(format!("cannot read the JAAS file of {JAVA_OPTIONS}: {error}"))

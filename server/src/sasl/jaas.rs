@@ -94,6 +94,15 @@ pub fn system_property(options: &str, name: &str) -> Option<String> {
     values.next_back().map(str::to_owned)
 }
 
+/// The path of the JAAS file that the options of a Java command name.
+#[must_use]
+pub fn file_name(options: &str) -> Option<String> {
+    let name = system_property(options, FILE_PROPERTY)?;
+    // Java accepts a URL, and a second equals sign that excludes its other sources.
+    let path = name.trim_start_matches('=');
+    Some(path.strip_prefix("file:").unwrap_or(path).to_owned())
+}
+
 #[derive(PartialEq)]
 enum Token {
     /// A word or a string in quotes.

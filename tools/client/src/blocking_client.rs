@@ -1,8 +1,7 @@
 //! A blocking connection to one broker, with timeouts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,10 +9,13 @@ use millrace::protocol::ApiKey;
 use millrace::protocol::frame::{FrameError, frame_size, request_frame};
 use millrace::protocol::header::get_response_header;
 use millrace::protocol::messages::{ApiVersionsRequest, Request};
+use millrace::sasl::client::LoginError;
 use millrace_engine::codec::{Message, Reader};
 
 use crate::connection_settings::ConnectionSettings;
 use crate::request_error::{RequestError, check_error_code};
+use crate::sasl_session::SaslSession;
+use crate::stream::Stream;
 
 /// Less than the size that the first bytes of TLS or of a text protocol would mean.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -30,7 +32,10 @@ pub type ApiVersions = BTreeMap<i16, (i16, i16)>;
 /// A connection to a broker.
 pub struct BlockingClient {
     address: String,
-    stream: TcpStream,
+    stream: Stream,
+    sasl: Option<SaslSession>,
+    /// Responses that arrived during a re-authentication.
+    early_responses: VecDeque<Vec<u8>>,
     settings: ConnectionSettings,
     api_versions: Option<ApiVersions>,
     /// Correlation ids of the last request and the last response.
@@ -51,24 +56,74 @@ pub(crate) fn version_limit(api: ApiKey) -> i16 {
 }
 
 impl BlockingClient {
-    /// Connects to `address`, which is `host:port`.
+    /// Connects to `address`, which is `host:port`, and authenticates.
     pub fn connect(address: &str, settings: &ConnectionSettings) -> Result<Self, RequestError> {
         let mut client = Self {
             address: address.into(),
-            stream: settings.open(address)?,
+            stream: settings.open_stream(address)?,
+            sasl: None,
+            early_responses: VecDeque::new(),
             settings: settings.clone(),
             api_versions: None,
             last_sent_id: 0,
             last_received_id: 0,
         };
         client.set_timeout(settings.timeout)?;
+        if let Some(login) = &settings.security.login {
+            let version = client.version(ApiKey::SaslAuthenticate)?;
+            client.sasl =
+                Some(SaslSession::new(login.clone(), settings.client_id.clone(), version));
+            client.authenticate_if_due()?;
+        }
         Ok(client)
+    }
+
+    fn authenticate_if_due(&mut self) -> Result<(), RequestError> {
+        let Some(mut session) = self.sasl.take() else { return Ok(()) };
+        let result = self.exchange_tokens(&mut session);
+        self.sasl = Some(session);
+        result
+    }
+
+    fn exchange_tokens(&mut self, session: &mut SaslSession) -> Result<(), RequestError> {
+        let api = ApiKey::SaslAuthenticate.spec().name;
+        let mut next = session.begin_if_due();
+        while let Some(frame) = next.map_err(|error| self.login_error(error))? {
+            self.write_frame(api, &frame)?;
+            let mut response = self.next_response(api)?;
+            while !session.expects(&response) {
+                let in_flight = self.last_sent_id.wrapping_sub(self.last_received_id);
+                if self.early_responses.len() >= in_flight.unsigned_abs() as usize {
+                    let address = self.address.clone();
+                    return Err(RequestError::CorrelationMismatch { address, api });
+                }
+                self.early_responses.push_back(response);
+                response = self.next_response(api)?;
+            }
+            next = session.advance(&response);
+        }
+        Ok(())
+    }
+
+    fn login_error(&self, error: LoginError) -> RequestError {
+        RequestError::Authentication { address: self.address.clone(), reason: error.0 }
+    }
+
+    fn write_frame(&mut self, api: &'static str, frame: &[u8]) -> Result<(), RequestError> {
+        let written = self.stream.write_all(frame).and_then(|()| self.stream.flush());
+        written.map_err(|source| self.io_error(api, source))
+    }
+
+    fn next_response(&mut self, api: &'static str) -> Result<Vec<u8>, RequestError> {
+        let frame = self.wait_for_response().and_then(|()| self.read_frame());
+        frame.map_err(|source| self.io_error(api, source))
     }
 
     /// Changes the timeout of the next requests.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) -> Result<(), RequestError> {
         let timeout = Some(timeout.max(Duration::from_millis(1)));
-        let set = self.stream.set_read_timeout(timeout).and(self.stream.set_write_timeout(timeout));
+        let socket = self.stream.socket();
+        let set = socket.set_read_timeout(timeout).and(socket.set_write_timeout(timeout));
         set.map_err(|source| RequestError::Connect { address: self.address.clone(), source })
     }
 
@@ -137,12 +192,13 @@ impl BlockingClient {
     /// responses in order.
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<(), RequestError> {
         let api = R::API.spec().name;
+        self.authenticate_if_due()?;
         self.last_sent_id = self.last_sent_id.wrapping_add(1);
         let frame =
             request_frame(request, version, self.last_sent_id, Some(&self.settings.client_id))
                 .map_err(|source| RequestError::Encode { api, source })?
                 .into_bytes();
-        self.stream.write_all(&frame).map_err(|source| self.io_error(api, source))
+        self.write_frame(api, &frame)
     }
 
     /// Declares that the broker does not answer the oldest request in flight: a Produce request with `acks=0`.
@@ -151,19 +207,17 @@ impl BlockingClient {
     }
 
     /// Whether a connection without requests in flight can be used again. Brokers close idle connections.
-    pub(crate) fn is_open(&self) -> bool {
-        let peeked = self.stream.set_nonblocking(true).and_then(|()| self.stream.peek(&mut [0]));
-        self.stream.set_nonblocking(false).is_ok()
+    pub(crate) fn is_open(&mut self) -> bool {
+        let peeked = self.stream.socket().set_nonblocking(true).and_then(|()| self.stream.peek());
+        self.stream.socket().set_nonblocking(false).is_ok()
+            && !self.sasl.as_ref().is_some_and(SaslSession::is_authenticating)
             && peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
     /// Waits for the response to the oldest request in flight, which must be an `R` of this version.
     pub fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, RequestError> {
         let api = R::API.spec().name;
-        let frame = self
-            .wait_for_response()
-            .and_then(|()| self.read_frame())
-            .map_err(|source| self.io_error(api, source))?;
+        let frame = self.early_responses.pop_front().map_or_else(|| self.next_response(api), Ok)?;
         let address = &self.address;
         let malformed = |source| RequestError::Malformed { address: address.clone(), api, source };
         let mut reader = Reader::trusted(Bytes::from(frame));
@@ -176,11 +230,15 @@ impl BlockingClient {
     }
 
     /// Whether data arrives or the connection is closed within `wait`.
-    pub fn wait_readable(&self, wait: Duration) -> bool {
-        let before = self.stream.read_timeout().ok().flatten();
-        let set = self.stream.set_read_timeout(Some(wait)).is_ok();
-        let peeked = self.stream.peek(&mut [0]);
-        self.stream.set_read_timeout(before).ok();
+    pub fn wait_readable(&mut self, wait: Duration) -> bool {
+        !self.early_responses.is_empty() || self.wait_for_stream(wait)
+    }
+
+    fn wait_for_stream(&mut self, wait: Duration) -> bool {
+        let before = self.stream.socket().read_timeout().ok().flatten();
+        let set = self.stream.socket().set_read_timeout(Some(wait)).is_ok();
+        let peeked = self.stream.peek();
+        self.stream.socket().set_read_timeout(before).ok();
         let is_timeout = |error: &io::Error| {
             use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
             matches!(error.kind(), WouldBlock | TimedOut | Interrupted)
@@ -188,18 +246,18 @@ impl BlockingClient {
         set && !peeked.is_err_and(|error| is_timeout(&error))
     }
 
-    /// Returns the socket without timeouts.
-    pub fn into_stream(self) -> io::Result<TcpStream> {
-        self.stream.set_read_timeout(None)?;
-        self.stream.set_write_timeout(None)?;
-        Ok(self.stream)
+    /// Returns the stream without timeouts, and the SASL session that the caller has to renew. No request may be in flight.
+    pub fn into_parts(self) -> io::Result<(Stream, Option<SaslSession>)> {
+        self.stream.socket().set_read_timeout(None)?;
+        self.stream.socket().set_write_timeout(None)?;
+        Ok((self.stream, self.sasl))
     }
 
     /// Waits for the first byte of a response. Gives up soon after an interrupt.
-    fn wait_for_response(&self) -> io::Result<()> {
-        let timeout = self.stream.read_timeout()?.unwrap_or(Duration::MAX);
+    fn wait_for_response(&mut self) -> io::Result<()> {
+        let timeout = self.stream.socket().read_timeout()?.unwrap_or(Duration::MAX);
         let (mut waited, mut since_interrupt) = (Duration::ZERO, Duration::ZERO);
-        while !self.wait_readable(INTERRUPT_POLL_INTERVAL) {
+        while !self.wait_for_stream(INTERRUPT_POLL_INTERVAL) {
             waited += INTERRUPT_POLL_INTERVAL;
             if (self.settings.is_interrupted)() {
                 since_interrupt += INTERRUPT_POLL_INTERVAL;
@@ -228,7 +286,10 @@ impl BlockingClient {
     }
 
     fn io_error(&self, api: &'static str, source: io::Error) -> RequestError {
-        let wait = self.stream.read_timeout().ok().flatten().unwrap_or_default();
+        if let Some(error) = RequestError::from_tls(&self.address, &source) {
+            return error;
+        }
+        let wait = self.stream.socket().read_timeout().ok().flatten().unwrap_or_default();
         RequestError::Io {
             address: self.address.clone(),
             api,
@@ -241,7 +302,7 @@ impl BlockingClient {
 fn not_kafka(prefix: [u8; 4], error: FrameError) -> io::Error {
     let protocol = match prefix {
         [0x15 | 0x16, 3, _, _] => {
-            "TLS, but this program supports only PLAINTEXT listeners".to_owned()
+            "TLS (set security.protocol in the file of --command-config)".to_owned()
         }
         _ if prefix.iter().all(u8::is_ascii_graphic) => {
             format!("an unknown protocol that starts with `{}`", String::from_utf8_lossy(&prefix))
@@ -251,11 +312,11 @@ fn not_kafka(prefix: [u8; 4], error: FrameError) -> io::Error {
     io::Error::other(format!("not a Kafka listener: it uses {protocol}"))
 }
 
-fn explain_io_error(error: io::Error, wait: Duration) -> io::Error {
+pub(crate) fn explain_io_error(error: io::Error, wait: Duration) -> io::Error {
     match error.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
             error.kind(),
-            "the broker closed the connection (is this a PLAINTEXT Kafka listener?)",
+            "the broker closed the connection (is this a Kafka listener, and does security.protocol match it?)",
         ),
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
             let text = format!("no response within {} s", wait.as_secs_f64());

@@ -40,7 +40,7 @@ impl ClusterSettings {
         warn: fn(&str),
         properties: &mut ClientProperties,
     ) -> Result<Self, SettingError> {
-        properties.take("bootstrap.servers");
+        properties.discard_addresses()?;
         let connection = connection.configured(properties)?;
         let mut millis = |key, default| Ok(properties.take_millis(key)?.unwrap_or(default));
         Ok(Self {
@@ -144,7 +144,8 @@ impl Cluster {
     }
 
     pub(crate) fn take_idle(&mut self, address: &str) -> Option<BlockingClient> {
-        self.idle.remove(address).filter(BlockingClient::is_open)
+        let mut client = self.idle.remove(address)?;
+        client.is_open().then_some(client)
     }
 
     /// Returns an idle or a new connection, which the caller may [`release`](Self::release) for reuse.

@@ -84,6 +84,12 @@ impl ClientProperties {
         })
     }
 
+    /// Takes the settings that say where brokers are. As in Kafka's tools, the addresses on the command line take precedence.
+    pub fn discard_addresses(&mut self) -> Result<(), SettingError> {
+        self.take("bootstrap.servers");
+        self.take_choice("client.dns.lookup", &[("use_all_dns_ips", ())]).map(drop)
+    }
+
     /// Fails if a setting has not been taken. The message omits the values, which may be passwords.
     pub fn refuse_remaining(self) -> Result<(), SettingError> {
         let keys: Vec<_> = self.0.into_keys().collect();

@@ -15,6 +15,9 @@ pub enum RequestError {
     Resolve { address: String, source: io::Error },
     #[error("cannot connect to {address}: {source}")]
     Connect { address: String, source: io::Error },
+    /// TLS or SASL has failed in a way that a retry does not change.
+    #[error("authentication with {address} failed: {}", escape(reason))]
+    Authentication { address: String, reason: String },
     #[error("{api} request to {address} failed: {source}")]
     Io { address: String, api: &'static str, source: io::Error },
     #[error("{address} sent a malformed response to the {api} request: {source}")]
@@ -42,6 +45,12 @@ impl RequestError {
     /// An error without a message of the broker.
     pub fn from_code(what: String, code: ErrorCode) -> Self {
         Self::ErrorResponse { what, code: code.code(), detail: String::new() }
+    }
+
+    /// The error for a failure of TLS, if `error` is one.
+    pub(crate) fn from_tls(address: &str, error: &io::Error) -> Option<Self> {
+        let reason = millrace::tls::explain(error.get_ref()?.downcast_ref()?);
+        Some(Self::Authentication { address: address.into(), reason })
     }
 
     /// The error code with which the broker has responded.

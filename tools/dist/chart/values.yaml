@@ -12,6 +12,10 @@ broker:
     pullPolicy: IfNotPresent
   # More than one broker needs controllers.
   replicas: 1
+  # Of clients and between brokers: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL. It is also the name of the listener.
+  securityProtocol: PLAINTEXT
+  # Names of Secrets, whose keys become files in /etc/kafka/secrets. A setting reads one with ${dir:/etc/kafka/secrets:KEY}.
+  secrets: []
   # Lines of server.properties (docs/CONFIGURATION.md).
   settings:
     # Raise it together with the requested cores. The broker's own default would follow the size of the node.
@@ -47,6 +51,9 @@ controller:
   replicas: 0
   # The output of `kafka-storage random-uuid`. The default is derived from the namespace and the name of the release.
   clusterId: ""
+  # Of the listener CONTROLLER, which brokers and the other controllers use.
+  securityProtocol: PLAINTEXT
+  secrets: []
   # Lines of controller.properties.
   settings: {}
   # Half of the memory limit is Java's heap.
@@ -73,7 +80,7 @@ metrics:
     enabled: false
     labels: {}
 
-# There is no encryption or authentication, so only the listed peers of a NetworkPolicy may connect. By default, these are the pods
+# Only the listed peers of a NetworkPolicy may connect. By default, these are the pods
 # of the release's namespace. An empty list admits no peer.
 networkPolicy:
   enabled: true

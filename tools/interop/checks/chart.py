@@ -18,6 +18,7 @@ NEEDS = ("helm", "kubernetes", "network", "kcat")
 OPTIONS = {"stage": FRESH, "targets": ("millrace",)}
 ROLE_OPTIONS = {
     "storage": {"className": "fast"}, "seccompProfile": {"type": "Localhost", "localhostProfile": "io-uring.json"},
+    "securityProtocol": "SASL_SSL", "secrets": ["tls", "users"],
     "updateStrategy": "OnDelete", "podAnnotations": {"team": "data"}, "nodeSelector": {"disk": "nvme"},
     "tolerations": [{"key": "dedicated", "operator": "Exists"}],
     "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
@@ -41,6 +42,8 @@ BAD_VALUES = {
     '--set-json=broker.settings={"log.dirs": "/data"}': "broker.settings cannot contain log.dirs",
     '--set-json=broker.settings={"broker.rack": "a\\nnode.id=7"}': "/broker/settings/broker.rack",
     '--set-json=broker.settings={"log.retention.ms": 9223372036854775807}': "put the value of log.retention.ms in quotes",
+    "--set=broker.securityProtocol=TLS": "/broker/securityProtocol",
+    "--set=controller.securityProtocol=SSL": "controller.securityProtocol needs controllers",
     "--set=metrics.enabled=false,metrics.podMonitor.enabled=true": "needs metrics.enabled",
 }
 
@@ -58,6 +61,12 @@ def values(context):
     text, _ = helm(context.work, "template", "demo", CHART, IMAGE, f"--set-json=broker.settings={json.dumps(settings)}")
     wanted = {"log.retention.bytes=10737418240", "auto.create.topics.enable=false", "millrace.shards=3", "broker.rack=a\\\\b"}
     expect(wanted <= set(text.split()), f"missing settings: {wanted - set(text.split())}")
+    text, _ = helm(context.work, "template", "demo", CHART, IMAGE, CLUSTER, "--set=broker.securityProtocol=SASL_SSL,broker.secrets={users}",
+                   "--set=controller.securityProtocol=SSL")
+    wanted = {"listeners=SASL_SSL://:9092", "inter.broker.listener.name=SASL_SSL", "config.providers=dir", '"users"}', "/etc/kafka/secrets,",
+              "listener.security.protocol.map=SASL_SSL:SASL_SSL,LOCAL:SASL_SSL,CONTROLLER:SSL",
+              "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"}
+    expect(wanted <= set(text.split()), f"missing with security: {wanted - set(text.split())}")
     version = run([context.target.binary, "--version"])[0].split()[-1]
     expect(f'image: "millrace:{version}"' in text, f"the appVersion of the chart is not {version}")
 

@@ -123,10 +123,6 @@ def compose_files(context):
         versions = container.execute("kafka-broker-api-versions", "--bootstrap-server", f"{HOST_NAME}:19092")
         expect(f"{HOST_NAME}:19092 (id: 1" in versions, versions)
 
-    tls = settings(listeners="SSL://:9093,CONTROLLER://:29093", advertised_listeners="SSL://localhost:9093", ssl_client_auth="required",
-                   ssl_keystore_filename="kafka01.keystore.jks", ssl_endpoint_identification_algorithm="")
-    expect_refusal(Container(host, {**COMBINED, **tls}), "KAFKA_SSL_CLIENT_AUTH, KAFKA_SSL_KEYSTORE_FILENAME:", "TLS", "remove")
-
     # The example file-input has a TLS listener too. It starts without that one.
     mounted = host.volume("config")
     (mounted / "server.properties").write_text(
@@ -137,9 +133,37 @@ def compose_files(context):
     variables = {name: COMPOSE[name] for name in names}
     volumes = {"/mnt/shared/config": mounted}
     with_tls = {**variables, "KAFKA_LISTENERS": variables["KAFKA_LISTENERS"] + ",SSL://:9093"}
-    expect_refusal(Container(host, with_tls, volumes=volumes), "KAFKA_LISTENERS=SSL://:9093", "not implemented")
+    expect_refusal(Container(host, with_tls, volumes=volumes), "ssl.keystore.location", "needs a key")
     with Container(host, variables, volumes=volumes) as container:
         expect_record(container, 9092)
+
+
+@check("image: Apache's variables for key stores and a JAAS file, and the commands with a client.properties", **OPTIONS)
+def secrets(context):
+    host = Host(context)
+    files, inside = host.volume("secrets"), "/etc/kafka/secrets"
+    run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost",
+         "-addext", "basicConstraints=CA:FALSE", "-keyout", files / "key.pem", "-out", files / "trusted.pem"])
+    run(["openssl", "pkcs12", "-export", "-inkey", files / "key.pem", "-in", files / "trusted.pem", "-passout", "pass:store-secret",
+         "-out", files / "broker.p12"])
+    (files / "credentials").write_text("store-secret\n")
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    (files / "jaas.conf").write_text(f'KafkaServer {{ {module} user_alice="right"; }};')
+    for password in ("right", "wrong"):
+        (files / password).write_text(f"security.protocol=SASL_SSL\nssl.truststore.location={inside}/trusted.pem\nsasl.mechanism=PLAIN\n"
+                                      f'sasl.jaas.config={module} username="alice" password="{password}";\n')
+    for path in files.iterdir():
+        path.chmod(0o644)
+    variables = settings(advertised_listeners="SASL_SSL://localhost:9093", ssl_keystore_filename="broker.p12",
+                         ssl_keystore_credentials="credentials", ssl_key_credentials="credentials", sasl_enabled_mechanisms="PLAIN",
+                         opts=f"-Djava.security.auth.login.config={inside}/jaas.conf")
+    expect_refusal(Container(host, variables), "KAFKA_SSL_KEYSTORE_CREDENTIALS", inside)
+    with Container(host, variables, volumes={inside: files}) as container:
+        container.wait_for_line()
+        topics = f"kafka-topics --bootstrap-server localhost:9093 --command-config {inside}"
+        out = container.execute("bash", "-c", f"{topics}/right --create --topic orders && ! {topics}/wrong --list 2>&1")
+        expect("Created topic orders" in out and "SASL_AUTHENTICATION_FAILED" in out, out)
+        expect("store-secret" not in container.output("stderr"), "the log has the password of the key store")
 
 
 def module_variables(client_port, broker_port, has_controller=True):

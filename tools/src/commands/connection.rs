@@ -7,6 +7,7 @@ use clap::Args;
 use millrace_client::cluster::{Cluster, ClusterSettings};
 use millrace_client::connection_settings::ConnectionSettings;
 use millrace_client::properties::{ClientProperties, SettingError};
+use millrace_client::security::Security;
 
 use super::error::print_warning;
 use super::signals::is_interrupted;
@@ -37,8 +38,12 @@ impl ConnectionArgs {
         timeout: Duration,
         mut properties: ClientProperties,
     ) -> Result<Cluster, SettingError> {
-        let connection =
-            ConnectionSettings { client_id: client_id.into(), timeout, is_interrupted };
+        let connection = ConnectionSettings {
+            client_id: client_id.into(),
+            timeout,
+            is_interrupted,
+            security: Security::default(),
+        };
         let settings = ClusterSettings::new(
             &self.bootstrap_server,
             connection,

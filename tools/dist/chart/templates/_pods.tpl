@@ -19,6 +19,9 @@ volumeMounts:
   - {name: config, mountPath: /mnt/shared/config, readOnly: true}
   - {name: data, mountPath: /var/lib/kafka/data}
   - {name: tmp, mountPath: /tmp}
+  {{- if $values.secrets }}
+  - {name: secrets, mountPath: /etc/kafka/secrets, readOnly: true}
+  {{- end }}
 {{- end }}
 
 {{- define "millrace.containers.broker" -}}
@@ -32,7 +35,7 @@ containers:
       - --override
       - node.id=$(POD_INDEX)
       - --override
-      - advertised.listeners=PLAINTEXT://$(POD_NAME).{{ include "millrace.domain" $role }}:9092
+      - advertised.listeners={{ include "millrace.protocol" .Values.broker }}://$(POD_NAME).{{ include "millrace.domain" $role }}:9092
         {{- if not .Values.controller.replicas }},LOCAL://localhost:9094{{ end }}
     ports:
       - {name: kafka, containerPort: 9092}

@@ -33,26 +33,41 @@ offsets.topic.replication.factor: {{ $replicas }}
 min.insync.replicas: {{ max 1 (sub $replicas 1) }}
 {{- end }}
 
+{{/* The security protocol of a role. Takes its values, which lack it after `helm upgrade --reuse-values`. */}}
+{{- define "millrace.protocol" -}}
+{{ .securityProtocol | default "PLAINTEXT" }}
+{{- end }}
+
+{{/* Lets the settings of a role refer to the files of its secrets. Takes its values. */}}
+{{- define "millrace.providers" -}}
+{{- if .secrets -}}
+config.providers: dir
+config.providers.dir.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
+{{- end -}}
+{{- end }}
+
 {{/* The files of the brokers' ConfigMap. The command line adds the node id and the advertised listeners of each pod. */}}
 {{- define "millrace.files.broker" -}}
+{{- $protocol := include "millrace.protocol" .Values.broker -}}
 {{- $fixed := dict
   "log.dirs" "/var/lib/kafka/data/log"
-  "listener.security.protocol.map" "PLAINTEXT:PLAINTEXT,LOCAL:PLAINTEXT,CONTROLLER:PLAINTEXT"
+  "listener.security.protocol.map" (printf "%s:%s,LOCAL:%s,CONTROLLER:%s" $protocol $protocol $protocol (include "millrace.protocol" .Values.controller))
   "millrace.admin.listener" "0.0.0.0:9644"
   "millrace.admin.remote.access" (ternary "all" "probes" .Values.metrics.enabled) -}}
 {{- $defaults := dict "millrace.allow.plaintext.non.loopback" true -}}
+{{- $defaults = include "millrace.providers" .Values.broker | fromYaml | merge $defaults -}}
 {{- if .Values.controller.replicas -}}
   {{- $defaults = include "millrace.replication" . | fromYaml | merge $defaults -}}
   {{- $fixed = merge $fixed (dict
     "process.roles" "broker"
-    "inter.broker.listener.name" "PLAINTEXT"
-    "listeners" "PLAINTEXT://:9092"
+    "inter.broker.listener.name" $protocol
+    "listeners" (print $protocol "://:9092")
     "controller.listener.names" "CONTROLLER"
     "controller.quorum.voters" (include "millrace.voters" .)) -}}
 {{- else -}}
   {{- $fixed = merge $fixed (dict
     "process.roles" "broker,controller"
-    "listeners" "PLAINTEXT://:9092,LOCAL://127.0.0.1:9094") -}}
+    "listeners" (print $protocol "://:9092,LOCAL://127.0.0.1:9094")) -}}
 {{- end -}}
 server.properties: |
   {{- include "millrace.properties" (dict "role" "broker" "fixed" $fixed "defaults" $defaults "user" .Values.broker.settings) | trim | nindent 2 }}
@@ -62,6 +77,8 @@ server.properties: |
 {{- define "millrace.files.controller" -}}
 {{- $role := list . "controller" -}}
 {{- $defaults := include "millrace.replication" . | fromYaml -}}
+{{- $defaults = include "millrace.providers" .Values.controller | fromYaml | merge $defaults -}}
+{{- $protocol := include "millrace.protocol" .Values.controller -}}
 {{- range $index := until (int .Values.controller.replicas) -}}
 {{- $pod := printf "%s-%d" (include "millrace.name" $role) $index -}}
 {{- $fixed := dict
@@ -72,6 +89,9 @@ server.properties: |
   "advertised.listeners" (printf "CONTROLLER://%s.%s:9093" $pod (include "millrace.domain" $role))
   "controller.listener.names" "CONTROLLER"
   "controller.quorum.voters" (include "millrace.voters" $) -}}
+{{- if ne $protocol "PLAINTEXT" -}}
+  {{- $_ := set $fixed "listener.security.protocol.map" (print "PLAINTEXT:PLAINTEXT,CONTROLLER:" $protocol) -}}
+{{- end -}}
 {{ $pod }}.properties: |
   {{- include "millrace.properties" (dict "role" "controller" "fixed" $fixed "defaults" $defaults "user" $.Values.controller.settings) | trim | nindent 2 }}
 {{ end -}}

@@ -69,6 +69,15 @@ spec:
           configMap: {name: {{ include "millrace.name" $context }}}
         - name: tmp
           emptyDir: {}
+        {{- with $values.secrets }}
+        - name: secrets
+          projected:
+            defaultMode: 0440
+            sources:
+              {{- range . }}
+              - secret: {name: {{ quote . }}}
+              {{- end }}
+        {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -11,6 +11,9 @@
 {{- if and (gt (int .Values.broker.replicas) 1) (not $controllers) -}}
   {{- fail "several brokers need controllers: set controller.replicas=3, or broker.replicas=1 for a single node" -}}
 {{- end -}}
+{{- if and (ne (include "millrace.protocol" .Values.controller) "PLAINTEXT") (not $controllers) -}}
+  {{- fail "controller.securityProtocol needs controllers: a single node has only broker.securityProtocol" -}}
+{{- end -}}
 {{- if and .Values.metrics.podMonitor.enabled (not .Values.metrics.enabled) -}}
   {{- fail "metrics.podMonitor.enabled needs metrics.enabled" -}}
 {{- end -}}

@@ -27,6 +27,7 @@ format() {
             -g | --ignore-formatted) ignore_formatted=true && shift ;;
             # The embedded controller is always the only one.
             -s | --standalone) shift ;;
+            -S | --add-scram | --add-scram=*) fail '--add-scram is not supported: set millrace.initial.scram.credentials to its value' ;;
             *) fail "${1%%=*} is not supported: use --cluster-id, --config, --ignore-formatted and --standalone" ;;
         esac
     done

@@ -1,0 +1,138 @@
+//! The settings of TLS and SASL in a `client.properties`.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::Arc;
+
+use millrace::sasl::Mechanism;
+use millrace::sasl::client::Login;
+use millrace::sasl::jaas::{self, FILE_PROPERTY, LoginModule};
+use millrace::tls::{self, TlsSettings};
+use millrace::user_file::{self, FileFormat};
+use rustls::ClientConfig;
+
+use crate::properties::{ClientProperties, SettingError};
+
+const PROTOCOL: &str = "security.protocol";
+const MECHANISM: &str = "sasl.mechanism";
+const JAAS_CONFIG: &str = "sasl.jaas.config";
+const JAVA_OPTIONS: &str = "KAFKA_OPTS";
+const SECTION: &str = "KafkaClient";
+
+/// Whether each protocol has TLS, and whether it has SASL.
+const PROTOCOLS: [(&str, (bool, bool)); 4] = [
+    ("PLAINTEXT", (false, false)),
+    ("SSL", (true, false)),
+    ("SASL_PLAINTEXT", (false, true)),
+    ("SASL_SSL", (true, true)),
+];
+
+/// How connections are encrypted and authenticated. The default is plaintext without a login.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    pub(crate) login: Option<Login>,
+}
+
+impl Security {
+    /// Takes `security.protocol` and the settings of TLS and SASL, and reads the files that they name.
+    pub fn configured(properties: &mut ClientProperties) -> Result<Self, SettingError> {
+        let protocol = properties.take_choice(PROTOCOL, &PROTOCOLS)?;
+        let names = tls::SETTINGS.iter().copied().chain([MECHANISM, JAAS_CONFIG]);
+        let settings: BTreeMap<&str, String> =
+            names.filter_map(|name| Some((name, properties.take(name)?))).collect();
+        // Kafka would use plaintext, which the author of such a file does not expect.
+        if let (None, Some(name)) = (protocol, settings.keys().next()) {
+            return Err(SettingError(format!(
+                "{name} has no effect without {PROTOCOL}: set that to SSL, SASL_PLAINTEXT or SASL_SSL"
+            )));
+        }
+        let (has_tls, has_sasl) = protocol.unwrap_or_default();
+        let get = |name: &str| settings.get(name).cloned();
+        let tls = has_tls.then(|| TlsSettings::read(&get)?.load()?.client_config());
+        Ok(Self {
+            tls: tls.transpose().map_err(|error| SettingError(error.to_string()))?,
+            login: has_sasl.then(|| login(&get)).transpose()?,
+        })
+    }
+
+    /// Whether there is neither TLS nor SASL.
+    pub fn is_plaintext(&self) -> bool {
+        self.tls.is_none() && self.login.is_none()
+    }
+}
+
+fn invalid(setting: &str, reason: impl Display) -> SettingError {
+    SettingError(format!("{setting}: {reason}"))
+}
+
+fn login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login, SettingError> {
+    let name = get(MECHANISM).unwrap_or_else(|| "GSSAPI".to_owned());
+    let mechanism = Mechanism::parse(name.trim()).ok_or_else(|| {
+        let names = Mechanism::ALL.map(Mechanism::name).join(", ");
+        invalid(MECHANISM, format!("{name} is not supported: choose among {names}"))
+    })?;
+    let (source, modules) = match get(JAAS_CONFIG) {
+        Some(text) => {
+            let module = jaas::parse_config(&text).map_err(|error| invalid(JAAS_CONFIG, error))?;
+            (JAAS_CONFIG, vec![module])
+        }
+        None => (SECTION, modules_of_file()?),
+    };
+    Login::new(mechanism, &modules).map_err(|error| invalid(source, error))
+}
+
+/// The section for clients in the JAAS file that `KAFKA_OPTS` names.
+fn modules_of_file() -> Result<Vec<LoginModule>, SettingError> {
+    let options = std::env::var(JAVA_OPTIONS).unwrap_or_default();
+    let path = jaas::file_name(&options).ok_or_else(|| {
+        let reason =
+            format!("set it, or name a JAAS file with -D{FILE_PROPERTY} in {JAVA_OPTIONS}");
+        invalid(JAAS_CONFIG, reason)
+    })?;
+    let text = user_file::read(Path::new(&path), FileFormat::Properties)
+        .map_err(|error| SettingError(format!("cannot read the JAAS file {path}: {error}")))?;
+    let mut sections = jaas::parse_file(&text, &|name| jaas::system_property(&options, name))
+        .map_err(|error| invalid(&path, error))?;
+    sections.remove(SECTION).ok_or_else(|| invalid(&path, format!("add a section {SECTION}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn configured(settings: &str) -> Result<Security, SettingError> {
+        let pairs: Vec<_> = settings.lines().map(str::to_owned).collect();
+        let mut properties = ClientProperties::load(None, &pairs)?;
+        let security = Security::configured(&mut properties)?;
+        properties.refuse_remaining().map(|()| security)
+    }
+
+    #[test]
+    fn only_the_protocol_turns_security_on() {
+        let unused = "security.protocol=plaintext\nssl.truststore.location=/missing";
+        assert!(configured(unused).unwrap().is_plaintext());
+        assert!(configured("").unwrap().is_plaintext());
+    }
+
+    #[test]
+    fn invalid_settings_are_named_without_their_secrets() {
+        let plain = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=";
+        for (settings, expected) in [
+            ("security.protocol=TLS", "use PLAINTEXT or SSL or"),
+            ("ssl.key.password=hunter2", "no effect without security.protocol"),
+            ("security.protocol=SASL_PLAINTEXT", "GSSAPI is not supported"),
+            (
+                "security.protocol=SSL\nssl.truststore.location=/missing",
+                "ssl.truststore.location: ",
+            ),
+            ("security.protocol=PLAINTEXT\nsasl.login.class=hunter2", "sasl.login.class is not"),
+            (&format!("{plain}a.B required password=hunter2"), "sasl.jaas.config: line 1"),
+            (&format!("{plain}a.B required password=hunter2;"), "username and password"),
+        ] {
+            let text = configured(settings).unwrap_err().to_string();
+            assert!(text.contains(expected) && !text.contains("hunter2"), "{text}");
+        }
+    }
+}

@@ -140,18 +140,11 @@ fn invalid_variable_gives_one_message_that_names_it() {
         (&["KAFKA_LOG_DIRS=C:\\users"], "KAFKA_LOG_DIRS: the value has a malformed \\u"),
         (&["KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1,3@c:1"], "docs/CLUSTER.md"),
         (&["KAFKA_AUTHORIZER_CLASS_NAME=a.B"], "KAFKA_AUTHORIZER_CLASS_NAME=a.B: millrace cannot"),
-        (
-            &[
-                "KAFKA_SSL_KEY_CREDENTIALS=secret",
-                "KAFKA_OPTS=-Djava.security.auth.login.config=/secret",
-                "KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG=secret",
-            ],
-            "KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG, KAFKA_OPTS, KAFKA_SSL_KEY_CREDENTIALS: TLS and SASL",
-        ),
+        (&["KAFKA_SSL_KEY_CREDENTIALS=hunter2"], "KAFKA_SSL_KEY_CREDENTIALS: it must name a file"),
     ] {
         let errors = load(&root, variables, &[]).expect_err("does not start");
         let text = errors.to_string();
-        assert!(text.contains(expected) && !text.contains("secret"), "{text}");
+        assert!(text.contains(expected) && !text.contains("hunter2"), "{text}");
         assert_eq!((errors.problems.len(), &errors.notices[..]), (1, &[][..]), "{text}");
     }
     let variables = vec![("KAFKA_BROKER_RACK".into(), OsString::from_vec(vec![0xff]))];
@@ -159,6 +152,24 @@ fn invalid_variable_gives_one_message_that_names_it() {
     assert!(
         errors.expect_err("invalid").to_string().contains("KAFKA_BROKER_RACK: the value is not")
     );
+}
+
+#[test]
+fn secrets_are_found_by_apaches_variables() {
+    let root = new_root("secrets");
+    write(&root.join("etc/kafka/secrets/credentials"), "hunter2\n");
+    let variables = [
+        "KAFKA_SSL_KEYSTORE_FILENAME=broker.jks",
+        "KAFKA_SSL_KEYSTORE_LOCATION=/replaced",
+        "KAFKA_SSL_KEYSTORE_CREDENTIALS=credentials",
+        "KAFKA_SSL_TRUSTSTORE_CREDENTIALS=",
+    ];
+    let LoadedConfig { config, notices } = load(&root, &variables, &[]).expect("starts");
+    let store = root.join("etc/kafka/secrets/broker.jks");
+    assert_eq!(config.settings.explicit("ssl.keystore.location"), store.to_str());
+    assert_eq!(config.settings.explicit("ssl.keystore.password"), Some("hunter2"));
+    assert_eq!(config.settings.unknown().count(), 0);
+    assert!(!format!("{notices:?}").contains("hunter2"));
 }
 
 const PROVIDERS: &str = "\

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use millrace::sasl::Mechanism;
 use millrace::sasl::client::Login;
 use millrace::sasl::jaas::{self, FILE_PROPERTY, LoginModule};
+use millrace::sasl::oauth;
 use millrace::tls::{self, TlsSettings};
 use millrace::user_file::{self, FileFormat};
 use rustls::ClientConfig;
@@ -40,8 +41,13 @@ impl Security {
     pub fn configured(properties: &mut ClientProperties) -> Result<Self, SettingError> {
         let protocol = properties.take_choice(PROTOCOL, &PROTOCOLS)?;
         let names = tls::SETTINGS.iter().copied().chain([MECHANISM, JAAS_CONFIG]);
-        let settings: BTreeMap<&str, String> =
+        let mut settings: BTreeMap<&str, String> =
             names.filter_map(|name| Some((name, properties.take(name)?))).collect();
+        if settings.get(MECHANISM).is_some_and(|name| name.trim() == Mechanism::OAuthBearer.name())
+        {
+            let names = oauth::client::SETTINGS.into_iter();
+            settings.extend(names.filter_map(|name| Some((name, properties.take(name)?))));
+        }
         // Kafka would use plaintext, which the author of such a file does not expect.
         if let (None, Some(name)) = (protocol, settings.keys().next()) {
             return Err(SettingError(format!(
@@ -80,7 +86,7 @@ fn login(get: &dyn Fn(&str) -> Option<String>) -> Result<Login, SettingError> {
         }
         None => (SECTION, modules_of_file()?),
     };
-    Login::new(mechanism, &modules).map_err(|error| invalid(source, error))
+    Login::with_settings(mechanism, &modules, get).map_err(|error| invalid(source, error))
 }
 
 /// The section for clients in the JAAS file that `KAFKA_OPTS` names.

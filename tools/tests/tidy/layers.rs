@@ -361,13 +361,13 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
     DependentCrate {
         crate_dir: "bench",
         engine: &["codec", "record", "text", "types"],
-        server: &["deprecated", "protocol", "user_file"],
+        server: &["deprecated", "protocol", "sasl", "user_file"],
     },
     DependentCrate {
         crate_dir: "tools/client",
         // The macro is exported at the root of the crate.
         engine: &["codec", "message", "record", "text"],
-        server: &["protocol", "user_file"],
+        server: &["protocol", "sasl", "tls", "user_file"],
     },
     // The tools read the broker's files and simulate a whole broker.
     DependentCrate {

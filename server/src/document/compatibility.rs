@@ -17,7 +17,8 @@ pub struct KafkaApi {
     pub note: &'static str,
 }
 
-const NO_ACLS: &str = "the response is that of a Kafka broker without an authorizer";
+const ACLS: &str =
+    "the code 0 (`UNKNOWN`) is treated like any undefined code; Kafka closes the connection";
 const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
 const QUORUM: &str =
@@ -64,9 +65,9 @@ kafka_apis! {
     26 EndTxn 0 5 "";
     27 WriteTxnMarkers 1 2 "a negative producer id or epoch is rejected";
     28 TxnOffsetCommit 0 6 "";
-    29 DescribeAcls 1 3 NO_ACLS;
-    30 CreateAcls 1 3 NO_ACLS;
-    31 DeleteAcls 1 3 NO_ACLS;
+    29 DescribeAcls 1 3 ACLS;
+    30 CreateAcls 1 3 ACLS;
+    31 DeleteAcls 1 3 ACLS;
     32 DescribeConfigs 1 4 "loggers have no settings";
     33 AlterConfigs 0 2 "not loggers";
     34 AlterReplicaLogDirs 1 2 "";
@@ -134,7 +135,7 @@ the first table.
   (KAFKA-18659). Versions 0 to 2 are not supported.
 - The oldest supported clients are the same as for Kafka 4.x (KIP-896): Java clients 2.1, librdkafka 1.8.2, sarama 1.29.1
   and kafkajs 1.15.
-- [Quotas](QUOTAS.md) allow shorter bursts than in Kafka by default. There is no authorization yet, so every client has full access.
+- [Quotas](QUOTAS.md) allow shorter bursts than in Kafka by default. Without `authorizer.class.name`, every client has full access.
 ";
 
 const SERVED_INTRODUCTION: &str = "

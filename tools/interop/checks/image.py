@@ -155,7 +155,7 @@ def secrets(context):
     for path in files.iterdir():
         path.chmod(0o644)
     variables = settings(advertised_listeners="SASL_SSL://localhost:9093", ssl_keystore_filename="broker.p12",
-                         ssl_keystore_credentials="credentials", ssl_key_credentials="credentials", sasl_enabled_mechanisms="PLAIN",
+                         ssl_keystore_credentials="credentials", sasl_enabled_mechanisms="PLAIN",
                          opts=f"-Djava.security.auth.login.config={inside}/jaas.conf")
     expect_refusal(Container(host, variables), "KAFKA_SSL_KEYSTORE_CREDENTIALS", inside)
     with Container(host, variables, volumes={inside: files}) as container:

@@ -204,16 +204,18 @@ pub const SERVER: &[Layer] = &[
     layer("user_file", &[], &["text"]),
     layer("protocol", &[], &["codec", "types"]),
     layer("deprecated", &[], &[]),
+    layer("tls", &[], &[]),
+    layer("tls_stream", &["event", "memory_budget", "tls"], &["io"]),
     layer("sasl", &["protocol", "tls"], &["metadata", "types"]),
     layer(
         "config",
-        &["deprecated", "limits", "sasl", "user_file"],
+        &["deprecated", "limits", "sasl", "user_file", "tls"],
         &["boot", "group", "limits", "metadata", "text", "topic_config", "transaction", "types"],
     ),
     // Speaks Kafka's protocol to other nodes.
     layer(
         "cluster",
-        &["config", "event", "limits", "protocol", "repeated_warnings", "sasl"],
+        &["config", "event", "limits", "protocol", "repeated_warnings", "sasl", "tls_stream"],
         // `boot` for the hook that lets the broker join the cluster.
         // `record` and `topic_config` only for tests, which start a follower.
         // `group` for the types of groups that keep a broker from joining.
@@ -281,7 +283,18 @@ pub const SERVER: &[Layer] = &[
     ),
     layer(
         "net",
-        &["api", "memory_budget", "config", "event", "limits", "metrics", "protocol", "stages"],
+        &[
+            "api",
+            "memory_budget",
+            "config",
+            "event",
+            "limits",
+            "metrics",
+            "protocol",
+            "stages",
+            "tls",
+            "tls_stream",
+        ],
         &["rpc", "codec", "io", "limits", "metadata", "types"],
     ),
     // HTTP on its own thread. It reads counters, and calls the shards for everything else.
@@ -296,6 +309,7 @@ pub const SERVER: &[Layer] = &[
             "protocol",
             "repeated_warnings",
             "stages",
+            "tls",
         ],
         &["boot", "group", "io", "shard", "text", "metadata", "types"],
     ),
@@ -324,6 +338,8 @@ pub const SERVER: &[Layer] = &[
             "repeated_warnings",
             "sasl",
             "supervisor",
+            "tls",
+            "tls_stream",
         ],
         &[
             "boot",

@@ -3,7 +3,8 @@
 //! It is stored with the group epoch, and equals Kafka's, so that a group does not rebalance when its coordinator moves between
 //! the two. Kafka feeds XXH3 with little-endian numbers, and with strings as UTF-16 followed by their length.
 
-use super::xxh3::xxh3;
+use twox_hash::XxHash3_64;
+
 use crate::metadata::MetadataImage;
 use crate::metadata::topics::TopicImage;
 
@@ -17,7 +18,7 @@ pub(super) fn metadata_hash<'a>(
 ) -> i64 {
     let existing = topics.filter_map(|name| image.topics.by_name(name));
     let data: Vec<u8> = existing.flat_map(|topic| topic_hash(topic, image).to_le_bytes()).collect();
-    if data.is_empty() { 0 } else { xxh3(&data).cast_signed() }
+    if data.is_empty() { 0 } else { XxHash3_64::oneshot(&data).cast_signed() }
 }
 
 /// Covers the id, the name, and the racks of each partition's replicas.
@@ -39,7 +40,7 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> u64 {
             put_text(&mut data, &rack);
         }
     }
-    xxh3(&data)
+    XxHash3_64::oneshot(&data)
 }
 
 fn put_text(data: &mut Vec<u8>, units: &[u16]) {

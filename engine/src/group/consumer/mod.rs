@@ -19,7 +19,6 @@ mod reconcile;
 pub mod record;
 mod removal;
 mod target;
-mod xxh3;
 
 pub(super) use group::ConsumerGroup;
 pub(super) use heartbeat::Admission;

@@ -1,8 +1,13 @@
-"""Makes certificates and key stores with OpenSSL and keytool."""
+"""Makes certificates, key stores and signed tokens with OpenSSL and keytool."""
+
+import base64
+import json
+import time
 
 from client import run
 
 STORE_PASSWORD = "store-secret"
+ISSUER, AUDIENCE = "https://issuer.invalid", "brokers"
 NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc")
 
 
@@ -53,3 +58,28 @@ class Authority(Identity):
              "-startdate", "20200101000000Z", *dates, "-in", "request", "-out", identity.certificate], cwd=directory)
         identity.pem.write_text(identity.key.read_text() + identity.certificate.read_text())
         return identity
+
+
+def encode(data):
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+class Issuer:
+    """Signs JSON web tokens. `keys` is the file with its public key."""
+
+    def __init__(self, directory):
+        directory.mkdir(parents=True)
+        self.key, self.keys = directory / "issuer.key", directory / "jwks.json"
+        run(["openssl", "genrsa", "-out", self.key, "2048"])
+        modulus, _ = run(["openssl", "rsa", "-in", self.key, "-noout", "-modulus"])
+        key = {"kty": "RSA", "kid": "one", "use": "sig", "alg": "RS256", "e": "AQAB", "n": encode(bytes.fromhex(modulus.split("=")[1]))}
+        self.keys.write_text(json.dumps({"keys": [key]}))
+
+    def token(self, user, algorithm="RS256", **claims):
+        now = int(time.time())
+        claims = {"sub": user, "iss": ISSUER, "aud": AUDIENCE, "iat": now - 7200, "exp": now + 36_000, **claims}
+        signed = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": algorithm, "kid": "one"}, claims))
+        if algorithm == "none":
+            return f"{signed}."
+        signature, _ = run(["openssl", "dgst", "-sha256", "-hex", "-sign", self.key], stdin=signed)
+        return f"{signed}.{encode(bytes.fromhex(signature.split()[-1]))}"

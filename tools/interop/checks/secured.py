@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 import kafka_node
 from check import expect
-from credentials import Authority
+from credentials import AUDIENCE, ISSUER, Authority, Issuer
 
 from target import TEST_SETTINGS
 
@@ -15,9 +15,10 @@ BACKENDS = ("io_uring", "epoll")
 AUTHORIZER = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
 MODULES = {"PLAIN": "org.apache.kafka.common.security.plain.PlainLoginModule",
            "SCRAM-SHA-256": "org.apache.kafka.common.security.scram.ScramLoginModule",
-           "SCRAM-SHA-512": "org.apache.kafka.common.security.scram.ScramLoginModule"}
+           "SCRAM-SHA-512": "org.apache.kafka.common.security.scram.ScramLoginModule",
+           "OAUTHBEARER": "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"}
 # The user of each mechanism. The last one has a certificate instead.
-USERS = {"PLAIN": "paula", "SCRAM-SHA-256": "sam", "SCRAM-SHA-512": "sara", "": "carl"}
+USERS = {"PLAIN": "paula", "SCRAM-SHA-256": "sam", "SCRAM-SHA-512": "sara", "OAUTHBEARER": "otto", "": "carl"}
 
 
 def password(user):
@@ -45,6 +46,8 @@ class Login:
         settings = {"bootstrap.servers": self.address, "security.protocol": self.protocol, "ssl.ca.location": self.authority}
         if self.key:
             return {**settings, "ssl.key.location": self.key, "ssl.certificate.location": self.key}
+        if self.mechanism == "OAUTHBEARER":
+            return {**settings, "sasl.mechanism": self.mechanism, "oauth_cb": lambda _: (self.secret, 4e9)}
         return {**settings, "sasl.mechanism": self.mechanism, "sasl.username": self.user, "sasl.password": self.secret}
 
 
@@ -66,14 +69,14 @@ class Site:
 
     def __init__(self, context):
         self.context = context
-        self.authority = Authority(context.work / "authority")
+        self.authority, self.issuer = Authority(context.work / "authority"), Issuer(context.work / "issuer")
         self.server, self.client = self.authority.issue("broker"), self.authority.issue(USERS[""])
 
     def broker(self, backend, store="PKCS12", overrides=None):
         """Returns a broker whose SSL listener has a store of this type. The SASL_SSL listener has a PEM file."""
         broker = self.context.fresh(name=backend)
         broker.ports = {"PLAINTEXT": broker.port, **dict(zip(("SSL", "SASL_SSL", "SASL_PLAINTEXT"), kafka_node.free_ports(3), strict=True))}
-        own = "listener.name.sasl_ssl."
+        own, keys = "listener.name.sasl_ssl.", self.issuer.keys.as_uri()
         broker.overrides = {
             **TEST_SETTINGS, **AUTHORIZER, "super.users": "User:ANONYMOUS", "millrace.io.backend": backend,
             "millrace.wal.bytes": 16 << 20,
@@ -82,7 +85,11 @@ class Site:
             "ssl.client.auth": "required", "ssl.principal.mapping.rules": "RULE:^CN=([^,]+),O=Tests$/$1/",
             "sasl.enabled.mechanisms": "SCRAM-SHA-256", f"{own}sasl.enabled.mechanisms": ",".join(MODULES),
             f"{own}plain.sasl.jaas.config": jaas("PLAIN", user_paula=password("paula")),
-            **(overrides or {})}
+            f"{own}oauthbearer.sasl.jaas.config": jaas("OAUTHBEARER"),
+            f"{own}oauthbearer.sasl.server.callback.handler.class":
+                "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+            "sasl.oauthbearer.jwks.endpoint.url": keys, "sasl.oauthbearer.expected.audience": AUDIENCE,
+            "sasl.oauthbearer.expected.issuer": ISSUER, **(overrides or {})}
         return broker
 
     @contextlib.contextmanager
@@ -101,7 +108,7 @@ class Site:
 
     def login(self, broker, mechanism, protocol="SASL_SSL"):
         user = USERS[mechanism]
-        secret = password(user)
+        secret = self.issuer.token(user) if mechanism == "OAUTHBEARER" else password(user)
         return Login(f"localhost:{broker.ports[protocol]}", protocol, mechanism, user, secret, str(self.authority.certificate),
                      "" if mechanism else str(self.client.pem), f"{user}.{protocol}.{broker.data.name}")
 

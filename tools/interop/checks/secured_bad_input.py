@@ -7,7 +7,7 @@ import struct
 
 from check import FRESH, check, expect
 from client import run
-from credentials import Authority
+from credentials import Authority, Issuer
 
 from . import confluent, wire
 from .secured import BACKENDS, Site
@@ -88,21 +88,35 @@ def certificates(context):
     expect("-secret" not in settings + log, "--print-config or the log shows a password")
 
 
-@check("security: bad passwords and SCRAM messages are refused", **ONLY)
+@check("security: bad passwords, SCRAM messages and tokens are refused", **ONLY)
 def logins(context):
     site = Site(context)
-    first, last = "n,,n=sara,r=nonce", "c=biws,r=nonce,p=AAAA"
+    token, first, last = site.issuer.token, "n,,n=sara,r=nonce", "c=biws,r=nonce,p=AAAA"
+
+    def bearer(text):
+        # The client acknowledges the broker's description of an error.
+        return "OAUTHBEARER", f"n,,\1auth=Bearer {text}\1\1", "\1"
 
     refused = {"a wrong password": ("PLAIN", "\0paula\0wrong-secret"), "an unknown user": ("PLAIN", "\0nobody\0paula-secret"),
                "the last SCRAM message first": ("SCRAM-SHA-512", last), "the first one twice": ("SCRAM-SHA-512", first, first),
-               "a wrong nonce": ("SCRAM-SHA-512", first, last)}
-    with site.running("io_uring") as broker:
-        expect(authenticate(site, broker, "PLAIN", "\0paula\0paula-secret") == 0, "a valid login is refused")
+               "a wrong nonce": ("SCRAM-SHA-512", first, last), "an unsigned token": bearer(token("otto", "none")),
+               "a forged token": bearer(Issuer(context.work / "forger").token("otto")), "an expired token": bearer(token("otto", exp=1_600_000_000)),
+               "another audience": bearer(token("otto", aud="others")), "another issuer": bearer(token("otto", iss="others"))}
+    with site.running("io_uring", overrides={"sasl.server.max.receive.size": 4096}) as broker:
+        for accepted in (("PLAIN", "\0paula\0paula-secret"), bearer(token("otto"))[:2]):
+            expect(authenticate(site, broker, *accepted) == 0, f"{accepted[0]}: a valid login is refused:\n{broker.log_tail(3)}")
         with logs(broker, "authentication failed: PLAIN"):
             for name, messages in refused.items():
                 code = authenticate(site, broker, *messages)
                 expect(code == SASL_AUTHENTICATION_FAILED, f"{name}: error {code}")
         expect(authenticate(site, broker, "GSSAPI") == UNSUPPORTED_SASL_MECHANISM, "GSSAPI is not refused")
+        with contextlib.suppress(ssl.SSLError, ConnectionError):
+            expect(authenticate(site, broker, *bearer(token("otto", padding="x" * 5000))[:2]), "an oversized token is accepted")
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        with site.running("epoll", overrides={"sasl.oauthbearer.jwks.endpoint.url": f"http://127.0.0.1:{refusing.getsockname()[1]}/"}) as broker:
+            expect(authenticate(site, broker, *bearer(token("otto"))) == SASL_AUTHENTICATION_FAILED, "a token is accepted without keys")
+            confluent.until(lambda: "cannot fetch the keys" in broker.log.read_text(), broker.log_tail)
 
 
 @check("security: a user who is deleted while connected fails to authenticate again", **ONLY)

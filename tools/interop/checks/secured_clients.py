@@ -28,6 +28,13 @@ def java_settings(site, login, store):
     settings = {"security.protocol": login.protocol, **site.authority.trust}
     if login.key:
         settings |= site.client.settings(store)
+    elif login.mechanism == "OAUTHBEARER":
+        token = site.context.work / "token"
+        token.write_text(login.secret)
+        os.environ["JAVA_TOOL_OPTIONS"] = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={token.as_uri()}"
+        settings |= {"sasl.mechanism": login.mechanism, "sasl.jaas.config": jaas(login.mechanism),
+                     "sasl.oauthbearer.token.endpoint.url": token.as_uri(), "sasl.login.callback.handler.class":
+                     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler"}
     else:
         settings |= {"sasl.mechanism": login.mechanism, "sasl.jaas.config": jaas(login.mechanism, username=login.user, password=login.secret)}
     file = site.context.work / f"{login.topic}.{len(login.secret)}.properties"

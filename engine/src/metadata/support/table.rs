@@ -168,7 +168,7 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["client.quota.callback.class"], Refused("The broker does not start.")),
     (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
     (&["offsets.topic.compression.codec"], Reported("The broker reads compressed offsets, and writes them uncompressed.")),
-    (&["listener.name.*"], Reported("Limits of a single listener are not applied.")),
+    (&["listener.name.*"], Reported("The number of connections of a single listener is not limited.")),
     (&[ANY_OTHER], NoEffect("An unknown setting, and a dynamic value that is invalid or read-only, are logged. Kafka 4.4 ignores them too. \
                              The same holds for a dynamic value that contradicts another setting.")),
 ];

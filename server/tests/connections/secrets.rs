@@ -64,7 +64,7 @@ fn the_admin_port_serves_only_probes_without_a_login() {
     for path in ["/metrics", "/v1/stages", "/", "/livez/../metrics", "/metrics?/livez", "/livez/"] {
         assert_eq!(status(path, None), "401", "{path}");
     }
-    for login in ["ops:s3cr3t", "ops:s3cr3t2", "nobody:", "ops"] {
+    for login in ["ops:s3cr3t", "ops:s3cr3t2", "stranger:", "ops"] {
         assert_eq!(status("/metrics", Some(login)), "401", "{login}");
     }
     broker.wait_for_log("wrong password of user");

@@ -88,7 +88,7 @@ fn sasl_seeds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// Nobody is authenticated without the password or the token of the only user.
+/// No client is authenticated without the password or the token of the only user.
 fn fuzz_sasl(input: &[u8]) {
     let (flags, messages) = split_flags(input);
     let (mut exchange, secret) = match flags % 4 {

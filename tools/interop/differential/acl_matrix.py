@@ -46,7 +46,7 @@ def principals() -> dict[str, list[Message]]:
     return {
         **{f"only-{kind}-{operation}": [acl(kind, operation)] for kind, operation in pairs},
         **{f"without-{kind}-{operation}": [*everything, acl(kind, operation, permission=DENY)] for kind, operation in pairs},
-        "admin": [acl("topic", "All", permission=DENY)], "nobody": [], "everything": everything,
+        "admin": [acl("topic", "All", permission=DENY)], "unlisted": [], "everything": everything,
         "consumer": [acl("topic", "Read", TOPICS[0]), acl("group", "Read")],
         "producer": [acl("topic", "Write", TOPICS[0]), acl("transaction", "Write", TRANSACTION), acl("group", "Read", OFFSETS)],
         "literal-is-no-prefix": [acl("topic", "All", "app"), acl("group", "All", "app.*")],
@@ -187,7 +187,7 @@ def run(broker: Broker) -> Answers:
     """Returns the answers of a new broker with `SETTINGS`, before and after a restart with `allow.everyone.if.no.acl.found`."""
     matrix = Matrix(broker.port)
     acls = [{**each, "Principal": f"User:{user}"} for user, own in principals().items() for each in own]
-    acls += [{**acl("group", "Describe", MEMBERS), "Principal": "User:*"}, {**acl("topic", "All"), "Principal": "Group:nobody"}]
+    acls += [{**acl("group", "Describe", MEMBERS), "Principal": "User:*"}, {**acl("topic", "All"), "Principal": "Group:unlisted"}]
     with broker:
         matrix.create_resources()
         matrix.wait("CreateAcls", {"Creations": acls})

@@ -115,11 +115,11 @@ def transaction_requests(ids: dict[str, str]) -> Iterator[Request]:
 
 
 def cluster_requests() -> Iterator[Request]:
-    nobody = {**ANY_ACL, "PrincipalFilter": "User:missing"}
+    no_match = {**ANY_ACL, "PrincipalFilter": "User:missing"}
     nameless = {"ResourceType": TOPIC, "Principal": "User:missing", "Host": "*", "Operation": 3, "PermissionType": 3}
     quota = {"Entity": [{"EntityType": "user", "EntityName": "missing"}], "Ops": [{"Key": "producer_byte_rate", "Remove": True}]}
     requests: dict[str, Message] = {
-        "DescribeAcls": nobody, "DeleteAcls": {"Filters": [nobody]}, "CreateAcls": {"Creations": [nameless]},
+        "DescribeAcls": no_match, "DeleteAcls": {"Filters": [no_match]}, "CreateAcls": {"Creations": [nameless]},
         "DescribeLogDirs": {"Topics": []},
         "AlterReplicaLogDirs": {"Dirs": [{"Path": "/missing", "Topics": [{"Name": TOPICS[0], "Partitions": [0]}]}]},
         "ElectLeaders": elect(TOPICS[0]), "AlterPartitionReassignments": reassign(TOPICS[0], [9]), "ListPartitionReassignments": {},

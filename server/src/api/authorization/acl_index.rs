@@ -12,7 +12,7 @@ use millrace_engine::types::Uuid;
 
 use super::{Operation, ResourceType};
 
-/// Who asks for which operation.
+/// The caller and its operation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Question<'a> {
     pub(super) user: &'a str,

@@ -12,6 +12,8 @@ mod files;
 mod host;
 #[path = "configuration/sasl.rs"]
 mod sasl;
+#[path = "configuration/token_effects.rs"]
+mod token_effects;
 #[path = "configuration/topic_defaults.rs"]
 mod topic_defaults;
 

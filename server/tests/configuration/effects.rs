@@ -6,8 +6,7 @@ use std::path::Path;
 use millrace::config::definitions::{self, Status};
 use millrace_engine::topic_config;
 
-/// A test that changes a setting and observes the effect: its file, and the name of its function.
-type Test = (&'static str, &'static str);
+use crate::token_effects::{TOKENS, Test};
 
 /// The broker settings that set the defaults of topics. The effect of a default is that of the topic setting.
 const DEFAULTS: Test =
@@ -66,6 +65,13 @@ const BROKER: &[(&[&str], &[Test])] = &[
     (
         &["millrace.admin.listener"],
         &[("server/tests/admin.rs", "port_is_opened_as_configured_or_the_start_fails")],
+    ),
+    (
+        &["millrace.admin.tls", "millrace.admin.users"],
+        &[(
+            "server/tests/connections/secrets.rs",
+            "the_admin_port_serves_only_probes_without_a_login",
+        )],
     ),
     (
         &["millrace.admin.remote.access"],
@@ -548,8 +554,10 @@ fn every_supported_setting_has_a_test_of_its_effect() {
     let of_brokers = definitions::all().filter(|definition| is_supported(definition.status));
     let of_topics =
         topic_config::DEFINITIONS.iter().filter(|def| !def.internal && def.no_effect.is_none());
-    let mut problems =
-        check(&of_brokers.map(|definition| definition.name).collect(), &[BROKER, CLUSTER].concat());
+    let mut problems = check(
+        &of_brokers.map(|definition| definition.name).collect(),
+        &[BROKER, TOKENS, CLUSTER].concat(),
+    );
     problems.extend(check(&of_topics.map(|def| def.name).collect(), TOPIC));
     assert!(
         problems.is_empty(),

@@ -1,5 +1,9 @@
 //! OAUTHBEARER: tokens, keys, settings and both sides of the exchange.
 
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{KeyPair, RSA_PKCS1_SHA256};
 use aws_lc_rs::{hmac, rsa};
@@ -296,4 +300,74 @@ fn a_client_gets_its_token_with_its_credentials() {
     assert!(request.ends_with("\r\n\r\ngrant_type=client_credentials&scope=s"), "{request}");
     let shown = format!("{of_endpoint:?}");
     assert!(!shown.contains("YTpi") && !shown.contains(&token), "{shown}");
+}
+
+#[test]
+fn settings_choose_the_claims_and_when_keys_are_fetched() {
+    let signer = Signer::new("a");
+    let (address, _) = serve("oauth-intervals", &ok(&signer.key_set()), None);
+    let settings = [
+        "sasl.oauthbearer.expected.audience=",
+        "sasl.oauthbearer.allow.unverified.audience=true",
+        "sasl.oauthbearer.scope.claim.name=scp",
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms=77000",
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms=3000",
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=5000",
+    ];
+    let verifier = verifier(&format!("http://{address}/keys"), &settings).unwrap();
+    let token = signer.token(&json!({"aud": null, "scope": ["a", "a"]}));
+    assert_eq!(exchange(&verifier, &message(&token)).unwrap(), "alice");
+    assert_refused(&verifier, &signer.token(&json!({"aud": null, "scp": ["a", "a"]})), "scp");
+
+    assert_eq!(verifier.keys.interval_ms(), 77_000);
+    write_file("oauth-intervals", "");
+    for expected in [3000, 5000] {
+        verifier.keys.refresh();
+        assert_eq!(verifier.keys.interval_ms(), expected);
+    }
+}
+
+fn login_at(address: SocketAddr, more: &[(&str, &str)]) -> Result<Login, String> {
+    let url = format!("http://{address}/token");
+    let credentials = [
+        ("sasl.oauthbearer.token.endpoint.url", &*url),
+        ("sasl.oauthbearer.client.credentials.client.id", "a"),
+        ("sasl.oauthbearer.client.credentials.client.secret", "b"),
+    ];
+    let get =
+        |key: &str| credentials.iter().chain(more).find(|it| it.0 == key).map(|it| it.1.to_owned());
+    Login::with_settings(Mechanism::OAuthBearer, &[], &get).map_err(|error| error.0)
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "tokens expire in real time")]
+fn settings_shape_the_requests_for_tokens() {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let token = Signer::new("a").token(&json!({"exp": now + 4}));
+    let response = ok(&json!({"access_token": token}).to_string());
+    let (address, requests) = serve("oauth-renewal", &response, None);
+    for key in ["sasl.login.callback.handler.class", "sasl.oauthbearer.jwt.retriever.class"] {
+        assert!(login_at(address, &[(key, "a.Class")]).unwrap_err().contains(key));
+    }
+    let settings = [("sasl.oauthbearer.scope", "s"), ("sasl.login.refresh.window.factor", "0.5")];
+    let login = login_at(address, &settings).unwrap();
+    login.start().step(b"").unwrap();
+    // By default, the token would be used for at least 2.4 s.
+    std::thread::sleep(Duration::from_millis(2100));
+    login.start().step(b"").unwrap();
+    let [_, request] = &requests.try_iter().collect::<Vec<_>>()[..] else { panic!("no renewal") };
+    assert!(request.contains("Basic YTpi\r\n") && request.ends_with("&scope=s"), "{request}");
+
+    // This endpoint responds within the default timeouts, but only when the client has given up or after 4 s.
+    let slow = TcpListener::bind("127.0.0.1:0").unwrap();
+    let timeouts = [("sasl.login.connect.timeout.ms", "50"), ("sasl.login.read.timeout.ms", "50")];
+    let login = login_at(slow.local_addr().unwrap(), &timeouts).unwrap();
+    let respond = move || {
+        let (mut stream, _) = slow.accept()?;
+        stream.set_read_timeout(Some(Duration::from_secs(4)))?;
+        drop(stream.read_to_end(&mut Vec::new()));
+        stream.write_all(response.as_bytes())
+    };
+    std::thread::Builder::new().spawn(respond).unwrap();
+    assert!(login.start().step(b"").is_err());
 }

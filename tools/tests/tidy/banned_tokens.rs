@@ -31,6 +31,12 @@ const PROCESS: (&str, &str) =
     ("server/src/admin/process.rs", "reads /proc on the admin port's thread, which may block");
 const STORES: (&str, &str) =
     ("server/src/tls/", "reads key stores on helper threads, and in programs without shards");
+const TOKEN_CLIENT: (&str, &str) = (
+    "server/src/sasl/oauth/client.rs",
+    "gets and keeps tokens on helper threads, and in programs without shards",
+);
+const ENDPOINT: (&str, &str) =
+    ("server/src/sasl/oauth/endpoint.rs", "reads keys and tokens on helper threads");
 const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the bare device");
 
 const FILES: &str = "use io::Env for files";
@@ -86,7 +92,11 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["Mutex"],
         scope: BROKER,
-        except: &[("server/src/tls/reloading.rs", "all threads use the same certificates")],
+        except: &[
+            ("server/src/tls/reloading.rs", "all threads use the same certificates"),
+            TOKEN_CLIENT,
+            ("server/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
+        ],
         instead: LOCKS,
     },
     BannedTokens { tokens: &["RwLock"], scope: BROKER, except: &[], instead: LOCKS },
@@ -94,7 +104,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["SystemTime", "::", "now"],
         scope: BROKER,
-        except: &[IO],
+        except: &[IO, TOKEN_CLIENT],
         instead: TIME,
     },
     BannedTokens {
@@ -118,7 +128,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["std", "::", "fs"],
         scope: BROKER,
-        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS, STORES],
+        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS, STORES, ENDPOINT],
         instead: FILES,
     },
 ];

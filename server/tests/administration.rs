@@ -214,8 +214,9 @@ fn configs_of_topics_and_brokers_can_be_changed_in_every_version() {
         (4, "1", "log.retention.ms", 0),
         (4, "", "num.partitions", 42),
         (8, "1", "kafka", 42),
-        (16, "m", "interval.ms", 42),
-        (32, "g", "consumer.session.timeout.ms", 42),
+        (16, "m", "interval.ms", 0),
+        // Above the broker's maximum.
+        (32, "g", "consumer.session.timeout.ms", 40),
         (2, "absent", "segment.ms", 3),
         (2, "orders2", "no.such", 40),
     ];

@@ -262,7 +262,11 @@ const REFUSED: &[(&str, &str)] = &[
         "max.connections.per.ip.overrides=a:x",
         "max.connections.per.ip.overrides=a:x: it must have the form host:count",
     ),
-    ("authorizer.class.name=a.B", "authorizer.class.name=a.B: millrace cannot load Java classes"),
+    (
+        "authorizer.class.name=a.B",
+        "authorizer.class.name=a.B: millrace cannot load Java classes; it implements \
+         org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ),
     (
         "authorizer.class.name=a.B\nsuper.users=alice",
         "super.users=alice: it must be principals that are separated by semicolons",

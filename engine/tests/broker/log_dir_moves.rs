@@ -213,7 +213,7 @@ fn nothing_is_lost_if_the_power_fails_during_a_move() {
     {
         let (acknowledged, is_moved) = (Rc::clone(&acknowledged), Rc::clone(&is_moved));
         run_broker(&sim, SEGMENT_BYTES, async move |client: SimClient| {
-            prepare(&client, &acknowledged, 12).await;
+            prepare(&client, &acknowledged, 15).await;
             assert_eq!(move_to(&client, 1).await, Ok(()));
             let producer = client.clone();
             client.env().spawn(async move {

@@ -99,7 +99,7 @@ fn final_errors_name_the_cause_and_the_remedy() {
     for (answer, expected) in [
         (&[ErrorCode::InconsistentClusterId], "belong to cluster mine"),
         (&[ErrorCode::DuplicateBrokerRegistration], "node.id=4: stop it"),
-        (&[ErrorCode::UnsupportedVersion], "transaction.version=2 (supported: 0 to 0)"),
+        (&[ErrorCode::UnsupportedVersion], "transaction.version=3 (supported: 0 to 2)"),
         (&[ErrorCode::InvalidRegistration], "must not be copied"),
         (&[ErrorCode::ClusterAuthorizationFailed], "super.users"),
         (&[ErrorCode::UnknownServerError], "UNKNOWN_SERVER_ERROR"),

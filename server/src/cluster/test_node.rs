@@ -127,8 +127,8 @@ pub fn versions_of(metadata_version_max: i16) -> ApiVersionsResponse {
     };
     let feature = ApiVersionsResponseFinalizedFeature {
         name: "transaction.version".into(),
-        max_version_level: 2,
-        min_version_level: 2,
+        max_version_level: 3,
+        min_version_level: 3,
     };
     ApiVersionsResponse {
         api_keys: ApiKey::ALL.iter().map(versions).collect(),

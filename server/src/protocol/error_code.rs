@@ -320,7 +320,7 @@ mod tests {
             assert_eq!(ErrorCode::from_code(code), Some(error));
         }
         assert_eq!(ErrorCode::ALL.len(), 138);
-        assert_eq!(ErrorCode::from_code(134), None);
+        assert_eq!(ErrorCode::from_code(137), None);
         assert_eq!(ErrorCode::RebootstrapRequired.to_string(), "REBOOTSTRAP_REQUIRED");
     }
 }

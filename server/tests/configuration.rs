@@ -268,11 +268,11 @@ const REFUSED: &[(&str, &str)] = &[
          org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     ),
     (
-        "authorizer.class.name=a.B\nsuper.users=alice",
-        "super.users=alice: it must be principals that are separated by semicolons",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=alice",
+        "super.users=alice: it must be principals that are separated by semicolons: User:alice;User:bob",
     ),
     (
-        "authorizer.class.name=a.B\nallow.everyone.if.no.acl.found=yes",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nallow.everyone.if.no.acl.found=yes",
         "allow.everyone.if.no.acl.found=yes: it must be true or false",
     ),
     (

@@ -137,8 +137,9 @@ fn base_name(name: &str) -> &str {
     listener_setting(name).filter(|base| tls::is_tls_setting(base)).unwrap_or(name)
 }
 
-/// Whether the value must not be shown. That of an unknown setting could be a secret.
-fn is_sensitive(name: &str) -> bool {
+/// Whether the value of a broker's setting must not be shown. That of an unknown setting could be a secret.
+#[must_use]
+pub fn is_sensitive(name: &str) -> bool {
     dynamic::find(base_name(name)).is_none_or(Definition::is_sensitive)
 }
 

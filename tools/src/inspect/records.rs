@@ -3,9 +3,11 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
+use millrace::config::describe::is_sensitive;
 use millrace_engine::group::record::{GroupRecord, decode};
 use millrace_engine::log::file_names::METADATA_TOPIC;
 use millrace_engine::log::scan::ScannedBatch;
+use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::record::MetadataRecord;
 use millrace_engine::record::batches::RecordBatch;
 use millrace_engine::record::control::ControlRecord;
@@ -52,9 +54,30 @@ pub(super) fn print(batch: &ScannedBatch<'_>, topic: &str, out: &mut dyn Write) 
 fn format_metadata_record(record: &Record<'_>) -> String {
     let value = Bytes::copy_from_slice(record.value.unwrap_or_default());
     match MetadataRecord::decode(value) {
-        Ok(record) => format!("{record:?}"),
+        Ok(record) => format!("{:?}", without_secrets(record)),
         Err(error) => error.to_string(),
     }
+}
+
+/// Hides what the broker never shows to a client.
+fn without_secrets(mut record: MetadataRecord) -> MetadataRecord {
+    const HIDDEN: &str = "[hidden]";
+    match &mut record {
+        MetadataRecord::UserScramCredential(user) => {
+            for secret in [&mut user.salt, &mut user.stored_key, &mut user.server_key] {
+                *secret = Bytes::from_static(HIDDEN.as_bytes());
+            }
+        }
+        MetadataRecord::Config(config)
+            if ResourceKind(config.resource_type) == ResourceKind::BROKER
+                && config.value.is_some()
+                && is_sensitive(&config.name) =>
+        {
+            config.value = Some(HIDDEN.into());
+        }
+        _ => {}
+    }
+    record
 }
 
 fn format_group_record(record: &Record<'_>) -> String {
@@ -89,4 +112,44 @@ fn format_bytes(bytes: Option<&[u8]>) -> String {
     let text = String::from_utf8_lossy(cut);
     let more = if cut.len() < bytes.len() { "..." } else { "" };
     format!("{text:?}{more} ({})", quantity(bytes.len(), "byte"))
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::metadata::record::{Config, UserScramCredential};
+    use millrace_engine::record::builder::{BatchOptions, single_record};
+
+    use super::*;
+
+    fn printed(record: impl Into<MetadataRecord>) -> String {
+        let value = record.into().encode(0).unwrap();
+        let batch = single_record(BatchOptions::default(), 0, None, Some(&value)).unwrap();
+        let header = millrace_engine::record::batch::BatchHeader::parse(&batch).unwrap();
+        let batch = RecordBatch::decode(&header, &batch, DECOMPRESSED_BYTES_MAX).unwrap();
+        let record = batch.records().next().unwrap().unwrap();
+        format_metadata_record(&record)
+    }
+
+    #[test]
+    fn secrets_in_the_metadata_are_hidden() {
+        let secret = || Bytes::from_static(b"hunter2");
+        let user = printed(UserScramCredential {
+            name: "alice".into(),
+            salt: secret(),
+            stored_key: secret(),
+            server_key: secret(),
+            ..Default::default()
+        });
+        assert!(user.contains("alice") && !user.contains("hunter2"), "{user}");
+        for (kind, name, is_shown) in [
+            (ResourceKind::BROKER, "listener.name.a.ssl.keystore.password", false),
+            (ResourceKind::BROKER, "listener.name.a.plain.sasl.jaas.config", false),
+            (ResourceKind::BROKER, "listener.name.a.ssl.keystore.location", true),
+            (ResourceKind::TOPIC, "cleanup.policy", true),
+        ] {
+            let (name, value) = (name.into(), Some("hunter2".into()));
+            let text = printed(Config { resource_type: kind.0, name, value, ..Default::default() });
+            assert_eq!(text.contains("hunter2"), is_shown, "{text}");
+        }
+    }
 }

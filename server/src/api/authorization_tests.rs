@@ -12,6 +12,9 @@ use std::rc::Rc;
 
 use super::*;
 use crate::api::{RequestError, SERVED, dispatch, simulated_broker};
+use crate::cluster::controller_channel::ControllerChannel;
+use crate::cluster::forwarding::Controllers;
+use crate::metrics::Counters;
 use crate::protocol::ApiKey;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages::{self as m, Request};
@@ -416,5 +419,31 @@ fn broker_that_cannot_enforce_acls_closes_connections() {
         assert_eq!(result.err(), Some(RequestError::Suspended));
         assert!(suspension.replace(false));
         assert_eq!(client.create_topic(TOPIC).await.topics[0].error_code, 0);
+    });
+}
+
+#[test]
+fn broker_of_a_cluster_validates_its_settings_only_for_those_who_may_change_them() {
+    with_client(|Client { client, authorizer }| async move {
+        let (shard, config) = (client.broker.client.clone(), client.broker.config.clone());
+        let channel = ControllerChannel::new(shard.env(), Vec::new(), "1".to_owned(), 100);
+        let mut broker = Broker::new(shard, config, "cluster", Counters::new(0));
+        broker.controllers = Some(Controllers::new(channel, 1));
+        broker.authorizer = Some(Box::new(authorizer.clone()));
+        let client = simulated_broker::Client::new(broker);
+        let mut resource = change(4);
+        resource.resource_name = "1".into();
+        resource.configs.push(m::incremental_alter_configs::IncrementalAlterConfigsRequestConfig {
+            name: "max.connections".into(),
+            value: Some("many".into()),
+            ..Default::default()
+        });
+        let request =
+            m::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let invalid = client.send(&request).await.responses.remove(0).error_message;
+        assert!(invalid.is_some_and(|message| message.contains("many")));
+        authorizer.denies_cluster.set(true);
+        let denied = client.send(&request).await.responses.remove(0);
+        assert_eq!(denied.error_code, ErrorCode::ClusterAuthorizationFailed.code());
     });
 }

@@ -21,6 +21,7 @@ use millrace_engine::metadata::controller::{
 use millrace_engine::metadata::quota_kind::QuotaKind;
 
 use super::api_error::ApiError;
+use super::authorization::{Operation, Resource};
 use super::{
     Broker, Outcome, RequestContext, RequestError, ResponseFuture, alter_configs, count_errors,
     create_partitions, create_topics, decode_body, delete_topics, elect_leaders,
@@ -56,7 +57,11 @@ pub(super) trait Forwarded: Request + 'static {
     }
 
     /// Removes what this broker rejects itself, and returns the response for that.
-    fn take_rejected<E: Env>(&mut self, _broker: &Broker<E>) -> Option<Rejected<Self>> {
+    fn take_rejected<E: Env>(
+        &mut self,
+        _broker: &Broker<E>,
+        _context: &RequestContext,
+    ) -> Option<Rejected<Self>> {
         None
     }
 }
@@ -143,7 +148,7 @@ fn forward<E: Env, R: Forwarded>(
     let mut request: R = decode_body(&context.header, reader.clone())?;
     let (broker, context, frame) = (Rc::clone(broker), context.clone(), reader.input().clone());
     Ok(Box::pin(async move {
-        let rejected = request.take_rejected(&broker);
+        let rejected = request.take_rejected(&broker, &context);
         let outcome = match rejected {
             None => forward_frame(&broker, &context, &request, frame).await,
             Some(rejected) => Ok(forward_rest(&broker, &context, &request, rejected).await),
@@ -266,7 +271,11 @@ impl Forwarded for CreatePartitionsRequest {
         self.validate_only || extended.all(|topic| is_complete(&topic.name))
     }
 
-    fn take_rejected<E: Env>(&mut self, _broker: &Broker<E>) -> Option<Rejected<Self>> {
+    fn take_rejected<E: Env>(
+        &mut self,
+        _broker: &Broker<E>,
+        _context: &RequestContext,
+    ) -> Option<Rejected<Self>> {
         self.topics.extract_if(.., |topic| topic.name == CONSUMER_OFFSETS).last()?;
         let error = ApiError::with_message(
             ErrorCode::InvalidPartitions,
@@ -348,7 +357,7 @@ macro_rules! config_requests {
                     $response { responses: responses.collect(), ..Default::default() }
                 }
 
-                fn take_rejected<E: Env>(&mut self, broker: &Broker<E>) -> Option<Rejected<Self>> {
+                fn take_rejected<E: Env>(&mut self, broker: &Broker<E>, context: &RequestContext) -> Option<Rejected<Self>> {
                     let is_of_broker = |kind: i8| {
                         [ResourceKind::BROKER, ResourceKind::BROKER_LOGGER].contains(&ResourceKind(kind))
                     };
@@ -357,20 +366,26 @@ macro_rules! config_requests {
                     if resources.is_empty() {
                         return None;
                     }
-                    let call = ControllerCall::$call($call { resources, validate_only: true });
+                    // The validation opens the files that the client names, so it cannot wait for the decision of the controllers.
+                    let errors: Vec<_> = match broker.authorize(context, Operation::AlterConfigs, Resource::Cluster) {
+                        Err(denied) => resources.into_iter().map(|it| (it.kind, it.name, ApiError::from(denied))).collect(),
+                        Ok(()) => {
+                            let call = ControllerCall::$call($call { resources, validate_only: true });
+                            let results = validate_broker_configs(broker, call).into_iter();
+                            results.map(|it| (it.kind, it.name, ApiError::from(&it.result))).collect()
+                        }
+                    };
                     let mut responses = Vec::new();
-                    for invalid in validate_broker_configs(broker, call) {
-                        let error = ApiError::from(&invalid.result);
+                    for (kind, name, error) in errors {
                         if error == ApiError::NONE {
                             continue;
                         }
-                        let is_other = |kind: i8, name: &str| kind != invalid.kind || *name != *invalid.name;
-                        self.resources.retain(|r| is_other(r.resource_type, &r.resource_name));
+                        self.resources.retain(|r| r.resource_type != kind || *r.resource_name != *name);
                         responses.push($resource {
                             error_code: error.code,
                             error_message: error.message,
-                            resource_type: invalid.kind,
-                            resource_name: invalid.name.into(),
+                            resource_type: kind,
+                            resource_name: name.into(),
                         });
                     }
                     (!responses.is_empty()).then(|| Rejected {

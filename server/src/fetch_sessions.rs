@@ -3,6 +3,8 @@
 //!
 //! A session belongs to the shard of the connection that created it. If a client reconnects to another
 //! shard, it receives `FETCH_SESSION_ID_NOT_FOUND` and creates a new session.
+//!
+//! Only the user who has created a session can use or close it. Others could otherwise move the offsets of a follower.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,6 +86,7 @@ pub struct FollowerState {
 
 #[derive(Debug)]
 struct Session {
+    user: Str,
     /// The expected epoch of the next request.
     epoch: i32,
     uses_topic_ids: bool,
@@ -98,11 +101,11 @@ struct Session {
 }
 
 /// The relation of a request to fetch sessions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum SessionKind {
     Sessionless,
-    /// The request creates a session.
-    Full,
+    /// The request creates a session for this user.
+    Full(Str),
     /// The request continues a session.
     Incremental {
         id: i32,
@@ -128,7 +131,7 @@ impl FetchContext {
     pub const fn session_id(&self) -> i32 {
         match self.kind {
             SessionKind::Incremental { id, .. } => id,
-            SessionKind::Sessionless | SessionKind::Full => 0,
+            SessionKind::Sessionless | SessionKind::Full(_) => 0,
         }
     }
 }
@@ -242,23 +245,27 @@ impl FetchSessions {
         Self { sessions: BTreeMap::new(), sessions_max, partition_count: 0 }
     }
 
-    /// Applies a request to its session and returns the partitions to fetch.
+    /// Applies a request of `user` to its session and returns the partitions to fetch.
     ///
     /// # Errors
     /// The top-level error code of the response, if the session does not exist or does not match the request.
     pub fn open(
         &mut self,
         now: Nanos,
+        user: &Str,
         version: i16,
         request: &FetchRequest,
     ) -> Result<FetchContext, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
-            if id != 0 {
+            if self.sessions.get(&id).is_some_and(|session| session.user == *user) {
                 self.remove(id);
             }
-            let kind =
-                if epoch == INITIAL_EPOCH { SessionKind::Full } else { SessionKind::Sessionless };
+            let kind = if epoch == INITIAL_EPOCH {
+                SessionKind::Full(user.clone())
+            } else {
+                SessionKind::Sessionless
+            };
             return Ok(FetchContext {
                 kind,
                 version,
@@ -266,7 +273,8 @@ impl FetchSessions {
                 follower: None,
             });
         }
-        let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let session = self.sessions.get_mut(&id).filter(|session| session.user == *user);
+        let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
@@ -352,7 +360,7 @@ impl FetchSessions {
     ) -> Result<i32, ErrorCode> {
         match context.kind {
             SessionKind::Sessionless => Ok(0),
-            SessionKind::Full => {
+            SessionKind::Full(ref user) => {
                 if !self.try_evict(now, context.partitions.len()) {
                     return Ok(0);
                 }
@@ -363,6 +371,7 @@ impl FetchSessions {
                     }
                 };
                 let mut session = Session {
+                    user: user.clone(),
                     epoch: next_epoch(INITIAL_EPOCH),
                     uses_topic_ids: context.version >= TOPIC_ID_VERSION,
                     created: now,

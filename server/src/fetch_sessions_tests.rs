@@ -11,6 +11,7 @@ use crate::protocol::messages::fetch::{
 };
 
 const NOW: Nanos = Nanos(1_000_000_000);
+static USER: Str = Str::from_static("broker");
 /// Replaces the random numbers for session ids.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
@@ -44,7 +45,7 @@ fn partitions(context: &FetchContext) -> Vec<i32> {
 }
 
 fn begin(sessions: &mut FetchSessions, now: Nanos, wanted: &[i32]) -> i32 {
-    let context = sessions.open(now, 18, &request(0, 0, wanted)).unwrap();
+    let context = sessions.open(now, &USER, 18, &request(0, 0, wanted)).unwrap();
     let mut parts: Vec<_> = wanted.iter().map(|p| part(*p, 5, b"")).collect();
     let id = sessions.finish(now, &context, &mut parts, || NEXT_ID.fetch_add(1, Relaxed) << 33);
     assert_eq!(parts.len(), wanted.len(), "a full response contains all partitions");
@@ -57,7 +58,7 @@ fn incremental_responses_contain_only_changes() {
     let id = begin(&mut sessions, NOW, &[0, 1, 2]);
     assert!(id > 0);
     let mut round = |epoch, parts: &[FetchedPartition]| {
-        let context = sessions.open(NOW, 18, &request(id, epoch, &[])).unwrap();
+        let context = sessions.open(NOW, &USER, 18, &request(id, epoch, &[])).unwrap();
         let order = partitions(&context);
         let mut parts = parts.to_vec();
         assert_eq!(sessions.finish(NOW, &context, &mut parts, || 0), Ok(id));
@@ -89,7 +90,7 @@ fn incremental_requests_add_and_remove_partitions() {
     let forgotten =
         FetchRequestForgottenTopic { topic_id, partitions: partitions_, topic: "".into() };
     add.forgotten_topics_data = vec![forgotten];
-    let context = sessions.open(NOW, 18, &add).unwrap();
+    let context = sessions.open(NOW, &USER, 18, &add).unwrap();
     assert_eq!(partitions(&context), [1, 2]);
     assert_eq!(sessions.partition_count, 2);
     // A session without partitions is removed.
@@ -97,7 +98,7 @@ fn incremental_requests_add_and_remove_partitions() {
     let partitions_ = vec![1, 2];
     last.forgotten_topics_data =
         vec![FetchRequestForgottenTopic { topic_id, partitions: partitions_, topic: "".into() }];
-    let context = sessions.open(NOW, 18, &last).unwrap();
+    let context = sessions.open(NOW, &USER, 18, &last).unwrap();
     assert_eq!(sessions.finish(NOW, &context, &mut vec![], || 0), Ok(0));
     assert_eq!((sessions.sessions.len(), sessions.partition_count), (0, 0));
 }
@@ -107,19 +108,19 @@ fn mismatched_requests_are_rejected() {
     let mut sessions = FetchSessions::new(10);
     let id = begin(&mut sessions, NOW, &[0]);
     let mut open = |version, id, epoch| {
-        sessions.open(NOW, version, &request(id, epoch, &[])).map(|_| ()).unwrap_err()
+        sessions.open(NOW, &USER, version, &request(id, epoch, &[])).map(|_| ()).unwrap_err()
     };
     assert_eq!(open(18, id + 1, 1), ErrorCode::FetchSessionIdNotFound);
     assert_eq!(open(18, id, 2), ErrorCode::InvalidFetchSessionEpoch);
     assert_eq!(open(12, id, 1), ErrorCode::FetchSessionTopicIdError);
     // A full request removes the session that it names.
-    sessions.open(NOW, 18, &request(id, -1, &[0])).unwrap();
-    let gone = sessions.open(NOW, 18, &request(id, 1, &[])).unwrap_err();
+    sessions.open(NOW, &USER, 18, &request(id, -1, &[0])).unwrap();
+    let gone = sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap_err();
     assert_eq!(gone, ErrorCode::FetchSessionIdNotFound);
     // If two requests have the same epoch, the second one fails and the first one still completes.
     let id = begin(&mut sessions, NOW, &[0]);
-    let first = sessions.open(NOW, 18, &request(id, 1, &[])).unwrap();
-    let second = sessions.open(NOW, 18, &request(id, 1, &[])).unwrap_err();
+    let first = sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap();
+    let second = sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap_err();
     assert_eq!(second, ErrorCode::InvalidFetchSessionEpoch);
     assert_eq!(sessions.finish(NOW, &first, &mut vec![], || 0), Ok(id));
     assert_eq!((next_epoch(i32::MAX), next_epoch(-1), next_epoch(7)), (1, -1, 8));
@@ -133,13 +134,13 @@ fn sessions_are_evicted_by_age_and_size() {
     assert_eq!(begin(&mut sessions, NOW, &[0, 1]), 0, "both sessions are recent");
     let later = NOW.plus_ms(EVICTION_MS + 1);
     for id in [small, large] {
-        sessions.open(later, 18, &request(id, 1, &[])).unwrap();
+        sessions.open(later, &USER, 18, &request(id, 1, &[])).unwrap();
     }
     let medium = begin(&mut sessions, later, &[0, 1]);
     assert!(medium > 0);
     assert!(!sessions.sessions.contains_key(&small), "old and smaller than the new session");
     let much_later = later.plus_ms(EVICTION_MS + 1);
-    sessions.open(much_later, 18, &request(medium, 1, &[])).unwrap();
+    sessions.open(much_later, &USER, 18, &request(medium, 1, &[])).unwrap();
     assert!(begin(&mut sessions, much_later, &[0]) > 0);
     assert!(!sessions.sessions.contains_key(&large), "stale");
     assert_eq!(begin(&mut FetchSessions::new(0), NOW, &[0]), 0);
@@ -161,7 +162,7 @@ fn a_follower_reads_only_what_it_names_or_is_unsettled() {
     let read = (0..4).map(|p| ((TopicKey::Id(Uuid(7)), p), p != 1));
     sessions.record_follower(id, BTreeMap::from([(0, 5)]), read);
     let request = FetchRequest { replica_id: 2, ..request(id, 1, &[2]) };
-    let context = sessions.open(NOW, 18, &request).unwrap();
+    let context = sessions.open(NOW, &USER, 18, &request).unwrap();
     assert_eq!(partitions(&context), [1, 2]);
     assert_eq!(context.follower.as_ref().unwrap().changes_seen, BTreeMap::from([(0, 5)]));
     let changed = TopicPartition { topic_id: Uuid(7), partition: 3 };
@@ -174,7 +175,7 @@ fn a_follower_that_is_behind_gets_its_partitions_in_turn() {
     let id = begin(&mut sessions, NOW, &[0, 1, 2]);
     for (epoch, first) in [(1, 0), (2, 1), (3, 2), (4, 0)] {
         let request = FetchRequest { replica_id: 2, ..request(id, epoch, &[0, 1, 2]) };
-        let context = sessions.open(NOW, 18, &request).unwrap();
+        let context = sessions.open(NOW, &USER, 18, &request).unwrap();
         assert_eq!(partitions(&context)[0], first);
         // The response has room for one partition only.
         let mut parts = vec![part(first, 10, b"records")];
@@ -188,11 +189,23 @@ fn a_follower_gets_the_offsets_of_a_partition_that_it_names_again() {
     let id = begin(&mut sessions, NOW, &[0, 1]);
     for (epoch, named) in [(1, &[][..]), (2, &[1][..]), (3, &[][..])] {
         let request = FetchRequest { replica_id: 2, ..request(id, epoch, named) };
-        let context = sessions.open(NOW, 18, &request).unwrap();
+        let context = sessions.open(NOW, &USER, 18, &request).unwrap();
         let mut parts = vec![part(0, 10, b""), part(1, 10, b"")];
         sessions.finish(NOW, &context, &mut parts, || 1).unwrap();
         let sent: Vec<_> = parts.iter().map(|(_, part)| part.partition_index).collect();
         // The first response of a session has the offsets of all partitions.
         assert_eq!(sent, if epoch == 1 { &[0, 1][..] } else { named });
     }
+}
+
+#[test]
+fn another_user_can_neither_change_nor_close_a_session() {
+    let mut sessions = FetchSessions::new(10);
+    let (id, other) = (begin(&mut sessions, NOW, &[0]), Str::from("mallory"));
+    for epoch in [1, 2] {
+        let error = sessions.open(NOW, &other, 18, &request(id, epoch, &[1])).unwrap_err();
+        assert_eq!(error, ErrorCode::FetchSessionIdNotFound);
+    }
+    sessions.open(NOW, &other, 18, &request(id, FINAL_EPOCH, &[])).unwrap();
+    assert_eq!(partitions(&sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap()), [0]);
 }

@@ -54,7 +54,8 @@ pub async fn handle<E: Env>(
     }
     let env = ctx.client.env();
     let begun = env.now();
-    let opened = ctx.fetch_sessions.borrow_mut().open(begun, meta.version(), &request);
+    let user = &meta.peer.principal().name;
+    let opened = ctx.fetch_sessions.borrow_mut().open(begun, user, meta.version(), &request);
     let context = match opened {
         Ok(context) => context,
         Err(error) => return (error_response(error), None),

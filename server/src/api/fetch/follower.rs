@@ -51,7 +51,8 @@ pub(super) async fn handle<E: Env>(
     }
     let env = ctx.client.env();
     let started = env.now();
-    let opened = ctx.fetch_sessions.borrow_mut().open(started, meta.version(), &request);
+    let user = &meta.peer.principal().name;
+    let opened = ctx.fetch_sessions.borrow_mut().open(started, user, meta.version(), &request);
     let mut context = match opened {
         Ok(context) => context,
         Err(error) => return (error_response(error), None),

@@ -10,7 +10,7 @@ use crate::sasl::jaas::{self, FILE_PROPERTY, LoginModule, Sections};
 use crate::user_file::{self, FileFormat};
 
 pub(super) const JAAS_CONFIG: &str = "sasl.jaas.config";
-const JAVA_OPTIONS: &str = "KAFKA_OPTS";
+pub(super) const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 const SECTION: &str = "KafkaServer";
 
 /// The file that `KAFKA_OPTS` names. It is read once, and only if a listener or a connection needs it.

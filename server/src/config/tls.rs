@@ -10,10 +10,12 @@ use millrace_engine::metadata::broker_config::BrokerOverrides;
 
 use super::admin::{ADMIN_TLS, TLS_NAME};
 use super::cluster::ClusterConfig;
+use super::jaas_source::JAVA_OPTIONS;
 use super::listeners::{Listener, SecurityProtocol};
 use super::settings::{Settings, listener_prefix, listener_setting};
 use super::suggest::nearest;
 use super::{BrokerConfig, Notice, Problem, definitions, dynamic};
+use crate::sasl::jaas::system_property;
 use crate::tls::{PrincipalRules, Reloading, Role, SETTINGS, TlsError, TlsSettings};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -145,6 +147,26 @@ pub(super) fn read(
     reader.config
 }
 
+/// Refuses the options with which Java accepts fewer certificates of peers than millrace would.
+fn check_java_options(options: &str, get: &dyn Fn(&str) -> Option<String>) -> Result<(), TlsError> {
+    const LOCATION: &str = "ssl.truststore.location";
+    const STORE: &str = "javax.net.ssl.trustStore";
+    const REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
+    let is_set = |key| get(key).is_some_and(|text| !text.trim_ascii().is_empty());
+    let has_store = is_set(LOCATION) || is_set("ssl.truststore.certificates");
+    let message = if !has_store && system_property(options, STORE).is_some() {
+        format!(
+            "millrace does not read -D{STORE} of {JAVA_OPTIONS}: name the store in this setting"
+        )
+    } else if system_property(options, REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    {
+        format!("millrace does not check revocations: remove -D{REVOCATION} from {JAVA_OPTIONS}")
+    } else {
+        return Ok(());
+    };
+    Err(TlsError { setting: LOCATION, message })
+}
+
 struct Reader<'a> {
     settings: &'a Settings,
     config: TlsConfig,
@@ -195,6 +217,9 @@ impl Reader<'_> {
         let settings = TlsSettings::read(&get)?;
         for TlsError { setting, message } in settings.unavailable() {
             self.notices.push(Notice::warning(setting, format!("listener {name}: {message}")));
+        }
+        if role != Role::Server || get(CLIENT_AUTH).is_some_and(|mode| mode != "none") {
+            check_java_options(&std::env::var(JAVA_OPTIONS).unwrap_or_default(), &get)?;
         }
         if role != Role::Client {
             settings.require_key()?;
@@ -263,6 +288,24 @@ impl Reader<'_> {
                                listener, in lower case";
                 self.notices.push(Notice::warning(key, message));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn java_options_that_narrow_the_trust_are_refused() {
+        for (options, has_store, is_valid) in [
+            ("-Djavax.net.ssl.trustStore=/ca.jks", false, false),
+            ("-Djavax.net.ssl.trustStore=/ca.jks", true, true),
+            ("-Xmx1g -Dcom.sun.net.ssl.checkRevocation=true", true, false),
+            ("-Dcom.sun.net.ssl.checkRevocation=false", false, true),
+        ] {
+            let result = check_java_options(options, &|_| has_store.then(|| "/ca.pem".to_owned()));
+            assert_eq!(result.is_ok(), is_valid, "{options} {result:?}");
         }
     }
 }

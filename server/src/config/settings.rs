@@ -126,6 +126,10 @@ impl ParsedSettings {
     }
 
     fn apply_unknown(&mut self, key: &str, text: &str) {
+        if is_pem_line(key) {
+            let message = "a line is not a setting, and may be part of a private key: end each line of PEM text with a backslash";
+            return self.notices.push(Notice::warning("[hidden]", message));
+        }
         self.settings.unknown.insert(key.to_owned(), text.to_owned());
         if super::authorizer::SETTINGS.contains(&key) {
             return;
@@ -163,6 +167,14 @@ impl ParsedSettings {
                        not implemented yet";
         self.notices.push(Notice::warning(key, message));
     }
+}
+
+/// Whether a name is a line of base64, which a missing backslash has separated from its setting.
+fn is_pem_line(key: &str) -> bool {
+    const CHARS_MIN: usize = 32;
+    key.len() >= CHARS_MIN
+        && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
+        && key.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 /// The prefix of the settings of a single listener.
@@ -369,5 +381,18 @@ impl Settings {
             ConfigValue::List(items) => items,
             _ => &[],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_of_a_private_key_are_not_shown_as_unknown_settings() {
+        let line = "MC4CAQAwBQYDK2VwBCIEIExample+Example/ExampleExampleExampleExampl";
+        let parsed = read(&[], &[(line.to_owned(), String::new())]);
+        assert_eq!((parsed.notices.len(), parsed.settings.unknown().count()), (1, 0));
+        assert!(!parsed.notices[0].to_string().contains(line));
     }
 }

@@ -280,6 +280,8 @@ fn audit_log_names_denials_and_changes_and_counts_a_flood() {
     let log =
         tracing_subscriber::fmt().with_ansi(false).with_env_filter("kafka.authorizer.logger=info");
     let log = log.with_writer(move || Log(sender.clone())).finish();
+    // With a single subscriber, the first thread that reaches a line decides for all whether it is logged, and other tests have none.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     tracing::subscriber::with_default(log, || {
         run(&Sim::new(1), "", |admin| async move {
             admin.create_acls(vec![topic_acl(ALLOW, "bob", READ, "orders")]).await;

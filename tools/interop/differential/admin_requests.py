@@ -161,6 +161,7 @@ def ask_optional_features(probe: Probe) -> None:
         ("DescribeUserScramCredentials", "users", {"Users": [{"Name": "alice"}, {"Name": "bob"}, {"Name": "bob"}]}),
         ("AlterUserScramCredentials", "delete", {"Deletions": [{"Name": "alice", "Mechanism": 1}]}),
         ("AlterUserScramCredentials", "undefined mechanism", {"Upsertions": [{"Name": "alice", "Mechanism": 9}]}),
+        ("SaslHandshake", "without SASL", {"Mechanism": "PLAIN"}), ("SaslAuthenticate", "without SASL", {}),
         ("ListTransactions", "all", {}), ("ListTransactions", "states", {"StateFilters": ["Ongoing", "other"]}),
         ("DescribeTransactions", "unknown id", {"TransactionalIds": ["unknown"]}),
         ("DescribeTransactions", "empty id", {"TransactionalIds": [""]}),

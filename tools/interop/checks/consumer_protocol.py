@@ -4,6 +4,7 @@ import re
 
 from check import FRESH, check, expect
 from client import tools
+
 from target import TEST_SETTINGS
 
 from .applications import Group, JavaMember, Numbers, RdkafkaMember

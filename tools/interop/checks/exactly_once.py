@@ -7,6 +7,7 @@ import time
 
 import provision
 from check import FRESH, check
+
 from target import TEST_SETTINGS
 
 from .applications import PARTITIONS, Numbers, Output, StreamsCounter, expect_sequence, java_application

@@ -5,6 +5,7 @@ import time
 
 from check import FRESH, check, expect
 from cluster import Cluster
+
 from target import Kafka
 
 from . import confluent, wire

@@ -7,6 +7,7 @@ from typing import Any
 from check import expect
 from checks import wire
 from checks.confluent import until
+
 from target import Broker
 
 from . import acl_requests as requests

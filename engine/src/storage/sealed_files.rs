@@ -76,8 +76,11 @@ impl SealedFiles {
     /// Redirects a read from a segment that was replaced.
     pub fn redirect_read(&self, read: DiskRead) -> DiskRead {
         match self.current(read.segment) {
-            Some(SealedSegment { base_offset, bytes, .. }) => {
-                DiskRead { segment: base_offset, from: None, to: bytes, ..read }
+            Some(SealedSegment { base_offset, next_offset, bytes, .. }) => {
+                // The batches of the segments that were merged with it would look corrupt.
+                let mut expected = read.expected;
+                expected.end_offset = Some(next_offset);
+                DiskRead { segment: base_offset, from: None, to: bytes, expected, ..read }
             }
             None => read,
         }
@@ -110,6 +113,7 @@ impl SealedFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::partition::find::ExpectedBatches;
     use futures_lite::future::{block_on, poll_once};
 
     #[test]
@@ -140,6 +144,19 @@ mod tests {
         assert_eq!(files.current(100), Some(SealedSegment::for_test(0, 400, 70)));
         let segments = vec![(0, 9), (100, 50), (300, 8), (400, 7)];
         assert_eq!(files.redirect_segments(segments), [(0, 70), (400, 7)]);
+        let read = files.redirect_read(DiskRead {
+            segment: 100,
+            from: None,
+            to: 50,
+            offset: 100,
+            limit: 300,
+            bytes_max: 1,
+            needs_one: true,
+            expected: ExpectedBatches { end_offset: Some(300), epoch: None },
+            lists_aborted: false,
+        });
+        assert_eq!((read.segment, read.to, read.limit), (0, 70, 300));
+        assert_eq!(read.expected.end_offset, Some(400));
         files.deleted(0);
         assert_eq!(files.current(100), None);
     }

@@ -39,9 +39,9 @@ class Load:
         self.context, self.expected = context, ExpectedState(PARTITIONS)
         for topic in (TOPIC, "java"):
             confluent.create(context, topic, PARTITIONS, replicas=REPLICAS)
-        # In a long run, the records must fit on the disk.
+        # The records must fit on the disk, also on a fast machine and in a long run.
         # Only Java pipelines its requests: librdkafka can duplicate a batch if the leader changes between two, also with Kafka.
-        self.producer = Producer(context.bootstrap, self.expected, seed, TOPIC, pause=0.02 if ROUNDS else 0, in_flight=1)
+        self.producer = Producer(context.bootstrap, self.expected, seed, TOPIC, pause=0.02 if ROUNDS else 0.01, in_flight=1)
         self.reader = Reader(context, self.expected, TOPIC)
         self.java = JavaProducer(context, "java", PARTITIONS)
         self.producer.start()

@@ -4,7 +4,7 @@
 //! A session belongs to the shard of the connection that created it. If a client reconnects to another
 //! shard, it receives `FETCH_SESSION_ID_NOT_FOUND` and creates a new session.
 //!
-//! Only the user who has created a session can use or close it. Others could otherwise move the offsets of a follower.
+//! Only the creator of a session can use or close it. Others could otherwise move the offsets of a follower.
 
 use std::collections::{BTreeMap, BTreeSet};
 

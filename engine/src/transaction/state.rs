@@ -117,7 +117,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the transaction has been open for too long. The largest timeout stands for none (KIP-939).
+    /// Whether the transaction has been open for too long. The largest timeout means no timeout (KIP-939).
     pub(super) fn has_timed_out(&self, now_ms: TimestampMs) -> bool {
         self.state == TransactionState::Ongoing
             && self.timeout_ms != i32::MAX

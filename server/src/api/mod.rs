@@ -5,7 +5,7 @@
 //! needs: an API without a handler or without permissions does not compile.
 //!
 //! Produce and Fetch are dispatched separately. Produce sends its batches to the shards before the next
-//! request of the connection is read, so that pipelined requests keep their order. Transactional batches, and those behind them,
+//! request of the connection is read, so that pipelined requests keep their order. Transactional batches, and those after them,
 //! wait in a queue of the connection.
 
 mod api_error;

@@ -59,7 +59,7 @@ fn is_selector(item: &str) -> bool {
     // Like Java's `split`, which Kafka uses, this drops empty parts at the end.
     let parts: Vec<&str> = item.trim_end_matches('=').split('=').collect();
     let [selector, expression] = parts[..] else { return false };
-    // The parser lacks quotations, so a letter stands for each of them.
+    // The parser lacks quotations, so a letter replaces each of them.
     let mut pieces = expression.trim().split(r"\Q");
     let mut unquoted = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {

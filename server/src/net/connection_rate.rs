@@ -19,7 +19,7 @@ const KIND: QuotaKind = QuotaKind::Connection;
 /// How many refused connections of a listener a shard keeps open to slow their clients down.
 const HELD_MAX: usize = 16;
 
-/// The quota of each address. `None` stands for the default.
+/// The quota of each address. `None` is the default entry.
 type AddressQuotas = BTreeMap<Option<IpAddr>, f64>;
 
 /// The limits of one listener on one shard. All shards share the usage.

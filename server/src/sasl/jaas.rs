@@ -56,7 +56,7 @@ pub fn parse_config(text: &str) -> Result<LoginModule, JaasError> {
     Ok(module)
 }
 
-/// Parses a JAAS file. As in Java, `${name}` in a value stands for a system property.
+/// Parses a JAAS file. As in Java, `${name}` in a value names a system property.
 ///
 /// # Errors
 /// [`JaasError`] if it is invalid.

@@ -49,7 +49,7 @@ pub enum Step {
 /// A client is not authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// The message for the client. `None` stands for the general one about invalid credentials.
+    /// The message for the client. `None` selects the general one about invalid credentials.
     pub message: Option<String>,
     /// The cause for the log, without secrets.
     pub cause: String,

@@ -99,7 +99,7 @@ impl ServerCertVerifier for ServerVerifier {
     verify_signatures!(verify_tls12_signature, verify_tls13_signature);
 }
 
-/// Whether a certificate without DNS names has the host as its common name. A wildcard stands for the first label.
+/// Whether a certificate without DNS names has the host as its common name. A wildcard matches the first label.
 fn has_common_name(certificate: &[u8], name: &ServerName<'_>) -> bool {
     let ServerName::DnsName(host) = name else { return false };
     let Some(pattern) = Certificate::parse(certificate).and_then(|it| it.fallback_host) else {

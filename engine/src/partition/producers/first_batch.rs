@@ -153,7 +153,7 @@ impl ProducerStates {
     }
 
     /// When the oldest open transaction got its first batch. If this replica did not lead the partition then, or has been opened since,
-    /// the timestamp of a batch stands in.
+    /// the timestamp of a batch is used.
     #[must_use]
     pub fn oldest_transaction_ms(&self) -> Option<TimestampMs> {
         let producers = self.open.values().filter_map(|producer_id| self.get(*producer_id));

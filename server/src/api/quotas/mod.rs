@@ -103,7 +103,7 @@ impl<E: Env> Broker<E> {
         unreported.set(unreported.get().max(i32::try_from(ms).unwrap_or(i32::MAX)));
     }
 
-    /// Counts a Produce request when it starts, so that the pause precedes the requests that are pipelined behind it.
+    /// Counts a Produce request when it starts, so that the pause precedes the requests that are pipelined after it.
     pub(super) fn record_produced(&self, context: &RequestContext, bytes: usize) {
         if let Some(rate) = self.quota(context, QuotaKind::Produce) {
             self.throttle(context, rate.kind, rate.record(&self.client, bytes as f64));

@@ -32,7 +32,7 @@ impl<T: Default> ByName<T> {
     }
 }
 
-/// The user and the client id whose connections share a quota. `None` stands for all of them.
+/// The user and the client id whose connections share a quota. `None` means all of them.
 type Owner<'a> = (Option<&'a str>, Option<&'a str>);
 
 /// The quotas of users and client ids, for lookups that do not allocate.

@@ -1,4 +1,4 @@
-//! Where each value is, and who has written and read it. Finds the operations that disagree on that.
+//! Where each value is, and its writer and readers. Finds the operations that disagree on that.
 
 use std::collections::BTreeMap;
 

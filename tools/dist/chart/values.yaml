@@ -79,6 +79,8 @@ metrics:
     # Needs the Prometheus Operator.
     enabled: false
     labels: {}
+    # Further fields of its endpoint, such as tlsConfig and basicAuth for an admin port with TLS or a login.
+    endpoint: {}
 
 # Only the listed peers of a NetworkPolicy may connect. By default, these are the pods
 # of the release's namespace. An empty list admits no peer.

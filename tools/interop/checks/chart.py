@@ -44,6 +44,7 @@ BAD_VALUES = {
     '--set-json=broker.settings={"log.retention.ms": 9223372036854775807}': "put the value of log.retention.ms in quotes",
     "--set=broker.securityProtocol=TLS": "/broker/securityProtocol",
     "--set=controller.securityProtocol=SSL": "controller.securityProtocol needs controllers",
+    '--set-json=broker.settings={"millrace.admin.tls": "${dir:/a:b}"}': "the probes depend on it",
     "--set=metrics.enabled=false,metrics.podMonitor.enabled=true": "needs metrics.enabled",
 }
 
@@ -67,6 +68,12 @@ def values(context):
               "listener.security.protocol.map=SASL_SSL:SASL_SSL,LOCAL:SASL_SSL,CONTROLLER:SSL",
               "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"}
     expect(wanted <= set(text.split()), f"missing with security: {wanted - set(text.split())}")
+    expect("HTTPS" not in text.upper().replace("HTTPS://", ""), "probes use TLS by default")
+    options = {"broker": {"settings": {"millrace.admin.tls": True}},
+               "metrics": {"podMonitor": {"enabled": True, "endpoint": {"tlsConfig": {"serverName": "brokers"}}}}}
+    text, _ = helm(context.work, "template", "demo", CHART, IMAGE, *(f"--set-json={key}={json.dumps(it)}" for key, it in options.items()))
+    for wanted, count in (("scheme: HTTPS}", 3), ("scheme: https", 2), ("serverName: brokers", 1)):
+        expect(text.count(wanted) == count, f"an admin port with TLS needs {wanted} {count} times:\n{text}")
     version = run([context.target.binary, "--version"])[0].split()[-1]
     expect(f'image: "millrace:{version}"' in text, f"the appVersion of the chart is not {version}")
 

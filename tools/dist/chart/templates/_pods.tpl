@@ -26,6 +26,7 @@ volumeMounts:
 
 {{- define "millrace.containers.broker" -}}
 {{- $role := list . "broker" -}}
+{{- $scheme := include "millrace.adminScheme" . | upper -}}
 containers:
   - name: broker
     {{- include "millrace.container" $role | nindent 4 }}
@@ -41,14 +42,14 @@ containers:
       - {name: kafka, containerPort: 9092}
       - {name: admin, containerPort: 9644}
     startupProbe:
-      httpGet: {path: /livez, port: admin}
+      httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
       periodSeconds: 2
       failureThreshold: 60
     livenessProbe:
-      httpGet: {path: /livez, port: admin}
+      httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
       timeoutSeconds: 5
     readinessProbe:
-      httpGet: {path: /readyz, port: admin}
+      httpGet: {path: /readyz, port: admin, scheme: {{ $scheme }}}
       periodSeconds: 2
       timeoutSeconds: 2
 {{- end }}

@@ -103,3 +103,12 @@ log4j2.properties: |
   appender.console.layout.type=PatternLayout
   appender.console.layout.pattern=[%d] %p %m (%c)%n
 {{- end }}
+
+{{/* The scheme of the brokers' admin port. */}}
+{{- define "millrace.adminScheme" -}}
+{{- $tls := get (.Values.broker.settings | default dict) "millrace.admin.tls" | toString | trim | lower -}}
+{{- if contains "${" $tls -}}
+  {{- fail "broker.settings: millrace.admin.tls must be true or false, because the probes depend on it" -}}
+{{- end -}}
+{{ ternary "https" "http" (eq $tls "true") }}
+{{- end }}

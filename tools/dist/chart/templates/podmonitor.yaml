@@ -12,4 +12,8 @@ spec:
       {{- include "millrace.selector" (list . "broker") | nindent 6 }}
   podMetricsEndpoints:
     - port: admin
+      scheme: {{ include "millrace.adminScheme" . }}
+      {{- with .Values.metrics.podMonitor.endpoint }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
 {{- end }}

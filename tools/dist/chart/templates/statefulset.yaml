@@ -3,7 +3,7 @@
 {{- $values := get $.Values $role }}
 {{- $annotations := dict "checksum/config" (include (print "millrace.files." $role) $ | sha256sum) }}
 {{- if and (eq $role "broker") $.Values.metrics.enabled }}
-{{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644") }}
+{{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644" "prometheus.io/scheme" (include "millrace.adminScheme" $)) }}
 {{- end }}
 ---
 apiVersion: apps/v1

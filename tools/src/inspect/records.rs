@@ -43,7 +43,7 @@ pub(super) fn print(batch: &ScannedBatch<'_>, topic: &str, out: &mut dyn Write) 
                 METADATA_TOPIC => format_metadata_record(&record),
                 "__consumer_offsets" => format_group_record(&record),
                 "__transaction_state" => format_transaction_record(&record),
-                _ => format_record(&record),
+                _ => format_copied_secret(&record).unwrap_or_else(|| format_record(&record)),
             }
         };
         writeln!(out, "    {offset}: {text}")?;
@@ -57,6 +57,14 @@ fn format_metadata_record(record: &Record<'_>) -> String {
         Ok(record) => format!("{:?}", without_secrets(record)),
         Err(error) => error.to_string(),
     }
+}
+
+/// A copy of a metadata segment can be in any directory, so records with secrets are recognized by their content.
+fn format_copied_secret(record: &Record<'_>) -> Option<String> {
+    let value = record.value.filter(|_| record.key.is_none())?;
+    let decoded = MetadataRecord::decode(Bytes::copy_from_slice(value)).ok()?;
+    let shown = without_secrets(decoded.clone());
+    (shown != decoded).then(|| format!("{shown:?}"))
 }
 
 /// Hides what the broker never shows to a client.
@@ -127,7 +135,9 @@ mod tests {
         let header = millrace_engine::record::batch::BatchHeader::parse(&batch).unwrap();
         let batch = RecordBatch::decode(&header, &batch, DECOMPRESSED_BYTES_MAX).unwrap();
         let record = batch.records().next().unwrap().unwrap();
-        format_metadata_record(&record)
+        let text = format_metadata_record(&record);
+        assert_eq!(format_copied_secret(&record), text.contains("[hidden]").then(|| text.clone()));
+        text
     }
 
     #[test]

@@ -136,6 +136,8 @@ class Cluster:
     has_admin_ports = False
     # The heap of Kafka's brokers, which then have the options of its start script. Without it, they start faster and run slower.
     heap = None
+    # Further arguments of `kafka-storage format`.
+    format_options = ()
 
     def __init__(self, directory, kind="millrace", brokers=3, controllers=3, overrides=None, ports=None, features=(),
                  network=None):
@@ -183,7 +185,7 @@ class Cluster:
                         f"controller.quorum.bootstrap.servers={self.controller_addresses}\n")
         features = [f"--feature={feature}" for feature in self.features]
         client.tool("kafka.tools.StorageTool", "format", "--cluster-id", self.id, "--initial-controllers", voters,
-                    *features, "--config", file, seconds=60, jars=provision.CONTROLLER_JARS)
+                    *features, *self.format_options, "--config", file, seconds=60, jars=provision.CONTROLLER_JARS)
         file.unlink()
         first.write_meta_properties(ids[first.id])
         # The directories of controllers differ only in this file, and copies save the time to start more JVMs.

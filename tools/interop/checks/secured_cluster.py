@@ -1,11 +1,16 @@
-"""The migration runbook on a cluster with SASL_SSL and ACLs."""
+"""Clusters with SASL_SSL and ACLs: the migration runbook, the example of docs/SECURITY.md, and quotas."""
 
-from check import FRESH, check, expect
+from pathlib import Path
+
+import provision
+from check import FRESH, Context, check, expect
+from client import tool
 from cluster import Cluster
 from credentials import Authority
 
 from . import confluent, sigkill
 from .cluster import PARTITIONS, REPLICAS, SETTINGS, TOPIC, compare_replicas, wait_in_sync
+from .quotas import CONFIGS
 from .secured import AUTHORIZER, Login, allow_own_names, jaas, password, set_password
 
 # ACLs allow this user the topic of the same name.
@@ -75,3 +80,62 @@ def migration(context):
         expect(found == [sent[(number - 1) % PARTITIONS::PARTITIONS] for number in range(PARTITIONS)], "records are lost, repeated or reordered")
         cluster.stop()
         compare_replicas(context, cluster)
+
+
+def secure_as_documented(cluster: Cluster, authority: Authority) -> None:
+    """Gives the brokers the example of SECURITY.md, with the addresses and certificates of this check."""
+    text = (provision.ROOT / "docs/SECURITY.md").read_text().split("\n## Clusters\n")[1].split("```properties\n")[1].split("```")[0]
+    text = text.replace("\\\n", "").replace("ca.pem", str(authority.certificate))
+    for name in ("broker", "controller"):
+        text = text.replace(f"CN={name}", f"CN={name},O=Tests")
+    example = dict(line.split("=", 1) for line in text.splitlines())
+    key = authority.issue("broker").settings()
+    for broker in cluster.brokers.values():
+        broker.overrides = {**example, **key, "listeners": f"SASL_SSL://{broker.bootstrap}", "millrace.shards": 2}
+    shared = {name: example[name] for name in ("listener.security.protocol.map", "authorizer.class.name", "super.users")}
+    for controller in cluster.controllers.values():
+        controller.overrides = {**shared, **authority.issue("controller").settings(), **authority.trust, "ssl.client.auth": "required"}
+    cluster.format_options = [f"--add-scram=SCRAM-SHA-512=[name={user},password={password(user)}]" for user in ("admin", "broker", USER)]
+
+
+def set_default_quotas(login: Login, file: Path, quotas: str) -> None:
+    file.write_text(f"security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={login.authority}\n"
+                    f"sasl.mechanism={login.mechanism}\n"
+                    f"sasl.jaas.config={jaas(login.mechanism, username=login.user, password=login.secret)}\n")
+    tool(CONFIGS, "--bootstrap-server", login.address, "--command-config", file, "--alter", "--entity-type", "users", "--entity-default",
+         "--add-config", quotas, seconds=120)
+
+
+def throttle_seconds(login: Login, partition: int) -> float:
+    """Sends 100 kB with a new connection, and waits until all replicas have them. Returns the throttle time."""
+    from confluent_kafka import Producer
+    seconds, errors = [0.0], []
+    producer = Producer({**login.librdkafka(), "log_level": 2, "throttle_cb": lambda event: seconds.append(event.throttle_time)})
+    producer.produce(TOPIC, bytes(100_000), partition=partition, callback=lambda error, _: errors.append(error))
+    expect(producer.flush(60) == 0 and errors == [None], f"partition {partition}: {errors}")
+    producer.poll(0)
+    return max(seconds)
+
+
+@check("security: the cluster of SECURITY.md replicates with SCRAM, and each broker enforces quotas", needs=("venv", "jars", "openssl"),
+       stage=FRESH, targets=("millrace",), seconds=600, long=True)
+def documented_cluster(context: Context) -> None:
+    from confluent_kafka.admin import NewTopic
+    authority = Authority(context.work / "authority")
+    cluster = context.broker = Cluster(context.work, brokers=2, controllers=1, overrides={"min.insync.replicas": 2})
+    secure_as_documented(cluster, authority)
+    administrator, application = (Login(cluster.bootstrap, "SASL_SSL", "SCRAM-SHA-512", user, password(user), str(authority.certificate))
+                                  for user in ("admin", USER))
+    confluent.QUIET.update(administrator.librdkafka())
+    with cluster:
+        client = confluent.admin(context)
+        confluent.until(lambda: len(client.list_topics(timeout=120).brokers) == 2, "brokers are missing", 120)
+        allow_own_names(client, [USER])
+        confluent.wait_for_all(client.create_topics([NewTopic(TOPIC, 2, replica_assignment=[[1, 2], [2, 1]])]))
+        expect_denial(application.librdkafka(), cluster.brokers[1])
+        # The quota of consumers would stop the replication if it applied to followers.
+        set_default_quotas(administrator, context.work / "admin.properties", "producer_byte_rate=1000,consumer_byte_rate=1")
+        first, other, second = (throttle_seconds(application, partition) for partition in (0, 1, 0))
+        expect(95 < first < 105 and 95 < other < 105 and second > 120, f"the throttle times are {first}, {other} and {second} s")
+        found = client.list_topics(TOPIC, timeout=60).topics[TOPIC].partitions.values()
+        expect(all(len(partition.isrs) == 2 for partition in found), "a follower has fallen behind")

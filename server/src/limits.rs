@@ -17,10 +17,11 @@ pub const DIRECT_RECEIVE_BYTES: usize = 16 * 1024;
 /// How much of a frame that is probably large is received before its own buffer is allocated. Bytes.
 pub const LARGE_FRAME_START_BYTES: u32 = 512;
 
-/// How much is received at a time from a client that is not authenticated. Larger frames need a reservation. Bytes.
+/// How much is received at a time from a client that is not authenticated. Larger frames and TLS handshakes need a reservation. Bytes.
 pub const HANDSHAKE_RECEIVE_BYTES: u32 = 8 * 1024;
 
-/// The memory of a shard for the large frames of all clients that are not authenticated. Bytes.
+/// The memory of a shard for the large frames of all clients that are not authenticated, and that for the large TLS handshakes of
+/// each listener. Bytes.
 pub const HANDSHAKE_MEMORY_BYTES: usize = 4 << 20;
 
 /// The time between two re-authentications of a connection, as in Kafka. Milliseconds.

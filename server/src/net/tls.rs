@@ -8,9 +8,8 @@ use super::disconnect::CloseReason;
 use crate::api::Principal;
 use crate::config::BrokerConfig;
 use crate::event::race;
-use crate::memory_budget::MemoryBudget;
 use crate::tls::{PrincipalRules, Reloading};
-use crate::tls_stream::{HandshakeError, TlsStream};
+use crate::tls_stream::{HandshakeBudget, HandshakeError, TlsStream};
 
 /// What one shard needs for the handshakes of a listener.
 pub(crate) struct TlsListener {
@@ -19,7 +18,7 @@ pub(crate) struct TlsListener {
     rules: Option<PrincipalRules>,
     timeout_ms: u64,
     /// Each listener has its own, so that a flood of handshakes does not delay those of other brokers.
-    turns: MemoryBudget,
+    budget: HandshakeBudget,
 }
 
 impl TlsListener {
@@ -29,7 +28,7 @@ impl TlsListener {
             context: Arc::clone(config.tls.contexts.get(name)?),
             rules: config.tls.principal_rules.get(name).cloned(),
             timeout_ms: config.network.handshake_timeout_ms,
-            turns: MemoryBudget::new(1),
+            budget: HandshakeBudget::default(),
         })
     }
 
@@ -41,10 +40,12 @@ impl TlsListener {
     ) -> Result<(TlsStream<E, E::Stream>, Option<Principal>), CloseReason> {
         let config = self.context.server().ok_or(CloseReason::BrokerStopping)?;
         let handshake = async {
-            TlsStream::accept(env, stream, config, &self.turns).await.map_err(|error| match error {
-                HandshakeError::Unused => CloseReason::ClosedByClient,
-                error => CloseReason::Tls(error.to_string()),
-            })
+            TlsStream::accept(env, stream, config, &self.budget).await.map_err(
+                |error| match error {
+                    HandshakeError::Unused => CloseReason::ClosedByClient,
+                    error => CloseReason::Tls(error.to_string()),
+                },
+            )
         };
         let timeout = async {
             env.sleep_until(env.now().plus_ms(self.timeout_ms)).await;

@@ -26,6 +26,8 @@ pub(super) struct Certificate {
     /// Seconds since the epoch.
     pub(super) not_after: i64,
     pub(super) is_version_1: bool,
+    /// Whether it may sign others if it is trusted. As in Java, one of version 3 has to say so.
+    pub(super) is_authority: bool,
 }
 
 impl Certificate {
@@ -35,7 +37,10 @@ impl Certificate {
         let names = extension.map_or(&[][..], |extension| &extension.value.general_names);
         let has_dns_name = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
         let common_name = parsed.subject().iter_common_name().last().and_then(text);
+        let may_sign =
+            parsed.key_usage().is_ok_and(|it| it.is_none_or(|usage| usage.value.key_cert_sign()));
         Some(Self {
+            is_authority: parsed.version() != X509Version::V3 || (parsed.is_ca() && may_sign),
             subject: distinguished_name(parsed.subject()),
             issuer: parsed.issuer().as_raw().to_vec(),
             alternative_names: names.iter().map(ToString::to_string).collect(),

@@ -208,15 +208,16 @@ impl Stores {
             builder.with_no_client_auth()
         } else {
             let trust = self.trust()?;
-            let mut chains =
+            let chains =
                 WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), provider());
-            if self.settings.client_auth == ClientAuth::Requested {
-                chains = chains.allow_unauthenticated();
-            }
-            let chains = chains.build();
+            let chains = (!trust.roots.is_empty()).then(|| chains.build()).transpose();
             let chains =
                 chains.map_err(|error| TlsError::new(TRUST_STORE.location, error.to_string()))?;
-            builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, chains }))
+            let mut all = RootCertStore::empty();
+            all.add_parsable_certificates(trust.certificates.iter().cloned());
+            let is_mandatory = self.settings.client_auth != ClientAuth::Requested;
+            let verifier = ClientVerifier { trust, chains, is_mandatory, subjects: all.subjects() };
+            builder.with_client_cert_verifier(Arc::new(verifier))
         };
         let mut config = builder.with_cert_resolver(Arc::new(Identities(self.identities.clone())));
         config.ignore_client_order = true;
@@ -234,8 +235,10 @@ impl Stores {
         let system = || rustls_native_certs::load_native_certs().certs;
         let certificates = self.trusted.clone().unwrap_or_else(system);
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates.iter().cloned());
-        if roots.is_empty() {
+        let is_authority =
+            |der: &&CertificateDer<'_>| Certificate::parse(der).is_some_and(|it| it.is_authority);
+        roots.add_parsable_certificates(certificates.iter().filter(is_authority).cloned());
+        if certificates.is_empty() {
             let message = "the operating system has no trusted certificates: name a trust store";
             return Err(TlsError::new(TRUST_STORE.location, message));
         }

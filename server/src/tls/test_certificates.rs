@@ -33,6 +33,12 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(fields, KeyPair::generate().unwrap()).unwrap())
     }
 
+    /// A certificate that does not claim to be an authority, although its key can sign.
+    pub(crate) fn self_signed(name: &str) -> Self {
+        let fields = fields(name, &[name]);
+        Self(CertifiedIssuer::self_signed(fields, KeyPair::generate().unwrap()).unwrap())
+    }
+
     pub(crate) fn pem(&self) -> String {
         self.0.pem()
     }

@@ -1,8 +1,9 @@
 //! Settings, stores and handshakes in memory.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use p12_keystore::{KeyStoreEntry, PrivateKey, PrivateKeyChain};
+use rustls::pki_types::UnixTime;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, Connection, ProtocolVersion};
 
@@ -296,17 +297,62 @@ fn certificates_of_version_1_need_the_signature_of_a_trusted_one() {
         assert!(connect(&valid, &valid).unwrap().peer_certificates().is_some());
         assert_fails(connect(&valid, &other), "trusted issuer");
         assert_fails(connect(&other, &valid), "trusted issuer");
-        // A client that has the certificate, but not its key.
+        // A peer that has the certificate, but not its key.
         let same_curve = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let wrong_key = formats::pem_key(&same_curve.serialize_pem(), None).unwrap();
         let wrong_key = provider().key_provider.load_private_key(wrong_key).unwrap();
         let identity = CertifiedKey::new(formats::pem_certificates(own).unwrap(), wrong_key);
         let stores = valid.load().unwrap();
         let mut client = Arc::unwrap_or_clone(stores.client_config().unwrap());
-        client.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
+        let resolver = Arc::new(SingleCertAndKey::from(identity));
+        let mut server = Arc::unwrap_or_clone(stores.server_config().unwrap());
+        server.cert_resolver = resolver.clone();
+        assert_fails(
+            shake_hands(stores.client_config().unwrap(), Arc::new(server)),
+            "BadSignature",
+        );
+        client.client_auth_cert_resolver = resolver;
         assert_fails(
             shake_hands(Arc::new(client), stores.server_config().unwrap()),
             "BadSignature",
         );
+    }
+}
+
+#[test]
+fn no_changed_bit_of_a_certificate_of_version_1_is_accepted() {
+    let certificates = formats::pem_certificates(include_str!("test_version_1.pem")).unwrap();
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(certificates[1].clone()).unwrap();
+    let algorithms = provider().signature_verification_algorithms;
+    let not_before = certificate::Certificate::parse(&certificates[0]).unwrap().not_before;
+    let is_accepted = |der: &[u8], seconds: i64| {
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds.unsigned_abs()));
+        version_1::Version1::parse(der)
+            .is_some_and(|it| it.verify(&roots.roots, &algorithms, now).is_ok())
+    };
+    let valid = certificates[0].to_vec();
+    assert!(is_accepted(&valid, not_before));
+    assert!(!is_accepted(&valid, not_before - 1) && !is_accepted(&valid, 10 * not_before));
+    assert!(!is_accepted(&[&valid[..], &[5, 0]].concat(), not_before));
+    for bit in 0..8 * valid.len() {
+        let mut forged = valid.clone();
+        forged[bit / 8] ^= 1 << (bit % 8);
+        assert!(!is_accepted(&forged, not_before), "bit {bit}");
+    }
+}
+
+#[test]
+fn trusted_certificate_that_is_no_authority_vouches_only_for_itself() {
+    let (authority, alice) = (Authority::new("ca"), Authority::self_signed("localhost"));
+    let (own, forged) = (authority.issue("localhost", &[]), alice.issue("localhost", &[]));
+    for trusted in [alice.pem(), alice.pem() + &authority.pem()] {
+        let trusting =
+            authority.settings(Some(&own), &[("ssl.truststore.certificates", &trusted), REQUIRED]);
+        for (identity, is_valid) in [(&alice.own(), true), (&forged, false)] {
+            let peer = authority.settings(Some(identity), &[]);
+            assert_eq!(connect(&peer, &trusting).is_ok(), is_valid);
+            assert_eq!(connect(&trusting, &peer).is_ok(), is_valid);
+        }
     }
 }

@@ -20,6 +20,7 @@ use super::version_1::Version1;
 /// The content of a trust store.
 #[derive(Debug)]
 pub(super) struct Trust {
+    /// The authorities among the certificates. Any other vouches only for itself.
     pub(super) roots: Arc<RootCertStore>,
     pub(super) certificates: Vec<CertificateDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -116,17 +117,20 @@ fn has_common_name(certificate: &[u8], name: &ServerName<'_>) -> bool {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) trust: Trust,
-    /// The verifier of rustls for the same roots.
-    pub(super) chains: Arc<dyn ClientCertVerifier>,
+    /// The verifier of rustls for the same roots, if there are any.
+    pub(super) chains: Option<Arc<dyn ClientCertVerifier>>,
+    pub(super) is_mandatory: bool,
+    /// The names of all trusted certificates, by which a client chooses its own.
+    pub(super) subjects: Vec<DistinguishedName>,
 }
 
 impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        self.chains.client_auth_mandatory()
+        self.is_mandatory
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
+        &self.subjects
     }
 
     fn verify_client_cert(
@@ -135,9 +139,10 @@ impl ClientCertVerifier for ClientVerifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match self.trust.verify_like_java(certificate, now) {
-            Some(result) => result.map(|()| ClientCertVerified::assertion()),
-            None => self.chains.verify_client_cert(certificate, issuers, now),
+        match (self.trust.verify_like_java(certificate, now), &self.chains) {
+            (Some(result), _) => result.map(|()| ClientCertVerified::assertion()),
+            (None, Some(chains)) => chains.verify_client_cert(certificate, issuers, now),
+            (None, None) => Err(CertificateError::UnknownIssuer.into()),
         }
     }
 

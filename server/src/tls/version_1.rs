@@ -1,8 +1,8 @@
 //! Certificates of X.509 version 1, which rustls does not decode. `openssl x509 -req` makes them unless it is given extensions, so many
-//! Kafka clusters have them. They are accepted if a trusted certificate has signed them directly.
+//! Kafka clusters have them. They are accepted if a trusted certificate has signed them directly. The algorithms of rustls verify each signature.
 
-use pkcs8::der::asn1::AnyRef;
-use pkcs8::der::{Decode, Encode, Tag};
+use pkcs8::der::asn1::{AnyRef, BitStringRef};
+use pkcs8::der::{Decode, Encode, Tag, Tagged};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
@@ -47,10 +47,13 @@ impl<'a> Version1<'a> {
         if issuer.value() != &*root.subject || root.name_constraints.is_some() {
             return None;
         }
-        let [signed, algorithm, signature] = fields(self.der)?;
+        let [signed, algorithm, signature] =
+            Vec::<AnyRef<'_>>::from_der(self.der).ok()?.try_into().ok()?;
+        let signature = BitStringRef::try_from(signature).ok()?;
+        algorithm.tag().assert_eq(Tag::Sequence).ok()?;
         let key = AnyRef::new(Tag::Sequence, &root.subject_public_key_info).ok()?.to_der().ok()?;
         let named = algorithms.all.iter().filter(|it| *it.signature_alg_id() == *algorithm.value());
-        verifies(named, &key, &signed.to_der().ok()?, bits(signature)?)
+        Some(verifies(named, &key, &signed.to_der().ok()?, signature.as_bytes()?))
     }
 
     pub(super) fn verify_tls12_signature(
@@ -61,10 +64,9 @@ impl<'a> Version1<'a> {
     ) -> Result<HandshakeSignatureValid, Error> {
         let of_scheme = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
         let named = of_scheme.flat_map(|(_, algorithms)| *algorithms);
-        match verifies(named, &self.content.public_key, message, signature.signature()) {
-            Some(true) => Ok(HandshakeSignatureValid::assertion()),
-            _ => Err(CertificateError::BadSignature.into()),
-        }
+        verifies(named, &self.content.public_key, message, signature.signature())
+            .then(HandshakeSignatureValid::assertion)
+            .ok_or_else(|| CertificateError::BadSignature.into())
     }
 
     pub(super) fn verify_tls13_signature(
@@ -78,23 +80,19 @@ impl<'a> Version1<'a> {
     }
 }
 
-fn fields<const N: usize>(sequence: &[u8]) -> Option<[AnyRef<'_>; N]> {
-    Vec::<AnyRef<'_>>::from_der(sequence).ok()?.try_into().ok()
-}
-
-/// The content of a bit string of whole bytes.
-fn bits(string: AnyRef<'_>) -> Option<&[u8]> {
-    string.value().strip_prefix(&[0])
-}
-
-/// Verifies a signature with the one of `algorithms` that fits `key`, an encoded `SubjectPublicKeyInfo`.
+/// Whether a signature is valid with one of `algorithms` and with `key`, an encoded `SubjectPublicKeyInfo`.
 fn verifies<'v>(
     mut algorithms: impl Iterator<Item = &'v &'static dyn SignatureVerificationAlgorithm>,
     key: &[u8],
     message: &[u8],
     signature: &[u8],
-) -> Option<bool> {
-    let [kind, key] = fields(key)?;
-    let algorithm = algorithms.find(|it| *it.public_key_alg_id() == *kind.value())?;
-    Some(algorithm.verify_signature(bits(key)?, message, signature).is_ok())
+) -> bool {
+    let Ok(&[kind, key]) = Vec::<AnyRef<'_>>::from_der(key).as_deref() else { return false };
+    let Some(key) = BitStringRef::try_from(key).ok().and_then(|it| it.as_bytes()) else {
+        return false;
+    };
+    algorithms.any(|it| {
+        *it.public_key_alg_id() == *kind.value()
+            && it.verify_signature(key, message, signature).is_ok()
+    })
 }

@@ -11,7 +11,8 @@ use millrace_engine::io::network::StreamSocket;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use super::{RECORD_BYTES, Session, TlsStream};
-use crate::memory_budget::MemoryBudget;
+use crate::limits::{HANDSHAKE_MEMORY_BYTES, HANDSHAKE_RECEIVE_BYTES};
+use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::tls::{explain, server_name};
 
 /// How much a peer may send before its handshake is complete: a message of the largest size that rustls accepts, and the others. Bytes.
@@ -20,6 +21,24 @@ pub(super) const HANDSHAKE_BYTES_MAX: usize = 96 * 1024;
 const HANDSHAKE_RECORD: u8 = 22;
 /// A record starts with its type, its version and its length.
 const HEADER_BYTES: usize = 5;
+
+/// What a large handshake reserves: rustls keeps a message while it is incomplete, and again in the transcript. Bytes.
+const LARGE_HANDSHAKE_MEMORY_BYTES: usize = 3 * HANDSHAKE_BYTES_MAX;
+
+/// What the handshakes of one listener share on a shard.
+#[derive(Debug)]
+pub struct HandshakeBudget {
+    /// Handshakes take turns, so that other jobs of the helper thread wait for one of them at most.
+    turns: MemoryBudget,
+    /// For clients that send more than [`HANDSHAKE_RECEIVE_BYTES`]. Others need none, so that these cannot lock them out.
+    pub(super) memory: MemoryBudget,
+}
+
+impl Default for HandshakeBudget {
+    fn default() -> Self {
+        Self { turns: MemoryBudget::new(1), memory: MemoryBudget::new(HANDSHAKE_MEMORY_BYTES) }
+    }
+}
 
 /// A TLS handshake has failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +64,7 @@ pub enum HandshakeError {
 }
 
 impl<E: Env, S: StreamSocket> TlsStream<E, S> {
-    /// The server's side of a handshake. The caller sets the deadline. Handshakes take turns in `turns`, so that other jobs of the helper
-    /// thread wait for one of them at most.
+    /// The server's side of a handshake. The caller sets the deadline.
     ///
     /// # Errors
     /// Why the handshake has failed.
@@ -54,9 +72,9 @@ impl<E: Env, S: StreamSocket> TlsStream<E, S> {
         env: &E,
         stream: S,
         config: Arc<ServerConfig>,
-        turns: &MemoryBudget,
+        budget: &HandshakeBudget,
     ) -> Result<Self, HandshakeError> {
-        let mut handshake = Handshake::new(env, stream, Some(turns));
+        let mut handshake = Handshake::new(env, stream, Some(budget));
         // A client that says nothing, or not enough, costs no state.
         match handshake.receive_record(true).await {
             Err(HandshakeError::Closed | HandshakeError::Io(_)) if handshake.input.is_empty() => {
@@ -86,14 +104,29 @@ impl<E: Env, S: StreamSocket> TlsStream<E, S> {
 struct Handshake<'a, E, S> {
     env: &'a E,
     stream: S,
-    turns: Option<&'a MemoryBudget>,
+    /// `None` on the client's side.
+    budget: Option<&'a HandshakeBudget>,
+    memory: Option<Reservation>,
     input: Vec<u8>,
     received_bytes: usize,
 }
 
 impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
-    const fn new(env: &'a E, stream: S, turns: Option<&'a MemoryBudget>) -> Self {
-        Self { env, stream, turns, input: Vec::new(), received_bytes: 0 }
+    const fn new(env: &'a E, stream: S, budget: Option<&'a HandshakeBudget>) -> Self {
+        Self { env, stream, budget, memory: None, input: Vec::new(), received_bytes: 0 }
+    }
+
+    /// Waits until more may be received, and returns how much. A large handshake reserves all of its memory at once, so that none waits
+    /// while it holds some.
+    async fn allowance(&mut self) -> u32 {
+        let Some(budget) = self.budget.filter(|_| self.memory.is_none()) else {
+            return RECORD_BYTES as u32;
+        };
+        if self.received_bytes < HANDSHAKE_RECEIVE_BYTES as usize {
+            return HANDSHAKE_RECEIVE_BYTES - self.received_bytes as u32;
+        }
+        self.memory.insert(budget.memory.reservation()).reserve(LARGE_HANDSHAKE_MEMORY_BYTES).await;
+        RECORD_BYTES as u32
     }
 
     /// Waits until the input starts with a whole record, or with something that rustls will refuse.
@@ -105,7 +138,8 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
             if record_bytes(&self.input).is_some() {
                 return Ok(());
             }
-            let received = self.stream.recv_up_to(RECORD_BYTES as u32).await?;
+            let allowance = self.allowance().await;
+            let received = self.stream.recv_up_to(allowance).await?;
             if received.is_empty() {
                 return Err(HandshakeError::Closed);
             }
@@ -140,7 +174,7 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
                 break;
             }
             self.receive_record(false).await?;
-            let mut turn = self.turns.map(MemoryBudget::reservation);
+            let mut turn = self.budget.map(|budget| budget.turns.reservation());
             if let Some(turn) = &mut turn {
                 turn.reserve(1).await;
             }

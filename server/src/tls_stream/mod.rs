@@ -20,7 +20,7 @@ use millrace_engine::io::network::{SocketOptions, StreamSocket};
 use rustls::Connection;
 
 pub use self::either::{Either, EitherStream};
-pub use self::handshake::HandshakeError;
+pub use self::handshake::{HandshakeBudget, HandshakeError};
 use crate::event::{race, yield_now};
 use crate::tls::explain;
 

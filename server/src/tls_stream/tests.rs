@@ -5,7 +5,7 @@ use millrace_engine::io::network::{ListenSocket, Network};
 use millrace_engine::io::sim::{Sim, SimEnv, SimStream};
 
 use super::*;
-use crate::memory_budget::MemoryBudget;
+use crate::limits::HANDSHAKE_MEMORY_BYTES;
 use crate::tls::test_certificates::Authority;
 
 type Stream = TlsStream<SimEnv, SimStream>;
@@ -23,7 +23,8 @@ async fn accept(
     authority: &Authority,
 ) -> Result<Stream, HandshakeError> {
     let stores = authority.settings(Some(&authority.issue("localhost", &[])), &[]).load().unwrap();
-    TlsStream::accept(env, socket, stores.server_config().unwrap(), &MemoryBudget::new(1)).await
+    TlsStream::accept(env, socket, stores.server_config().unwrap(), &HandshakeBudget::default())
+        .await
 }
 
 async fn streams(env: &SimEnv, version: &str) -> (Stream, Stream) {
@@ -104,6 +105,46 @@ fn corrupt_record_is_an_error() {
         record[6] ^= 1;
         client.inner.send(vec![record.into()]).await.unwrap();
         assert_eq!(server.recv_up_to(4).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+    });
+}
+
+#[test]
+fn large_handshakes_share_a_budget_and_do_not_delay_small_ones() {
+    simulate(1, |env| async move {
+        let (authority, budget) = (Authority::new("ca"), Rc::new(HandshakeBudget::default()));
+        let own = authority.issue("localhost", &[]);
+        let stores = authority.settings(Some(&own), &[("ssl.client.auth", "required")]);
+        let config = stores.load().unwrap().server_config().unwrap();
+        let connect = async |hosts: usize| {
+            let names: Vec<_> = (0..hosts).map(|index| format!("host-{index}.example")).collect();
+            let own = authority.issue("alice", &names.iter().map(|it| &**it).collect::<Vec<_>>());
+            let stores = authority.settings(Some(&own), &[]).load().unwrap();
+            let (client, server) = sockets(&env).await;
+            let client =
+                TlsStream::connect(&env, client, stores.client_config().unwrap(), "localhost");
+            zip(client, TlsStream::accept(&env, server, config.clone(), &budget)).await.1.unwrap();
+        };
+        let (deadline, mut stalled) = (env.now().plus_ms(600_000), Vec::new());
+        for _ in 0..100 {
+            let (client, server) = sockets(&env).await;
+            let (env2, config, budget) = (env.clone(), config.clone(), Rc::clone(&budget));
+            env.spawn(async move {
+                let accepted =
+                    async { drop(TlsStream::accept(&env2, server, config, &budget).await) };
+                race(accepted, env2.sleep_until(deadline)).await;
+            });
+            // A record that lacks its last byte.
+            let record = [22, 3, 1, 0x40, 0].into_iter().chain(std::iter::repeat_n(0, 0x3fff));
+            client.send(vec![record.collect()]).await.unwrap();
+            stalled.push(client);
+        }
+        env.sleep_until(env.now().plus_ms(1_000)).await;
+        assert!(budget.memory.has_waiters() && budget.memory.used() <= HANDSHAKE_MEMORY_BYTES);
+        connect(1).await;
+        assert!(env.now() < deadline);
+        connect(1_000).await;
+        assert!(env.now() >= deadline);
+        assert_eq!(budget.memory.used(), 0);
     });
 }
 

@@ -205,7 +205,7 @@ pub const SERVER: &[Layer] = &[
     layer("protocol", &[], &["codec", "types"]),
     layer("deprecated", &[], &[]),
     layer("tls", &[], &[]),
-    layer("tls_stream", &["event", "memory_budget", "tls"], &["io"]),
+    layer("tls_stream", &["event", "limits", "memory_budget", "tls"], &["io"]),
     layer("sasl", &["protocol", "tls"], &["metadata", "types"]),
     layer(
         "config",

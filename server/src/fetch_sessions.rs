@@ -19,6 +19,11 @@ const TOPIC_ID_VERSION: i16 = 13;
 // Session epochs with a special meaning.
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
+
+/// Whether a request names all of its partitions, instead of the changes to a session.
+pub(crate) const fn is_full_fetch(request: &FetchRequest) -> bool {
+    matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH)
+}
 /// Kafka's `min.incremental.fetch.session.eviction.ms`: a new session can evict one that has been unused
 /// for this long, or a smaller one of at least this age.
 const EVICTION_MS: u64 = 120_000;
@@ -257,7 +262,7 @@ impl FetchSessions {
         request: &FetchRequest,
     ) -> Result<FetchContext, ErrorCode> {
         let (id, epoch) = (request.session_id, request.session_epoch);
-        if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
+        if is_full_fetch(request) {
             if self.sessions.get(&id).is_some_and(|session| session.user == *user) {
                 self.remove(id);
             }

@@ -122,7 +122,10 @@ fn denied_requests_have_the_errors_of_kafka() {
         let replica_state = m::fetch::FetchRequestReplicaState { replica_id: 2, replica_epoch: 5 };
         let replica_fetch = m::FetchRequest { replica_state, ..Default::default() };
         let fetched = client.send(&replica_fetch).await;
-        assert_eq!(fetched.error_code, ErrorCode::ClusterAuthorizationFailed.code());
+        assert_eq!(fetched, m::FetchResponse::default());
+        let incremental = m::FetchRequest { session_id: 7, session_epoch: 1, ..replica_fetch };
+        let fetched = client.send(&incremental).await;
+        assert_eq!(fetched.error_code, ErrorCode::FetchSessionIdNotFound.code());
 
         // A list of all topics omits the topic, and a request for it does not reveal whether it exists.
         assert_eq!(client.send(&metadata(None)).await.topics, []);

@@ -325,6 +325,9 @@ pub fn dispatch<E: Env>(
         }
         Err(error) => return Err(error.into()),
     };
+    if peer.stage.get() == Stage::Tokens && !Stage::Tokens.allows(header.api) {
+        return Ok(sasl::interrupt(Rc::clone(broker), Rc::clone(peer), header));
+    }
     sasl::admit(broker, peer, header.api)?;
     broker.metrics.count_request(header.api, broker.client.stats());
     let context = RequestContext { header, peer: Rc::clone(peer) };

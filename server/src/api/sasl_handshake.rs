@@ -16,16 +16,9 @@ pub(super) async fn handle<E: Env>(
     request: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
     let peer = &*context.peer;
-    let illegal = SaslHandshakeResponse {
-        error_code: ErrorCode::IllegalSaslState.code(),
-        mechanisms: Vec::new(),
-    };
     if peer.is_authenticated() && !peer.sasl.may_renew(broker.client.env().now()) {
-        return illegal;
-    }
-    if peer.stage.get() == Stage::Tokens {
-        sasl::fail(broker, peer, "a second SaslHandshake request".to_owned()).await;
-        return illegal;
+        let error_code = ErrorCode::IllegalSaslState.code();
+        return SaslHandshakeResponse { error_code, mechanisms: Vec::new() };
     }
     let stage = if context.version() == 0 { Stage::RawTokens } else { Stage::Tokens };
     let error = if sasl::begin(broker, peer, &request.mechanism, stage) {

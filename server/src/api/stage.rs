@@ -26,8 +26,7 @@ impl Stage {
         match self {
             Self::Versions => matches!(api, ApiVersions | SaslHandshake),
             Self::Handshake => matches!(api, SaslHandshake),
-            // A second handshake fails with a response.
-            Self::Tokens => matches!(api, SaslAuthenticate | SaslHandshake),
+            Self::Tokens => matches!(api, SaslAuthenticate),
             Self::RawTokens | Self::Failed => false,
             Self::Authenticated => true,
         }

@@ -180,6 +180,10 @@ impl ApiKey {
             | Self::DeleteTopics
             | Self::CreatePartitions
             | Self::AlterPartitionReassignments
+            | Self::CreateAcls
+            | Self::DeleteAcls
+            | Self::AlterClientQuotas
+            | Self::AlterUserScramCredentials
             | Self::AlterConfigs
             | Self::IncrementalAlterConfigs => 10_000 * 128,
             _ => 0,

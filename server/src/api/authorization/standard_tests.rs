@@ -315,3 +315,19 @@ fn audit_log_names_denials_and_changes_and_counts_a_flood() {
         assert_eq!(text.matches(expected).count(), count, "{expected} in {text}");
     }
 }
+
+#[test]
+fn one_request_can_have_ten_thousand_small_acls_or_filters() {
+    run(&Sim::new(1), "", |admin| async move {
+        let names = || (0..10_000).map(|index| format!("{index}"));
+        let creations = names().map(|name| topic_acl(ALLOW, "a", READ, &name)).collect();
+        let results = admin.send(&m::CreateAclsRequest { creations }).await.results;
+        assert_eq!(results.iter().filter(|it| it.error_code == 0).count(), 10_000);
+        assert_eq!(admin.broker.image().access.acls.len(), 10_000);
+        // Each filter is compared with every ACL, so the ACLs are deleted first.
+        admin.send(&m::DeleteAclsRequest { filters: vec![any_acl()] }).await;
+        assert_eq!(admin.broker.image().access.acls.len(), 0);
+        let deleted = admin.send(&m::DeleteAclsRequest { filters: vec![any_acl(); 10_000] }).await;
+        assert_eq!(deleted.filter_results.iter().filter(|it| it.error_code == 0).count(), 10_000);
+    });
+}

@@ -20,7 +20,9 @@ use super::super::{Broker, RequestContext};
 use super::held_back::ThrottledReads;
 use super::{bounds, error_response, partition_response, readable_partitions, response};
 use crate::fetch_reader::FetchReader;
-use crate::fetch_sessions::{FetchContext, FetchPartition, FetchedPartition, TopicKey};
+use crate::fetch_sessions::{
+    FetchContext, FetchPartition, FetchedPartition, TopicKey, is_full_fetch,
+};
 use crate::limits::DELAYED_FETCH_MS_MAX;
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
@@ -118,8 +120,9 @@ pub(super) async fn handle<E: Env>(
 
 /// The response to a client that poses as a follower. It gets no session, and cannot change that of a follower.
 fn denied_response(request: FetchRequest) -> FetchResponse {
-    if request.topics.is_empty() {
-        return error_response(ErrorCode::ClusterAuthorizationFailed);
+    // The follower then names all of its partitions, and learns that each is denied.
+    if !is_full_fetch(&request) {
+        return error_response(ErrorCode::FetchSessionIdNotFound);
     }
     let denied = |wanted: &FetchRequestPartition| FetchResponsePartition {
         aborted_transactions: Some(Vec::new()),

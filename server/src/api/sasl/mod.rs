@@ -1,5 +1,6 @@
 //! Authenticates connections with SASL, and again when their sessions expire (KIP-368).
 
+mod interruption;
 mod verifiers;
 
 use std::cell::{Cell, RefCell};
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use millrace_engine::io::Env;
 use millrace_engine::types::Nanos;
 
+pub(super) use self::interruption::interrupt;
 use super::stage::Stage;
 use super::{Broker, Outcome, Peer, Principal, RequestError, ResponseFuture};
 use crate::config::sasl::{MechanismConfig, SaslConfig, SaslListener};

@@ -207,10 +207,40 @@ fn no_other_request_starts_before_the_authentication() {
         anonymous.send_version(&m::ApiVersionsRequest::default(), 0).await;
         assert_eq!(allowed(), [ApiKey::SaslHandshake]);
         anonymous.send(&handshake("PLAIN")).await;
-        assert_eq!(allowed(), [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate]);
         anonymous.send(&m::SaslAuthenticateRequest::default()).await;
         assert_eq!(allowed(), []);
         assert!(!client.connect().await.is_served().await);
+    });
+}
+
+#[test]
+fn any_other_request_between_the_tokens_fails_the_authentication() {
+    with_listener("", |client| async move {
+        let illegal = ErrorCode::IllegalSaslState.code();
+        let interrupted = async || {
+            let mut wire = client.connect().await;
+            wire.call(&handshake("PLAIN")).await.unwrap();
+            wire
+        };
+        let versions = interrupted().await.call(&m::ApiVersionsRequest::default()).await;
+        assert_eq!(versions.unwrap().error_code, illegal);
+        assert_eq!(
+            interrupted().await.call(&handshake("PLAIN")).await.unwrap().error_code,
+            illegal
+        );
+        for api in ApiKey::ALL.iter().copied().filter(|api| *api != ApiKey::SaslAuthenticate) {
+            for version in api.spec().min..=api.spec().max {
+                let (mut wire, mut writer) =
+                    (interrupted().await, millrace_engine::codec::Writer::framed(16));
+                RequestHeader { api, version, correlation_id: 0, client_id: None }.put(&mut writer);
+                wire.send(writer.finish().unwrap().into_bytes()).await;
+                // No response may look like a success.
+                let has_code =
+                    |frame: Bytes| frame.windows(2).any(|it| it == illegal.to_be_bytes());
+                assert!(wire.receive().await.is_none_or(has_code), "{api} {version}");
+                assert!(!wire.is_served().await, "{api} {version}");
+            }
+        }
     });
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::config::container::Container;
 use crate::config::initial_users::INITIAL_USERS;
@@ -54,11 +55,29 @@ pub struct Cli {
 }
 
 impl Cli {
+    /// Parses the arguments of the process, or exits with a message.
+    #[must_use]
+    pub fn from_arguments() -> Self {
+        Self::try_parse().unwrap_or_else(|mut error| {
+            let is_option = |it: &ContextValue| it.to_string().starts_with('-');
+            // A stray word may be a password that a space has separated from its setting.
+            if error.kind() == ErrorKind::UnknownArgument
+                && !error.get(ContextKind::InvalidArg).is_some_and(is_option)
+                && std::env::args_os().any(|it| it == "--override" || it == "--add-scram")
+            {
+                error.insert(ContextKind::InvalidArg, ContextValue::String("[hidden]".to_owned()));
+            }
+            error.exit()
+        })
+    }
+
     /// Loads the configuration.
     ///
     /// # Errors
     /// If the file cannot be read, or settings are invalid.
     pub fn load(&self, environment: &HostEnvironment) -> Result<LoadedConfig, ConfigErrors> {
+        // After `--override key value`, the value would be reported as the name of a missing file.
+        config::overrides::check(&self.overrides)?;
         let path = self.server_properties.as_deref();
         let mut overrides = self.overrides.clone();
         if !self.add_scram.is_empty() {

@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use millrace::cli::Cli;
 use millrace::config::resource_limits::ResourceLimits;
 use millrace::launch;
@@ -35,5 +34,5 @@ fn avoid_wasteful_huge_pages() {
 fn main() -> ExitCode {
     avoid_wasteful_huge_pages();
     memory::set_allocator_trim(release_free_memory);
-    launch::run(&Cli::parse())
+    launch::run(&Cli::from_arguments())
 }

@@ -394,12 +394,8 @@ fn questionable_settings_cause_warnings() {
             "ssl.keystore.password: this setting has no effect, because no listener uses SSL or SASL_SSL",
         ),
         (
-            "listener.name.plaintext.max.connections=3",
-            "listener.name.plaintext.max.connections: millrace does not support this Kafka setting: settings of a single listener are not implemented yet",
-        ),
-        (
-            "listener.name.a.max.connections=1",
-            "listener.name.a.max.connections: millrace does not support this Kafka setting: settings of a single listener are not implemented yet",
+            "listener.name.a.num.network.threads=1",
+            "listener.name.a.num.network.threads: millrace does not support this setting for a single listener",
         ),
         (
             "listener.name.a.max.connection=3",

@@ -9,6 +9,8 @@ mod broker;
 mod oauth;
 #[path = "connections/provider.rs"]
 mod provider;
+#[path = "connections/quotas.rs"]
+mod quotas;
 #[path = "connections/secrets.rs"]
 mod secrets;
 
@@ -62,6 +64,27 @@ fn connection_limits_can_be_changed_while_the_broker_runs() {
     broker.wait_for_log("connection limit reached");
     alter(&mut first, "max.connections", "100");
     assert!(waiting.iter_mut().all(is_served));
+}
+
+#[test]
+fn listener_has_one_limit_of_connections_on_all_shards() {
+    const KEY: &str = "listener.name.plaintext.max.connections";
+    let settings =
+        ["millrace.shards=2", &format!("{KEY}=2"), "listener.name.other.max.connections=0"];
+    let broker = Broker::start("connections-listener", &settings);
+    let (mut first, mut second) = (broker.connect(), broker.connect());
+    assert!(is_served(&mut first) && is_served(&mut second));
+    let mut third = broker.connect();
+    broker.wait_for_log("connection limit reached");
+    third.send(&ApiVersionsRequest::default(), 3);
+    broker::pause(300);
+    third.stream.set_nonblocking(true).unwrap();
+    assert!(third.stream.peek(&mut [0]).is_err(), "the third connection waits");
+    third.stream.set_nonblocking(false).unwrap();
+    drop(second);
+    assert!(third.receive_frame().is_some());
+    alter(&mut first, KEY, "3");
+    assert!(is_served(&mut broker.connect()));
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use super::settings::Settings;
 use super::{Notice, Problem};
 
-const CLASS_NAME: &str = "authorizer.class.name";
-const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+pub(super) const CLASS_NAME: &str = "authorizer.class.name";
+pub(super) const STANDARD_AUTHORIZER: &str =
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const SUPER_USERS: &str = "super.users";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 

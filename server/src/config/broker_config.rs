@@ -260,6 +260,7 @@ impl BrokerConfig {
         let tls = tls::read(&settings, &listeners, cluster.as_mut(), notices, problems);
         let sasl = sasl::read(&settings, &listeners, notices, problems);
         let authorizer = authorizer::read(&settings, notices, problems);
+        super::protection::check(&settings, &listeners, problems);
         let admin = admin::read(&settings, &listeners, notices, problems);
         let log_dirs = log_dirs(&settings, problems);
         let topic_defaults = topic_defaults(&settings, problems);

@@ -132,9 +132,11 @@ fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<ConfigSynonym>)
     }
 }
 
-/// A TLS setting of a listener has the definition of the setting without the prefix.
+/// A limit or a TLS setting of a listener has the definition of the setting without the prefix.
 fn base_name(name: &str) -> &str {
-    listener_setting(name).filter(|base| tls::is_tls_setting(base)).unwrap_or(name)
+    let is_own =
+        |base: &&str| tls::is_tls_setting(base) || super::quotas::LISTENER_LIMITS.contains(base);
+    listener_setting(name).filter(is_own).unwrap_or(name)
 }
 
 /// Whether the value of a broker's setting must not be shown. That of an unknown setting could be a secret.

@@ -41,7 +41,8 @@ millrace server.properties --override num.partitions=3 --override log.dirs=/data
   empty file, the broker starts with a warning.
 - If a time can be set in several units, the smallest unit takes precedence.
 - **Invalid values prevent the start.** The error message lists all of them, with the valid values.
-- **Unknown settings cause a warning**, which suggests the most similar name.
+- **Unknown settings cause a warning**, which suggests the most similar name. A misspelled security setting
+  [can prevent the start](SECURITY.md#differences-from-kafka).
 - **Settings of missing features cause a warning or prevent the start**, unless they have their default value. They are
   [listed at the end](#settings-without-effect).
 
@@ -91,7 +92,8 @@ therefore listens on `127.0.0.1` only. If other machines can connect to a `PLAIN
 starts with a warning. `millrace.allow.plaintext.non.loopback=true` turns the warning off, and `false` prevents the start.
 [SECURITY.md](SECURITY.md) explains `SSL`, `SASL_PLAINTEXT` and `SASL_SSL` listeners.
 
-With the prefix `listener.name.<listener>.`, in lower case, a setting of TLS or SASL applies to one listener. Connections to other
+With the prefix `listener.name.<listener>.`, in lower case, a setting of TLS or SASL, `max.connections` or
+`max.connection.creation.rate` applies to one listener. Connections to other
 nodes use the settings of the inter-broker listener, or of the first of `controller.listener.names`. A security setting that is not
 supported prevents the start if a listener would use it.
 

@@ -16,7 +16,7 @@ use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
 use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
 use super::providers::PROVIDERS;
-use super::quotas::CONNECTION_RATE;
+use super::quotas::LISTENER_LIMITS;
 use super::settings::listener_setting;
 use super::{BrokerConfig, client_metrics, group_settings, sasl, tls};
 
@@ -199,7 +199,7 @@ pub(super) fn parse(
         return unsupported("SASL is configured at start-up");
     }
     let own = listener_setting(name).filter(|base| {
-        *base == CONNECTION_RATE || (tls::is_tls_setting(base) && find(base).is_some())
+        LISTENER_LIMITS.contains(base) || (tls::is_tls_setting(base) && find(base).is_some())
     });
     if own.is_none() && tls::needs_prefix(name) && find(name).is_some() {
         return Err(format!(
@@ -209,7 +209,7 @@ pub(super) fn parse(
     let Some(definition) = find(own.unwrap_or(name)) else {
         return match listener_setting(name) {
             Some(_) => Err(format!(
-                "Cannot update {name} dynamically: settings of a single listener are not implemented yet."
+                "Cannot update {name} dynamically: a single listener cannot have this setting."
             )),
             None => Ok(None),
         };

@@ -25,6 +25,8 @@ pub mod initial_users;
 mod jaas_source;
 pub mod listeners;
 pub mod log_cleaner;
+pub(crate) mod overrides;
+mod protection;
 mod providers;
 pub mod quotas;
 pub mod resource_limits;
@@ -210,18 +212,7 @@ fn load_text(
         problems.push(Problem::new("server.properties", "", error.to_string()));
         Vec::new()
     });
-    let mut pairs = Vec::with_capacity(overrides.len());
-    for text in overrides {
-        match text.split_once('=') {
-            Some((key, value)) if !key.trim_ascii().is_empty() => {
-                pairs.push((key.trim_ascii().to_owned(), value.to_owned()));
-            }
-            _ => {
-                let message = format!("{text:?} must have the form key=value");
-                problems.push(Problem::new("--override", "", message));
-            }
-        }
-    }
+    let mut pairs = overrides::parse(overrides, &mut problems);
     let resolution = providers::Resolution::resolve(&properties, &mut pairs);
     let mut read = settings::read(&properties, &pairs);
     let mut about_file = None;

@@ -2,8 +2,10 @@
 
 use super::settings::{Settings, listener_prefix};
 
-/// The setting that limits new connections. A listener can have its own.
-pub(super) const CONNECTION_RATE: &str = "max.connection.creation.rate";
+const CONNECTION_RATE: &str = "max.connection.creation.rate";
+const CONNECTIONS: &str = "max.connections";
+/// The limits that a listener can have in addition to those of the broker.
+pub(super) const LISTENER_LIMITS: [&str; 2] = [CONNECTION_RATE, CONNECTIONS];
 
 /// For how long clients can save up unused quota. All values are milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +40,17 @@ impl QuotaWindows {
 /// The limit of new connections per second that a listener has in addition to that of the broker.
 #[must_use]
 pub fn listener_connection_rate(settings: &Settings, listener: &str) -> Option<u32> {
-    let key = format!("{}{CONNECTION_RATE}", listener_prefix(listener));
+    listener_limit(settings, listener, CONNECTION_RATE)
+}
+
+/// The limit of open connections that a listener has in addition to that of the broker.
+#[must_use]
+pub fn listener_connections_max(settings: &Settings, listener: &str) -> Option<u32> {
+    listener_limit(settings, listener, CONNECTIONS)
+}
+
+fn listener_limit(settings: &Settings, listener: &str, name: &str) -> Option<u32> {
+    let key = format!("{}{name}", listener_prefix(listener));
     let overrides = settings.overrides();
     let dynamic = overrides.broker.get(&key).or_else(|| overrides.default.get(&key));
     dynamic.map(String::as_str).or_else(|| settings.configured(&key))?.trim().parse().ok()

@@ -219,7 +219,7 @@ fn check_classes(mechanism: Mechanism, settings: &Settings) -> Result<(), Proble
     Ok(())
 }
 
-/// Only SCRAM keeps its secret off the wire.
+/// Only SCRAM keeps its secret off the wire. A token expires, but a password is lost for good.
 fn check_exposure(
     settings: &Settings,
     listener: &Listener,
@@ -227,18 +227,20 @@ fn check_exposure(
     notices: &mut Vec<Notice>,
     problems: &mut Vec<Problem>,
 ) {
-    let exposed = mechanisms.iter().find(|it| !matches!(it.mechanism, Mechanism::Scram(_)));
-    let is_open = !listener.protocol.has_tls() && !listener.bind.is_loopback();
-    let Some(exposed) = exposed.filter(|_| is_open) else { return };
-    let (name, mechanism) = (&listener.name, exposed.mechanism);
-    let message = format!(
-        "clients of listener {name} send their {mechanism} credentials over the network without encryption: use \
-         SASL_SSL, or set {ALLOW_PLAINTEXT}=true if this is intended"
-    );
-    match settings.boolean_or_null(ALLOW_PLAINTEXT) {
-        Some(true) => {}
-        Some(false) => problems.push(Problem::new(MECHANISMS, mechanism.name(), message)),
-        None => notices.push(Notice::warning(MECHANISMS, message)),
+    if listener.protocol.has_tls() || listener.bind.is_loopback() {
+        return;
+    }
+    let (name, all) = (&listener.name, mechanisms.iter().map(|it| it.mechanism));
+    for mechanism in all.filter(|it| !matches!(it, Mechanism::Scram(_))) {
+        let message = format!(
+            "clients of listener {name} send their {mechanism} credentials over the network without encryption: use \
+             SASL_SSL, or set {ALLOW_PLAINTEXT}=true if this is intended"
+        );
+        match (settings.boolean_or_null(ALLOW_PLAINTEXT), mechanism) {
+            (Some(true), _) => {}
+            (None, Mechanism::OAuthBearer) => notices.push(Notice::warning(MECHANISMS, message)),
+            _ => problems.push(Problem::new(MECHANISMS, mechanism.name(), message)),
+        }
     }
 }
 

@@ -110,7 +110,7 @@ impl ParsedSettings {
                 self.problems.push(Problem::new(
                     key,
                     text,
-                    format!("this setting is not supported: {why}"),
+                    format!("this setting is not supported, because {why}: remove it to start without it"),
                 ));
                 return;
             }
@@ -157,14 +157,13 @@ impl ParsedSettings {
         if definition.parse(text).is_err() {
             return self.reject(definition, key, text);
         }
-        if base == super::quotas::CONNECTION_RATE
+        if super::quotas::LISTENER_LIMITS.contains(&base)
             || super::sasl::is_sasl_setting(key)
             || super::tls::is_tls_setting(base)
         {
             return;
         }
-        let message = "millrace does not support this Kafka setting: settings of a single listener are \
-                       not implemented yet";
+        let message = "millrace does not support this setting for a single listener";
         self.notices.push(Notice::warning(key, message));
     }
 }
@@ -198,7 +197,7 @@ fn unknown_setting_message(key: &str) -> String {
         );
     }
     let names = definitions::all().filter(|d| !d.internal).map(|definition| definition.name);
-    match nearest(key, names) {
+    match nearest(key, names.chain(super::authorizer::SETTINGS)) {
         Some(name) => format!("unknown setting; did you mean {name}?"),
         None => "unknown setting".to_owned(),
     }

@@ -2,9 +2,18 @@
 
 /// Returns the name in `known` that is most similar to `name`, if it is similar enough.
 pub(super) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    nearest_within(name, known, 4)
+}
+
+/// Like [`nearest`], for a name with at most this many wrong characters.
+pub(super) fn nearest_within<'a>(
+    name: &str,
+    known: impl Iterator<Item = &'a str>,
+    mistakes_max: usize,
+) -> Option<&'a str> {
     // Container images take settings from variables such as `KAFKA_LOG_DIRS`.
     let name = name.trim_start_matches("KAFKA_").to_ascii_lowercase().replace(['_', '-'], ".");
-    let limit = (name.len() / 3).clamp(1, 4);
+    let limit = (name.len() / 3).clamp(1, mistakes_max);
     known
         .filter(|known| known.len().abs_diff(name.len()) <= limit)
         .map(|known| (distance(name.as_bytes(), known.as_bytes()), known))

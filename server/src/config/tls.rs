@@ -19,7 +19,7 @@ use crate::sasl::jaas::system_property;
 use crate::tls::{PrincipalRules, Reloading, Role, SETTINGS, TlsError, TlsSettings};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
-const PRINCIPAL_BUILDER: &str = "principal.builder.class";
+pub(super) const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 
 /// Who uses TLS, and how.
 #[derive(Debug, Clone, Default, PartialEq)]

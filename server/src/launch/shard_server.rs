@@ -55,7 +55,9 @@ impl ServerTemplate {
         let (startup_result, reports) = channel();
         let shards = config.millrace.shards;
         let template = Self {
-            quotas: Arc::new(ConnectionQuotas::new(descriptors_max)),
+            quotas: Arc::new(
+                ConnectionQuotas::new(descriptors_max).with_listeners(&config.listeners),
+            ),
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
             addresses: Arc::new(addresses),
             admin_queue: Arc::new(AdminQueue::new(shards)),

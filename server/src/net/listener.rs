@@ -19,14 +19,17 @@ use super::tls::TlsListener;
 use crate::api::{Broker, Peer, Principal};
 use crate::config::BrokerConfig;
 use crate::config::broker_config::NetworkConfig;
+use crate::config::listeners::Listener;
+use crate::config::quotas::listener_connections_max;
 use crate::event::yield_now;
 use crate::limits::{ACCEPT_PAUSE_MS, LISTEN_BACKLOG};
 use crate::memory_budget::MemoryBudget;
 
-/// Counts the connections of all shards, in total and per IP address, and enforces their limits.
+/// Counts the connections of all shards, in total, per listener and per IP address, and enforces their limits.
 #[derive(Debug)]
 pub struct ConnectionQuotas {
     total: AtomicU32,
+    per_listener: BTreeMap<String, Arc<AtomicU32>>,
     /// One counter per bucket of IP addresses.
     per_ip: Vec<AtomicU32>,
     /// The number of file descriptors available for connections, which also limits their total number.
@@ -66,6 +69,9 @@ pub enum TooManyConnections {
     /// The broker has reached `max.connections`.
     #[error("max.connections reached")]
     Total,
+    /// The listener has reached its own `max.connections`.
+    #[error("max.connections of the listener reached")]
+    PerListener,
     /// The client's IP address has reached its limit.
     #[error("max.connections.per.ip reached")]
     PerIp,
@@ -76,7 +82,18 @@ impl ConnectionQuotas {
     #[must_use]
     pub fn new(descriptors_max: u32) -> Self {
         let per_ip = (0..IP_BUCKETS).map(|_| AtomicU32::new(0)).collect();
-        Self { total: AtomicU32::new(0), per_ip, descriptors_max }
+        Self { total: AtomicU32::new(0), per_listener: BTreeMap::new(), per_ip, descriptors_max }
+    }
+
+    /// Also counts the connections of each of these listeners.
+    #[must_use]
+    pub fn with_listeners(self, listeners: &[Listener]) -> Self {
+        let per_listener = listeners.iter().map(|it| (it.name.clone(), Arc::default())).collect();
+        Self { per_listener, ..self }
+    }
+
+    fn is_listener_full(&self, listener: &str, max: u32) -> bool {
+        self.per_listener.get(listener).is_some_and(|open| open.load(Ordering::Relaxed) >= max)
     }
 
     fn total_max(&self, limits: &ConnectionLimits) -> u32 {
@@ -103,10 +120,6 @@ impl ConnectionQuotas {
         limits: &ConnectionLimits,
         address: Option<IpAddr>,
     ) -> Result<ConnectionPermit, TooManyConnections> {
-        let try_increment = |counter: &AtomicU32, max: u32| {
-            let increment = |count: u32| (count < max).then_some(count + 1);
-            counter.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).is_ok()
-        };
         if !try_increment(&self.total, self.total_max(limits)) {
             return Err(TooManyConnections::Total);
         }
@@ -119,8 +132,13 @@ impl ConnectionQuotas {
                 return Err(TooManyConnections::PerIp);
             }
         }
-        Ok(ConnectionPermit { quotas: Arc::clone(self), address })
+        Ok(ConnectionPermit { quotas: Arc::clone(self), address, of_listener: None })
     }
+}
+
+fn try_increment(counter: &AtomicU32, max: u32) -> bool {
+    let increment = |count: u32| (count < max).then_some(count + 1);
+    counter.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).is_ok()
 }
 
 pub(super) fn resolve_host(host: &str) -> Vec<IpAddr> {
@@ -141,10 +159,26 @@ pub(super) fn resolve_host(host: &str) -> Vec<IpAddr> {
 struct ConnectionPermit {
     quotas: Arc<ConnectionQuotas>,
     address: Option<IpAddr>,
+    of_listener: Option<Arc<AtomicU32>>,
+}
+
+impl ConnectionPermit {
+    /// Counts the connection for its listener too, unless that has `max` already.
+    fn on_listener(mut self, listener: &str, max: u32) -> Result<Self, TooManyConnections> {
+        let open = self.quotas.per_listener.get(listener).cloned();
+        if open.as_ref().is_some_and(|open| !try_increment(open, max)) {
+            return Err(TooManyConnections::PerListener);
+        }
+        self.of_listener = open;
+        Ok(self)
+    }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
+        if let Some(open) = &self.of_listener {
+            open.fetch_sub(1, Ordering::Relaxed);
+        }
         self.quotas.total.fetch_sub(1, Ordering::Relaxed);
         if let Some(bucket) = self.address.and_then(|address| self.quotas.bucket(address)) {
             bucket.fetch_sub(1, Ordering::Relaxed);
@@ -190,12 +224,12 @@ impl<E: Env> Acceptor<E> {
         let mut is_paused = false;
         let mut rates = ConnectionRates::new(&self.broker, name);
         loop {
-            self.wait_below_limit(&mut is_paused).await;
+            self.wait_below_limit(name, &mut is_paused).await;
             match listener.accept().await {
                 Ok(stream) => {
                     let Some(stream) = rates.admit(stream).await else { continue };
                     // The limit may have been lowered since.
-                    let limits = self.wait_below_limit(&mut is_paused).await;
+                    let limits = self.wait_below_limit(name, &mut is_paused).await;
                     is_paused = false;
                     self.serve(stream, name, tls.clone(), &limits);
                 }
@@ -217,22 +251,34 @@ impl<E: Env> Acceptor<E> {
 
     /// Waits until there are fewer connections than allowed, and returns the limits. Like in Kafka, new connections wait in the
     /// backlog. `is_paused` is whether that was logged.
-    async fn wait_below_limit(&self, is_paused: &mut bool) -> Arc<ConnectionLimits> {
+    async fn wait_below_limit(
+        &self,
+        listener: &str,
+        is_paused: &mut bool,
+    ) -> Arc<ConnectionLimits> {
         let env = self.broker.client.env();
         loop {
             let limits = self.current_limits().await;
-            if !self.quotas.is_full(&limits) {
+            let own_max = self.listener_max(listener);
+            let is_listener_full = self.quotas.is_listener_full(listener, own_max);
+            if !is_listener_full && !self.quotas.is_full(&limits) {
                 return limits;
             }
             if !std::mem::replace(is_paused, true) {
                 tracing::warn!(
-                    open = self.quotas.total_max(&limits),
+                    open = if is_listener_full { own_max } else { self.quotas.total_max(&limits) },
+                    listener,
                     "connection limit reached; new connections will wait (raise max.connections or the limit of \
                      open files)"
                 );
             }
             env.sleep_until(env.now().plus_ms(ACCEPT_PAUSE_MS)).await;
         }
+    }
+
+    fn listener_max(&self, listener: &str) -> u32 {
+        listener_connections_max(&self.broker.current_config().settings, listener)
+            .unwrap_or(u32::MAX)
     }
 
     /// The limits of the current configuration.
@@ -264,15 +310,17 @@ impl<E: Env> Acceptor<E> {
         limits: &ConnectionLimits,
     ) {
         let address = stream.peer_addr();
-        let permit = match self.quotas.acquire(limits, address.map(|address| address.ip())) {
-            Ok(permit) => permit,
-            Err(reason) => {
-                self.broker.metrics.connection_refused();
-                let client = address.map(|address| address.to_string());
-                tracing::warn!(client, %reason, "connection refused");
-                return;
-            }
-        };
+        let permit = self.quotas.acquire(limits, address.map(|address| address.ip()));
+        let permit =
+            match permit.and_then(|it| it.on_listener(listener, self.listener_max(listener))) {
+                Ok(permit) => permit,
+                Err(reason) => {
+                    self.broker.metrics.connection_refused();
+                    let client = address.map(|address| address.to_string());
+                    tracing::warn!(client, %reason, "connection refused");
+                    return;
+                }
+            };
         if let Err(error) = stream.configure(socket_options(&self.broker.config)) {
             tracing::debug!(%error, "cannot configure the socket of a new connection");
             return;

@@ -48,18 +48,56 @@ fn what_is_not_implemented_is_refused_only_where_sasl_is_used() {
 }
 
 #[test]
-fn passwords_without_encryption_are_reported() {
+fn passwords_cross_the_network_without_encryption_only_if_that_is_allowed() {
     let text = format!(
         "{LISTENER}listeners=IN://192.0.2.1:9092\nsasl.enabled.mechanisms=PLAIN\n\
          listener.name.in.plain.sasl.jaas.config={PLAIN_MODULE} user_a=hunter2;\n"
     );
-    let warns = |text: &str| {
-        let notices = load(text).expect("starts").notices;
-        notices.iter().any(|notice| notice.message.contains("PLAIN credentials"))
-    };
-    assert!(warns(&text));
-    assert!(!warns(&format!("{text}millrace.allow.plaintext.non.loopback=true")));
+    assert_refused(&text, "PLAIN credentials");
     assert_refused(&format!("{text}millrace.allow.plaintext.non.loopback=false"), "SASL_SSL");
+    for more in ["millrace.allow.plaintext.non.loopback=true", LISTENER, SCRAM] {
+        let notices = load(&format!("{text}{more}")).expect("starts").notices;
+        assert!(!notices.iter().any(|it| it.message.contains("credentials")), "{notices:?}");
+    }
+}
+
+#[test]
+fn settings_that_would_protect_the_broker_are_never_ignored() {
+    let standard = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let cluster = "process.roles=broker\nnode.id=1\ncontroller.quorum.voters=9@c:1\n";
+    let sasl = format!("{LISTENER}{SCRAM}");
+    for (text, cause) in [
+        ("create.topic.policy.class.name=a.B", "remove the setting"),
+        ("alter.config.policy.class.name=a.B", "remove the setting"),
+        ("client.quota.callback.class=a.B", "remove it"),
+        ("create.topics.policy.class.name=a.B", "correct it to create.topic.policy.class.name"),
+        ("authoriser.class.name=a.B", "correct it to authorizer.class.name"),
+        ("AUTHORIZER_CLASS_NAME=a.B", "correct it to authorizer.class.name"),
+        (&format!("authorizer={standard}"), "correct it to authorizer.class.name"),
+        ("millrace.admin.user=a:hunter2", "correct it to millrace.admin.users"),
+        ("millrace.admin.tsl=true", "correct it to millrace.admin.tls"),
+        ("millrace.allow.plaintext.nonloopback=false", "correct it"),
+        (&format!("{cluster}security.interbroker.protocol=SSL"), "correct it"),
+        (&format!("{sasl}connection.max.reauth.ms=1"), "correct it to connections.max.reauth.ms"),
+        (&format!("{sasl}listener.name.in.scram-sha-256.sasl.login.clas=a.B"), "sasl.login.class"),
+    ] {
+        assert_refused(text, cause);
+    }
+    // Ignoring these opens nothing.
+    for text in [
+        "create.topic.policy.class.name=",
+        &format!("{cluster}create.topic.policy.class.name=a.B"),
+        "authoriser.class.name=",
+        &format!("authoriser.class.name=a.B\nauthorizer.class.name={standard}"),
+        &format!("super.user=User:a\nauthorizer.class.name={standard}"),
+        "millrace.admin.port=1",
+        "millrace.allow.plaintext.nonloopback=true",
+        "security.interbroker.protocol=PLAINTEXT",
+        "connection.max.reauth.ms=1",
+        &format!("{sasl}sasl.mechanism=PLAIN\nsecurity.protocol=SASL_SSL"),
+    ] {
+        start(text);
+    }
 }
 
 #[test]

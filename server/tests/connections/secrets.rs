@@ -138,3 +138,21 @@ fn secrets_appear_in_no_output() {
         }
     }
 }
+
+#[test]
+fn malformed_arguments_are_reported_without_their_values() {
+    for arguments in [
+        &["--override", "ssl.key.password:s3cr3t"][..],
+        &["--override", "ssl.key.password:s3cr3t=="],
+        &["--override", "ssl.key.password s3cr3t"],
+        &["--override", "listener.name.a.ssl.key.passwords3cr3t"],
+        &["--override", "=s3cr3t"],
+        &["--override", "ssl.key.password", "s3cr3t"],
+        &["/dev/null", "--override", "ssl.key.password", "s3cr3t"],
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
+        let output = command.arg("--print-config").args(arguments).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr.clone()].concat()).unwrap();
+        assert!(!output.stderr.is_empty() && !text.contains(MARK), "{arguments:?}: {text}");
+    }
+}

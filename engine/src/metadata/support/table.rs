@@ -167,11 +167,11 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["group.share.*", "group.streams.*", "share.coordinator.*", "errors.deadletterqueue.*"],
         NoEffect("They apply only to the kinds of groups that the broker does not serve.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
-        Reported("In a cluster, the controllers apply the policies. A single node has none.")),
+        Refused("A single node does not start. In a cluster, the controllers apply the policies.")),
     (&["client.quota.callback.class"], Refused("The broker does not start.")),
     (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
     (&["offsets.topic.compression.codec"], Reported("The broker reads compressed offsets, and writes them uncompressed.")),
-    (&["listener.name.*"], Reported("The number of connections of a single listener is not limited.")),
+    (&["listener.name.*"], Reported("Only settings of TLS and SASL and the limits of connections apply to a single listener.")),
     (&[ANY_OTHER], NoEffect("An unknown setting, and a dynamic value that is invalid or read-only, are logged. Kafka 4.4 ignores them too. \
                              The same holds for a dynamic value that contradicts another setting.")),
 ];

@@ -8,6 +8,7 @@ mod client;
 mod clock;
 mod compare;
 mod exit_status;
+mod greedy_client;
 mod measure;
 mod memory_warmer;
 mod perf_tools;
@@ -81,9 +82,12 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
         to_failure(outcome).map(|()| ExitCode::SUCCESS)
     }
     let args = workload_file::expand(args, &Cli::command()).map_err(CliFailure::usage)?;
-    let cli = Cli::parse_from(command_line::translate(BENCH, args, &mut std::io::stderr()));
-    match cli.command {
+    let line = command_line::translate(BENCH, args, &mut std::io::stderr());
+    match Cli::parse_from(&line).command {
         Command::Run(args) => Ok(args.execute()?),
+        Command::Compare(args) if args.has_scenarios() => {
+            Ok(cli::table::execute(&args, &line[2..], &Cli::command())?)
+        }
         Command::Compare(args) => Ok(args.execute()?),
         Command::Clusters(args) => Ok(args.execute()?),
         Command::DiskLimits(args) => Ok(args.execute()?),

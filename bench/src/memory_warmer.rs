@@ -19,6 +19,8 @@ pub enum MemoryWarmerError {
 
 /// Large enough that the allocator maps and unmaps each chunk separately.
 const CHUNK_BYTES: usize = 64 << 20;
+/// More free memory than this, such as the pages of deleted topics, is allocated again before the host takes it back.
+const SURPLUS_BYTES_MAX: u64 = 4 * CHUNK_BYTES as u64;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +51,13 @@ impl MemoryWarmer {
         }
         log(&format!("ready: holding {} MiB", chunks.len() * (CHUNK_BYTES >> 20)));
         while !is_over() && !chunks.is_empty() {
-            if free_memory_bytes()? < self.free_bytes_min {
+            let free_bytes = free_memory_bytes()?;
+            if free_bytes < self.free_bytes_min {
                 chunks.pop_front();
+            } else if free_bytes > self.free_bytes_min + SURPLUS_BYTES_MAX
+                && is_below_max(chunks.len())
+            {
+                chunks.push_back(vec![1; CHUNK_BYTES]);
             } else {
                 sleep(POLL_INTERVAL);
             }

@@ -14,11 +14,36 @@ macro_rules! scenarios {
     };
 }
 
+// The table of `compare` has this order. Rows that start the same brokers are adjacent, so that they share them.
 scenarios! {
     "producers-1", "producers-4", "producers-50", "producers-400",
     "bulk-produce", "heavy-produce", "small-produce",
+    "app", "app-5-groups", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "app-moderate",
+    "transactions-1", "transactions-64",
+    "cloud-zstd", "cloud-zstd-200",
+    "tls-produce", "tls-consume", "ten-times", "cluster",
+    "two-shards", "acls", "greedy-client",
     "keyed-small", "partitions-1000", "catch-up", "retention", "slow-consumer",
     "kill", "disk-full", "soak",
+}
+
+pub fn predefined(name: &str) -> Option<&'static Scenario> {
+    SCENARIOS.iter().find(|known| known.name.eq_ignore_ascii_case(name))
+}
+
+/// Removes `base` from a scenario, and adds the flags of the predefined scenario that it names, except those that are set.
+pub fn inherit_flags(table: &mut toml::Table) -> Result<(), String> {
+    let Some(base) = table.remove("base") else { return Ok(()) };
+    let base = base.as_str().and_then(predefined);
+    let (_, inherited) =
+        base.ok_or("`base` must be the name of a predefined scenario")?.command()?;
+    let own = table.get("flags").and_then(toml::Value::as_table).into_iter().flatten();
+    let spell = |(name, _): (&String, _)| name.to_ascii_lowercase().replace('-', "_");
+    let set: Vec<String> = own.chain(&*table).map(spell).collect();
+    if let toml::Value::Table(flags) = table.entry("flags").or_insert(toml::Table::new().into()) {
+        flags.extend(inherited.into_iter().filter(|(name, _)| !set.contains(name)));
+    }
+    Ok(())
 }
 
 impl Scenario {
@@ -36,9 +61,15 @@ impl Scenario {
         Ok((field("description")?, field("exposes")?))
     }
 
+    /// The section `row`, if the scenario is part of the table of `compare`.
+    pub fn row(&self) -> Result<Option<toml::Value>, String> {
+        Ok(self.table()?.remove("row"))
+    }
+
     /// The command that it runs, and the flags.
     pub fn command(&self) -> Result<(String, toml::Table), String> {
-        let table = self.table()?;
+        let mut table = self.table()?;
+        inherit_flags(&mut table)?;
         let command = table.get("command").and_then(toml::Value::as_str).unwrap_or("run");
         let flags = table.get("flags").and_then(toml::Value::as_table).cloned();
         Ok((command.to_owned(), flags.unwrap_or_default()))

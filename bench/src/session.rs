@@ -11,6 +11,7 @@ use crate::client::prepared_run::PreparedRun;
 use crate::client::run_error::RunError;
 use crate::client::setup::{self, SetupError, Target, TopicSpec};
 use crate::exit_status::CommandError;
+use crate::greedy_client::{GreedyClient, GreedyClientError};
 use crate::measure::broker_process;
 use crate::measure::complete_writes::{CompleteWrites, await_postponed_writes};
 use crate::measure::other_writers;
@@ -33,6 +34,8 @@ pub enum SessionError {
     Setup(#[from] SetupError),
     #[error(transparent)]
     Run(#[from] RunError),
+    #[error(transparent)]
+    GreedyClient(#[from] GreedyClientError),
     #[error("prefilling the topic ended early: {0}")]
     Prefill(String),
     #[error("--baseline {path}: {source}")]
@@ -75,6 +78,10 @@ impl Session<'_> {
     ) -> Result<Measurement, SessionError> {
         if self.load.client == ClientKind::Librdkafka && wire::is_secured() {
             let text = "this build of librdkafka has neither TLS nor SASL (use --client builtin)";
+            return Err(SessionError::Usage(text.into()));
+        }
+        if self.load.greedy_client.is_some() && (self.is_shared || wire::is_secured()) {
+            let text = "--greedy-client needs a broker that this program starts, without --secure";
             return Err(SessionError::Usage(text.into()));
         }
         let spec = self.load.topic_spec();
@@ -135,10 +142,13 @@ impl Session<'_> {
             ProcessSample::read_all(writing_pids).map(|sample| sample.written_bytes)
         };
         let offsets = self.is_shared.then(|| EndOffsets::read(&target.bootstrap).ok()).flatten();
+        let start_greedy = |quota| GreedyClient::start(target, quota, self.load.total_duration());
+        let greedy_client = self.load.greedy_client.map(start_greedy).transpose()?;
         let run = PreparedRun::new(self.load.client, &workload, target, &broker_pids)?;
         let (clock, window_ns) = run.window();
         let stage_poller = StagePoller::start(target, clock, window_ns, workload.warmup_ns);
         let mut outcome = run.run(on_second);
+        greedy_client.map_or(Ok(()), GreedyClient::finish)?;
         outcome.stages = stage_poller.and_then(StagePoller::finish);
         outcome.other_clients_records = offsets.and_then(|before| {
             other_writers::count_records(&target.bootstrap, &before, &spec.name, &outcome)

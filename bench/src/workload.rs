@@ -58,6 +58,8 @@ pub struct Workload {
     pub keys: KeyDistribution,
     pub compression: CompressionType,
     pub request_partitions: usize,
+    /// How many partitions each producer and each group uses. `None` means all.
+    pub client_partitions: Option<usize>,
     /// Most bytes per batch.
     pub batch_bytes: usize,
     pub batch_records: usize,

@@ -32,6 +32,8 @@ const EXAMPLES: &str = "Examples:
     millrace-bench compare host-a:9092 host-b:9092 --rate 20k --duration 30s --pairs 6
   Compare Kafka with itself to see the measurement noise:
     millrace-bench compare kafka kafka --rate 10k
+  Print a table of all scenarios:
+    millrace-bench compare millrace kafka --all-scenarios --broker-core 0 --client-core 1
 Exit status: 0 success, 1 failure, 2 wrong usage, 4 interrupted or ended early.";
 
 /// Flags of `compare`.
@@ -44,18 +46,25 @@ pub struct CompareArgs {
     /// Start a millrace broker as a target.
     #[arg(long)]
     millrace: bool,
-    /// Start Apache Kafka 4.3.1 as a target, downloaded from Maven Central. `flush` flushes every append to the disk.
+    /// Start Apache Kafka 4.4.0 as a target, downloaded from Maven Central. `flush` flushes every append to the disk.
     #[arg(long, value_name = "default|flush", num_args = 0..=1, default_missing_value = "default", value_parser = parse_flush_policy)]
     kafka: Option<FlushPolicy>,
+    /// Print a Markdown table with a row for each scenario that defines one. Other flags override those of the scenarios. The
+    /// defaults become --pairs 3 --duration 2s --warmup 1s --initial-warmup 16s. Some rows need root.
+    #[arg(long, conflicts_with_all = ["scenario", "out"])]
+    all_scenarios: bool,
+    /// Print that table with only these scenarios: names or files, separated by commas.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with = "out")]
+    pub scenario: Vec<String>,
     /// Number of pairs of runs, in the order A B, B A, A B, ...
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..))]
-    pairs: u16,
+    pub pairs: u16,
     /// Load on each target before the first pair, not measured. A JVM needs this to compile its code.
     #[arg(long, default_value = "20s", value_parser = parse::duration)]
-    initial_warmup: Duration,
+    pub initial_warmup: Duration,
     /// Pin the load generator to this core.
     #[arg(long, value_name = "CORE")]
-    client_core: Option<usize>,
+    pub client_core: Option<usize>,
     /// Do not run the memory warmer (see `memory-warmer --help`).
     #[arg(long)]
     no_memory_warmer: bool,
@@ -64,14 +73,14 @@ pub struct CompareArgs {
     memory_warmer_max: Option<u64>,
     /// Do not suspend the broker that is not being measured.
     #[arg(long)]
-    no_pause: bool,
+    pub no_pause: bool,
     /// Do not measure what this machine can do without a broker.
     #[arg(long)]
     no_baseline: bool,
     #[command(flatten)]
-    start: StartArgs,
+    pub start: StartArgs,
     #[command(flatten)]
-    load: LoadArgs,
+    pub load: LoadArgs,
     /// Output directory for report.html, result.json, pairs.csv and the results of both targets.
     #[arg(long)]
     out: Option<PathBuf>,
@@ -85,6 +94,8 @@ pub enum CompareError {
     Run { label: String, source: SessionError },
     #[error(transparent)]
     Session(#[from] SessionError),
+    #[error("{0}")]
+    Incomplete(String),
 }
 
 impl CommandError for CompareError {
@@ -92,6 +103,7 @@ impl CommandError for CompareError {
         match self {
             Self::Start(error) => error.is_usage_error(),
             Self::Run { source, .. } | Self::Session(source) => source.is_usage_error(),
+            Self::Incomplete(_) => false,
         }
     }
 }
@@ -136,9 +148,17 @@ impl ClusterIds {
 }
 
 impl CompareArgs {
+    pub fn has_scenarios(&self) -> bool {
+        self.all_scenarios || !self.scenario.is_empty()
+    }
+
+    pub fn target_pair(&self) -> Result<[TargetSpec; 2], StartError> {
+        target_pair("compare", &self.targets, self.millrace, self.kafka)
+    }
+
     pub fn execute(&self) -> Result<ExitCode, CompareError> {
         self.load.check().map_err(SessionError::Usage)?;
-        let [a, b] = target_pair("compare", &self.targets, self.millrace, self.kafka)?;
+        let [a, b] = self.target_pair()?;
         if let Some(path) = &self.out {
             report::save::prepare_directory(path)?;
         }
@@ -219,11 +239,19 @@ impl CompareArgs {
         if targets.iter().all(|side| side.broker.is_none()) {
             return Ok(None);
         }
-        Ok(MemoryWarmerProcess::start_unless_disabled(
+        Ok(self.warm_memory(notes)?)
+    }
+
+    /// Starts the memory warmer unless it is disabled.
+    pub fn warm_memory(
+        &self,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<MemoryWarmerProcess>, StartError> {
+        MemoryWarmerProcess::start_unless_disabled(
             self.no_memory_warmer,
             self.memory_warmer_max,
             notes,
-        )?)
+        )
     }
 
     fn measure(

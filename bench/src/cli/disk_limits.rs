@@ -12,7 +12,7 @@ use super::target::{RunningTarget, TargetSpec};
 use super::workload_file;
 use crate::report::disk_limits::{DiskLimitsRow, DiskMeasurements, format_table};
 use crate::result::notes::disk_limit_note;
-use crate::scenario::SCENARIOS;
+use crate::scenario::predefined;
 use crate::session::SessionError;
 use crate::target::disk_limit::DiskLimit;
 use crate::units::parse;
@@ -54,12 +54,10 @@ struct ScenarioLoad {
 
 /// The flags of a scenario.
 pub fn scenario_load(name: &str) -> Result<LoadArgs, String> {
-    let scenario = SCENARIOS.iter().find(|scenario| scenario.name == name);
+    let scenario = predefined(name);
     let (_, flags) = scenario.ok_or_else(|| format!("no scenario {name}"))?.command()?;
     let mut args = vec![name.to_owned()];
-    for (name, value) in &flags {
-        workload_file::push_flag(name, value, &mut args)?;
-    }
+    args.extend(workload_file::to_flags(&flags)?);
     let parsed = ScenarioLoad::try_parse_from(args).map_err(|error| error.to_string())?;
     Ok(LoadArgs { await_writes: true, ..parsed.load })
 }

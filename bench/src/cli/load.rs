@@ -18,6 +18,7 @@ use crate::client::setup::{Target, TopicSpec};
 use crate::client::transaction;
 use crate::clock::Clock;
 use crate::units::parse::{self, Rate};
+use crate::wire::TOPIC_PREFIX;
 use crate::workload::{LoadModel, ReadFrom, TransactionSpec, Workload, WorkloadSummary};
 
 const RAMP_STEPS: u32 = 20;
@@ -87,6 +88,10 @@ pub struct LoadArgs {
     /// Maximum number of partitions (and batches) per Produce request.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub request_partitions: u32,
+    /// Let each producer and each consumer group use only this many partitions, so that thousands of them can share a large
+    /// topic.
+    #[arg(long, value_name = "N", conflicts_with = "keys", value_parser = clap::value_parser!(u32).range(1..))]
+    pub client_partitions: Option<u32>,
     /// Record keys: none, uniform:COUNT, zipf:COUNT or zipf:COUNT:EXPONENT. Keys determine the partition as in Kafka's
     /// default partitioner.
     #[arg(long, default_value = "none")]
@@ -154,6 +159,10 @@ pub struct LoadArgs {
     /// Takes about 12 s with millrace, and no time with Kafka.
     #[arg(long)]
     pub await_writes: bool,
+    /// Run another client that produces as fast as it can, with this producer_byte_rate quota (10MB/s), or none. It is not
+    /// part of the results, except for the CPU time and the writes of the broker.
+    #[arg(long, value_name = "QUOTA|none", default_value = "none", value_parser = parse_quota)]
+    pub greedy_client: Quota,
     /// Seed for the sizes, keys and payloads.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
@@ -171,6 +180,13 @@ fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
         Some(("window", size)) => parse::bytes(size).map(ReadFrom::Window),
         _ => Err("expected latest, earliest or window:SIZE".into()),
     }
+}
+
+/// Bytes per second. The alias keeps clap from treating the flag as optional.
+type Quota = Option<f64>;
+
+fn parse_quota(text: &str) -> Result<Quota, String> {
+    (text != "none").then(|| parse::byte_rate(text)).transpose()
 }
 
 fn as_nanos(duration: Duration) -> u64 {
@@ -201,6 +217,9 @@ impl LoadArgs {
         self.client.version()?;
         if self.client == ClientKind::Librdkafka && self.busy_poll {
             return Err("--busy-poll needs --client builtin".into());
+        }
+        if self.client == ClientKind::Librdkafka && self.client_partitions.is_some() {
+            return Err("--client-partitions needs --client builtin".into());
         }
         if self.client == ClientKind::Librdkafka && self.compression == CompressionType::Zstd {
             return Err(
@@ -269,6 +288,12 @@ impl LoadArgs {
         if self.groups > 0 && self.consumers == 0 {
             return error("--groups needs --consumers, the number of members per group");
         }
+        let has_consumer_protocol = self.group_protocol != GroupProtocol::Classic;
+        if self.client_partitions.is_some()
+            && (has_consumer_protocol || self.transaction_records.is_some())
+        {
+            return error("--client-partitions needs classic groups and no transactions");
+        }
         if self.step.iter().any(|(rate, _)| *rate == Rate::Max) {
             return error("--step needs a rate (only --rate can be max)");
         }
@@ -319,7 +344,7 @@ impl LoadArgs {
     }
 
     pub fn topic_spec(&self) -> TopicSpec {
-        let generated = || format!("millrace-bench-{}", Clock::start().start_unix_ns() / 1_000_000);
+        let generated = || format!("{TOPIC_PREFIX}{}", Clock::start().start_unix_ns() / 1_000_000);
         TopicSpec {
             name: self.topic.clone().unwrap_or_else(generated),
             partitions: self.partitions,
@@ -348,6 +373,7 @@ impl LoadArgs {
             keys: self.keys,
             compression: self.compression,
             request_partitions: self.request_partitions as usize,
+            client_partitions: self.client_partitions.map(|count| count as usize),
             batch_bytes: self.batch_size as usize,
             batch_records: self.batch_records as usize,
             linger_ns: as_nanos(self.linger),
@@ -390,6 +416,7 @@ impl LoadArgs {
             consumers: matches!(self.read_from, ReadFrom::Window(_)).into(),
             read_from: ReadFrom::Latest,
             groups: 0,
+            client_partitions: None,
             warmup_ns: 0,
             duration_ns: u64::MAX / 4,
             limit_bytes: Some(bytes),

@@ -17,6 +17,7 @@ pub mod scenario;
 mod security;
 pub mod side_by_side;
 pub mod stub;
+pub mod table;
 pub mod target;
 pub mod verify;
 pub mod workload_file;

@@ -45,7 +45,7 @@ pub struct PerfToolsArgs {
     /// Start a millrace broker as a target.
     #[arg(long)]
     millrace: bool,
-    /// Start Apache Kafka 4.3.1 as a target, downloaded from Maven Central. `flush` flushes every append to the disk.
+    /// Start Apache Kafka 4.4.0 as a target, downloaded from Maven Central. `flush` flushes every append to the disk.
     #[arg(long, value_name = "default|flush", num_args = 0..=1, default_missing_value = "default", value_parser = parse_flush_policy)]
     kafka: Option<FlushPolicy>,
     /// Number of pairs of runs, in the order A B, B A, A B, ...

@@ -15,7 +15,7 @@ use crate::exit_status::{
 use crate::report::{self, live::LiveProgress};
 use crate::session::SessionError;
 use crate::target::start_error::StartError;
-use crate::terminal;
+use crate::{terminal, wire};
 
 const EXAMPLES: &str = "Examples:
   Latencies at a constant rate (open loop):
@@ -46,6 +46,9 @@ pub struct RunArgs {
     /// Pin the load generator to this core.
     #[arg(long, value_name = "CORE")]
     client_core: Option<usize>,
+    /// Client id of all requests, by which a broker can choose a quota.
+    #[arg(long, value_name = "ID", default_value = wire::CLIENT_ID, value_parser = parse_client_id)]
+    client_id: String,
     /// Exit with status 3 if the load generator was the bottleneck.
     #[arg(long)]
     strict: bool,
@@ -57,6 +60,11 @@ pub struct RunArgs {
     /// has to be on the disk of the broker.
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
+}
+
+fn parse_client_id(text: &str) -> Result<String, String> {
+    let fits = i16::try_from(text.len()).is_ok();
+    fits.then(|| text.to_owned()).ok_or_else(|| format!("expected at most {} bytes", i16::MAX))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -79,6 +87,7 @@ impl CommandError for RunCommandError {
 impl RunArgs {
     pub fn execute(&self) -> Result<ExitCode, RunCommandError> {
         self.load.check().map_err(SessionError::Usage)?;
+        wire::set_client_id(&self.client_id);
         for budget in &self.budget {
             let checked = budget.check_measurable(self.load.producers, self.load.consumers);
             checked.map_err(SessionError::Usage)?;

@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::Args;
 
 use super::workload_file::{self, Invocation};
-use crate::scenario::SCENARIOS;
+use crate::scenario::{SCENARIOS, predefined};
 use crate::terminal;
 
 /// Runs a predefined workload that exposes a known weakness of brokers.
@@ -35,7 +35,7 @@ impl ScenarioArgs {
             }
             return Ok(None);
         }
-        let Invocation { command, flags } = find(&self.name.unwrap_or_default(), cli)?;
+        let Invocation { command, flags, .. } = find(&self.name.unwrap_or_default(), cli)?;
         let mut args: Vec<OsString> = vec!["millrace-bench".into(), command.into()];
         args.extend(flags.into_iter().map(OsString::from));
         args.extend(self.flags);
@@ -46,9 +46,8 @@ impl ScenarioArgs {
 }
 
 /// A predefined scenario takes precedence over a file with the same name.
-fn find(name: &str, cli: &clap::Command) -> Result<Invocation, String> {
-    let Some(scenario) = SCENARIOS.iter().find(|known| known.name.eq_ignore_ascii_case(name))
-    else {
+pub fn find(name: &str, cli: &clap::Command) -> Result<Invocation, String> {
+    let Some(scenario) = predefined(name) else {
         if name.contains(['/', '.']) || Path::new(name).is_file() {
             return workload_file::read(Path::new(name), None, cli);
         }
@@ -58,10 +57,6 @@ fn find(name: &str, cli: &clap::Command) -> Result<Invocation, String> {
             names.join(", ")
         ));
     };
-    let (command, scenario_flags) = scenario.command()?;
-    let mut flags = Vec::new();
-    for (name, value) in &scenario_flags {
-        workload_file::push_flag(name, value, &mut flags)?;
-    }
-    Ok(Invocation { command, flags })
+    let (command, flags) = scenario.command()?;
+    Ok(Invocation { command, flags: workload_file::to_flags(&flags)?, row: scenario.row()? })
 }

@@ -12,6 +12,7 @@ use crate::clock::sleep;
 use crate::result::DiskLimitSummary;
 use crate::session::Session;
 use crate::sys;
+use crate::target::acls;
 use crate::target::broker::BrokerProcess;
 use crate::target::cluster::{BrokerKind, Cluster};
 use crate::target::disk_limit::DiskLimit;
@@ -55,6 +56,9 @@ pub struct StartArgs {
     /// cloud volume. Needs root.
     #[arg(long, value_name = "BYTES,OPERATIONS")]
     disk_limit: Option<DiskLimit>,
+    /// Start brokers with an authorizer and this many ACLs, one of which allows the load.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    acls: Option<u32>,
     /// Directory for downloaded Kafka libraries [default: the cache directory of the user].
     #[arg(long, value_name = "DIR")]
     kafka_cache: Option<PathBuf>,
@@ -201,6 +205,16 @@ impl StartArgs {
         (Self { disk_limit: None, ..self.clone() }, self.disk_limit)
     }
 
+    /// The same flags without those that have no effect on `target`.
+    pub fn for_target(mut self, target: &TargetSpec) -> Self {
+        if matches!(target, TargetSpec::Kafka(_)) {
+            self.millrace_override.clear();
+        } else {
+            self.kafka_override.clear();
+        }
+        self
+    }
+
     /// `None` is the cache directory of the user.
     pub fn cache(&self) -> Option<&Path> {
         self.kafka_cache.as_deref()
@@ -223,6 +237,25 @@ impl StartArgs {
 
     /// Starts the broker if necessary. `name` distinguishes its data directory from that of the other target.
     pub fn open(&self, target: &TargetSpec, name: &str) -> Result<RunningTarget, StartError> {
+        let Some(count) = self.acls else { return self.open_without_acls(target, name) };
+        if matches!(target, TargetSpec::Address(_)) {
+            let text = "--acls needs a broker that this program starts (--millrace or --kafka)";
+            return Err(StartError::Usage(text.into()));
+        }
+        let mut args = self.clone();
+        for overrides in [&mut args.millrace_override, &mut args.kafka_override] {
+            overrides.extend(acls::SETTINGS.map(|(name, value)| (name.into(), value.into())));
+        }
+        let running = args.open_without_acls(target, name)?;
+        acls::create(&running.address, count)?;
+        Ok(running)
+    }
+
+    fn open_without_acls(
+        &self,
+        target: &TargetSpec,
+        name: &str,
+    ) -> Result<RunningTarget, StartError> {
         let directory = self.data_dir.join(format!("{name}-{}", std::process::id()));
         if !matches!(target, TargetSpec::Address(_)) && filesystem::is_in_memory(&self.data_dir) {
             terminal::print_error(&format!(
@@ -321,7 +354,7 @@ pub struct TargetArgs {
     /// Start a millrace broker for this command.
     #[arg(long, conflicts_with = "bootstrap")]
     millrace: bool,
-    /// Start Apache Kafka 4.3.1 for this command, downloaded from Maven Central. `flush` flushes every append to the
+    /// Start Apache Kafka 4.4.0 for this command, downloaded from Maven Central. `flush` flushes every append to the
     /// disk.
     #[arg(
         long,

@@ -8,7 +8,7 @@ use millrace::deprecated::{self, Place, command_line};
 use millrace::user_file::{self, FileFormat};
 
 use super::openmessaging;
-use crate::terminal;
+use crate::{scenario, terminal};
 
 const WORKLOAD_FLAG: &str = "--workload";
 
@@ -16,10 +16,12 @@ const WORKLOAD_FLAG: &str = "--workload";
 const SCENARIO_COMMANDS: [&str; 2] = ["run", "verify"];
 
 /// The command line that a file describes.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub struct Invocation {
     pub command: String,
     pub flags: Vec<String>,
+    /// How the table of `compare` measures it.
+    pub row: Option<toml::Value>,
 }
 
 /// Replaces `--workload FILE` by the flags in the file. `cli` defines which flags each command has.
@@ -50,7 +52,7 @@ pub fn read(
     let visible = lines.collect::<Vec<_>>().join("\n");
     let from_yaml = || {
         let command = SCENARIO_COMMANDS[0].to_owned();
-        openmessaging::to_flags(&visible).map(|flags| Invocation { command, flags })
+        openmessaging::to_flags(&visible).map(|flags| Invocation { command, flags, row: None })
     };
     if extension == "yaml" || extension == "yml" {
         return from_yaml().map_err(describe);
@@ -85,6 +87,8 @@ fn from_toml(
     cli: &clap::Command,
 ) -> Result<Invocation, String> {
     rename_deprecated_keys(&mut table)?;
+    scenario::inherit_flags(&mut table)?;
+    let row = table.remove("row");
     let named = match table.remove("command") {
         None => SCENARIO_COMMANDS[0],
         Some(value) => SCENARIO_COMMANDS
@@ -113,7 +117,7 @@ fn from_toml(
             push_flag(&long, &value, &mut flags)?;
         }
     }
-    Ok(Invocation { command: named.to_owned(), flags })
+    Ok(Invocation { command: named.to_owned(), flags, row })
 }
 
 fn rename_deprecated_keys(table: &mut toml::Table) -> Result<(), String> {
@@ -157,6 +161,13 @@ fn flag_value(flag: &clap::Arg, value: &toml::Value) -> Result<toml::Value, &'st
         }
         _ => Ok(value.clone()),
     }
+}
+
+/// The flags in a table whose names and values need no correction.
+pub fn to_flags(table: &toml::Table) -> Result<Vec<String>, String> {
+    let mut flags = Vec::new();
+    table.iter().try_for_each(|(name, value)| push_flag(name, value, &mut flags))?;
+    Ok(flags)
 }
 
 pub fn push_flag(name: &str, value: &toml::Value, flags: &mut Vec<String>) -> Result<(), String> {
@@ -304,9 +315,22 @@ mod tests {
     }
 
     #[test]
+    fn scenario_overrides_the_flags_of_its_base() {
+        let text =
+            "base = 'app-zstd'\nRecord-Size = 7\n[flags]\nidempotent = false\n[row]\ntitle = 'a'";
+        let flags = flags_of("base.toml", text.as_bytes()).expect("a valid file");
+        let with = |name| flags.iter().filter(|flag| flag.contains(name)).collect::<Vec<_>>();
+        assert_eq!(with("record-size"), ["--record-size=7"]);
+        assert_eq!(with("compression"), ["--compression=zstd"]);
+        assert_eq!(with("groups"), ["--groups=1"]);
+        assert!(with("idempotent").is_empty());
+        assert!(flags_of("base.toml", b"base = 'none'").is_err_and(|text| text.contains("`base`")));
+    }
+
+    #[test]
     fn scenario_names_its_command() {
         let copy = read_saved("kill.toml", include_bytes!("../../scenarios/kill.toml"), None);
         let flags = ["--duration=30s", "--kill-every=6s", "--rate=20k"].map(str::to_owned).to_vec();
-        assert_eq!(copy, Ok(Invocation { command: "verify".into(), flags }));
+        assert_eq!(copy, Ok(Invocation { command: "verify".into(), flags, row: None }));
     }
 }

@@ -149,6 +149,13 @@ impl ClientFactory<'_> {
         (key_partitions.into(), keys)
     }
 
+    /// The partitions of producer or group `index`. Successive clients get successive ranges.
+    fn client_share(&self, partitions: &[i32], index: usize) -> Vec<i32> {
+        let count = self.workload.client_partitions.unwrap_or(usize::MAX).min(partitions.len());
+        let first = index * count % partitions.len().max(1);
+        partitions.iter().cycle().skip(first).take(count).copied().collect()
+    }
+
     fn connect_producers(&self, pool: &mut ClientPool) -> Result<(), RunError> {
         let workload = self.workload;
         let codec = produce::ProduceCodec {
@@ -166,16 +173,23 @@ impl ClientFactory<'_> {
         };
         let mut admin_client = self.target.connect()?;
         let mut payloads: BTreeMap<&str, ProducerPayload> = BTreeMap::new();
+        let brokers = self.target.partitions_by_leader.len();
         for index in 0..workload.producers {
             let (address, partitions) = assigned_broker(self.target, index)?;
             let payload =
                 payloads.entry(address).or_insert_with(|| self.producer_payload(partitions));
             pool.has_stamps = payload.has_stamps;
-            let partition_count = payload.partitions.len();
+            let partitions = match workload.client_partitions {
+                Some(_) => self.client_share(partitions, index / brokers).into(),
+                None => Rc::clone(&payload.partitions),
+            };
+            let partition_count = partitions.len();
+            // Without keys, all partitions have the same cache.
+            let batch_caches = &payload.batch_caches[..partition_count];
             let mut prng = Prng::new(workload.seed ^ index as u64);
             let cursor = |cache| BatchCursor::new(cache, Prng::new(prng.next_u64()));
             let accumulator_config = AccumulatorConfig {
-                batch_cursors: payload.batch_caches.iter().map(cursor).collect(),
+                batch_cursors: batch_caches.iter().map(cursor).collect(),
                 batches_max: workload.request_partitions.clamp(1, partition_count),
                 linger_ns: workload.linger_ns,
             };
@@ -188,7 +202,7 @@ impl ClientFactory<'_> {
             };
             let connect_coordinator = |spec| {
                 let (context, id) = ((workload, self.target, self.poll), (self.run_id, index));
-                Transactions::connect(context, spec, id, Rc::clone(&payload.partitions))
+                Transactions::connect(context, spec, id, Rc::clone(&partitions))
             };
             let transactions = workload.transactions.map(connect_coordinator).transpose()?;
             let id = match &transactions {
@@ -206,7 +220,7 @@ impl ClientFactory<'_> {
                 config.clone(),
                 index as u32,
                 connection,
-                Rc::clone(&payload.partitions),
+                partitions,
                 accumulator,
                 idempotence,
                 transactions,
@@ -283,7 +297,8 @@ impl ClientFactory<'_> {
             let count = workload.consumers;
             let members = match workload.group_protocol {
                 GroupProtocol::Classic => {
-                    group_join::join_members(bootstrap, &group, topic, partitions, count)?
+                    let partitions = self.client_share(partitions, index);
+                    group_join::join_members(bootstrap, &group, topic, &partitions, count)?
                 }
                 GroupProtocol::Consumer => {
                     consumer_group_join::join_members(bootstrap, &group, topic, count)?

@@ -16,7 +16,7 @@ use millrace_engine::codec::{Message, Reader};
 
 use super::outgoing_request::OutgoingRequest;
 use crate::sys::Poll;
-use crate::wire::CLIENT_ID;
+use crate::wire::client_id;
 
 const FRAME_BYTES_MAX: usize = 512 << 20;
 const WRITE_SLICES_MAX: usize = 64;
@@ -102,7 +102,7 @@ impl Connection {
         version: i16,
         correlation_id: i32,
     ) -> io::Result<()> {
-        let frame = request_frame(request, version, correlation_id, Some(CLIENT_ID))
+        let frame = request_frame(request, version, correlation_id, Some(client_id()))
             .map_err(io::Error::other)?;
         let mut outgoing = self.new_request();
         outgoing.buffer.extend_from_slice(&frame.into_bytes());

@@ -6,6 +6,7 @@ pub mod disk_limits;
 pub mod html;
 pub mod live;
 pub mod save;
+pub mod scenario_table;
 mod stage_text;
 pub mod table;
 pub mod text;

@@ -10,7 +10,7 @@ mod syscall;
 mod timer;
 mod usage;
 
-pub use affinity::{pin_to_core, set_thread_affinity, thread_affinity};
+pub use affinity::{CpuSet, pin_to_core, set_thread_affinity, thread_affinity};
 pub use disk::sync_disks;
 pub use epoll::{Poll, PollEvent};
 pub use signal::{Signal, install_signal_handlers, is_interrupted, send_signal};

@@ -46,6 +46,7 @@ pub fn is_interrupted() -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     Terminate,
+    Kill,
     Stop,
     Continue,
 }
@@ -53,6 +54,7 @@ pub enum Signal {
 pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     let number = match signal {
         Signal::Terminate => libc::SIGTERM,
+        Signal::Kill => libc::SIGKILL,
         Signal::Stop => libc::SIGSTOP,
         Signal::Continue => libc::SIGCONT,
     };

@@ -17,6 +17,7 @@ use crate::sys::{self, Signal};
 use crate::wire;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const LOG_TAIL_LINES: usize = 15;
 
 /// Dropping it stops the broker and removes its data.
@@ -87,6 +88,18 @@ impl BrokerProcess {
         limited.try_for_each(|(group, node)| group.add(node.pid()))
     }
 
+    /// Sends SIGTERM and waits until all nodes have exited. Fails if one had to be killed after `timeout`.
+    pub fn stop(&mut self, timeout: Duration) -> Result<(), StartError> {
+        // Brokers need the controller to shut down.
+        let brokers = self.brokers.min(self.nodes.len());
+        let (brokers, controller) = self.nodes.split_at_mut(brokers);
+        let have_exited = [brokers, controller].map(|nodes| node::stop_all(nodes, timeout));
+        if have_exited.contains(&false) {
+            return Err(io_error("cannot stop the broker")(io::ErrorKind::TimedOut.into()));
+        }
+        Ok(())
+    }
+
     /// Limits from now on what the broker may write to its disk. Each node of a cluster gets a limit of its own, as if it had its
     /// own volume.
     pub fn limit_disk(&mut self, limit: DiskLimit) -> Result<(), StartError> {
@@ -103,7 +116,7 @@ impl BrokerProcess {
     }
 
     #[expect(clippy::disallowed_methods, reason = "a deadline while preparing, not a measurement")]
-    fn wait_until_ready(&mut self) -> Result<(), StartError> {
+    pub fn wait_until_ready(&mut self) -> Result<(), StartError> {
         let deadline = Instant::now() + START_TIMEOUT;
         let mut log = self.nodes.first().map(|node| node.log.clone()).unwrap_or_default();
         let problem = loop {
@@ -132,6 +145,24 @@ impl BrokerProcess {
         // The log may explain the failure.
         self.keep_directory = true;
         Err(StartError::NotReady { name: self.label.clone(), problem, log, tail })
+    }
+
+    pub fn lift_disk_limit(&mut self) {
+        self.limited_groups.clear();
+    }
+
+    /// Sends SIGKILL, which saves the time of a clean shutdown if the data is not needed.
+    pub fn kill(mut self) {
+        // The id of a process that has been waited for may belong to another process by now.
+        self.nodes.retain_mut(|node| node.exit_status().is_none());
+        self.signal_all(Signal::Kill).ok();
+    }
+
+    /// Whether a log directory still has a partition of a topic whose name starts with `prefix`.
+    pub fn has_partitions(&self, prefix: &str) -> bool {
+        let list = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
+        let mut entries = list(self.directory.clone()).flat_map(|log_dir| list(log_dir.path()));
+        entries.any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
     }
 
     /// Stops the process with SIGSTOP, so that it does not disturb the measurement of another broker.
@@ -163,11 +194,7 @@ impl Drop for BrokerProcess {
         if self.suspended {
             self.resume().ok();
         }
-        // Brokers need the controller to shut down.
-        let brokers = self.brokers.min(self.nodes.len());
-        let (brokers, controller) = self.nodes.split_at_mut(brokers);
-        node::stop_all(brokers);
-        node::stop_all(controller);
+        self.stop(STOP_TIMEOUT).ok();
         if !self.keep_directory {
             fs::remove_dir_all(&self.directory).ok();
         }

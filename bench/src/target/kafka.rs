@@ -8,7 +8,7 @@ use super::broker::{BrokerProcess, StartOptions, free_port_pair};
 use super::credentials::{Credentials, protocol};
 use super::start_error::{StartError, io_error};
 
-pub const VERSION: &str = "4.3.1";
+pub const VERSION: &str = "4.4.0";
 const JAVA_VERSION_MIN: u32 = 17;
 
 /// A POM whose dependencies are the broker, its tools, and a logger that writes to standard error.
@@ -16,8 +16,8 @@ const POM: &str = r#"<project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>millrace</groupId><artifactId>kafka</artifactId><version>1</version>
   <dependencies>
-    <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>4.3.1</version></dependency>
-    <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>4.3.1</version></dependency>
+    <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>4.4.0</version></dependency>
+    <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>4.4.0</version></dependency>
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
   </dependencies>
 </project>

@@ -1,5 +1,6 @@
 //! The brokers that load is sent to, and their environment.
 
+pub mod acls;
 pub mod broker;
 pub mod cluster;
 pub mod credentials;

@@ -10,8 +10,6 @@ use super::start_error::{StartError, io_error};
 use crate::clock::sleep;
 use crate::sys::{self, Signal};
 
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-
 pub struct Node {
     /// Receives standard output and standard error.
     pub log: PathBuf,
@@ -35,7 +33,7 @@ impl Node {
         Ok(Self { log, child: spawn(&mut command, core)?, command, core })
     }
 
-    /// Sends SIGKILL and starts the node again. Its log continues.
+    /// Sends SIGKILL unless the node has exited, and starts the node again. Its log continues.
     pub fn kill_and_restart(&mut self) -> Result<(), StartError> {
         self.child.kill().map_err(io_error("cannot kill the broker"))?;
         self.child.wait().map_err(io_error("cannot wait for the broker to end"))?;
@@ -53,22 +51,25 @@ impl Node {
     }
 }
 
-/// Sends SIGTERM to all nodes, and SIGKILL to those that do not exit in time.
+/// Sends SIGTERM to all nodes, and SIGKILL to those that do not exit in time. Returns whether all have exited by themselves.
 #[expect(clippy::disallowed_methods, reason = "a deadline while cleaning up")]
-pub fn stop_all(nodes: &mut [Node]) {
+pub fn stop_all(nodes: &mut [Node], timeout: Duration) -> bool {
     for node in nodes.iter_mut() {
         if node.exit_status().is_none() {
             sys::send_signal(node.pid(), Signal::Terminate).ok();
         }
     }
-    let deadline = Instant::now() + STOP_TIMEOUT;
+    let deadline = Instant::now() + timeout;
+    let mut have_exited = true;
     for node in nodes {
         while node.exit_status().is_none() && Instant::now() < deadline {
-            sleep(Duration::from_millis(50));
+            sleep(Duration::from_millis(10));
         }
+        have_exited &= node.exit_status().is_some();
         node.child.kill().ok();
         node.child.wait().ok();
     }
+    have_exited
 }
 
 fn spawn(command: &mut Command, core: Option<usize>) -> Result<Child, StartError> {

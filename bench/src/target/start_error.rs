@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use millrace_client::request_error::RequestError;
+
 use crate::exit_status::CommandError;
 
 #[derive(Debug, thiserror::Error)]
@@ -13,6 +15,8 @@ pub enum StartError {
     MissingDependency(String),
     #[error("{what}: {source}")]
     Io { what: String, source: io::Error },
+    #[error(transparent)]
+    Request(#[from] RequestError),
     #[error("{name} {problem}; last lines of {log}:\n{tail}")]
     NotReady { name: String, problem: String, log: PathBuf, tail: String },
 }

@@ -11,7 +11,7 @@ pub mod produce;
 pub mod reader;
 pub mod writer;
 
-use std::sync::OnceLock;
+use std::sync::{OnceLock, PoisonError};
 use std::time::Duration;
 
 use millrace_client::connection_settings::ConnectionSettings;
@@ -32,21 +32,38 @@ pub mod key {
 }
 
 pub const CLIENT_ID: &str = "millrace-bench";
+/// Of the topics that this program names itself.
+pub const TOPIC_PREFIX: &str = "millrace-bench-";
 
-static SECURITY: OnceLock<Security> = OnceLock::new();
+static CHOSEN_CLIENT_ID: OnceLock<String> = OnceLock::new();
+#[expect(clippy::disallowed_types, reason = "read only when a connection is opened")]
+static SECURITY: std::sync::RwLock<Option<Security>> = std::sync::RwLock::new(None);
 
-/// Sets TLS and SASL for all connections of this process. Only the first call counts.
+/// Replaces [`CLIENT_ID`] in all requests of this process. Only the first call counts.
+pub fn set_client_id(id: &str) {
+    CHOSEN_CLIENT_ID.get_or_init(|| id.to_owned());
+}
+
+pub fn client_id() -> &'static str {
+    CHOSEN_CLIENT_ID.get().map_or(CLIENT_ID, String::as_str)
+}
+
+/// Sets TLS and SASL for all connections that this process opens from now on.
 pub fn set_security(security: Security) {
-    SECURITY.get_or_init(|| security);
+    *SECURITY.write().unwrap_or_else(PoisonError::into_inner) = Some(security);
+}
+
+fn security() -> Security {
+    SECURITY.read().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
 }
 
 /// Whether connections use TLS or SASL.
 pub fn is_secured() -> bool {
-    SECURITY.get().is_some_and(|security| !security.is_plaintext())
+    !security().is_plaintext()
 }
 
 /// The settings of every connection. `timeout` applies to connecting and to each blocking request.
 pub fn settings(timeout: Duration) -> ConnectionSettings {
-    let security = SECURITY.get().cloned().unwrap_or_default();
-    ConnectionSettings { client_id: CLIENT_ID.into(), timeout, is_interrupted, security }
+    let (client_id, security) = (client_id().into(), security());
+    ConnectionSettings { client_id, timeout, is_interrupted, security }
 }

@@ -1,6 +1,6 @@
 //! Encodes protocol fields, in the classic or the flexible (KIP-482) encoding.
 
-use super::CLIENT_ID;
+use super::client_id;
 use crate::batch::varint::put_unsigned;
 
 pub struct Writer<'a> {
@@ -22,7 +22,7 @@ impl<'a> Writer<'a> {
         writer.i16(key);
         writer.i16(version);
         writer.i32(correlation);
-        writer.string(CLIENT_ID);
+        writer.string(client_id());
         writer.flexible = flexible;
         writer.empty_tagged_fields();
         writer

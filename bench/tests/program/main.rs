@@ -19,6 +19,7 @@ mod stages;
 mod stalls;
 #[path = "../support/mod.rs"]
 mod support;
+mod table;
 mod targets;
 mod transactions;
 mod workloads;

@@ -24,7 +24,7 @@ fn common(workload: &Workload, target: &Target) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
         .set("bootstrap.servers", &target.bootstrap)
-        .set("client.id", crate::wire::CLIENT_ID)
+        .set("client.id", crate::wire::client_id())
         .set("socket.timeout.ms", timeout_ms.max(10).to_string())
         .set(
             "statistics.interval.ms",

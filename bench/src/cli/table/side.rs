@@ -1,0 +1,206 @@
+//! The broker of one side of the table. Successive rows share it if they would start it in the same way.
+
+use std::time::Duration;
+
+use millrace_client::blocking_client::BlockingClient;
+
+use super::row::SidePlan;
+use crate::cli::compare::CompareError;
+use crate::cli::load::LoadArgs;
+use crate::cli::target::{RunningTarget, TargetSpec};
+use crate::client::setup::{self, REQUEST_TIMEOUT};
+use crate::clock::{Clock, sleep};
+use crate::report::scenario_table::Restarts;
+use crate::result::RunResult;
+use crate::session::SessionError;
+use crate::sys::{self, CpuSet};
+use crate::target::broker::BrokerProcess;
+use crate::target::start_error::{StartError, io_error};
+use crate::wire::{self, TOPIC_PREFIX};
+
+/// A JVM that has served other rows has compiled most of its code, and gets this part of `--initial-warmup`.
+const REUSED_WARMUP_DIVISOR: u32 = 4;
+/// millrace only has to allocate its memory and its write-ahead log.
+const MILLRACE_WARMUP_MAX: Duration = Duration::from_secs(1);
+/// The run that creates a topic cannot be left out.
+const WARMUP_MIN: Duration = Duration::from_millis(100);
+/// A longer warm-up is split, so that its topic needs no more space than that of a measured run.
+const WARMUP_RUN_MAX: Duration = Duration::from_secs(4);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub struct Side {
+    name: &'static str,
+    /// How many brokers this side has started. One that fails to start leaves its directory behind.
+    started: usize,
+    running: Option<RunningTarget>,
+    /// Identifies the target and the flags that `running` was started with.
+    configuration: String,
+    /// The topic of all runs of the current row, if it is too expensive to create one for each.
+    row_topic: Option<String>,
+    /// The cores of this program. A run pins it, and a broker would inherit that.
+    cores: CpuSet,
+}
+
+impl Side {
+    pub fn new(name: &'static str) -> Result<Self, StartError> {
+        let cores = sys::thread_affinity().map_err(io_error("cannot read the CPU affinity"))?;
+        let configuration = String::new();
+        Ok(Self { name, started: 0, running: None, configuration, row_topic: None, cores })
+    }
+
+    /// Starts a broker unless the running one fits, and warms it up.
+    pub fn begin_row(&mut self, plan: &SidePlan) -> Result<(), CompareError> {
+        let is_reused = self.ensure_broker(plan)?;
+        let (mut load, initial) = (plan.args.load.clone(), plan.args.initial_warmup);
+        let time = match plan.target {
+            TargetSpec::Kafka(_) if is_reused => initial / REUSED_WARMUP_DIVISOR,
+            TargetSpec::Kafka(_) => initial,
+            _ => initial.min(MILLRACE_WARMUP_MAX),
+        };
+        let runs = time.as_millis().div_ceil(WARMUP_RUN_MAX.as_millis()).max(1) as u32;
+        load.set_warmup_only((time / runs).max(WARMUP_MIN));
+        (load.prefill, load.await_writes) = (plan.args.load.prefill, false);
+        if load.prefill.is_some() || plan.has_restarts || load.topic.is_some() {
+            self.row_topic = Some(load.topic_spec().name);
+        }
+        for _ in 0..runs {
+            self.run_load(plan, load.clone())?;
+            load.prefill = None;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the broker has served an earlier row.
+    fn ensure_broker(&mut self, plan: &SidePlan) -> Result<bool, StartError> {
+        let start = plan.args.start.clone().for_target(&plan.target);
+        // The disk limit can change while a JVM stays warm. millrace chooses its commit strategy for the disk that it sees.
+        let (start, late_limit) = match plan.target {
+            TargetSpec::Kafka(_) => start.without_disk_limit(),
+            _ => (start, None),
+        };
+        let configuration = format!("{:?} {start:?}", plan.target);
+        let is_reused = self.running.is_some() && self.configuration == configuration;
+        if !is_reused {
+            self.discard();
+            self.started += 1;
+            self.running =
+                Some(start.open(&plan.target, &format!("{}{}", self.name, self.started))?);
+            self.configuration = configuration;
+        }
+        if matches!(plan.target, TargetSpec::Kafka(_)) {
+            let broker = self.broker()?;
+            broker.lift_disk_limit();
+            late_limit.map_or(Ok(()), |limit| broker.limit_disk(limit))?;
+        }
+        Ok(is_reused)
+    }
+
+    pub fn run(&mut self, plan: &SidePlan) -> Result<RunResult, CompareError> {
+        self.run_load(plan, LoadArgs { prefill: None, ..plan.args.load.clone() })
+    }
+
+    /// Leaves nothing for the disk to do during the next run, and suspends the broker.
+    fn run_load(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CompareError> {
+        let result = self.measure(plan, load)?;
+        self.await_idle_disk();
+        if !plan.args.no_pause {
+            self.broker()?.suspend().map_err(io_error("cannot suspend a broker"))?;
+        }
+        Ok(result)
+    }
+
+    fn measure(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CompareError> {
+        plan.args.start.security.apply_to_started()?;
+        self.broker()?.resume().map_err(io_error("cannot resume a broker"))?;
+        let load = LoadArgs { topic: self.row_topic.clone(), ..load };
+        let running = self.running.as_ref().ok_or_else(not_running)?;
+        let measured = running.session(&load, plan.args.client_core).measure(|_| ());
+        sys::set_thread_affinity(&self.cores)
+            .map_err(io_error("cannot restore the CPU affinity"))?;
+        let result = measured?.result;
+        if let Some(reason) = &result.incomplete_reason {
+            return Err(CompareError::Incomplete(format!("a run ended early: {reason}")));
+        }
+        if result.acknowledged_nothing() {
+            return Err(CompareError::Incomplete("no record was acknowledged".into()));
+        }
+        Ok(result)
+    }
+
+    /// Kills the broker right after a load and starts it again, then stops it right after another load.
+    pub fn measure_restarts(&mut self, plan: &SidePlan) -> Result<Restarts, CompareError> {
+        let mut load = LoadArgs { prefill: None, await_writes: false, ..plan.args.load.clone() };
+        load.topic.clone_from(&self.row_topic);
+        load.set_warmup_only(plan.args.load.measured_duration());
+        self.measure(plan, load.clone())?;
+        let broker = self.broker()?;
+        let clock = Clock::start();
+        broker.kill_and_restart()?;
+        broker.wait_until_ready()?;
+        let served = setup::prepare(&broker.address, &load.topic_spec(), load.timeout);
+        served.map_err(SessionError::from)?;
+        let start_after_crash = Duration::from_nanos(clock.now_ns());
+        self.measure(plan, load)?;
+        let clock = Clock::start();
+        self.broker()?.stop(STOP_TIMEOUT)?;
+        let stop = Duration::from_nanos(clock.now_ns());
+        self.discard();
+        Ok(Restarts { start_after_crash, stop })
+    }
+
+    /// Deletes the topic of the row. A broker that cannot delete it is not used again.
+    pub fn finish_row(&mut self) {
+        let Some(topic) = self.row_topic.take() else { return };
+        let Ok(broker) = self.broker() else { return };
+        let is_deleted = broker.resume().is_ok()
+            && BlockingClient::connect(&broker.address, &wire::settings(REQUEST_TIMEOUT))
+                .and_then(|mut client| client.delete_topic(&topic))
+                .is_ok();
+        if is_deleted {
+            self.await_idle_disk();
+        }
+        if !is_deleted || self.broker().is_ok_and(|broker| broker.suspend().is_err()) {
+            self.discard();
+        }
+    }
+
+    /// Waits until the files of deleted topics are gone, because their dirty pages then need not be written.
+    fn await_idle_disk(&mut self) {
+        if self.row_topic.is_none()
+            && let Ok(broker) = self.broker()
+        {
+            let clock = Clock::start();
+            while broker.has_partitions(TOPIC_PREFIX)
+                && Duration::from_nanos(clock.now_ns()) < DELETION_TIMEOUT
+                && !sys::is_interrupted()
+            {
+                sleep(POLL_INTERVAL);
+            }
+        }
+        sys::sync_disks();
+    }
+
+    /// Ends the broker and removes its data.
+    pub fn discard(&mut self) {
+        self.row_topic = None;
+        if let Some(broker) = self.running.take().and_then(|running| running.broker) {
+            broker.kill();
+        }
+    }
+
+    fn broker(&mut self) -> Result<&mut BrokerProcess, StartError> {
+        self.running.as_mut().and_then(|running| running.broker.as_mut()).ok_or_else(not_running)
+    }
+}
+
+impl Drop for Side {
+    fn drop(&mut self) {
+        self.discard();
+    }
+}
+
+fn not_running() -> StartError {
+    StartError::Usage("the broker has not been started".into())
+}

@@ -1,0 +1,192 @@
+//! The Markdown table of `compare --all-scenarios`, line by line.
+
+use std::time::Duration;
+
+use crate::compare::stats::{self, Ratio};
+use crate::result::{RunResult, TrafficStats};
+
+/// A target that is this close to the other one has kept up with a constant rate.
+const CONSTANT_RATE_TOLERANCE: f64 = 0.02;
+/// Longer reasons are shortened. Standard error has the whole text.
+const REASON_CHARS_MAX: usize = 200;
+
+/// The measurements of both sides of a row.
+#[derive(Default)]
+pub struct RowResults {
+    pub runs: [Vec<RunResult>; 2],
+    /// Empty, or one for each side.
+    pub restarts: Vec<Restarts>,
+}
+
+pub struct Restarts {
+    /// From SIGKILL until all partitions are served again.
+    pub start_after_crash: Duration,
+    pub stop: Duration,
+}
+
+struct Column {
+    title: &'static str,
+    more_is_better: bool,
+    read: fn(&RunResult) -> Option<f64>,
+}
+
+const COLUMNS: [Column; 4] = [
+    Column { title: "MB/s", more_is_better: true, read: |run| Some(throughput(run)? / 1e6) },
+    Column { title: "CPU, s/GB", more_is_better: false, read: cpu_s_per_gb },
+    Column { title: "p99, ms", more_is_better: false, read: p99_ms },
+    Column { title: "written", more_is_better: false, read: written_per_byte },
+];
+
+/// Batches count as they are sent and stored, so compression does not inflate the figures.
+fn batch_bytes_per_s(traffic: &TrafficStats) -> f64 {
+    traffic.batch_bytes_per_s.unwrap_or(traffic.bytes_per_s)
+}
+
+fn throughput(run: &RunResult) -> Option<f64> {
+    let produced = run.produce.as_ref().map(|produce| &produce.traffic);
+    produced.or(run.consume.as_ref()).map(batch_bytes_per_s)
+}
+
+fn cpu_s_per_gb(run: &RunResult) -> Option<f64> {
+    let produced = run.produce.iter().map(|produce| &produce.traffic);
+    let bytes_per_s: f64 = produced.chain(&run.consume).map(batch_bytes_per_s).sum();
+    Some(run.broker.cores? / (bytes_per_s / 1e9))
+}
+
+/// Of a commit if there are transactions, otherwise of an acknowledgement.
+fn p99_ms(run: &RunResult) -> Option<f64> {
+    let commits = run.transactions.as_ref().map(|transactions| &transactions.commit_latency_us);
+    let latency = commits.or(run.produce.as_ref().map(|produce| &produce.latency_us))?;
+    (latency.count > 0).then_some(latency.p99 / 1e3)
+}
+
+fn written_per_byte(run: &RunResult) -> Option<f64> {
+    let produced = &run.produce.as_ref()?.traffic;
+    Some(run.broker.write_amplification? * produced.bytes_per_s / batch_bytes_per_s(produced))
+}
+
+pub fn header() -> [String; 2] {
+    let titles = COLUMNS.map(|column| column.title).join(" | ");
+    [
+        format!("| workload | compared with | {titles} | notes |"),
+        "|---".repeat(COLUMNS.len() + 3) + "|",
+    ]
+}
+
+pub fn legend(target: &str) -> String {
+    format!(
+        "Each cell has the median of {target}, and in parentheses its ratio to what it is compared with. *Level* means that the 95 % \
+         confidence interval of the ratio contains 1. Bold figures are worse."
+    )
+}
+
+/// `measured` is the reason if the row has not been run.
+pub fn format_row(title: &str, reference: &str, measured: &Result<RowResults, String>) -> String {
+    let (cells, notes) = match measured {
+        Ok(results) => (COLUMNS.map(|column| cell(&column, &results.runs)), notes(results)),
+        Err(reason) => {
+            let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
+            (Default::default(), format!("not run: {reason}"))
+        }
+    };
+    let [title, reference, notes] = [title, reference, &notes].map(|text| text.replace('|', "\\|"));
+    format!("| {title} | {reference} | {} | {notes} |", cells.join(" | "))
+}
+
+/// The figures of one run, for the progress messages.
+pub fn format_run(run: &RunResult) -> String {
+    let figure = |column: Column| Some(format!("{} {}", column.title, number((column.read)(run)?)));
+    format!("  {}", COLUMNS.into_iter().filter_map(figure).collect::<Vec<_>>().join("; "))
+}
+
+fn cell(column: &Column, [first, second]: &[Vec<RunResult>; 2]) -> String {
+    let read = |run| (column.read)(run).filter(|value| value.is_finite());
+    let pairs = first.iter().zip(second).filter_map(|(a, b)| Some((read(a)?, read(b)?)));
+    let has_constant_rate = column.more_is_better
+        && first.iter().all(|run| run.produce.is_some() && run.workload.rate.is_some());
+    format_pairs(&pairs.collect::<Vec<_>>(), column.more_is_better, has_constant_rate)
+}
+
+fn format_pairs(pairs: &[(f64, f64)], more_is_better: bool, has_constant_rate: bool) -> String {
+    let own: Vec<f64> = pairs.iter().map(|pair| pair.0).collect();
+    let Some(median) = stats::median(&own).map(number) else { return String::new() };
+    let Some(Ratio { ratio, low, high }) = stats::ratio(pairs) else { return median };
+    let shown = number(ratio);
+    if has_constant_rate && (ratio - 1.0).abs() <= CONSTANT_RATE_TOLERANCE {
+        format!("{median} (fixed)")
+    } else if low <= 1.0 && 1.0 <= high {
+        format!("{median} ({shown}, level)")
+    } else if (ratio > 1.0) == more_is_better {
+        format!("{median} ({shown})")
+    } else {
+        format!("**{median} ({shown})**")
+    }
+}
+
+fn number(value: f64) -> String {
+    let decimals = [100.0, 10.0].iter().take_while(|limit| value < **limit).count();
+    format!("{value:.decimals$}")
+}
+
+fn notes(RowResults { runs, restarts }: &RowResults) -> String {
+    let median = |read: fn(&RunResult) -> Option<f64>| {
+        stats::median(&runs[0].iter().filter_map(read).collect::<Vec<_>>())
+    };
+    let mut notes = Vec::new();
+    if let Some(rate) = median(|run| Some(run.transactions.as_ref()?.committed_per_s)) {
+        notes.push(format!("{rate:.0} commits/s"));
+    }
+    let share =
+        |run: &RunResult| Some(throughput(run)? / run.target.disk_limit?.limit.bytes_per_s as f64);
+    notes.extend(median(share).map(|share| format!("{share:.2} of the volume")));
+    let is_unlimited = |run: &RunResult| {
+        run.target.durability.guarantee == "page-cache"
+            && run.target.disk_limit.is_some_and(|limit| !limit.includes_page_cache)
+    };
+    if runs.iter().flatten().any(is_unlimited) {
+        notes.push("the limit does not apply to the page cache".into());
+    }
+    if let [own, other] = &restarts[..] {
+        let times = |what, own: Duration, other: Duration| {
+            format!("{what} in {:.1} s against {:.1} s", own.as_secs_f64(), other.as_secs_f64())
+        };
+        notes.push(times("serves after a crash", own.start_after_crash, other.start_after_crash));
+        notes.push(times("stops", own.stop, other.stop));
+    }
+    if runs.iter().any(|runs| 2 * runs.iter().filter(|run| run.client_limited).count() > runs.len())
+    {
+        notes.push("limited by the client".into());
+    }
+    let errors = runs.each_ref().map(|runs| runs.iter().map(|run| run.errors).sum::<u64>());
+    if errors != [0, 0] {
+        notes.push(format!("{} errors against {}", errors[0], errors[1]));
+    }
+    notes.join("; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_tell_better_from_level_and_worse() {
+        let double = [(200.0, 100.0), (404.0, 200.0), (297.0, 150.0)];
+        assert_eq!(format_pairs(&double, true, false), "297 (2.00)");
+        assert_eq!(format_pairs(&double, false, false), "**297 (2.00)**");
+        assert_eq!(format_pairs(&[(1.0, 2.0), (4.0, 2.0)], true, false), "2.50 (1.00, level)");
+        assert_eq!(format_pairs(&[], true, false), "");
+    }
+
+    #[test]
+    fn constant_rate_has_a_ratio_only_if_a_target_falls_behind() {
+        assert_eq!(format_pairs(&[(60.0, 60.1), (60.0, 60.1)], true, true), "60.0 (fixed)");
+        assert_eq!(format_pairs(&[(30.0, 60.0), (30.0, 60.1)], true, true), "**30.0 (0.50)**");
+    }
+
+    #[test]
+    fn row_that_was_not_run_has_all_columns() {
+        let row = format_row("a", "b", &Err("x | y".into()));
+        assert_eq!(row, "| a | b |  |  |  |  | not run: x \\| y |");
+        assert_eq!(row.matches(" | ").count(), header()[0].matches(" | ").count());
+    }
+}

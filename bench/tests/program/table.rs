@@ -1,0 +1,73 @@
+//! The table of scenarios.
+
+use std::path::PathBuf;
+
+use crate::broker::build_broker;
+use crate::support::{TempDir, combined_output, run_to_completion};
+
+/// Runs scenarios with these texts on two brokers. Returns the exit status, and the cells of each row.
+fn run_table(name: &str, scenarios: &[&str]) -> (Option<i32>, Vec<Vec<String>>) {
+    build_broker();
+    let directory = TempDir::new(name);
+    let save = |(index, text)| {
+        let file = format!("{}/{index}.toml", directory.as_str());
+        std::fs::write(&file, text).expect("a new file");
+        file
+    };
+    let files: Vec<String> = scenarios.iter().enumerate().map(save).collect();
+    let data =
+        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
+    let (files, data_dir) = (files.join(","), data.to_str().expect("a UTF-8 path"));
+    let mut args = vec!["compare", "millrace", "millrace", "--scenario", &files];
+    args.extend(["--data-dir", data_dir, "--no-memory-warmer", "--pairs=2", "--rate=200"]);
+    args.extend(["--duration=200ms", "--warmup=0s", "--initial-warmup=0s"]);
+    args.extend(["--millrace-override=millrace.wal.bytes=16777216"]);
+    args.extend(["--millrace-override=offsets.topic.num.partitions=1"]);
+    let output = run_to_completion(&args);
+    std::fs::remove_dir_all(&data).ok();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let table = printed.lines().take_while(|line| !line.is_empty());
+    let cells = |line: &str| line.split('|').skip(1).map(|cell| cell.trim().to_owned()).collect();
+    let rows: Vec<Vec<String>> = table.map(cells).collect();
+    assert_eq!(rows.len(), 2 + scenarios.len(), "{}", combined_output(&output));
+    assert_eq!(rows[0][0], "workload");
+    (output.status.code(), rows[2..].to_vec())
+}
+
+#[test]
+fn row_that_cannot_run_has_a_reason_and_does_not_stop_the_others() {
+    let (status, rows) = run_table(
+        "table-failure",
+        &[
+            "[flags]\nmillrace_override = 'millrace.shards=0'\n[row]\ntitle = 'refused'",
+            "[flags]\nsecure = true\nconsumers = 0\n[row]\ntitle = 'secured'",
+            "[flags]\nproducers = 0\nprefill = '1MiB'\nread_from = 'window:1MiB'\n[row]\ntitle = 'replay'",
+        ],
+    );
+    assert_eq!(status, Some(4), "{rows:?}");
+    let [refused, secured, replay] = &rows[..] else { panic!("{rows:?}") };
+    assert!(
+        refused[6].starts_with("not run") && refused[6].contains("millrace.shards"),
+        "{rows:?}"
+    );
+    assert!(secured[0] == "secured" && !secured[4].is_empty(), "{rows:?}");
+    assert!(!replay[2].is_empty() && replay[4].is_empty(), "{rows:?}");
+}
+
+#[test]
+fn row_compares_a_target_with_its_variant() {
+    let scenario = "[flags]\nacls = 1200\ngreedy_client = '1MB/s'\nconsumers = 0\n\
+                    [row.variant]\ntitle = 'alone'\nflags = { acls = 1, greedy_client = 'none' }";
+    let (status, rows) = run_table("table-variant", &[scenario]);
+    assert_eq!(status, Some(0), "{rows:?}");
+    assert!(rows[0][1] == "alone" && !rows[0][6].contains("errors"), "{rows:?}");
+}
+
+#[test]
+fn row_reports_the_times_of_restarts() {
+    let scenario = "[flags]\npartitions = 6\nproducers = 3\ngroups = 3\nclient_partitions = 2\n\
+                    [row]\nrestarts = true";
+    let (status, rows) = run_table("table-restarts", &[scenario]);
+    assert_eq!(status, Some(0), "{rows:?}");
+    assert!(rows[0][6].contains("after a crash in") && rows[0][6].contains("stops in"), "{rows:?}");
+}

@@ -24,6 +24,7 @@ mod reserved_space;
 mod shutdown;
 mod start;
 mod unfinished_moves;
+mod wal_dirs;
 
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -49,9 +50,11 @@ use crate::metadata::controller::ControllerSettings;
 use crate::metadata::record::{Endpoint, UserScramCredential};
 use crate::metadata::snapshot_schedule::SnapshotSettings;
 use crate::shard::ShardSettings;
+use crate::storage::write::wal_file::wal_file_name;
 use crate::topic_config::TopicConfig;
 use crate::transaction::TransactionConfig;
 use crate::types::{NodeId, ShardId};
+use crate::wal::allocator::WalFileId;
 
 /// Directory of the metadata log, in the first log directory.
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
@@ -67,6 +70,8 @@ pub struct EngineSettings {
     pub rack: Option<String>,
     /// The log directories, at least one. The metadata log is in the first.
     pub log_dirs: Vec<PathBuf>,
+    /// The absolute path of the WAL directory of each log directory. If empty, the write-ahead logs are in the log directories.
+    pub wal_dirs: Vec<PathBuf>,
     /// Indexes of log directories that cannot be used. The first one always can.
     pub failed_log_dirs: Vec<usize>,
     /// The locks of the log directories ([`lock::DirLocks::files`]). Every shard holds them until its last disk operation has completed.
@@ -133,6 +138,7 @@ impl EngineSettings {
             cluster_id: None,
             rack: None,
             log_dirs: vec![log_dir],
+            wal_dirs: Vec::new(),
             failed_log_dirs: Vec::new(),
             lock_files: Vec::new(),
             shards: 1,
@@ -203,6 +209,16 @@ impl EngineSettings {
 
     fn log_dir(&self, index: usize) -> &Path {
         self.log_dirs.get(index).map(PathBuf::as_path).unwrap_or(Path::new(""))
+    }
+
+    /// The directory in which a shard writes its write-ahead log, unless that is its log directory.
+    fn wal_dir_of(&self, shard: ShardId) -> Option<&Path> {
+        self.wal_dirs.get(usize::from(shard) % self.log_dirs.len().max(1)).map(PathBuf::as_path)
+    }
+
+    /// The path of a file that a shard creates or reuses for its write-ahead log.
+    fn wal_file_path(&self, shard: ShardId, file: WalFileId) -> PathBuf {
+        self.wal_dir_of(shard).unwrap_or(self.log_dir_of(shard)).join(wal_file_name(shard, file))
     }
 
     /// The log directory that a shard serves.

@@ -198,6 +198,26 @@ fn duplicate_log_dir_is_an_error_and_unusable_one_is_skipped() {
     assert!(matches!(locks, Err(LockError::Io { .. })), "{locks:?}");
 }
 
+#[test]
+fn wal_dir_must_exist_outside_of_the_other_directories_and_is_locked() {
+    let (log_dirs, wal) = ([scratch("with-wal")], scratch("wal"));
+    let lock =
+        |wal: &Path| DirLocks::acquire(&log_dirs)?.with_wal_dirs(&log_dirs, &[wal.to_owned()]);
+    let within = log_dirs[0].join("wal-1");
+    for dir in [&within, &wal] {
+        std::fs::create_dir_all(dir).expect("it is created");
+    }
+    for (dir, words) in [
+        (&wal.join("missing"), "mount its volume"),
+        (&log_dirs[0], "the same as"),
+        (&within, "within it"),
+    ] {
+        let error = lock(dir).expect_err("it is refused").to_string();
+        assert!(error.contains(words), "{error}");
+    }
+    assert_eq!(lock(&wal).expect("it is usable").files().len(), 2);
+}
+
 /// When a process is killed, its descriptors are closed at once, and its io_uring instances only when their operations have completed.
 #[test]
 fn log_dir_stays_locked_until_the_last_ring_has_stopped() {

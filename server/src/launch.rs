@@ -194,7 +194,9 @@ impl Resources {
         let io =
             BackendChoice::new(engine_settings::forced_backend(config)).map_err(engine_error)?;
         log_dir_location::check_metadata_log(config)?;
-        let locks = ManuallyDrop::new(DirLocks::acquire(&config.log_dirs).map_err(engine_error)?);
+        let locks = DirLocks::acquire(&config.log_dirs)
+            .and_then(|locks| locks.with_wal_dirs(&config.log_dirs, &config.wal_dirs));
+        let locks = ManuallyDrop::new(locks.map_err(engine_error)?);
         let (addresses, port_reservations) = reserve_addresses(config)?;
         Ok(Self {
             locks,
@@ -349,7 +351,8 @@ fn announce(
     let shown = |dir: &PathBuf| std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
     let dirs: Vec<_> = config.log_dirs.iter().map(|dir| shown(dir).display().to_string()).collect();
     tracing::info!("log directories: {}", dirs.join(", "));
-    log_dir_location::warn_if_temporary(&config.log_dirs);
+    log_dir_location::warn_if_temporary(&config.log_dirs, "log.dirs");
+    log_dir_location::announce_wal_dirs(config);
     let plural = if shards == 1 { "" } else { "s" };
     let (node, cluster) = (config.node_id, &identity.cluster_id);
     tracing::info!("node {node} of cluster {cluster}, {shards} shard{plural}");

@@ -24,6 +24,7 @@ use millrace_engine::log::offset_checkpoint::{
 };
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::text_file::TextFileError;
+use millrace_engine::log::wal_identity::check_progress;
 use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
 use millrace_engine::storage::write::checkpoint_files::{
@@ -32,6 +33,9 @@ use millrace_engine::storage::write::checkpoint_files::{
 use millrace_engine::storage::write::wal_file::parse_wal_file_name;
 use millrace_engine::types::{Generation, LogId, Offset, TopicId, TopicPartition};
 use millrace_engine::wal::format::{FormatError, read_superblock};
+use millrace_engine::wal::replay::file_sequence;
+
+use crate::wal_dir;
 
 /// The files of a log directory.
 #[derive(Debug)]
@@ -145,11 +149,33 @@ impl PartitionFiles {
 }
 
 impl LogDirectory {
-    /// Lists the files in a log directory.
+    /// Lists the files in a log directory, and those that it needs from its WAL directory.
     ///
     /// # Errors
-    /// If the directory cannot be read, is not a log directory, or has the format of a newer release.
+    /// If the directory cannot be read, is not a log directory, or has the format of a newer release. Also if it needs a WAL directory
+    /// that is missing or wrong.
     pub fn read(path: &Path) -> io::Result<Self> {
+        let mut dir = Self::read_without_wal_dir(path)?;
+        let Some(link) = wal_dir::find(path)? else { return Ok(dir) };
+        // Before the WAL files, which a running broker writes first.
+        let points = dir.recovery_points();
+        let entries = list_entries(&link.path)?;
+        check_format(&entries)?;
+        let mut sequences = Vec::new();
+        for (name, file) in entries {
+            let Some((shard, _)) = parse_wal_file_name(&name) else { continue };
+            sequences.extend(read_sequence(&file).map(|sequence| (shard, sequence)));
+            dir.wal_files.push(file);
+        }
+        if let RecoveryPoints::ByLog(points) = points {
+            check_progress(&link, &points, &sequences)
+                .map_err(|reason| io::Error::other(reason.between(path, &link.path)))?;
+        }
+        Ok(dir)
+    }
+
+    /// Lists only the files in the log directory itself.
+    pub(crate) fn read_without_wal_dir(path: &Path) -> io::Result<Self> {
         let mut dir = Self {
             path: path.to_owned(),
             is_clean: path.join(CLEAN_SHUTDOWN).exists(),
@@ -276,10 +302,21 @@ fn check_format(entries: &[(String, PathBuf)]) -> io::Result<()> {
     Ok(())
 }
 
-fn check_wal_version(path: &Path) -> Result<(), FormatError> {
+fn read_first_block(path: &Path) -> io::Result<[u8; BLOCK_BYTES]> {
     let mut block = [0; BLOCK_BYTES];
-    let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut block));
-    match read.map(|()| read_superblock(&block)) {
+    fs::File::open(path)?.read_exact(&mut block)?;
+    Ok(block)
+}
+
+/// None if the WAL file is unused or cannot be read.
+fn read_sequence(path: &Path) -> Option<u64> {
+    // Without a valid superblock, the first entry has the sequence.
+    let of_entry = || file_sequence(&fs::read(path).ok()?).ok();
+    file_sequence(&read_first_block(path).ok()?).ok().or_else(of_entry)
+}
+
+fn check_wal_version(path: &Path) -> Result<(), FormatError> {
+    match read_first_block(path).map(|block| read_superblock(&block)) {
         Ok(Err(error @ FormatError::UnsupportedVersion { .. })) => Err(error),
         _ => Ok(()),
     }
@@ -332,6 +369,7 @@ pub(crate) fn lock_error(error: &LockError) -> io::Error {
         }
         LockError::WritesInFlight { .. }
         | LockError::SameDirectory { .. }
+        | LockError::WalDir { .. }
         | LockError::Io { .. } => error.to_string(),
     })
 }

@@ -17,3 +17,4 @@ pub mod segment;
 pub mod simulate;
 pub mod verify;
 pub mod wal;
+pub mod wal_dir;

@@ -39,7 +39,7 @@ Examples:
 const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, run: cargo build --release -p millrace-tools --features simulate";
 
 /// Inspects, verifies and repairs log directories of millrace and Apache Kafka while no broker uses
-/// them, and backs them up at any time. Only `repair --accept-loss` changes existing files. Also has Kafka's everyday
+/// them, and backs them up at any time. Only `repair --accept-loss` and `detach-wal` change existing files. Also has Kafka's everyday
 /// commands for running brokers.
 #[derive(Parser)]
 #[command(name = "millrace-tools", version, after_help = EXAMPLES)]
@@ -89,6 +89,15 @@ enum Command {
         /// The log directory.
         dir: PathBuf,
         /// Give up the corrupt records and replace them with empty batches.
+        #[arg(long)]
+        accept_loss: bool,
+    },
+    /// Makes a log directory independent of its directory in `millrace.wal.dirs`, so that the volume can be replaced, or
+    /// Apache Kafka or an earlier release can start. Exits with 1 if that could lose records.
+    DetachWal {
+        /// The log directory.
+        dir: PathBuf,
+        /// After an unclean shutdown, give up the records that only the write-ahead log has.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -148,6 +157,10 @@ fn run(command: &Command, out: &mut dyn Write) -> io::Result<ExitCode> {
         Command::Compare { dirs, complete } => {
             let summary = compare::compare(dirs, *complete, out)?;
             Ok(if summary.differences == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+        Command::DetachWal { dir, accept_loss } => {
+            let is_detached = millrace_tools::wal_dir::detach(dir, *accept_loss, out)?;
+            Ok(if is_detached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
         }
         Command::Backup(args) => args.run(out),
         Command::Restore(args) => args.run(out),

@@ -49,6 +49,10 @@ pub struct StartArgs {
     /// Broker setting for a started millrace. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     millrace_override: Vec<(String, String)>,
+    /// Directory on another disk for the write-ahead log of a started millrace. With --disk-limit, that disk gets the same
+    /// limit of its own.
+    #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
+    wal_volume: Option<PathBuf>,
     /// Broker setting for a started Kafka. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     kafka_override: Vec<(String, String)>,
@@ -283,6 +287,7 @@ impl StartArgs {
             TargetSpec::Millrace(_) => Millrace {
                 program: self.program(target),
                 directory: &directory,
+                wal_volume: self.wal_volume.as_deref(),
                 overrides: &self.millrace_override,
                 core: self.broker_core,
                 credentials,

@@ -29,10 +29,28 @@ pub struct BrokerProcess {
     nodes: Vec<Node>,
     brokers: usize,
     directory: PathBuf,
+    /// Only if the write-ahead log is on another volume.
+    pub(super) wal_dir: Option<WalDir>,
     suspended: bool,
     keep_directory: bool,
     /// One for each process whose disk is limited.
     limited_groups: Vec<LimitedGroup>,
+}
+
+/// A directory for `millrace.wal.dirs`. Dropping it removes it.
+pub(super) struct WalDir(pub PathBuf);
+
+impl WalDir {
+    pub fn create(path: PathBuf) -> Result<Self, StartError> {
+        fs::create_dir(&path).map_err(io_error(format!("cannot create {}", path.display())))?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for WalDir {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).ok();
+    }
 }
 
 pub struct StartOptions<'s> {
@@ -65,6 +83,7 @@ impl BrokerProcess {
             nodes: Vec::new(),
             brokers: brokers.len(),
             directory: directory.to_path_buf(),
+            wal_dir: None,
             suspended: false,
             keep_directory: false,
             limited_groups: Vec::new(),
@@ -105,6 +124,9 @@ impl BrokerProcess {
     pub fn limit_disk(&mut self, limit: DiskLimit) -> Result<(), StartError> {
         for pid in self.pids() {
             let group = LimitedGroup::create(limit, &self.directory)?;
+            if let Some(WalDir(path)) = &self.wal_dir {
+                group.limit_wal_volume(path)?;
+            }
             group.add(pid)?;
             self.limited_groups.push(group);
         }

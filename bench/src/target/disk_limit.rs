@@ -106,6 +106,8 @@ pub struct LimitedGroup {
     pub limit: DiskLimit,
     controller: Controller,
     path: PathBuf,
+    /// `major:minor` of the disk with the data.
+    device: String,
 }
 
 impl LimitedGroup {
@@ -137,10 +139,21 @@ impl LimitedGroup {
             .unwrap_or_default();
         let path = controller.root().join(name);
         fs::create_dir(&path).map_err(group_error(&path))?;
-        let group = Self { limit, controller, path };
-        let set = group.controller.set_limit(&group.path, &device, limit);
+        let group = Self { limit, controller, path, device };
+        let set = group.controller.set_limit(&group.path, &group.device, limit);
         set.map_err(group_error(&group.path))?;
         Ok(group)
+    }
+
+    /// Gives the disk that holds `directory` the same limit of its own.
+    pub fn limit_wal_volume(&self, directory: &Path) -> Result<(), StartError> {
+        let device = filesystem::disk_number(directory).filter(|device| *device != self.device);
+        let device = device.ok_or_else(|| {
+            StartError::Usage(
+                "--disk-limit: --wal-volume must be on another disk than --data-dir".into(),
+            )
+        })?;
+        self.controller.set_limit(&self.path, &device, self.limit).map_err(group_error(&self.path))
     }
 
     /// Limits a process with all its threads, and the processes that it starts from now on.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::broker::{BrokerProcess, StartOptions, free_port_pair};
+use super::broker::{BrokerProcess, StartOptions, WalDir, free_port_pair};
 use super::credentials::{Credentials, protocol};
 use super::start_error::{StartError, io_error};
 
@@ -13,6 +13,8 @@ pub struct Millrace<'m> {
     pub program: Option<&'m Path>,
     /// Created at the start and removed at the end.
     pub directory: &'m Path,
+    /// Where to create a directory for the write-ahead log, if not in the log directory.
+    pub wal_volume: Option<&'m Path>,
     /// `key=value` settings.
     pub overrides: &'m [(String, String)],
     pub core: Option<usize>,
@@ -42,19 +44,28 @@ impl Millrace<'_> {
             }
         }
         let mut label = "millrace".to_owned();
+        let name = self.directory.file_name().unwrap_or_default();
+        let wal_dir =
+            self.wal_volume.map(|volume| WalDir::create(volume.join(name))).transpose()?;
+        if let Some(WalDir(path)) = &wal_dir {
+            command.arg("--override").arg(format!("millrace.wal.dirs={}", path.display()));
+            label += " with a WAL volume";
+        }
         for (name, value) in self.overrides {
             command.arg("--override").arg(format!("{name}={value}"));
             label += &format!(" {name}={value}");
         }
         let (directory, core) = (self.directory, self.core);
-        BrokerProcess::start(StartOptions {
+        let mut broker = BrokerProcess::start(StartOptions {
             label,
             brokers: vec![command],
             controller: None,
             address,
             directory,
             core,
-        })
+        })?;
+        broker.wal_dir = wal_dir;
+        Ok(broker)
     }
 }
 

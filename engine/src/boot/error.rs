@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::directory_format::UnknownFormat;
+use crate::log::wal_identity::WalDirError;
 use crate::metadata::support::Refusal;
 use crate::shard::event::StorageError;
 use crate::types::NodeId;
@@ -132,6 +133,9 @@ pub enum BootError {
         /// The other one.
         second: PathBuf,
     },
+    /// A directory of `millrace.wal.dirs` is missing or wrong.
+    #[error(transparent)]
+    WalDir(#[from] WalDirError),
     /// A file is malformed.
     #[error("cannot parse {}: {reason}", path.display())]
     Malformed {

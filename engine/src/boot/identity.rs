@@ -71,19 +71,20 @@ pub(super) fn new_id<E: Env>(env: &E) -> Uuid {
     bootstrap::random_uuid(&mut || u128::from(env.random()) << 64 | u128::from(env.random()))
 }
 
-/// Writes `meta.properties` of a log directory unless it is complete. Returns the directory's id.
+/// Writes `meta.properties` of a log directory unless it is complete, and returns it. This drops the link to a WAL directory that is
+/// no longer configured.
 pub(super) async fn write_meta_properties<E: Env>(
     env: &E,
     settings: &EngineSettings,
     directory: &LogDirContents,
     cluster_id: &str,
-) -> Result<Uuid, BootError> {
-    let directory_id = directory.id;
+) -> Result<MetaProperties, BootError> {
     let complete = MetaProperties {
         version: 1,
         cluster_id: Some(cluster_id.to_owned()),
         node_id: Some(settings.node_id),
-        directory_id: Some(directory_id),
+        directory_id: Some(directory.id),
+        wal: directory.wal_link.clone(),
     };
     if directory.meta.as_ref() != Some(&complete) {
         let path = settings.log_dir(directory.index).join(META_PROPERTIES);
@@ -92,5 +93,9 @@ pub(super) async fn write_meta_properties<E: Env>(
             .await
             .map_err(|source| BootError::Io { path, source })?;
     }
-    Ok(directory_id)
+    let before = directory.meta.as_ref().and_then(|meta| meta.wal.as_ref());
+    if let Some(link) = before.filter(|_| complete.wal.is_none()) {
+        tracing::info!(wal_dir = %link.path.display(), "the WAL directory is no longer used, and can be emptied");
+    }
+    Ok(complete)
 }

@@ -59,6 +59,14 @@ pub enum LockError {
         /// The second path.
         second: PathBuf,
     },
+    /// A WAL directory is missing or in use, or cannot be written.
+    #[error("cannot use WAL directory {}: {reason}", path.display())]
+    WalDir {
+        /// The directory.
+        path: PathBuf,
+        /// Why, and what to do.
+        reason: String,
+    },
     /// The directory cannot be created or written.
     #[error("cannot use log directory {}: {source}: {}", path.display(), remedy(source))]
     Io {
@@ -145,6 +153,50 @@ impl DirLocks {
             }
         }
         Ok(Self { locks, failed_log_dirs })
+    }
+
+    /// Also locks the directories of `millrace.wal.dirs`, except those of failed log directories. They are not created, because a
+    /// missing one means that its volume is not mounted.
+    ///
+    /// # Errors
+    /// If one of them is missing, cannot be written, has another use, or is locked by another process.
+    pub fn with_wal_dirs(
+        mut self,
+        log_dirs: &[PathBuf],
+        wal_dirs: &[PathBuf],
+    ) -> Result<Self, LockError> {
+        let mut used: Vec<_> = log_dirs.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
+        for (index, path) in wal_dirs.iter().enumerate() {
+            if self.failed_log_dirs.contains(&index) {
+                continue;
+            }
+            let refusal = |reason: String| LockError::WalDir { path: path.clone(), reason };
+            let unusable = |error: io::Error| {
+                refusal(format!(
+                    "{error}: mount its volume, and give user {} a writable directory there, or correct millrace.wal.dirs",
+                    rustix::process::geteuid().as_raw()
+                ))
+            };
+            let real = path.canonicalize().map_err(unusable)?;
+            // The broker would take a directory within a log directory for that of a partition.
+            if let Some(other) = used.iter().find(|other| real.starts_with(other)) {
+                return Err(refusal(format!(
+                    "it is the same as {}, or within it: give each entry of log.dirs and millrace.wal.dirs a directory of its own",
+                    other.display()
+                )));
+            }
+            let lock = check_writable(path).and_then(|()| DirLock::acquire(path));
+            self.locks.push(lock.map_err(|error| match error {
+                LockError::Io { source, .. } => unusable(source),
+                LockError::InUse { .. } => refusal(format!(
+                    "another broker holds the lock on its file .lock: stop that broker, or correct millrace.wal.dirs{}",
+                    shared_lock_hint(path)
+                )),
+                other => other,
+            })?);
+            used.push(real);
+        }
+        Ok(self)
     }
 
     /// The locked files, for [`super::EngineSettings::lock_files`].

@@ -1,12 +1,16 @@
-//! Reads the WAL files of the previous run, which can be much larger than the memory.
+//! Reads the WAL files of the previous run, which can be much larger than the memory, and removes them after recovery.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::recovery::RecoveredBrokerState;
 use super::{BootError, EngineSettings};
 use crate::io::join_all::join_all;
 use crate::io::{DirEntry, Env, File, OpenMode};
 use crate::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
+use crate::rpc::ShardClient;
+use crate::shard::call::{AllowWalGrowth, AwaitRecovery};
 use crate::storage::DirectIo;
 use crate::storage::write::wal_file::{parse_wal_file_name, read_wal_file};
 use crate::types::ShardId;
@@ -130,4 +134,47 @@ pub(super) async fn index_wal_files<E: Env>(
         }
     }
     Ok(index.finish())
+}
+
+/// Once every partition is open, segments hold everything from the old write-ahead log files: removes these files and lets the shards
+/// create new ones.
+pub(super) async fn retire_old_wal_files<E: Env>(
+    client: &ShardClient<E>,
+    broker: RecoveredBrokerState,
+) {
+    remove_old_wal_files(client, broker).await;
+    let calls: Vec<_> =
+        (0..client.shards()).map(|shard| client.call(shard, AllowWalGrowth)).collect();
+    for call in calls {
+        call.await;
+    }
+}
+
+async fn remove_old_wal_files<E: Env>(client: &ShardClient<E>, broker: RecoveredBrokerState) {
+    let calls: Vec<_> =
+        (0..client.shards()).map(|shard| client.call(shard, AwaitRecovery)).collect();
+    let mut is_complete = true;
+    for call in calls {
+        is_complete &= call.await.is_complete;
+    }
+    if !broker.common.was_clean && !broker.is_first_start {
+        tracing::info!(is_complete, "recovered from an unclean shutdown");
+    }
+    if !is_complete {
+        tracing::error!(
+            "some partitions cannot be opened: keeping the old write-ahead log files, which may hold their records"
+        );
+        return;
+    }
+    for path in &broker.old_wal_files {
+        if let Err(error) = client.env().remove_file(path).await {
+            tracing::warn!(path = %path.display(), %error, "cannot remove an old write-ahead log file");
+        }
+    }
+    let dirs: BTreeSet<_> = broker.old_wal_files.iter().filter_map(|path| path.parent()).collect();
+    for dir in dirs {
+        if let Err(error) = client.env().sync_dir(dir).await {
+            tracing::warn!(%error, "cannot flush the removal of old write-ahead log files");
+        }
+    }
 }

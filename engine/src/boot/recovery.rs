@@ -11,6 +11,7 @@ use super::directory_format::{check_format, is_format_marker, record_format};
 use super::error::BootError;
 use super::migration::{Generations, migrate};
 use super::old_wal::{WalFileFound, find_wal_files, index_wal_files};
+use super::wal_dirs::{read_wal_dir, renew_link};
 use crate::io::shortage::remedy_for;
 use crate::io::{DirEntry, Env};
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
@@ -18,6 +19,7 @@ use crate::log::meta_properties::MetaProperties;
 use crate::log::offset_checkpoint::{
     CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, LogOffsets,
 };
+use crate::log::wal_identity::WalLink;
 use crate::metadata::MetadataImage;
 use crate::metadata::placement::LogDirs;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
@@ -50,6 +52,8 @@ pub(super) struct RecoveredBrokerState {
     pub(super) identity: BrokerIdentity,
     /// Log directories that cannot be used.
     pub(super) failed_log_dirs: Vec<usize>,
+    /// `meta.properties` of the other ones, with their indexes.
+    pub(super) metas: Vec<(usize, MetaProperties)>,
     /// Whether all log directories are new.
     pub(super) is_first_start: bool,
     /// The part that is the same for every shard.
@@ -77,6 +81,9 @@ pub(super) struct LogDirContents {
     pub(super) meta: Option<MetaProperties>,
     /// The id in `meta.properties`, or a new one.
     pub(super) id: Uuid,
+    /// The link in `meta.properties`, if it leads to the configured WAL directory.
+    pub(super) wal_link: Option<WalLink>,
+    /// The files in the log directory and in that WAL directory.
     wal_files: Vec<WalFileFound>,
     /// Whether it has files of the first release.
     needs_migration: bool,
@@ -96,7 +103,8 @@ impl LogDirContents {
                 && !name.starts_with(NO_DOWNGRADE)
                 && !is_format_marker(name)
         };
-        self.entries.iter().any(|entry| !entry.is_dir && is_own(&entry.name))
+        self.meta.as_ref().is_some_and(|meta| meta.wal.is_some())
+            || self.entries.iter().any(|entry| !entry.is_dir && is_own(&entry.name))
     }
 
     fn is_clean(&self) -> bool {
@@ -139,6 +147,7 @@ pub(super) async fn recover_state<E: Env>(
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),
+        metas: Vec::new(),
         is_first_start: seen.iter().all(|directory| directory.meta.is_none()),
         common: RecoveredState {
             was_clean: seen.iter().all(LogDirContents::is_clean),
@@ -183,6 +192,7 @@ pub(super) async fn recover_state<E: Env>(
     inherited.redo = redo;
     inherited.identity.log_dirs = LogDirs::new(settings.node_id, ids);
     inherited.common.log_dirs = inherited.identity.log_dirs.clone();
+    inherited.metas.retain(|(index, _)| !failed.contains(index));
     inherited.failed_log_dirs = failed;
     Ok(inherited)
 }
@@ -247,8 +257,8 @@ fn take_offline(
     Ok(index)
 }
 
-/// Lists a log directory, checks the versions of its files, and reads `meta.properties`. Creates the directory if it does not exist, and
-/// changes nothing else.
+/// Lists a log directory, checks the versions of its files, reads `meta.properties`, and checks its WAL directory. Creates the
+/// log directory if it does not exist, and changes nothing else.
 async fn read_log_dir<E: Env>(
     env: &E,
     settings: &EngineSettings,
@@ -278,7 +288,13 @@ async fn read_log_dir<E: Env>(
     }
     let known = meta.as_ref().and_then(|meta| meta.directory_id);
     let id = known.unwrap_or_else(|| super::identity::new_id(env));
-    Ok(LogDirContents { index, entries, meta, id, wal_files, needs_migration })
+    let mut contents =
+        LogDirContents { index, entries, meta, id, wal_link: None, wal_files, needs_migration };
+    if let Some((link, files)) = read_wal_dir(env, settings, &contents).await? {
+        contents.wal_link = Some(link);
+        contents.wal_files.extend(files);
+    }
+    Ok(contents)
 }
 
 /// Recovers the state in a log directory. Returns the directory's id.
@@ -291,7 +307,12 @@ async fn recover_log_dir<E: Env>(
     let dir = settings.log_dir(directory.index);
     let io_error = |source| BootError::Io { path: dir.to_owned(), source };
     let cluster_id = &inherited.identity.cluster_id;
-    let id = super::identity::write_meta_properties(env, settings, directory, cluster_id).await?;
+    let mut meta =
+        super::identity::write_meta_properties(env, settings, directory, cluster_id).await?;
+    if meta.wal.is_some() {
+        // Before the marker is removed, which has allowed the removal of the files that the old WAL id requires.
+        renew_link(env, settings, directory.index, &mut meta).await?;
+    }
     super::downgrade::distrust_indexes_after_downgrade(env, dir, directory).await?;
     record_format(env, dir, &directory.entries).await?;
     if directory.contains(CLEAN_SHUTDOWN) {
@@ -335,7 +356,8 @@ async fn recover_log_dir<E: Env>(
     merge_offsets(Arc::make_mut(&mut common.high_watermarks), high_watermarks.unwrap_or_default());
     inherited.kafka_checkpoints.push((directory.index, named.map(Option::unwrap_or_default)));
     inherited.wal_files.extend_from_slice(&directory.wal_files);
-    Ok(id)
+    inherited.metas.push((directory.index, meta));
+    Ok(directory.id)
 }
 
 impl RecoveredBrokerState {
@@ -358,7 +380,7 @@ impl RecoveredBrokerState {
         let is_needed = !self.common.was_clean;
         let directories = &self.common.log_dirs;
         let is_of = |file: &WalFileFound, shard| {
-            file.shard == shard && file.directory == directories.index_for_shard(shard)
+            file.shard == shard && file.path == settings.wal_file_path(shard, file.file)
         };
         let mut by_shard: Vec<RecoveredState> = (0..settings.shards)
             .map(|shard| {
@@ -479,7 +501,7 @@ pub(super) async fn convert_kafka_checkpoints<E: Env>(
     Ok(())
 }
 
-async fn read_small<E: Env>(env: &E, path: &Path) -> Result<Vec<u8>, BootError> {
+pub(super) async fn read_small<E: Env>(env: &E, path: &Path) -> Result<Vec<u8>, BootError> {
     env.read_file(path, SMALL_FILE_BYTES_MAX)
         .await
         .map_err(|source| BootError::Io { path: path.to_owned(), source })

@@ -15,7 +15,6 @@ use crate::shard::RecoveredState;
 use crate::storage::write::wal_file::is_reserve_file_name;
 use crate::storage::write::wal_file::is_temporary_wal_file_name;
 use crate::storage::write::wal_file::reserve_recovery_space;
-use crate::storage::write::wal_file::wal_file_name;
 use crate::types::ShardId;
 
 /// Space for the small files that every start writes, such as `quorum-state`.
@@ -48,7 +47,7 @@ async fn empty_and_remove<E: Env>(env: &E, path: &Path) -> io::Result<()> {
 }
 
 /// Reserves space for the next start, which needs some even if there is no write-ahead log. Takes less if the disk is nearly full.
-async fn reserve_for_start<E: Env>(
+pub(super) async fn reserve_for_start<E: Env>(
     env: &E,
     log_dir: &Path,
     shard: ShardId,
@@ -88,7 +87,7 @@ pub(super) async fn reserve_for_wal_files<E: Env>(
             Err(failure) if failure.is_full => {
                 tracing::warn!(%failure, shard, "disk full: discarding the old write-ahead log files of this shard");
                 let files = std::mem::take(&mut recovered.reusable_wal_files);
-                let paths = files.iter().map(|file| log_dir.join(wal_file_name(shard, *file)));
+                let paths = files.iter().map(|file| settings.wal_file_path(shard, *file));
                 broker.old_wal_files.extend(paths);
             }
             Err(failure) => return Err(failure.into()),

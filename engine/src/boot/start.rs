@@ -1,7 +1,7 @@
 //! Starts the shards. Shard 0 recovers the state of all of them from disk and hands it out; the others wait for it.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
@@ -17,12 +17,14 @@ use super::identity::new_id;
 use super::initial_users::initial_credentials;
 use super::load_metadata::load_metadata_log;
 use super::missing_logs::find_missing_logs;
+use super::old_wal::retire_old_wal_files;
 use super::partition_dirs::locate_partitions;
 use super::recovery::{
     LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
 };
 use super::refusals::{check_first_metadata, check_foreign_groups};
 use super::unfinished_moves::{complete_moves, restart_moves};
+use super::wal_dirs::link_wal_dirs;
 use super::{BootError, EngineSettings};
 use crate::driver::{Driver, ShardShutdown};
 use crate::io::ring::RingEnv;
@@ -44,7 +46,6 @@ use crate::metadata::topics::DIRECTORY_LOST;
 use crate::partition::append::Clock;
 use crate::partition::{Partition, RecoveredLog};
 use crate::rpc::{BrokerIdentity, Message, ShardClient};
-use crate::shard::call::{AllowWalGrowth, AwaitRecovery};
 use crate::shard::controller_host::{ControllerHost, METADATA_PARTITION};
 use crate::shard::event::{Event, Job, Open, StorageError};
 use crate::shard::log_dir_moves::MovePartition;
@@ -136,6 +137,9 @@ where
 {
     if usize::from(settings.shards) < settings.log_dirs.len() {
         return Err("there are more log directories than shards: raise millrace.shards".into());
+    }
+    if ![0, settings.log_dirs.len()].contains(&settings.wal_dirs.len()) {
+        return Err("millrace.wal.dirs must name one directory for each log directory".into());
     }
     let lock_files = std::mem::take(&mut settings.lock_files);
     let settings = Arc::new(settings);
@@ -254,6 +258,7 @@ pub async fn run_shard<E: Env>(
     let registration = image.cluster.broker(settings.node_id).filter(|_| cluster.is_some());
     broker.common.old_registration = registration.map(|registration| registration.epoch);
     let mut shards = broker.distribute(&settings, image, &moved);
+    link_wal_dirs(&env, &settings, &mut broker.metas, &mut shards).await?;
     super::reserved_space::reserve_for_wal_files(&env, &settings, &mut shards, &mut broker).await?;
     let named = std::mem::take(&mut broker.kafka_checkpoints);
     convert_kafka_checkpoints(&env, &settings, image, named, &mut shards).await?;
@@ -325,6 +330,7 @@ fn create_storage<E: Env>(
     let settings = StorageSettings {
         shard,
         log_dir: Arc::from(settings.log_dir_of(shard)),
+        wal_dir: settings.wal_dir_of(shard).map(Arc::from),
         fsync: settings.fsync,
         was_clean: recovered.was_clean,
         recovery_points: Arc::clone(&recovered.recovery_points),
@@ -523,7 +529,11 @@ async fn read_quorum_state<E: Env>(env: &E, dir: &Path) -> Result<Option<QuorumS
     }
 }
 
-async fn write_file<E: Env>(env: &E, path: &Path, bytes: Bytes) -> Result<(), BootError> {
+pub(super) async fn write_file<E: Env>(
+    env: &E,
+    path: &Path,
+    bytes: Bytes,
+) -> Result<(), BootError> {
     env.write_file_atomically(path, bytes)
         .await
         .map_err(|source| BootError::Io { path: path.to_owned(), source })
@@ -554,45 +564,5 @@ fn register_broker<E: Env>(
             Err(error) => error.to_string(),
         };
         Err(BootError::MetadataLog(format!("cannot register the broker: {error}")))
-    }
-}
-
-/// Once every partition is open, segments hold everything from the old write-ahead log files: removes these files and lets the shards
-/// create new ones.
-async fn retire_old_wal_files<E: Env>(client: &ShardClient<E>, broker: RecoveredBrokerState) {
-    remove_old_wal_files(client, broker).await;
-    let calls: Vec<_> =
-        (0..client.shards()).map(|shard| client.call(shard, AllowWalGrowth)).collect();
-    for call in calls {
-        call.await;
-    }
-}
-
-async fn remove_old_wal_files<E: Env>(client: &ShardClient<E>, broker: RecoveredBrokerState) {
-    let calls: Vec<_> =
-        (0..client.shards()).map(|shard| client.call(shard, AwaitRecovery)).collect();
-    let mut is_complete = true;
-    for call in calls {
-        is_complete &= call.await.is_complete;
-    }
-    if !broker.common.was_clean && !broker.is_first_start {
-        tracing::info!(is_complete, "recovered from an unclean shutdown");
-    }
-    if !is_complete {
-        tracing::error!(
-            "some partitions cannot be opened: keeping the old write-ahead log files, which may hold their records"
-        );
-        return;
-    }
-    for path in &broker.old_wal_files {
-        if let Err(error) = client.env().remove_file(path).await {
-            tracing::warn!(path = %path.display(), %error, "cannot remove an old write-ahead log file");
-        }
-    }
-    let dirs: BTreeSet<_> = broker.old_wal_files.iter().filter_map(|path| path.parent()).collect();
-    for dir in dirs {
-        if let Err(error) = client.env().sync_dir(dir).await {
-            tracing::warn!(%error, "cannot flush the removal of old write-ahead log files");
-        }
     }
 }

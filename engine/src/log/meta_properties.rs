@@ -3,11 +3,16 @@
 use std::fmt::Write;
 
 use super::text_file::TextFileError;
+use super::wal_identity::WalLink;
 use crate::text::properties;
 use crate::types::{NodeId, Uuid};
 
 /// Name of the file, in each log directory.
 pub const META_PROPERTIES: &str = "meta.properties";
+
+/// The value of `version` while the write-ahead log is in another directory. Apache Kafka and earlier releases would ignore its records,
+/// but they refuse an unknown version, and quote it.
+const LINKED_VERSION: &str = "millrace.wal.dirs";
 
 /// Contents of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +25,8 @@ pub struct MetaProperties {
     pub node_id: Option<NodeId>,
     /// `directory.id`; Kafka adds it since 3.7.
     pub directory_id: Option<Uuid>,
+    /// The WAL directory, if the write-ahead log is not in the log directory. Only in version 1.
+    pub wal: Option<WalLink>,
 }
 
 impl MetaProperties {
@@ -39,7 +46,14 @@ impl MetaProperties {
         if let Some(id) = &self.node_id {
             line(if self.version == 0 { "broker.id" } else { "node.id" }, id);
         }
-        line("version", &self.version);
+        match &self.wal {
+            Some(WalLink { path, id }) => {
+                line("millrace.wal.dir", &properties::escape_value(&path.to_string_lossy()));
+                line("millrace.wal.id", id);
+                line("version", &LINKED_VERSION);
+            }
+            None => line("version", &self.version),
+        }
         text
     }
 
@@ -65,7 +79,7 @@ impl MetaProperties {
                 return Err(TextFileError::MissingProperty("version"));
             }
             None | Some("0") => 0,
-            Some("1") => 1,
+            Some("1" | LINKED_VERSION) => 1,
             Some(other) => {
                 let found = other.to_owned();
                 return Err(TextFileError::UnsupportedVersion { found, expected: 1 });
@@ -82,11 +96,20 @@ impl MetaProperties {
         if version > 0 && cluster_id.is_none() {
             return Err(TextFileError::MissingProperty("cluster.id"));
         }
-        Ok(Self { version, cluster_id, node_id, directory_id })
+        let mut wal = None;
+        if get("version") == Some(LINKED_VERSION) {
+            let require = |key| get(key).ok_or(TextFileError::MissingProperty(key));
+            let id = parse_value("millrace.wal.id", require("millrace.wal.id")?)?;
+            wal = Some(WalLink { path: require("millrace.wal.dir")?.into(), id });
+        }
+        Ok(Self { version, cluster_id, node_id, directory_id, wal })
     }
 }
 
-fn parse_value<T: std::str::FromStr>(key: &'static str, value: &str) -> Result<T, TextFileError> {
+pub(super) fn parse_value<T: std::str::FromStr>(
+    key: &'static str,
+    value: &str,
+) -> Result<T, TextFileError> {
     value.parse().map_err(|_| TextFileError::InvalidProperty { key, value: value.to_owned() })
 }
 
@@ -101,7 +124,11 @@ mod tests {
             cluster_id: Some("MkU3OEVBNTcwNTJENDM2Qg".to_owned()),
             node_id: Some(1),
             directory_id: Some(Uuid(77)),
+            wal: None,
         };
+        let wal = Some(WalLink { path: "/größe/a\\b".into(), id: Uuid(5) });
+        let linked = MetaProperties { wal, ..ours.clone() };
+        assert_eq!(MetaProperties::from_text(&linked.to_text()), Ok(linked));
         assert_eq!(MetaProperties::from_text(&ours.to_text()), Ok(ours.clone()));
         let kafkas = "#\n#Sun Nov 23 08:00:00 UTC 2025\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n\
                       version=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAATQ\nnode.id=1\n";
@@ -110,6 +137,7 @@ mod tests {
         assert_eq!((old.node_id, old.cluster_id), (Some(3), None));
         for bad in [
             "version=2\n",
+            "version=millrace.wal.dirs\ncluster.id=x\nnode.id=1\n",
             "version=1\nnode.id=1\n",
             "version=1\ncluster.id=x\n",
             "version=1\ncluster.id=x\nnode.id=one\n",

@@ -16,3 +16,4 @@ pub mod segment;
 pub mod tail;
 pub mod text_file;
 pub mod transaction_index;
+pub mod wal_identity;

@@ -75,7 +75,7 @@ use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::transaction::TransactionConfig;
-use crate::types::{Nanos, NodeId, ShardId, TopicPartition};
+use crate::types::{Nanos, NodeId, ShardId, TopicPartition, Uuid};
 use crate::wal::allocator::{Wal, WalFileId};
 use crate::wal::replay::RedoByPartition;
 
@@ -213,6 +213,8 @@ pub struct RecoveredState {
     pub next_wal_file: WalFileId,
     /// Complete WAL files of this shard whose content is no longer needed.
     pub reusable_wal_files: Vec<WalFileId>,
+    /// The WAL id of this run, if the write-ahead log is on another volume.
+    pub wal_id: Option<Uuid>,
     /// Whether the previous run shut down cleanly.
     pub was_clean: bool,
     /// Whether the log directories have no files of this broker, so that only Apache Kafka can have used them.
@@ -243,6 +245,7 @@ impl Shard {
             next_wal_sequence,
             next_wal_file,
             reusable_wal_files,
+            wal_id,
             was_clean,
             has_old_wal,
             recovery_points,
@@ -264,7 +267,7 @@ impl Shard {
             pool,
             partitions: BTreeMap::new(),
             replication: Replication::new(high_watermarks),
-            commits: CommitPipeline::new(wal, was_clean),
+            commits: CommitPipeline::new(wal, wal_id, was_clean),
             stages: Stages::default(),
             reads: PendingReads::default(),
             queries: PendingQueries::default(),

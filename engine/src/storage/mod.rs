@@ -46,6 +46,8 @@ pub struct StorageSettings {
     pub shard: ShardId,
     /// The log directory.
     pub log_dir: Arc<Path>,
+    /// The directory of the write-ahead log, if that is on another volume.
+    pub wal_dir: Option<Arc<Path>>,
     /// Whether records are flushed before they are acknowledged. Without that, recovery has to accept that a power failure
     /// lost records anywhere after the last flush.
     pub fsync: bool,

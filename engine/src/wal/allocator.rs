@@ -83,6 +83,17 @@ impl Wal {
         self.shard
     }
 
+    /// The sequence of the file in use.
+    #[must_use]
+    pub fn active_sequence(&self) -> Option<u64> {
+        self.active_file.as_ref().map(|active| active.sequence)
+    }
+
+    /// TEMPORARY.
+    pub fn full_eighths(&self) -> usize {
+        self.full_files.len() * 8 / self.files_max
+    }
+
     /// Adds a preallocated file.
     pub fn add_file(&mut self, file: WalFileId) {
         self.file_count += 1;

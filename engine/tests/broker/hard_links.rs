@@ -35,12 +35,12 @@ async fn contents(env: &SimEnv, dir: &str) -> BTreeMap<PathBuf, (usize, u32)> {
     files
 }
 
-fn contents_now(sim: &Sim, dir: &'static str) -> BTreeMap<PathBuf, (usize, u32)> {
+pub fn contents_now(sim: &Sim, dir: &'static str) -> BTreeMap<PathBuf, (usize, u32)> {
     let env = sim.env(0);
     sim.run(async move { contents(&env, dir).await }).unwrap()
 }
 
-async fn sleep(client: &SimClient, ms: u64) {
+pub async fn sleep(client: &SimClient, ms: u64) {
     client.env().sleep_until(client.env().now().plus_ms(ms)).await;
 }
 

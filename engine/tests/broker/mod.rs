@@ -18,3 +18,4 @@ mod replication;
 mod segment_checkpoints;
 mod transaction_markers;
 mod transactions;
+mod wal_dirs;

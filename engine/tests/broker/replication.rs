@@ -134,6 +134,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
         cache_bytes: 4 << 20,
         shard: 0,
         log_dir: Arc::from(Path::new(DIR)),
+        wal_dir: None,
         fsync: true,
         was_clean: false,
         recovery_points: Arc::clone(&recovered.recovery_points),

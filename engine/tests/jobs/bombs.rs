@@ -46,6 +46,7 @@ fn search(batch: Bytes, timestamp: i64) -> (Result<Option<OffsetAndTimestamp>, S
         cache_bytes: 16 << 20,
         shard: 0,
         log_dir: Arc::from(Path::new("/d")),
+        wal_dir: None,
         fsync: true,
         was_clean: true,
         recovery_points: Arc::default(),

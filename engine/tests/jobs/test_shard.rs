@@ -61,6 +61,7 @@ pub fn settings(was_clean: bool) -> StorageSettings {
         cache_bytes: 16 << 20,
         shard: 0,
         log_dir: Arc::from(Path::new(LOG_DIR)),
+        wal_dir: None,
         fsync: true,
         was_clean,
         recovery_points: Arc::default(),

@@ -13,6 +13,7 @@ use millrace_engine::topic_config::{TopicConfig, TopicConfigError};
 use super::admin::{self, AdminConfig};
 use super::authorizer::{self, AuthorizerConfig};
 use super::cluster::{self, ClusterConfig};
+use super::directories::{cordoned_log_dirs, log_dirs, wal_dirs};
 use super::listeners::{self, Listener};
 use super::sasl::{self, SaslConfig};
 use super::settings::Settings;
@@ -33,6 +34,8 @@ pub struct BrokerConfig {
     pub rack: Option<String>,
     /// `log.dirs` or `log.dir`. The metadata log is in the first directory.
     pub log_dirs: Vec<PathBuf>,
+    /// `millrace.wal.dirs`, as absolute paths: one for each log directory, or none.
+    pub wal_dirs: Vec<PathBuf>,
     /// `cordoned.log.dirs`, as indexes in `log_dirs`. Empty for a single node.
     pub cordoned_log_dirs: Vec<usize>,
     /// `listeners` and `advertised.listeners`, without those of the controller. At least one.
@@ -276,6 +279,7 @@ impl BrokerConfig {
             node_id: i32::try_from(s.count("node.id")).unwrap_or(i32::MAX),
             rack: s.text("broker.rack").filter(|rack| !rack.is_empty()).map(str::to_owned),
             log_dirs,
+            wal_dirs: wal_dirs(s, dir_count, problems),
             cordoned_log_dirs: if cluster.is_some() { cordoned } else { Vec::new() },
             listeners,
             tls,
@@ -434,39 +438,6 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
         );
         notices.push(Notice::warning(first, message));
     }
-}
-
-fn log_dirs(s: &Settings, problems: &mut Vec<Problem>) -> Option<Vec<PathBuf>> {
-    let key = if s.is_explicit("log.dirs") { "log.dirs" } else { "log.dir" };
-    let dirs = s.list(key);
-    let message = match dirs.len() {
-        0 => "it must name at least one directory".to_owned(),
-        count if count > SHARDS_MAX => {
-            format!("it names {count} directories, but at most {SHARDS_MAX} are supported")
-        }
-        _ => return Some(dirs.iter().map(PathBuf::from).collect()),
-    };
-    problems.push(Problem::new(key, s.display_text(key), message));
-    None
-}
-
-fn cordoned_log_dirs(
-    s: &Settings,
-    log_dirs: &[PathBuf],
-    problems: &mut Vec<Problem>,
-) -> Vec<usize> {
-    const KEY: &str = "cordoned.log.dirs";
-    let cordoned = s.list(KEY);
-    if *cordoned == ["*"] {
-        return (0..log_dirs.len()).collect();
-    }
-    let index = |path: &String| log_dirs.iter().position(|log_dir| *log_dir == *path);
-    let indexes: Option<Vec<_>> = cordoned.iter().map(index).collect();
-    indexes.unwrap_or_else(|| {
-        let message = "it may only name directories of log.dirs, or be * for all of them";
-        problems.push(Problem::new(KEY, s.display_text(KEY), message));
-        Vec::new()
-    })
 }
 
 fn topic_defaults(s: &Settings, problems: &mut Vec<Problem>) -> Option<TopicConfig> {

@@ -10,8 +10,14 @@ use super::{Notice, Problem, definitions};
 use crate::user_file::visible_text;
 
 /// Settings whose values may contain any character. Without an invisible one, a path would name another directory.
-const VERBATIM_SETTINGS: [&str; 5] =
-    ["log.dirs", "log.dir", "metadata.log.dir", "cordoned.log.dirs", "broker.rack"];
+const VERBATIM_SETTINGS: [&str; 6] = [
+    "log.dirs",
+    "log.dir",
+    "metadata.log.dir",
+    "cordoned.log.dirs",
+    "millrace.wal.dirs",
+    "broker.rack",
+];
 
 /// Parses the file as it looks in an editor, except for the values of [`VERBATIM_SETTINGS`].
 pub(super) fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {

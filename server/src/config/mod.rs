@@ -17,6 +17,7 @@ mod consumer_groups;
 pub mod container;
 pub mod definitions;
 pub mod describe;
+mod directories;
 pub mod document;
 pub mod dynamic;
 mod file;

@@ -40,6 +40,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         cluster_id: config.settings.explicit(CLUSTER_ID).map(|id| id.trim_ascii().to_owned()),
         rack: config.rack.clone(),
         log_dirs: config.log_dirs.clone(),
+        wal_dirs: config.wal_dirs.clone(),
         failed_log_dirs: Vec::new(),
         lock_files: Vec::new(),
         shards: millrace.shards,
@@ -179,6 +180,8 @@ mod tests {
         assert_eq!(engine.log_dirs, ["/a", "/b"].map(std::path::PathBuf::from));
         assert_eq!((engine.shards, &engine.cores[..]), (3, &[Some(4), Some(5), Some(6)][..]));
         assert_eq!(engine.wal_bytes, 16_777_217);
+        let wal_dirs = settings("millrace.wal.dirs=wal").wal_dirs;
+        assert_eq!(wal_dirs, [std::env::current_dir().unwrap().join("wal")]);
         assert_eq!((engine.retention_check_ms, engine.checkpoint_interval_ms), (5, 6));
         assert_eq!((engine.scrub.interval_ms, engine.scrub.bytes_per_second), (7, 65_537));
         assert_eq!(settings("millrace.cluster.id=a ").cluster_id.as_deref(), Some("a"));

@@ -1,5 +1,6 @@
 //! Checks where the data are: log directories that do not survive a restart of the machine, and a metadata log outside of them.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::METADATA_DIR;
@@ -28,17 +29,33 @@ pub(super) fn check_metadata_log(config: &BrokerConfig) -> Result<(), LaunchErro
 }
 
 /// Logs a warning for each directory whose data can be lost. The directories must exist.
-pub(super) fn warn_if_temporary(log_dirs: &[PathBuf]) {
-    for dir in log_dirs {
+pub(super) fn warn_if_temporary(dirs: &[PathBuf], setting: &str) {
+    for dir in dirs {
         let path = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.clone());
         let file_system = statfs(&path).map(|stat| stat.f_type).unwrap_or_default();
         if let Some(reason) = loss_reason(&path, file_system) {
             tracing::warn!(
-                "the data in {} can be lost: {reason} (set log.dirs to another directory)",
+                "the data in {} can be lost: {reason} (set {setting} to another directory)",
                 path.display()
             );
         }
     }
+}
+
+/// Logs the WAL directories, and warns of those that have no volume of their own.
+pub(super) fn announce_wal_dirs(config: &BrokerConfig) {
+    let device = |dir: &Path| std::fs::metadata(dir).ok().map(|metadata| metadata.dev());
+    for (wal_dir, log_dir) in config.wal_dirs.iter().zip(&config.log_dirs) {
+        let (wal, log) = (wal_dir.display(), log_dir.display());
+        tracing::info!("the write-ahead log of {log} is in {wal}");
+        if device(wal_dir).is_some_and(|found| Some(found) == device(log_dir)) {
+            tracing::warn!(
+                "{wal} is on the same file system as {log}, so commits wait for large writes to segments (mount another volume \
+                 there, or remove millrace.wal.dirs)"
+            );
+        }
+    }
+    warn_if_temporary(&config.wal_dirs, "millrace.wal.dirs");
 }
 
 fn loss_reason(path: &Path, file_system: FsWord) -> Option<String> {

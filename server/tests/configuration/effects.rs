@@ -45,6 +45,13 @@ const BROKER: &[(&[&str], &[Test])] = &[
             ("engine/src/wal/tests.rs", "flush_pressure_grows_with_the_number_of_full_files"),
         ],
     ),
+    (
+        &["millrace.wal.dirs"],
+        &[
+            (ENGINE_SETTINGS, "broker_settings_reach_the_engine"),
+            ("engine/tests/broker/wal_dirs.rs", "records_are_recovered_from_the_wal_directory"),
+        ],
+    ),
     (&["millrace.durability"], &[(SIMULATED, "only_durable_acknowledgements_flush_the_disk")]),
     (&["millrace.io.backend"], &[("tools/interop/checks/io_backends.py", "choice")]),
     (

@@ -82,6 +82,7 @@ async fn open(
         cache_bytes: 16 << 20,
         shard: 0,
         log_dir: Arc::from(Path::new("/d")),
+        wal_dir: None,
         fsync: true,
         was_clean,
         recovery_points: Arc::new(recovery_points),

@@ -24,7 +24,8 @@ ROLE_OPTIONS = {
     "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
         {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app.kubernetes.io/name": "millrace"}}}]}},
 }
-ALL_OPTIONS = {"broker": ROLE_OPTIONS, "controller": ROLE_OPTIONS, "imagePullSecrets": [{"name": "registry"}],
+ALL_OPTIONS = {"broker": {**ROLE_OPTIONS, "walStorage": {"size": "4Gi"}}, "controller": ROLE_OPTIONS,
+               "imagePullSecrets": [{"name": "registry"}],
                "networkPolicy": {"clients": [], "metrics": [{"namespaceSelector": {"matchLabels": {"team": "monitoring"}}}]}}
 # Each flag, and what its error must say.
 BAD_VALUES = {

@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use millrace_engine::log::file_names::{METADATA_TOPIC, PartitionDirectoryName};
+use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::types::TopicPartition;
 
@@ -35,6 +36,7 @@ use self::redo::Redo;
 pub use self::restore::{check, restore};
 use self::source::Source;
 use self::target::Targets;
+use crate::wal_dir::read_meta;
 
 /// How often a step is tried if the broker changes its files in a way that spoils it.
 const ATTEMPTS_MAX: usize = 100;
@@ -108,7 +110,15 @@ pub fn backup(
 impl Backup<'_> {
     fn copy_all(&mut self) -> io::Result<()> {
         for name in self.source.small_files()? {
-            if let Some(file) = source::open_if_present(&self.source.path(&name))? {
+            if name.path == META_PROPERTIES
+                && let meta @ MetaProperties { wal: Some(_), .. } =
+                    read_meta(&self.source.log_dirs()[name.log_dir])?
+            {
+                // The segments of a backup have all records, so it needs no WAL directory.
+                let mut file = self.output.create(&name)?;
+                file.write(MetaProperties { wal: None, ..meta }.to_text().as_bytes());
+                file.finish(None)?;
+            } else if let Some(file) = source::open_if_present(&self.source.path(&name))? {
                 self.output.copy(&name, &file)?;
             }
         }

@@ -18,6 +18,7 @@ use millrace_engine::wal::replay::{RedoRecord, WalFileContent, file_sequence, pa
 use super::source::{list, open_direct};
 use crate::chunks::read_chunks;
 use crate::directory::with_path;
+use crate::wal_dir;
 
 /// Redo records, in a temporary file because there can be more than fit into memory.
 pub(super) struct Redo {
@@ -61,8 +62,13 @@ impl Redo {
         mut pace: impl FnMut(u64),
     ) -> io::Result<Vec<String>> {
         let mut problems = Vec::new();
+        let mut dirs = Vec::new();
         // After a clean shutdown, the segments are complete.
         for dir in log_dirs.iter().filter(|dir| !dir.join(CLEAN_SHUTDOWN).exists()) {
+            dirs.push(dir.clone());
+            dirs.extend(wal_dir::find(dir)?.map(|link| link.path));
+        }
+        for dir in &dirs {
             // The newest file of a shard still grows after it was read. A later file would follow a hole.
             let newest = newest_sequences(dir)?;
             for (shard, path) in wal_files(dir)? {

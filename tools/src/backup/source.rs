@@ -26,6 +26,7 @@ use rustix::fs::OFlags;
 use super::ATTEMPTS_MAX;
 use super::manifest::FileName;
 use crate::directory::{LogDirectory, RecoveryPoints, with_path};
+use crate::wal_dir::read_meta;
 
 /// The log directories of a broker.
 pub(super) struct Source {
@@ -57,10 +58,7 @@ impl Source {
             if let RecoveryPoints::ByLog(points) = read_log_directory(path)?.recovery_points() {
                 merge_offsets(&mut recovery_points, points);
             }
-            let file = path.join(META_PROPERTIES);
-            let meta = fs::read_to_string(&file)
-                .and_then(|text| MetaProperties::from_text(&text).map_err(io::Error::other))
-                .map_err(|error| with_path(&file, &error))?;
+            let meta = read_meta(path)?;
             let is_of_other_broker = |first: &MetaProperties| {
                 (&first.cluster_id, first.node_id) != (&meta.cluster_id, meta.node_id)
             };

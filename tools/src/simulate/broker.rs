@@ -29,6 +29,7 @@ use super::admin::NODE_ID;
 use super::clients;
 use super::context::SimContext;
 use super::rng::Rng;
+use super::wal_dirs;
 
 /// Paths of the log directories. A broker uses the first one, or both.
 pub const LOG_DIRS: [&str; 2] = ["/data/millrace", "/second/millrace"];
@@ -97,7 +98,9 @@ pub struct Broker {
 impl Broker {
     /// Starts a single node whose clients are those of the simulation.
     pub fn start_single_node(sim: &Sim, context: &Rc<SimContext>, config: BrokerConfig) -> Self {
-        Self::start(sim, settings(config), None, || {
+        let wal_dirs = wal_dirs::choose(sim, context);
+        context.trace(|| format!("WAL directories {wal_dirs:?}"));
+        Self::start(sim, EngineSettings { wal_dirs, ..settings(config) }, None, || {
             let context = Rc::clone(context);
             Box::new(move |client, identity| {
                 Box::pin(clients::run_shard_clients(context, client, identity))

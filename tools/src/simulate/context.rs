@@ -18,6 +18,8 @@ use super::shrink::{Feature, Workload};
 
 /// One in this many seeds uses two log directories.
 const TWO_LOG_DIRS_SEED_INTERVAL: u64 = 3;
+/// Seeds with these remainders modulo 5 use WAL directories.
+const WAL_DIRS_SEEDS: [u64; 2] = [2, 4];
 
 /// Progress of the broker since its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +65,8 @@ pub struct SimContext {
     pub phase: Cell<Phase>,
     pub disk_fault: Cell<DiskFault>,
     pub log_dir_count: usize,
+    /// Whether incarnations may have their write-ahead logs on other volumes.
+    pub has_wal_dirs: bool,
     /// The shard whose clients run the work that is needed only once.
     pub lead_shard: Cell<ShardId>,
     /// Calls without a reply, by number.
@@ -88,11 +92,12 @@ impl SimContext {
         let has_two =
             limits.has(Feature::LogDirs) && seed.is_multiple_of(TWO_LOG_DIRS_SEED_INTERVAL);
         let log_dirs = if has_two { 2 } else { 1 };
+        let has_wal_dirs = limits.has(Feature::WalDirs) && WAL_DIRS_SEEDS.contains(&(seed % 5));
         Self::with_model(
             seed ^ 0x6d69_6c6c_7261_6365,
             is_verbose,
             (limits, cutter),
-            (model, log_dirs),
+            (model, log_dirs, has_wal_dirs),
         )
     }
 
@@ -101,7 +106,7 @@ impl SimContext {
     pub fn fork(&self, seed: u64, is_verbose: bool) -> Rc<Self> {
         let mut model = self.model.borrow().clone();
         model.on_crash();
-        let known = (model, self.log_dir_count);
+        let known = (model, self.log_dir_count, self.has_wal_dirs);
         Self::with_model(seed, is_verbose && self.is_verbose, (self.workload, None), known)
     }
 
@@ -109,7 +114,7 @@ impl SimContext {
         seed: u64,
         is_verbose: bool,
         (workload, crash_explorer): (Workload, Option<Rc<CrashExplorer>>),
-        (model, log_dir_count): (Model, usize),
+        (model, log_dir_count, has_wal_dirs): (Model, usize, bool),
     ) -> Rc<Self> {
         Rc::new(Self {
             rng: Rng::new(seed),
@@ -117,6 +122,7 @@ impl SimContext {
             phase: Cell::new(Phase::Starting),
             disk_fault: Cell::new(DiskFault::None),
             log_dir_count,
+            has_wal_dirs,
             lead_shard: Cell::new(0),
             pending_calls: RefCell::default(),
             calls_started: Cell::new(0),

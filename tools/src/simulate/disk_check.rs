@@ -14,6 +14,7 @@ use super::broker::LOG_DIRS;
 use super::compaction;
 use super::context::SimContext;
 use super::model::TopicState;
+use super::wal_dirs::WAL_DIRS;
 
 const FILE_BYTES_MAX: usize = 1 << 30;
 const METADATA_DIR: &str = "__cluster_metadata-0";
@@ -153,8 +154,11 @@ fn check_unowned_directory(context: &SimContext, name: &str) -> Result<(), Strin
 /// Removes the WAL files. The broker must not need them after a clean shutdown.
 pub fn remove_wal_files(sim: &Sim, context: &SimContext) {
     let (env, log_dirs) = (sim.env(0), context.log_dir_count);
+    let has_wal_dirs = context.has_wal_dirs;
     let removed = sim.run(async move {
-        for dir in LOG_DIRS.into_iter().take(log_dirs).map(Path::new) {
+        let wal_dirs = WAL_DIRS.into_iter().take(log_dirs).flatten().filter(|_| has_wal_dirs);
+        for dir in LOG_DIRS.into_iter().take(log_dirs).chain(wal_dirs).map(Path::new) {
+            env.create_dir(dir).await?;
             for entry in env.list_dir(dir).await? {
                 if entry.name.starts_with(WAL_FILE_PREFIX) {
                     env.remove_file(&entry.path).await?;
@@ -172,11 +176,12 @@ pub fn remove_wal_files(sim: &Sim, context: &SimContext) {
 }
 
 /// Returns the total size of all files, used to choose the capacity of a disk that fills up.
-pub fn used_bytes(sim: &Sim) -> u64 {
+pub fn used_bytes(sim: &Sim, has_wal_dirs: bool) -> u64 {
     let env = sim.env(0);
     let used = sim.run(async move {
         let mut used = 0;
-        let mut dirs: Vec<_> = LOG_DIRS.into_iter().map(PathBuf::from).collect();
+        let wal_dirs = WAL_DIRS.into_iter().flatten().filter(|_| has_wal_dirs);
+        let mut dirs: Vec<_> = LOG_DIRS.into_iter().chain(wal_dirs).map(PathBuf::from).collect();
         while let Some(dir) = dirs.pop() {
             let Ok(entries) = env.list_dir(&dir).await else { continue };
             for entry in entries {

@@ -293,7 +293,7 @@ fn run_steps(sim: &Sim, context: &SimContext, steps: u64) {
 
 /// Fills the disk and frees space later. Appends must resume without a restart.
 fn fill_disk(sim: &Sim, context: &Rc<SimContext>, steps: u64) {
-    let used = disk_check::used_bytes(sim);
+    let used = disk_check::used_bytes(sim, context.has_wal_dirs);
     context.disk_fault.set(DiskFault::FullDisk);
     sim.set_disk_capacity(Some(used + context.rng.log_uniform(400_000)));
     run_steps(sim, context, steps);

@@ -4,7 +4,7 @@
 //!
 //! * [`broker`]: the broker on a simulated machine; [`incarnation`]: one run of it from start to
 //!   crash or stop.
-//! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`], [`moves`]: the clients.
+//! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`], [`moves`]: the clients; [`wal_dirs`]: an operator.
 //! * [`model`], [`idempotent_producers`], [`committed_offsets`], [`expected_keys`]: the expected state; [`clients`],
 //!   [`disk_check`]: compare it with the broker and its files.
 //! * [`crash_explorer`]: cuts the power at every change of the disk; [`io_faults`]: makes every
@@ -47,6 +47,7 @@ mod shrink;
 mod soak;
 #[cfg(test)]
 mod tests;
+mod wal_dirs;
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};

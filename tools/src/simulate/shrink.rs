@@ -28,6 +28,8 @@ pub enum Feature {
     Shards,
     LogDirs,
     Compaction,
+    /// Write-ahead logs on other volumes.
+    WalDirs,
 }
 
 /// The enabled parts of the workload, and its length.

@@ -88,7 +88,9 @@ fn formerly_failing_seeds_pass() {
             words.next().is_some_and(|description| !description.is_empty()),
             "no description: {line:?}"
         );
-        check_run_is_deterministic(run_config(seed, incarnations));
+        // The runs that failed had no WAL directories.
+        let workload = Workload::default().without(Feature::WalDirs);
+        check_run_is_deterministic(RunConfig { workload, ..run_config(seed, incarnations) });
         checked += 1;
     }
     assert!(checked > 0);

@@ -10,3 +10,4 @@ mod repair;
 mod test_log_dir;
 mod transactions;
 mod verify_and_inspect;
+mod wal_dirs;

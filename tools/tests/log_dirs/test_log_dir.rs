@@ -1,7 +1,7 @@
 //! Generates an intact log directory for tests.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use millrace_engine::log::file_names::{FileKind, LogFileName};
 use millrace_engine::log::index::{IndexRules, SegmentIndex};
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
+use millrace_engine::log::wal_identity::{WAL_IDENTITY, WalIdentity, WalLink};
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::record::batch::BatchHeader;
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
@@ -22,6 +23,7 @@ use millrace_engine::wal::format::{
 };
 
 pub const TOPIC_ID: Uuid = Uuid(0x1234_5678_9abc_4def_8123_4567_89ab_cdef);
+pub const WAL_ID: Uuid = Uuid(99);
 /// Records per batch and batches per segment.
 pub const BATCH_RECORDS: i64 = 4;
 pub const SEGMENT_BATCHES: i64 = 5;
@@ -82,6 +84,7 @@ impl TestLogDir {
             cluster_id: Some("AAAAAAAAAAAAAAAAAAAAAQ".to_owned()),
             node_id: Some(1),
             directory_id: Some(Uuid(77)),
+            wal: None,
         };
         log_dir.write_file(META_PROPERTIES, meta.to_text().as_bytes());
         log_dir.write_file(CLEAN_SHUTDOWN, format_clean_shutdown(-1).as_bytes());
@@ -133,6 +136,20 @@ impl TestLogDir {
 
     pub fn remove_clean_shutdown_marker(&self) {
         fs::remove_file(self.path.join(CLEAN_SHUTDOWN)).unwrap();
+    }
+
+    /// Moves the WAL file to a new WAL directory, as if the broker had written it there.
+    pub fn move_wal_file_to(&self, dir: &Path) {
+        fs::create_dir(dir).unwrap();
+        fs::rename(self.path.join(wal_file_name(0, 0)), dir.join(wal_file_name(0, 0))).unwrap();
+        let owner = MetaProperties::from_bytes(&fs::read(self.path.join(META_PROPERTIES)).unwrap());
+        let identity = WalIdentity { owner: owner.unwrap(), id: WAL_ID, previous_id: None };
+        fs::write(dir.join(WAL_IDENTITY), identity.to_text()).unwrap();
+        let wal = Some(WalLink { path: dir.to_owned(), id: WAL_ID });
+        self.write_file(
+            META_PROPERTIES,
+            MetaProperties { wal, ..identity.owner }.to_text().as_bytes(),
+        );
     }
 
     /// Writes a WAL file with one entry: `bytes` at `position` of the second segment.

@@ -20,12 +20,12 @@ use crate::partition::{AppendError, Partition};
 use crate::shard::event::{Commit, Effect, Job, StorageError, WalWrite, WritePriority};
 use crate::shard::pending::PendingAppends;
 use crate::shard::{PartitionState, Shard};
-use crate::types::{LogId, Nanos, Offset, TopicPartition};
+use crate::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
 use crate::wal::allocator::{Wal, WalPosition};
 use crate::wal::entry::{EntryBuilder, EntrySize, RedoRange};
 use append::QueuedAppend;
 use conversion::Conversions;
-use wal_files::WalGrowth;
+use wal_files::{WalGrowth, WalVolume};
 use write_path::WritePath;
 
 /// Appends from their arrival until they are durable, and the write-ahead log.
@@ -39,6 +39,7 @@ pub struct CommitPipeline {
     conversions: Conversions,
     wal: Wal,
     wal_growth: WalGrowth,
+    wal_volume: Option<WalVolume>,
     /// When the write-ahead log is used again after a write to it found the disk full.
     wal_retry_at: Nanos,
     /// Partitions with appends that are not part of a commit yet.
@@ -65,13 +66,14 @@ impl RunningCommit {
 }
 
 impl CommitPipeline {
-    pub(super) fn new(wal: Wal, may_grow_wal: bool) -> Self {
+    pub(super) fn new(wal: Wal, wal_id: Option<Uuid>, may_grow_wal: bool) -> Self {
         Self {
             calls: PendingAppends::default(),
             deferred: VecDeque::new(),
             conversions: Conversions::default(),
             wal,
             wal_growth: WalGrowth::new(may_grow_wal),
+            wal_volume: wal_id.map(WalVolume::new),
             wal_retry_at: Nanos::default(),
             dirty: BTreeSet::new(),
             running: RunningCommit::default(),
@@ -259,12 +261,13 @@ impl Shard {
         ranges: &[(TopicPartition, WalRange)],
         effects: &mut Vec<Effect>,
     ) {
+        let waits = self.waits_for_wal_file();
         for &(id, range) in ranges {
             let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
                 continue;
             };
             partition.unschedule(range);
-            if partition.can_write() {
+            if partition.can_write() && !waits {
                 let (dir, writes) = (partition.dir.clone(), partition.commit_to_segments());
                 let priority = self.begin_separate_write(now, id, range.to - range.from);
                 effects.push(self.segment_write(id, dir, writes, priority));
@@ -354,6 +357,7 @@ impl Shard {
             }
             return;
         }
+        self.note_wal_progress();
         self.end_commit_if_finished(now.monotonic);
         for (id, end) in logged {
             self.on_durable(now, id, end, effects);

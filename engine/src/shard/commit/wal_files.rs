@@ -1,9 +1,10 @@
 //! The files of the write-ahead log: creates new ones as the disk allows, and frees old ones for reuse.
 
 use crate::limits::{FULL_DISK_RETRY_MS, WAL_GROWTH_HOLD_MS};
+use crate::log::wal_identity::progress_key;
 use crate::shard::Shard;
 use crate::shard::event::{Effect, Job, StorageError};
-use crate::types::{Nanos, TopicPartition};
+use crate::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
 use crate::wal::allocator::WalFileId;
 
 /// Whether the write-ahead log may take more disk space.
@@ -23,7 +24,57 @@ impl WalGrowth {
     }
 }
 
+/// The state of a write-ahead log that is not on the volume of the segments.
+#[derive(Debug)]
+pub(super) struct WalVolume {
+    wal_id: Uuid,
+    /// The sequence of the newest file that has a flushed entry.
+    flushed_sequence: Option<u64>,
+}
+
+impl WalVolume {
+    pub fn new(wal_id: Uuid) -> Self {
+        Self { wal_id, flushed_sequence: None }
+    }
+}
+
+/// TEMPORARY: variants for one measurement.
+pub(super) fn knob(i: usize) -> usize {
+    static K: std::sync::OnceLock<Vec<usize>> = std::sync::OnceLock::new();
+    K.get_or_init(|| {
+        std::env::var("WK").unwrap_or_default().split(',').filter_map(|v| v.parse().ok()).collect()
+    })
+    .get(i)
+    .copied()
+    .unwrap_or(0)
+}
+
 impl Shard {
+    /// Whether appends that do not fit into the log wait until a file is free. Otherwise their small writes would use up the
+    /// operations of the data volume, which has to free that file.
+    pub(super) fn waits_for_wal_file(&self) -> bool {
+        let wal = &self.commits.wal;
+        let is_open = |id: &TopicPartition| self.partition(*id).is_some();
+        knob(1) == 1
+            && self.commits.wal_volume.is_some()
+            && wal.flush_pressure() == crate::limits::RECLAIM_FLUSHES_MAX
+            && !self.full_disk.blocks_any()
+            && wal.oldest_pinned_by(1).first().is_some_and(is_open)
+    }
+
+    /// An entry has been written.
+    pub(super) fn note_wal_progress(&mut self) {
+        if let Some(volume) = self.commits.wal_volume.as_mut().filter(|_| self.settings.fsync) {
+            volume.flushed_sequence = self.commits.wal.active_sequence();
+        }
+    }
+
+    /// The entry among the recovery points by which a start recognizes an older copy of the WAL directory.
+    pub(in crate::shard) fn wal_progress(&self) -> Option<(LogId, Offset)> {
+        let WalVolume { wal_id, flushed_sequence } = self.commits.wal_volume.as_ref()?;
+        Some((progress_key(*wal_id, self.settings.shard), (*flushed_sequence)?.cast_signed()))
+    }
+
     /// The WAL files of the previous run are gone, so new ones may take their space.
     pub(in crate::shard) fn allow_wal_growth(&mut self) {
         self.commits.wal_growth.is_allowed = true;
@@ -83,7 +134,12 @@ impl Shard {
                 {
                     tracing::warn!(%failure, "cannot extend the write-ahead log: disk full");
                 }
-                self.on_failure(&failure, effects);
+                if failure.is_full && self.commits.wal_volume.is_some() {
+                    // Segments may still have space, so there is no reason to delete files early or to give up partitions.
+                    self.hold_wal_growth(self.last_iteration);
+                } else {
+                    self.on_failure(&failure, effects);
+                }
             }
         }
     }
@@ -91,7 +147,11 @@ impl Shard {
     /// Writes records to segment files so that files of the write-ahead log can be reused. The fuller the log, the
     /// more partitions are written at a time; commits keep priority on the disk.
     pub(super) fn reclaim_wal(&mut self, effects: &mut Vec<Effect>) {
-        for id in self.commits.wal.oldest_pinned_by(self.commits.wal.flush_pressure()) {
+        let mut count = self.commits.wal.flush_pressure();
+        if knob(2) > 0 && self.commits.wal.full_eighths() >= knob(3) {
+            count = count.max(knob(2));
+        }
+        for id in self.commits.wal.oldest_pinned_by(count) {
             self.flush_to_reclaim(id, effects);
         }
     }

@@ -171,6 +171,7 @@ impl Shard {
                 entries.extend(recovered.map(|(log, point)| (*log, *point)));
             }
         }
+        entries.extend(self.wal_progress());
         let file = CheckpointFile::RecoveryPoints;
         effects.push(Effect::Run(Job::WriteCheckpoint { file, entries, is_awaited }));
     }

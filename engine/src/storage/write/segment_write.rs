@@ -97,7 +97,12 @@ impl<E: Env> Storage<E> {
         flushes_parts: bool,
         options: WriteOptions,
     ) -> io::Result<()> {
-        let priority = if self.is_stopping() { WritePriority::Urgent } else { options.priority };
+        let priority = match options.priority {
+            _ if self.is_stopping() => WritePriority::Urgent,
+            // Small parts only serve the commits of a write-ahead log on the same volume.
+            _ if self.settings().wal_dir.is_some() => WritePriority::Bulk,
+            priority => priority,
+        };
         let part_bytes = match priority {
             WritePriority::Urgent => SEGMENT_WRITE_BYTES,
             WritePriority::Bulk | WritePriority::CatchUp => BULK_WRITE_BYTES,

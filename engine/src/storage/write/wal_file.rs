@@ -52,9 +52,13 @@ pub fn is_temporary_wal_file_name(name: &str) -> bool {
     name.starts_with(WAL_FILE_PREFIX) && name.ends_with(".tmp")
 }
 
+fn wal_dir(settings: &StorageSettings) -> &Path {
+    settings.wal_dir.as_ref().unwrap_or(&settings.log_dir)
+}
+
 /// Path of one of the shard's WAL files.
 pub(crate) fn wal_file_path(settings: &StorageSettings, file: WalFileId) -> PathBuf {
-    settings.log_dir.join(wal_file_name(settings.shard, file))
+    wal_dir(settings).join(wal_file_name(settings.shard, file))
 }
 
 /// Lists the WAL files of all shards in a log directory.
@@ -189,7 +193,7 @@ async fn create_file<E: Env>(storage: &Storage<E>, file: WalFileId) -> Result<()
         Ok(Some(_)) => return Err(corruption_error("create", &path, "the file exists already")),
         Err(error) => return Err(storage_error("create", &path, error)),
     }
-    let temporary = settings.log_dir.join(format!("{}.tmp", wal_file_name(settings.shard, file)));
+    let temporary = wal_dir(settings).join(format!("{}.tmp", wal_file_name(settings.shard, file)));
     let create = async {
         write_zeros(storage, &temporary).await?;
         env.rename(&temporary, &path).await
@@ -198,10 +202,10 @@ async fn create_file<E: Env>(storage: &Storage<E>, file: WalFileId) -> Result<()
         drop(env.remove_file(&temporary).await);
         return Err(storage_error("create", &temporary, error));
     }
-    if let Err(error) = env.sync_dir(&settings.log_dir).await {
+    if let Err(error) = env.sync_dir(wal_dir(settings)).await {
         // The next attempt uses another name.
         drop(env.remove_file(&path).await);
-        return Err(storage_error("flush directory", &settings.log_dir, error));
+        return Err(storage_error("flush directory", wal_dir(settings), error));
     }
     Ok(())
 }

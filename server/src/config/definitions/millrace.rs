@@ -11,6 +11,8 @@ definitions! {
         "Memory for all shards together: recent records, index caches, requests in flight and responses that are being sent. The default is lower if the memory limit of the container or service requires it.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported
         "Size of each shard's write-ahead log on disk. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
+    "millrace.wal.dirs" List "" [DistinctList] Medium supported
+        "Directories for the write-ahead log on other volumes, one for each entry of `log.dirs` and in the same order. They must exist. By default, the log is in the log directories. Change or remove the setting only after a clean shutdown. The broker does not start with a missing or wrong WAL directory.";
     "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported
         "When records are acknowledged: after they have been flushed to disk (`fsync`), or as soon as the operating system has them (`written`). With `written`, a power failure can lose acknowledged records.";
     "millrace.io.backend" String "auto" [OneOf(&["auto", "io_uring", "epoll"])] Medium supported

@@ -18,6 +18,9 @@ env:
 volumeMounts:
   - {name: config, mountPath: /mnt/shared/config, readOnly: true}
   - {name: data, mountPath: /var/lib/kafka/data}
+  {{- if $values.walStorage }}
+  - {name: wal, mountPath: /var/lib/kafka/wal}
+  {{- end }}
   - {name: tmp, mountPath: /tmp}
   {{- if $values.secrets }}
   - {name: secrets, mountPath: /etc/kafka/secrets, readOnly: true}

@@ -54,6 +54,9 @@ config.providers.dir.class: org.apache.kafka.common.config.provider.DirectoryCon
   "listener.security.protocol.map" (printf "%s:%s,LOCAL:%s,CONTROLLER:%s" $protocol $protocol $protocol (include "millrace.protocol" .Values.controller))
   "millrace.admin.listener" "0.0.0.0:9644"
   "millrace.admin.remote.access" (ternary "all" "probes" .Values.metrics.enabled) -}}
+{{- if .Values.broker.walStorage -}}
+{{- $_ := set $fixed "millrace.wal.dirs" "/var/lib/kafka/wal" -}}
+{{- end -}}
 {{- $defaults := dict "millrace.allow.plaintext.non.loopback" true -}}
 {{- $defaults = include "millrace.providers" .Values.broker | fromYaml | merge $defaults -}}
 {{- if .Values.controller.replicas -}}

@@ -79,14 +79,18 @@ spec:
               {{- end }}
         {{- end }}
   volumeClaimTemplates:
+    {{- range $name, $storage := dict "data" $values.storage "wal" $values.walStorage }}
+    {{- if $storage }}
     - apiVersion: v1
       kind: PersistentVolumeClaim
-      metadata: {name: data}
+      metadata: {name: {{ $name }}}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with $values.storage.className }}
+        {{- with $storage.className }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: {storage: {{ $values.storage.size }}}
+          requests: {storage: {{ $storage.size }}}
+    {{- end }}
+    {{- end }}
 {{- end }}

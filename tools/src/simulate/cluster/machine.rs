@@ -23,11 +23,14 @@ use super::super::broker::{Broker, LOG_DIRS};
 use super::super::context::SimClient;
 use super::super::disk_check::used_bytes;
 use super::super::rng::Rng;
+use super::super::wal_dirs::WAL_DIRS;
 use super::controller::SESSION_MS;
 use super::network::{CONTROLLER, PORT, address, host_port};
 
 /// One in this many machines has two log directories.
 const TWO_LOG_DIRS_INTERVAL: u64 = 3;
+/// One in this many machines has its write-ahead logs on other volumes.
+const WAL_DIRS_INTERVAL: u64 = 5;
 /// `replica.lag.time.max.ms`
 pub const LAG_MS_MAX: u64 = 800;
 /// How long brokers and clients wait for a response. Milliseconds.
@@ -62,6 +65,7 @@ pub struct Machine {
     pub id: NodeId,
     pub sim: Sim,
     log_dirs: &'static [&'static str],
+    wal_dirs: Vec<&'static str>,
     /// The machine's clock at the start of the simulation.
     clock_start: Cell<u64>,
     process: RefCell<Option<Process>>,
@@ -80,22 +84,25 @@ impl Machine {
     pub fn new(id: NodeId, seed: u64, wire: &Rc<Wire>) -> Self {
         let sim = Sim::new(seed);
         sim.attach(wire, address(id));
-        Self {
+        let log_dirs =
+            if seed.is_multiple_of(TWO_LOG_DIRS_INTERVAL) { &LOG_DIRS } else { &LOG_DIRS[..1] };
+        let wal_dir_count = if seed.is_multiple_of(WAL_DIRS_INTERVAL) { log_dirs.len() } else { 0 };
+        let machine = Self {
             id,
             clock_start: Cell::new(sim.now().0),
             sim,
-            log_dirs: if seed.is_multiple_of(TWO_LOG_DIRS_INTERVAL) {
-                &LOG_DIRS
-            } else {
-                &LOG_DIRS[..1]
-            },
+            log_dirs,
+            wal_dirs: WAL_DIRS.iter().take(wal_dir_count).map(|[dir, _]| *dir).collect(),
             process: RefCell::default(),
             is_durable: Cell::new(true),
             has_lost_power: Cell::default(),
             has_disk_fault: Cell::default(),
             is_disk_full: Cell::default(),
             suspended_until: Cell::default(),
-        }
+        };
+        machine.create_wal_dirs();
+        machine.clock_start.set(machine.sim.now().0);
+        machine
     }
 
     fn local_time(&self, time: Nanos) -> Nanos {
@@ -160,6 +167,7 @@ impl Machine {
     /// The content of `server.properties`. Times are short, so that much happens in a run.
     fn properties(&self, rng: &Rng) -> String {
         let (id, log_dirs) = (self.id, self.log_dirs.join(","));
+        let wal_dirs = self.wal_dirs.join(",");
         let (listener, controller) = (host_port(id), host_port(CONTROLLER));
         // Each log directory has a shard of its own.
         let shards = rng.between(1, 3).max(self.log_dirs.len() as u64);
@@ -174,6 +182,7 @@ impl Machine {
              controller.listener.names=CONTROLLER
              controller.quorum.bootstrap.servers={controller}
              log.dirs={log_dirs}
+             millrace.wal.dirs={wal_dirs}
              millrace.shards={shards}
              millrace.durability={durability}
              broker.session.timeout.ms={SESSION_MS}
@@ -267,7 +276,8 @@ impl Machine {
     pub fn fill_disk(&self, free_bytes: u64) {
         self.has_disk_fault.set(true);
         self.is_disk_full.set(true);
-        self.sim.set_disk_capacity(Some(used_bytes(&self.sim) + free_bytes));
+        let used = used_bytes(&self.sim, !self.wal_dirs.is_empty());
+        self.sim.set_disk_capacity(Some(used + free_bytes));
     }
 
     /// Removes everything that makes disk operations fail.
@@ -291,6 +301,19 @@ impl Machine {
 
     /// Gives the machine an empty disk. No broker may be running.
     pub fn replace_disk(&self) {
+        self.remove_dirs();
+        self.create_wal_dirs();
+    }
+
+    fn create_wal_dirs(&self) {
+        for dir in self.wal_dirs.iter().copied() {
+            let env = self.sim.env(0);
+            let created = self.sim.run(async move { env.create_dir(Path::new(dir)).await });
+            created.expect("nothing else runs on the machine").expect("the disk is new");
+        }
+    }
+
+    fn remove_dirs(&self) {
         self.for_each_log_dir(async |env, log_dir| {
             // Fails if there is nothing to remove.
             env.remove_dir(log_dir).await.ok();
@@ -302,19 +325,20 @@ impl Machine {
         self.for_each_log_dir(async |env, log_dir| {
             env.rename(log_dir, &log_dir.with_extension(UNMOUNTED)).await.expect("it exists");
         });
+        self.create_wal_dirs();
     }
 
     /// Brings the content back, in the place of what was written since. No broker may be running.
     pub fn mount_disk(&self) {
-        self.replace_disk();
+        self.remove_dirs();
         self.for_each_log_dir(async |env, log_dir| {
             env.rename(&log_dir.with_extension(UNMOUNTED), log_dir).await.expect("it was hidden");
         });
     }
 
-    /// Changes the name of each log directory durably.
+    /// Changes the name of each log directory and WAL directory durably.
     fn for_each_log_dir(&self, change: impl AsyncFn(&SimEnv, &Path) + 'static) {
-        let (env, log_dirs) = (self.sim.env(0), self.log_dirs);
+        let (env, log_dirs) = (self.sim.env(0), [self.log_dirs, &self.wal_dirs].concat());
         let all = self.sim.run(async move {
             for log_dir in log_dirs.iter().map(Path::new) {
                 change(&env, log_dir).await;

@@ -21,9 +21,9 @@ pub const BATCH_BYTES_MAX: usize = 100 * 1024 * 1024;
 /// Largest decompressed size of a batch in bytes. A little more than the largest uncompressed batch.
 pub const DECOMPRESSED_BYTES_MAX: u64 = 128 * 1024 * 1024;
 
-/// Capacity of the queue from one shard to another. If it is full, the sender waits.
+/// Capacity of the queue to a shard for each other shard. If it is full, the sender waits.
 pub const SHARD_QUEUE_MESSAGES_MAX: usize = bound(4096, 128);
-/// Capacity of all queues to one shard. Their memory is resident, and there is one for each pair of shards.
+/// Largest capacity of the queue to a shard, whose memory is resident.
 pub const SHARD_INCOMING_MESSAGES_MAX: usize = 2 * SHARD_QUEUE_MESSAGES_MAX;
 
 /// Calls that a shard accepts in one event-loop iteration.

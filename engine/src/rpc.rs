@@ -94,7 +94,7 @@ struct OutgoingQueue {
     sender: ShardQueueSender<Message>,
     /// Messages that did not fit into the queue, in order.
     overflow: VecDeque<Message>,
-    /// Whether messages were added since the receiver was woken.
+    /// Whether it is listed in [`Inner::dirty_queues`].
     is_dirty: bool,
 }
 
@@ -112,6 +112,8 @@ struct Inner<E: Env> {
     reply_slots: RefCell<Vec<ReplySlot>>,
     free_slots: RefCell<Vec<usize>>,
     queues: RefCell<Vec<Option<OutgoingQueue>>>,
+    /// The shards that have not been woken for all of their messages yet.
+    dirty_queues: RefCell<Vec<ShardId>>,
     image: RefCell<Arc<MetadataImage>>,
     log_dirs: RefCell<LogDirs>,
     stats: Cell<ClientStats>,
@@ -150,6 +152,7 @@ impl<E: Env> ShardClient<E> {
             reply_slots: RefCell::default(),
             free_slots: RefCell::default(),
             queues: RefCell::new(queues.into_iter().map(|sender| sender.map(queue)).collect()),
+            dirty_queues: RefCell::default(),
             image: RefCell::default(),
             log_dirs: RefCell::default(),
             stats: Cell::default(),
@@ -208,19 +211,20 @@ impl<E: Env> ShardClient<E> {
         Arc::clone(&self.0.image.borrow())
     }
 
-    /// Whether the metadata have a client quota. Unlike [`Self::image`], this writes no memory that shards share.
+    /// Whether the metadata have a client quota.
     #[must_use]
     pub fn has_quotas(&self) -> bool {
         !self.0.image.borrow().quotas.entities.is_empty()
     }
 
-    /// Reads [`Self::image`] without changing its reference count, which all shards share.
+    /// Reads [`Self::image`] without changing its reference count.
     pub fn with_image<T>(&self, read: impl FnOnce(&MetadataImage) -> T) -> T {
         read(&self.0.image.borrow())
     }
 
+    /// Keeps a shallow copy. Requests change its reference count, which would otherwise move between all cores.
     pub(crate) fn set_image(&self, image: Arc<MetadataImage>) {
-        *self.0.image.borrow_mut() = image;
+        *self.0.image.borrow_mut() = Arc::new(Arc::unwrap_or_clone(image));
     }
 
     /// Counters of calls so far.
@@ -351,7 +355,16 @@ impl<E: Env> ShardClient<E> {
 
     /// Adds an event to the inbox of this shard.
     pub(crate) fn push(&self, event: Event) {
-        self.0.inbox.borrow_mut().push_back(event);
+        let mut inbox = self.0.inbox.borrow_mut();
+        if matches!(event, Event::Committed(_)) {
+            // Reads that are queued find the committed records, instead of waiting for them and reading again.
+            let calls = inbox.iter().rev().take_while(|queued| matches!(queued, Event::Call(..)));
+            let position = inbox.len() - calls.count();
+            inbox.insert(position, event);
+        } else {
+            inbox.push_back(event);
+        }
+        drop(inbox);
         self.0.env.notify();
     }
 
@@ -435,7 +448,9 @@ impl<E: Env> ShardClient<E> {
         let mut queues = self.0.queues.borrow_mut();
         let queue = queues.get_mut(usize::from(shard)).and_then(Option::as_mut);
         let queue = queue.expect("there is a queue to every other shard");
-        queue.is_dirty = true;
+        if !std::mem::replace(&mut queue.is_dirty, true) {
+            self.0.dirty_queues.borrow_mut().push(shard);
+        }
         if !queue.overflow.is_empty() {
             queue.overflow.push_back(message);
         } else if let Err(message) = queue.sender.push(message) {
@@ -446,21 +461,21 @@ impl<E: Env> ShardClient<E> {
     /// Wakes the shards that have new messages. Returns whether a queue is full, so that the caller has to try again
     /// soon.
     pub(crate) fn flush_queues(&self) -> bool {
-        let mut is_full = false;
-        for queue in self.0.queues.borrow_mut().iter_mut().flatten() {
+        let (mut queues, mut dirty) =
+            (self.0.queues.borrow_mut(), self.0.dirty_queues.borrow_mut());
+        dirty.retain(|shard| {
+            let Some(Some(queue)) = queues.get_mut(usize::from(*shard)) else { return false };
             while let Some(message) = queue.overflow.pop_front() {
                 if let Err(message) = queue.sender.push(message) {
                     queue.overflow.push_front(message);
-                    is_full = true;
                     break;
                 }
-                queue.is_dirty = true;
             }
-            if std::mem::take(&mut queue.is_dirty) {
-                queue.sender.wake_receiver();
-            }
-        }
-        is_full
+            queue.sender.wake_receiver();
+            queue.is_dirty = !queue.overflow.is_empty();
+            queue.is_dirty
+        });
+        !dirty.is_empty()
     }
 }
 

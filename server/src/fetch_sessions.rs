@@ -73,7 +73,8 @@ pub type FetchedPartition = (TopicKey, FetchResponsePartition);
 #[derive(Debug)]
 struct CachedPartition {
     requested: FetchPartition,
-    /// The key of this partition in [`Session::order`].
+    /// Partitions are served in the order of their keys. Those that returned records move to the end, so that
+    /// none is starved by the size limit of responses.
     order_key: u64,
     /// The values that were last sent to the client.
     high_watermark: Offset,
@@ -98,9 +99,6 @@ struct Session {
     created: Nanos,
     last_used: Nanos,
     partitions: BTreeMap<(TopicKey, i32), CachedPartition>,
-    /// The order in which partitions are served. Partitions that returned records move to the end, so that
-    /// none is starved by the size limit of responses.
-    order: BTreeMap<u64, (TopicKey, i32)>,
     next_order_key: u64,
     follower: FollowerState,
 }
@@ -182,6 +180,12 @@ fn requested_partitions(
     })
 }
 
+fn in_order<'a>(entries: impl Iterator<Item = &'a CachedPartition>) -> Vec<FetchPartition> {
+    let mut entries: Vec<_> = entries.collect();
+    entries.sort_unstable_by_key(|entry| entry.order_key);
+    entries.into_iter().map(|entry| entry.requested.clone()).collect()
+}
+
 impl Session {
     fn upsert(&mut self, requested: FetchPartition) {
         let key = (requested.topic.clone(), requested.partition);
@@ -191,33 +195,14 @@ impl Session {
         }
         let order_key = self.next_order_key;
         self.next_order_key += 1;
-        self.order.insert(order_key, key.clone());
         let entry =
             CachedPartition { requested, order_key, high_watermark: -1, log_start_offset: -1 };
         self.partitions.insert(key, entry);
     }
 
     fn forget(&mut self, key: &(TopicKey, i32)) {
-        if let Some(entry) = self.partitions.remove(key) {
-            self.order.remove(&entry.order_key);
-            self.follower.unsettled.remove(key);
-        }
-    }
-
-    fn move_to_end(&mut self, key: &(TopicKey, i32)) {
-        if let Some(entry) = self.partitions.get_mut(key) {
-            let last = self.next_order_key;
-            self.next_order_key += 1;
-            let old = std::mem::replace(&mut entry.order_key, last);
-            if let Some(key) = self.order.remove(&old) {
-                self.order.insert(last, key);
-            }
-        }
-    }
-
-    fn partitions_in_order(&self) -> Vec<FetchPartition> {
-        let entries = self.order.values().filter_map(|key| self.partitions.get(key));
-        entries.map(|entry| entry.requested.clone()).collect()
+        self.partitions.remove(key);
+        self.follower.unsettled.remove(key);
     }
 
     /// Updates the values cached for a partition. Returns whether the response must include the partition.
@@ -233,7 +218,8 @@ impl Session {
         entry.high_watermark = if is_failed { -1 } else { response.high_watermark };
         entry.log_start_offset = response.log_start_offset;
         if has_records {
-            self.move_to_end(&key);
+            entry.order_key = self.next_order_key;
+            self.next_order_key += 1;
         }
         has_records
             || is_failed
@@ -297,14 +283,14 @@ impl FetchSessions {
         session.epoch = next_epoch(epoch);
         self.partition_count = self.partition_count + count - previous_count;
         if count == 0 || self.partition_count > PARTITIONS_MAX {
-            let partitions = session.partitions_in_order();
+            let partitions = in_order(session.partitions.values());
             self.remove(id);
             let kind = SessionKind::Sessionless;
             return Ok(FetchContext { kind, version, partitions, follower: None });
         }
         let kind = SessionKind::Incremental { id, next_epoch: next_epoch(epoch) };
         if version < TOPIC_ID_VERSION || !is_follower(request) {
-            let partitions = session.partitions_in_order();
+            let partitions = in_order(session.partitions.values());
             return Ok(FetchContext { kind, version, partitions, follower: None });
         }
         let mut keys = session.follower.unsettled.clone();
@@ -316,10 +302,7 @@ impl FetchSessions {
             }
             keys.insert(key);
         }
-        let entries = keys.iter().filter_map(|key| session.partitions.get(key));
-        let mut entries: Vec<_> = entries.collect();
-        entries.sort_unstable_by_key(|entry| entry.order_key);
-        let partitions = entries.into_iter().map(|entry| entry.requested.clone()).collect();
+        let partitions = in_order(keys.iter().filter_map(|key| session.partitions.get(key)));
         Ok(FetchContext { kind, version, partitions, follower: Some(session.follower.clone()) })
     }
 
@@ -382,7 +365,6 @@ impl FetchSessions {
                     created: now,
                     last_used: now,
                     partitions: BTreeMap::new(),
-                    order: BTreeMap::new(),
                     next_order_key: 0,
                     follower: FollowerState::default(),
                 };

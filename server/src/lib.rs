@@ -17,6 +17,7 @@ pub mod limits;
 mod memory_budget;
 mod metrics;
 pub mod net;
+mod pacer;
 pub mod protocol;
 mod repeated_warnings;
 pub mod sasl;

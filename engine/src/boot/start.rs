@@ -68,11 +68,12 @@ pub struct ShardQueues {
     pub shard: ShardId,
     /// The queue to each shard, `None` for the shard itself.
     pub senders: Vec<Option<ShardQueueSender<Message>>>,
-    /// The queues from the other shards.
+    /// The queue from the other shards, if there are any.
     pub receivers: Vec<ShardQueueReceiver<Message>>,
 }
 
-/// Creates a queue from each shard to every other one. `wakes` are the wakers of the shards.
+/// Creates one queue to each shard, which all others share, so that an iteration costs the same with any number of shards.
+/// `wakes` are the wakers of the shards.
 #[must_use]
 pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
     let count = wakes.len();
@@ -83,14 +84,14 @@ pub fn connect_shards(wakes: &[Arc<dyn Wake>]) -> Vec<ShardQueues> {
             receivers: Vec::new(),
         })
         .collect();
-    let share = SHARD_INCOMING_MESSAGES_MAX / count.saturating_sub(1).max(1);
-    let capacity = share.clamp(1, SHARD_QUEUE_MESSAGES_MAX);
-    for from in 0..count {
-        for (to, wake) in wakes.iter().enumerate() {
-            let (sender, receiver) =
-                (from != to).then(|| shard_queue(capacity, Arc::clone(wake))).unzip();
-            queues[from].senders.push(sender);
-            queues[to].receivers.extend(receiver);
+    let capacity =
+        (count.saturating_sub(1) * SHARD_QUEUE_MESSAGES_MAX).min(SHARD_INCOMING_MESSAGES_MAX);
+    for (to, wake) in wakes.iter().enumerate() {
+        let (sender, receiver) =
+            (count > 1).then(|| shard_queue(capacity, Arc::clone(wake))).unzip();
+        queues[to].receivers.extend(receiver);
+        for (from, own) in queues.iter_mut().enumerate() {
+            own.senders.push(sender.clone().filter(|_| from != to));
         }
     }
     queues

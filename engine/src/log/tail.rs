@@ -111,10 +111,20 @@ impl Tail {
         self.batches.push_back(batch);
     }
 
+    /// The number of leading batches for which `is_before` holds. Most readers are at the end, where a binary search would miss the
+    /// processor's cache at every step.
+    fn partition_point(&self, is_before: impl Fn(&BatchPosition) -> bool) -> usize {
+        const RECENT_BATCHES: usize = 8;
+        match self.batches.iter().rev().take(RECENT_BATCHES).position(&is_before) {
+            Some(later) => self.batches.len() - later,
+            None => self.batches.partition_point(is_before),
+        }
+    }
+
     /// The last batch in memory that begins at or before `offset`.
     #[must_use]
     pub fn find_batch(&self, offset: Offset) -> Option<usize> {
-        self.batches.partition_point(|batch| batch.base_offset <= offset).checked_sub(1)
+        self.partition_point(|batch| batch.base_offset <= offset).checked_sub(1)
     }
 
     /// The batch at `index`.
@@ -131,14 +141,14 @@ impl Tail {
     /// Position of the first batch that begins at or after `offset`, or the end.
     #[must_use]
     pub fn position_of(&self, offset: Offset) -> u64 {
-        let index = self.batches.partition_point(|batch| batch.base_offset < offset);
+        let index = self.partition_point(|batch| batch.base_offset < offset);
         self.batches.get(index).map_or(self.end, |batch| batch.position)
     }
 
     /// The last batch in memory that begins at or before `position`.
     #[must_use]
     pub fn last_batch_before(&self, position: u64) -> Option<&BatchPosition> {
-        let index = self.batches.partition_point(|batch| batch.position <= position);
+        let index = self.partition_point(|batch| batch.position <= position);
         self.batches.get(index.checked_sub(1)?)
     }
 

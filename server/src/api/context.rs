@@ -30,6 +30,7 @@ use crate::fetch_sessions::FetchSessions;
 use crate::limits::RESPONSE_MEMORY_DIVISOR;
 use crate::memory_budget::ResponseMemory;
 use crate::metrics::{Counters, Metrics};
+use crate::pacer::Pacer;
 use crate::protocol::RequestHeader;
 use crate::stages::StageMetrics;
 
@@ -55,6 +56,7 @@ pub struct Broker<E: Env> {
     pub stages: RefCell<StageMetrics>,
     /// The incremental fetch sessions of this shard's connections (KIP-227).
     pub fetch_sessions: RefCell<FetchSessions>,
+    pub(crate) pacer: RefCell<Pacer>,
     pub(super) quotas: ClientQuotas,
     pub(super) producer_ids: RefCell<ProducerIds>,
     /// The topics that Metadata requests to this shard are creating.
@@ -101,6 +103,7 @@ impl<E: Env> Broker<E> {
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),
             sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
             quotas: ClientQuotas::new(&config),
+            pacer: RefCell::new(Pacer::new(config.millrace.pacing_us)),
             client,
             config,
             current_config: RefCell::new(current_config),

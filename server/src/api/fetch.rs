@@ -18,7 +18,7 @@ use millrace_engine::codec::Records;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::quota_kind::QuotaKind;
-use millrace_engine::metadata::topics::PartitionImage;
+use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadItem, ReadPart, Reader};
 use millrace_engine::types::{Nanos, TopicPartition};
 
@@ -184,10 +184,18 @@ fn readable_partitions<E: Env>(
 ) -> Vec<PartitionRead> {
     let image = ctx.image();
     let mut targets = Vec::with_capacity(indexes.len());
+    let mut previous: Option<(&TopicKey, &Arc<TopicImage>)> = None;
     for index in indexes {
         let Some(wanted) = context.partitions.get(index) else { continue };
-        let found = resolve_partition(&image, wanted, &authorize);
-        let target = found.and_then(|(id, partition)| {
+        let topic = match previous {
+            Some((key, topic)) if key == &wanted.topic => Ok(topic),
+            _ => resolve_topic(&image, &wanted.topic, &authorize),
+        };
+        previous = topic.ok().map(|topic| (&wanted.topic, topic));
+        let target = topic.and_then(|topic| {
+            let partition = topic.partition(wanted.partition);
+            let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            let id = TopicPartition { topic_id: topic.id, partition: wanted.partition };
             let is_here = partition.leader == ctx.node_id()
                 || (may_read_follower && partition.replicas.contains(&ctx.node_id()));
             is_here.then_some(id).ok_or(ErrorCode::NotLeaderOrFollower)
@@ -215,27 +223,22 @@ fn readable_partitions<E: Env>(
     targets
 }
 
-/// Looks up a partition.
-fn resolve_partition<'a>(
+/// Looks up a topic that the client may read.
+fn resolve_topic<'a>(
     image: &'a MetadataImage,
-    wanted: &FetchPartition,
+    key: &TopicKey,
     authorize: impl Fn(&str) -> Result<(), ErrorCode>,
-) -> Result<(TopicPartition, &'a PartitionImage), ErrorCode> {
-    let topic = match &wanted.topic {
+) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+    match key {
         TopicKey::Id(id) => {
             let topic = image.topics.by_id(*id).ok_or(ErrorCode::UnknownTopicId)?;
-            authorize(&topic.name)?;
-            topic
+            authorize(&topic.name).map(|()| topic)
         }
         TopicKey::Name(name) => {
             authorize(name)?;
-            let topic = image.topics.by_name(name.as_str());
-            topic.ok_or(ErrorCode::UnknownTopicOrPartition)?
+            image.topics.by_name(name.as_str()).ok_or(ErrorCode::UnknownTopicOrPartition)
         }
-    };
-    let partition = topic.partition(wanted.partition);
-    let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    Ok((TopicPartition { topic_id: topic.id, partition: wanted.partition }, partition))
+    }
 }
 
 fn partition_error(partition: i32, error: ErrorCode) -> FetchResponsePartition {

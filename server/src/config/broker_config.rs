@@ -220,6 +220,8 @@ pub struct MillraceConfig {
     pub durability: Durability,
     /// How thoroughly produced batches are checked.
     pub validation: RecordValidation,
+    /// Length of the pauses of a shard at a moderate load; 0 turns them off.
+    pub pacing_us: u64,
     /// Time between two scrubs of sealed segments; 0 turns scrubbing off.
     pub scrub_interval_ms: u64,
     /// Maximum read rate of a shard while scrubbing.
@@ -518,6 +520,7 @@ fn millrace(
             Some("headers") => RecordValidation::Headers,
             _ => RecordValidation::Deep,
         },
+        pacing_us: s.count("millrace.pacing.us"),
         scrub_interval_ms: s.count("millrace.scrub.interval.ms"),
         scrub_bytes_per_second: s.count("millrace.scrub.bytes.per.second"),
         metrics_partitions_max: usize::try_from(s.count("millrace.metrics.partitions.max"))

@@ -166,7 +166,9 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 self.reserve(frame_memory, bytes).await?;
                 frame_memory.transfer(&mut self.request_memory.borrow_mut(), bytes);
                 frame_memory.release(usize::MAX);
-                if !is_pipelined {
+                if is_pipelined {
+                    self.pace(bytes);
+                } else {
                     self.await_acknowledged().await?;
                 }
                 let queued_since = self.queue_clock.queued_since();
@@ -194,6 +196,15 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             }
         }
         Ok(())
+    }
+
+    /// Counts a Produce request that is about to start, which may begin a pause.
+    fn pace(&self, bytes: usize) {
+        let (now, is_sent_ahead) = (self.last_progress.get(), !self.session.borrow().is_idle());
+        let pause_end = self.broker.pacer.borrow_mut().record_produce(now, bytes, is_sent_ahead);
+        if let Some(end) = pause_end {
+            self.broker.client.env().defer_wake_ups(end);
+        }
     }
 
     pub(super) fn record_received(&self, count: usize) -> Result<(), CloseReason> {
@@ -278,6 +289,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 let now = self.now();
                 self.last_progress.set(now);
                 self.record_completed(&responses.completed, now);
+                self.broker.pacer.borrow_mut().record_responses(responses.bytes);
                 if let Some(memory) = responses.memory {
                     self.has_sent_records.set(true);
                     self.in_flight.replace(Some(InFlightResponse { started: now, memory }));

@@ -62,6 +62,10 @@ const BROKER: &[(&[&str], &[Test])] = &[
         )],
     ),
     (
+        &["millrace.pacing.us"],
+        &[("server/src/pacer.rs", "steady_small_requests_are_paced_as_configured")],
+    ),
+    (
         &["millrace.watchdog.ms"],
         &[("tools/interop/checks/supervision.py", "stuck_shard_is_logged")],
     ),

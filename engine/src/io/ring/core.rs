@@ -110,6 +110,7 @@ struct Inner {
     shortages: Shortages,
     /// Polls of all tasks except the reactor, which sleeps when this stops changing.
     polls: Cell<u64>,
+    deferred_until: Cell<Option<Nanos>>,
     stopping: Cell<bool>,
     can_truncate: bool,
     /// `None` if glommio runs the tasks.
@@ -166,6 +167,7 @@ impl Ring {
             notify: Notify::new(),
             shortages: Shortages::default(),
             polls: Cell::new(0),
+            deferred_until: Cell::new(None),
             stopping: Cell::new(false),
             can_truncate,
             executor: (backend == Backend::Epoll).then(Executor::default),
@@ -255,6 +257,11 @@ impl Ring {
 
     pub(super) fn polls(&self) -> u64 {
         self.0.polls.get()
+    }
+
+    /// See [`crate::io::Env::defer_wake_ups`].
+    pub(super) fn deferred_until(&self) -> &Cell<Option<Nanos>> {
+        &self.0.deferred_until
     }
 
     pub(super) fn is_stopping(&self) -> bool {

@@ -105,6 +105,10 @@ impl Env for RingEnv {
         submit_early(self.ring());
     }
 
+    fn defer_wake_ups(&self, until: Nanos) {
+        self.0.ring.deferred_until().set(Some(until));
+    }
+
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         spawn(&self.0.ring, task);
     }

@@ -132,6 +132,8 @@ pub(super) enum Close {
 pub(super) enum WaitMode {
     NoWait,
     Timeout(Duration),
+    /// Like `Timeout`, but only many completions need to end the wait early.
+    Pause(Duration),
     Forever,
 }
 

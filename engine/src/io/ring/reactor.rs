@@ -84,16 +84,20 @@ async fn run_reactor(ring: Ring) {
             ring.notify().notify();
             busy = true;
         }
-        let next = ring.timers().next_deadline();
-        let now = if next.is_some() { monotonic() } else { Nanos::default() };
+        let (next, deferred) = (ring.timers().next_deadline(), ring.deferred_until().get());
+        let now = if next.or(deferred).is_some() { monotonic() } else { Nanos::default() };
         if next.is_some_and(|next| next <= now) {
             ring.timers().fire(now);
             busy = true;
         }
-        let wait = match next {
+        let deferred = deferred.filter(|until| *until > now);
+        ring.deferred_until().set(deferred);
+        let time_until = |deadline: Nanos| Duration::from_nanos(deadline.0 - now.0);
+        let wait = match (next, deferred) {
             _ if busy => WaitMode::NoWait,
-            None => WaitMode::Forever,
-            Some(next) => WaitMode::Timeout(Duration::from_nanos(next.0 - now.0)),
+            (_, Some(until)) => WaitMode::Pause(time_until(until.min(next.unwrap_or(until)))),
+            (Some(next), None) => WaitMode::Timeout(time_until(next)),
+            (None, None) => WaitMode::Forever,
         };
         submit_and_reap(&ring, wait);
     }

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
+use std::time::Duration;
 
 use io_uring::types::{CancelBuilder, Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{IoUring, Probe, Submitter, cqueue, opcode, squeue};
@@ -17,6 +18,8 @@ use super::operation::{
 
 /// `IORING_RECVSEND_POLL_FIRST`: wait for data before trying to receive.
 const POLL_FIRST: u16 = 1;
+/// This many completions end a pause. A larger round would save no more, and could use up the receive buffers.
+const PAUSE_COMPLETIONS_MAX: usize = 64;
 const SEND_FLAGS: i32 = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
 
 pub(super) struct Uring {
@@ -150,13 +153,15 @@ impl Uring {
         self.push_backlog();
         self.enters += 1;
         let submitter = self.uring.submitter();
+        let wait_for = |completions, duration: Duration| {
+            let time = Timespec::from(duration);
+            submitter.submit_with_args(completions, &SubmitArgs::new().timespec(&time))
+        };
         let entered = match wait {
             WaitMode::NoWait => submitter.submit(),
             WaitMode::Forever => submitter.submit_and_wait(1),
-            WaitMode::Timeout(duration) => {
-                let time = Timespec::from(duration);
-                submitter.submit_with_args(1, &SubmitArgs::new().timespec(&time))
-            }
+            WaitMode::Timeout(duration) => wait_for(1, duration),
+            WaitMode::Pause(duration) => wait_for(PAUSE_COMPLETIONS_MAX, duration),
         };
         match entered {
             Ok(_) => Ok(()),

@@ -4,15 +4,17 @@
 //! comparing positions in the log whenever records become visible; records are not read for it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
+use crate::coordinator::Token;
 use crate::shard::call::{Caller, DelayedFetch, Isolation, ReplyTo};
-use crate::types::{Nanos, Offset, TopicPartition};
+use crate::types::{Nanos, Offset, ShardId, TopicPartition};
 
 /// Delayed fetches. Each is completed once.
 #[derive(Debug, Default)]
 pub struct FetchPurgatory {
     fetches: BTreeMap<Caller, WaitingFetch>,
-    by_partition: BTreeMap<TopicPartition, BTreeMap<Caller, PartitionProgress>>,
+    by_partition: BTreeMap<(TopicPartition, Caller), PartitionProgress>,
     by_deadline: BTreeSet<(Nanos, Caller)>,
 }
 
@@ -44,6 +46,13 @@ pub struct LogPosition {
     pub bytes: Option<u64>,
 }
 
+/// The keys of all fetches that wait for `partition`.
+fn keys_of(partition: TopicPartition) -> RangeInclusive<(TopicPartition, Caller)> {
+    let first = Caller { shard: 0, token: Token(0) };
+    let last = Caller { shard: ShardId::MAX, token: Token(u64::MAX) };
+    (partition, first)..=(partition, last)
+}
+
 impl FetchPurgatory {
     /// Adds a fetch. `positions` are those of its items.
     pub fn add(
@@ -56,7 +65,7 @@ impl FetchPurgatory {
         for (item, counted) in fetch.items.iter().zip(positions) {
             let progress =
                 PartitionProgress { counted: *counted, bytes_left: item.bytes_max as u64 };
-            self.by_partition.entry(item.partition).or_default().insert(caller, progress);
+            self.by_partition.insert((item.partition, caller), progress);
         }
         self.by_deadline.insert((fetch.deadline, caller));
         let fetch = WaitingFetch {
@@ -72,7 +81,7 @@ impl FetchPurgatory {
     /// Whether any fetch waits for records of `partition`.
     #[must_use]
     pub fn has_waiters(&self, partition: TopicPartition) -> bool {
-        self.by_partition.contains_key(&partition)
+        self.by_partition.range(keys_of(partition)).next().is_some()
     }
 
     /// Counts the records of `partition` that have become visible, and removes the fetches that have enough.
@@ -81,9 +90,8 @@ impl FetchPurgatory {
         partition: TopicPartition,
         visible_end: impl Fn(Isolation) -> LogPosition,
     ) -> Vec<ReplyTo<DelayedFetch>> {
-        let Some(waiters) = self.by_partition.get_mut(&partition) else { return Vec::new() };
         let mut ready = Vec::new();
-        for (caller, progress) in waiters {
+        for ((_, caller), progress) in self.by_partition.range_mut(keys_of(partition)) {
             let Some(fetch) = self.fetches.get_mut(caller) else { continue };
             let end = visible_end(fetch.isolation);
             if end.offset <= progress.counted.offset || progress.bytes_left == 0 {
@@ -105,8 +113,8 @@ impl FetchPurgatory {
 
     /// Removes all fetches that wait for `partition`.
     pub fn take_all(&mut self, partition: TopicPartition) -> Vec<ReplyTo<DelayedFetch>> {
-        let waiters = self.by_partition.get(&partition).into_iter().flatten();
-        let callers: Vec<_> = waiters.map(|(caller, _)| *caller).collect();
+        let waiters = self.by_partition.range(keys_of(partition));
+        let callers: Vec<_> = waiters.map(|((_, caller), _)| *caller).collect();
         callers.into_iter().filter_map(|caller| self.remove(caller)).collect()
     }
 
@@ -131,12 +139,7 @@ impl FetchPurgatory {
         let fetch = self.fetches.remove(&caller)?;
         self.by_deadline.remove(&(fetch.deadline, caller));
         for partition in &fetch.partitions {
-            if let Some(waiters) = self.by_partition.get_mut(partition) {
-                waiters.remove(&caller);
-                if waiters.is_empty() {
-                    self.by_partition.remove(partition);
-                }
-            }
+            self.by_partition.remove(&(*partition, caller));
         }
         Some(fetch.reply)
     }
@@ -145,7 +148,6 @@ impl FetchPurgatory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::Token;
     use crate::shard::call::ReadItem;
     use crate::types::Uuid;
 

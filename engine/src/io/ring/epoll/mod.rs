@@ -79,7 +79,7 @@ impl Epoll {
             && self.file_threads.prepare_to_sleep();
         let timeout = match wait {
             WaitMode::Forever if may_sleep => None,
-            WaitMode::Timeout(duration) if may_sleep => Some(duration),
+            WaitMode::Timeout(duration) | WaitMode::Pause(duration) if may_sleep => Some(duration),
             _ => Some(Duration::ZERO),
         };
         let waited = self.sockets.wait(timeout);

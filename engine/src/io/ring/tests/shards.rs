@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use futures_lite::future::poll_once;
 
-use super::{BACKENDS, RingOptions, on_shard, pause, small_ring, spec, submit_all};
+use super::{
+    BACKENDS, RingOptions, TIMEOUT_MS, on_backend, on_shard, pause, small_ring, spec, submit_all,
+};
 use crate::io::backend::Backend;
 use crate::io::host_check::StartError;
 use crate::io::ring::{Listener, RingEnv, RingWaker, Stream};
@@ -25,6 +27,30 @@ fn sleep_ends_after_its_deadline() {
         }
         assert!(poll_once(env.sleep_until(Nanos::NEVER)).await.is_none());
         assert!(poll_once(env.sleep_until(Nanos::default())).await.is_some());
+    });
+}
+
+#[test]
+fn deferred_wake_ups_arrive_at_the_end_of_the_pause_and_timers_before_it() {
+    on_backend(Backend::IoUring, small_ring(), async |env| {
+        let far = env.now().plus_ms(TIMEOUT_MS);
+        env.defer_wake_ups(far);
+        pause(&env, 1).await;
+        assert!(env.now() < far);
+
+        let end = env.now().plus_ms(100);
+        env.defer_wake_ups(end);
+        let sleeps = env.ring().stats().sleeps;
+        let waker = Arc::clone(env.ring().waker());
+        let wake = move || {
+            std::thread::park_timeout(std::time::Duration::from_millis(10));
+            waker.wake();
+        };
+        let thread = std::thread::Builder::new().spawn(wake).unwrap();
+        env.notified().await;
+        thread.join().unwrap();
+        // On a busy machine, the wake-up can come before the shard has started to sleep.
+        assert!(env.now() >= end || env.ring().stats().sleeps == sleeps);
     });
 }
 

@@ -240,6 +240,8 @@ pub const SERVER: &[Layer] = &[
     ),
     layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
     layer("stages", &["limits"], &["codec", "shard", "types"]),
+    // `config` only for tests.
+    layer("pacer", &["config"], &["types"]),
     layer(
         "fanout",
         &["protocol"],
@@ -257,6 +259,7 @@ pub const SERVER: &[Layer] = &[
             "fetch_sessions",
             "limits",
             "metrics",
+            "pacer",
             "protocol",
             "sasl",
             "stages",

@@ -50,7 +50,7 @@ pub struct CompareArgs {
     #[arg(long, value_name = "default|flush", num_args = 0..=1, default_missing_value = "default", value_parser = parse_flush_policy)]
     kafka: Option<FlushPolicy>,
     /// Print a Markdown table with a row for each scenario that defines one. Other flags override those of the scenarios. The
-    /// defaults become --pairs 3 --duration 2s --warmup 1s --initial-warmup 16s. Some rows need root.
+    /// defaults become --pairs 3 --duration 2s --warmup 500ms --initial-warmup 16s. Some rows need root.
     #[arg(long, conflicts_with_all = ["scenario", "out"])]
     all_scenarios: bool,
     /// Print that table with only these scenarios: names or files, separated by commas.

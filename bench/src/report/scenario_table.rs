@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use millrace_engine::limits::FLUSH_BYTES;
+
 use crate::compare::stats::{self, Ratio};
 use crate::result::{RunResult, TrafficStats};
 
 /// A target that is this close to the other one has kept up with a constant rate.
 const CONSTANT_RATE_TOLERANCE: f64 = 0.02;
+const LATENCY_TITLE: &str = "p99, ms";
 /// Longer reasons are shortened. Standard error has the whole text.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -16,6 +19,8 @@ pub struct RowResults {
     pub runs: [Vec<RunResult>; 2],
     /// Empty, or one for each side.
     pub restarts: Vec<Restarts>,
+    /// Whether the sides have different loads, so that only their latencies are comparable.
+    pub is_latency_only: bool,
 }
 
 pub struct Restarts {
@@ -33,12 +38,12 @@ struct Column {
 const COLUMNS: [Column; 4] = [
     Column { title: "MB/s", more_is_better: true, read: |run| Some(throughput(run)? / 1e6) },
     Column { title: "CPU, s/GB", more_is_better: false, read: cpu_s_per_gb },
-    Column { title: "p99, ms", more_is_better: false, read: p99_ms },
+    Column { title: LATENCY_TITLE, more_is_better: false, read: p99_ms },
     Column { title: "written", more_is_better: false, read: written_per_byte },
 ];
 
 /// Batches count as they are sent and stored, so compression does not inflate the figures.
-fn batch_bytes_per_s(traffic: &TrafficStats) -> f64 {
+pub fn batch_bytes_per_s(traffic: &TrafficStats) -> f64 {
     traffic.batch_bytes_per_s.unwrap_or(traffic.bytes_per_s)
 }
 
@@ -60,9 +65,15 @@ fn p99_ms(run: &RunResult) -> Option<f64> {
     (latency.count > 0).then_some(latency.p99 / 1e3)
 }
 
+/// `None` if the window is so short that millrace postpones most writes to segments beyond it.
 fn written_per_byte(run: &RunResult) -> Option<f64> {
     let produced = &run.produce.as_ref()?.traffic;
-    Some(run.broker.write_amplification? * produced.bytes_per_s / batch_bytes_per_s(produced))
+    let bytes = batch_bytes_per_s(produced) * run.measured_s;
+    let is_postponed = run.target.kind.as_deref() != Some("kafka")
+        && !run.broker.writes_awaited
+        && bytes < run.workload.partitions as f64 * FLUSH_BYTES as f64;
+    let amplification = run.broker.write_amplification.filter(|_| !is_postponed)?;
+    Some(amplification * produced.bytes_per_s / batch_bytes_per_s(produced))
 }
 
 pub fn header() -> [String; 2] {
@@ -83,7 +94,7 @@ pub fn legend(target: &str) -> String {
 /// `measured` is the reason if the row has not been run.
 pub fn format_row(title: &str, reference: &str, measured: &Result<RowResults, String>) -> String {
     let (cells, notes) = match measured {
-        Ok(results) => (COLUMNS.map(|column| cell(&column, &results.runs)), notes(results)),
+        Ok(results) => (COLUMNS.map(|column| cell(&column, results)), notes(results)),
         Err(reason) => {
             let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
             (Default::default(), format!("not run: {reason}"))
@@ -99,7 +110,11 @@ pub fn format_run(run: &RunResult) -> String {
     format!("  {}", COLUMNS.into_iter().filter_map(figure).collect::<Vec<_>>().join("; "))
 }
 
-fn cell(column: &Column, [first, second]: &[Vec<RunResult>; 2]) -> String {
+fn cell(column: &Column, results: &RowResults) -> String {
+    if results.is_latency_only && column.title != LATENCY_TITLE {
+        return String::new();
+    }
+    let [first, second] = &results.runs;
     let read = |run| (column.read)(run).filter(|value| value.is_finite());
     let pairs = first.iter().zip(second).filter_map(|(a, b)| Some((read(a)?, read(b)?)));
     let has_constant_rate = column.more_is_better
@@ -128,7 +143,7 @@ fn number(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-fn notes(RowResults { runs, restarts }: &RowResults) -> String {
+fn notes(RowResults { runs, restarts, .. }: &RowResults) -> String {
     let median = |read: fn(&RunResult) -> Option<f64>| {
         stats::median(&runs[0].iter().filter_map(read).collect::<Vec<_>>())
     };

@@ -60,9 +60,10 @@ fn target_name(target: &TargetSpec) -> String {
 
 /// Fails with the reason for the table.
 fn measure(row: &Row, sides: &mut [Side; 2]) -> Result<RowResults, String> {
-    let measured = measure_sides(&row.title, row.sides.as_ref()?, sides);
-    for side in sides {
-        side.finish_row();
+    let plans = row.sides.as_ref()?;
+    let measured = measure_sides(&row.title, plans, sides);
+    for (side, plan) in sides.iter_mut().zip(plans) {
+        side.finish_row(plan);
     }
     measured
 }
@@ -86,7 +87,8 @@ fn measure_sides(
     for (index, plan) in plans.iter().enumerate() {
         step(index, "warming up", &mut |side| side.begin_row(plan))?;
     }
-    let mut results = RowResults::default();
+    let mut results =
+        RowResults { is_latency_only: plans[0].section.latency_only, ..RowResults::default() };
     for pair in 0..plans[0].args.pairs {
         for index in if pair % 2 == 0 { [0, 1] } else { [1, 0] } {
             step(index, &format!("pair {}", pair + 1), &mut |side| {
@@ -97,7 +99,7 @@ fn measure_sides(
             })?;
         }
     }
-    for (index, plan) in plans.iter().enumerate().filter(|(_, plan)| plan.has_restarts) {
+    for (index, plan) in plans.iter().enumerate().filter(|(_, plan)| plan.section.restarts) {
         step(index, "restarting", &mut |side| {
             results.restarts.push(side.measure_restarts(plan)?);
             Ok(())

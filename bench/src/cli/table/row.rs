@@ -15,7 +15,7 @@ use crate::scenario::SCENARIOS;
 const TABLE_FLAGS: [&str; 8] = [
     "--pairs=3",
     "--duration=2s",
-    "--warmup=1s",
+    "--warmup=500ms",
     "--initial-warmup=16s",
     "--millrace-override=group.initial.rebalance.delay.ms=0",
     "--millrace-override=log.segment.delete.delay.ms=100",
@@ -24,17 +24,19 @@ const TABLE_FLAGS: [&str; 8] = [
 ];
 
 /// The section `row`. `docs/bench/scenarios/table.md` describes it.
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct RowSection {
+pub struct RowSection {
     title: Option<String>,
     all_cores: bool,
-    restarts: bool,
+    pub restarts: bool,
+    pub small_disk: bool,
+    pub latency_only: bool,
     flags: toml::Table,
     variant: Option<VariantSection>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct VariantSection {
     title: String,
@@ -60,8 +62,7 @@ pub struct Row {
 pub struct SidePlan {
     pub target: TargetSpec,
     pub args: CompareArgs,
-    /// Whether to measure a restart after a crash, and a shutdown.
-    pub has_restarts: bool,
+    pub section: RowSection,
 }
 
 /// Reads the scenarios `names`, or all that have a row. `flags` are those of the command line.
@@ -97,9 +98,10 @@ fn to_row(
     let section = section.map_err(|error| format!("[row]: {error}"))?.unwrap_or_default();
     let mut line = scenario.flags;
     line.extend(TABLE_FLAGS.map(str::to_owned));
-    line.extend(to_flags(&section.flags)?);
+    let needed = to_flags(&section.flags)?;
     let plan = |target: &TargetSpec, last: &toml::Table| {
         let line = line.iter().map(OsString::from).chain(given.iter().cloned());
+        let line = line.chain(needed.iter().map(OsString::from));
         let line = line.chain(to_flags(last)?.into_iter().map(OsString::from));
         let first_line = |error: clap::Error| {
             let text = error.to_string();
@@ -110,7 +112,7 @@ fn to_row(
         if section.all_cores {
             (args.start.broker_core, args.client_core) = (None, None);
         }
-        Ok::<_, String>(SidePlan { target: target.clone(), args, has_restarts: section.restarts })
+        Ok::<_, String>(SidePlan { target: target.clone(), args, section: section.clone() })
     };
     // Two builds are compared with each other in every row.
     let is_other_build = matches!(second, TargetSpec::Millrace(_)) && second != first;
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn command_line_overrides_the_row_but_not_its_variant() {
+    fn command_line_overrides_the_scenario_but_not_its_variant() {
         let flags = ["--duration=7s", "--greedy-client=1MB/s", "--client-core=1"];
         let rows = read(&["greedy-client", "cluster"], &flags).expect("valid rows");
         let [[with, without], cluster] = [0, 1].map(|at| rows[at].sides.as_ref().expect("valid"));

@@ -1,4 +1,7 @@
 //! The broker of one side of the table. Successive rows share it if they would start it in the same way.
+//!
+//! millrace starts quickly, but deletes large files slowly, to protect its other clients. So it gets one topic for a whole row, and is
+//! then replaced.
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, TargetSpec};
 use crate::client::setup::{self, REQUEST_TIMEOUT};
 use crate::clock::{Clock, sleep};
-use crate::report::scenario_table::Restarts;
+use crate::report::scenario_table::{Restarts, batch_bytes_per_s};
 use crate::result::RunResult;
 use crate::session::SessionError;
 use crate::sys::{self, CpuSet};
@@ -19,13 +22,15 @@ use crate::target::start_error::{StartError, io_error};
 use crate::wire::{self, TOPIC_PREFIX};
 
 /// A JVM that has served other rows has compiled most of its code, and gets this part of `--initial-warmup`.
-const REUSED_WARMUP_DIVISOR: u32 = 4;
+const REUSED_WARMUP_DIVISOR: u32 = 8;
 /// millrace only has to allocate its memory and its write-ahead log.
-const MILLRACE_WARMUP_MAX: Duration = Duration::from_secs(1);
+const MILLRACE_WARMUP_MAX: Duration = Duration::from_secs(2);
 /// The run that creates a topic cannot be left out.
 const WARMUP_MIN: Duration = Duration::from_millis(100);
 /// A longer warm-up is split, so that its topic needs no more space than that of a measured run.
 const WARMUP_RUN_MAX: Duration = Duration::from_secs(4);
+/// A broker that has stored more than this in the topic of a row is replaced before the next run.
+const ROW_TOPIC_BYTES_MAX: f64 = 8e9;
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -39,6 +44,7 @@ pub struct Side {
     configuration: String,
     /// The topic of all runs of the current row, if it is too expensive to create one for each.
     row_topic: Option<String>,
+    row_topic_bytes: f64,
     /// The cores of this program. A run pins it, and a broker would inherit that.
     cores: CpuSet,
 }
@@ -47,7 +53,15 @@ impl Side {
     pub fn new(name: &'static str) -> Result<Self, StartError> {
         let cores = sys::thread_affinity().map_err(io_error("cannot read the CPU affinity"))?;
         let configuration = String::new();
-        Ok(Self { name, started: 0, running: None, configuration, row_topic: None, cores })
+        Ok(Self {
+            name,
+            started: 0,
+            running: None,
+            configuration,
+            row_topic: None,
+            row_topic_bytes: 0.0,
+            cores,
+        })
     }
 
     /// Starts a broker unless the running one fits, and warms it up.
@@ -62,7 +76,11 @@ impl Side {
         let runs = time.as_millis().div_ceil(WARMUP_RUN_MAX.as_millis()).max(1) as u32;
         load.set_warmup_only((time / runs).max(WARMUP_MIN));
         (load.prefill, load.await_writes) = (plan.args.load.prefill, false);
-        if load.prefill.is_some() || plan.has_restarts || load.topic.is_some() {
+        self.row_topic_bytes = 0.0;
+        let deletes_slowly =
+            matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;
+        if deletes_slowly || load.prefill.is_some() || plan.section.restarts || load.topic.is_some()
+        {
             self.row_topic = Some(load.topic_spec().name);
         }
         for _ in 0..runs {
@@ -98,12 +116,19 @@ impl Side {
     }
 
     pub fn run(&mut self, plan: &SidePlan) -> Result<RunResult, CompareError> {
+        if self.row_topic.is_some() && self.row_topic_bytes > ROW_TOPIC_BYTES_MAX {
+            self.discard();
+            self.begin_row(plan)?;
+        }
         self.run_load(plan, LoadArgs { prefill: None, ..plan.args.load.clone() })
     }
 
     /// Leaves nothing for the disk to do during the next run, and suspends the broker.
     fn run_load(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CompareError> {
+        let copied_s = load.total_duration().as_secs_f64() * f64::from(load.replication_factor);
         let result = self.measure(plan, load)?;
+        let produced = result.produce.as_ref().map(|produce| &produce.traffic);
+        self.row_topic_bytes += produced.map_or(0.0, batch_bytes_per_s) * copied_s;
         self.await_idle_disk();
         if !plan.args.no_pause {
             self.broker()?.suspend().map_err(io_error("cannot suspend a broker"))?;
@@ -150,9 +175,12 @@ impl Side {
         Ok(Restarts { start_after_crash, stop })
     }
 
-    /// Deletes the topic of the row. A broker that cannot delete it is not used again.
-    pub fn finish_row(&mut self) {
+    /// Deletes the topic of the row. A broker that cannot delete it quickly is not used again.
+    pub fn finish_row(&mut self, plan: &SidePlan) {
         let Some(topic) = self.row_topic.take() else { return };
+        if matches!(plan.target, TargetSpec::Millrace(_)) || plan.section.restarts {
+            return self.discard();
+        }
         let Ok(broker) = self.broker() else { return };
         let is_deleted = broker.resume().is_ok()
             && BlockingClient::connect(&broker.address, &wire::settings(REQUEST_TIMEOUT))
@@ -187,6 +215,7 @@ impl Side {
         self.row_topic = None;
         if let Some(broker) = self.running.take().and_then(|running| running.broker) {
             broker.kill();
+            sys::sync_disks();
         }
     }
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use millrace_engine::limits::FLUSH_BYTES;
-
 use crate::compare::stats::{self, Ratio};
 use crate::result::{RunResult, TrafficStats};
 
 /// A target that is this close to the other one has kept up with a constant rate.
 const CONSTANT_RATE_TOLERANCE: f64 = 0.02;
+/// millrace keeps up to this much of each partition only in its write-ahead log.
+const POSTPONED_PARTITION_BYTES: f64 = 1024.0 * 1024.0;
 const LATENCY_TITLE: &str = "p99, ms";
 /// Longer reasons are shortened. Standard error has the whole text.
 const REASON_CHARS_MAX: usize = 200;
@@ -71,7 +71,7 @@ fn written_per_byte(run: &RunResult) -> Option<f64> {
     let bytes = batch_bytes_per_s(produced) * run.measured_s;
     let is_postponed = run.target.kind.as_deref() != Some("kafka")
         && !run.broker.writes_awaited
-        && bytes < run.workload.partitions as f64 * FLUSH_BYTES as f64;
+        && bytes < run.workload.partitions as f64 * POSTPONED_PARTITION_BYTES;
     let amplification = run.broker.write_amplification.filter(|_| !is_postponed)?;
     Some(amplification * produced.bytes_per_s / batch_bytes_per_s(produced))
 }

@@ -63,6 +63,9 @@ pub struct StartArgs {
     /// Start brokers with an authorizer and this many ACLs, one of which allows the load.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     acls: Option<u32>,
+    /// Limit the memory of started brokers, including their page cache, as a container does. Kafka needs at least 768MiB. Needs root.
+    #[arg(long, value_name = "BYTES", value_parser = parse::bytes, conflicts_with = "cluster")]
+    memory_limit: Option<u64>,
     /// Directory for downloaded Kafka libraries [default: the cache directory of the user].
     #[arg(long, value_name = "DIR")]
     kafka_cache: Option<PathBuf>,
@@ -277,6 +280,10 @@ impl StartArgs {
                     "--disk-limit needs a broker that this program starts (--millrace or --kafka)";
                 return Err(StartError::Usage(text.into()));
             }
+            TargetSpec::Address(_) if self.memory_limit.is_some() => {
+                let text = "--memory-limit needs a broker that this program starts (--millrace or --kafka)";
+                return Err(StartError::Usage(text.into()));
+            }
             TargetSpec::Address(address) => {
                 let (label, address) = (address.clone(), address.clone());
                 return Ok(RunningTarget { label, address, broker: None });
@@ -290,6 +297,7 @@ impl StartArgs {
                 wal_volume: self.wal_volume.as_deref(),
                 overrides: &self.millrace_override,
                 core: self.broker_core,
+                memory_limit: self.memory_limit,
                 credentials,
             }
             .start()?,
@@ -298,6 +306,7 @@ impl StartArgs {
                 directory: &directory,
                 cache: self.kafka_cache.as_deref(),
                 core: self.broker_core,
+                memory_limit: self.memory_limit,
                 overrides: &self.kafka_override,
                 credentials,
             }
@@ -305,6 +314,9 @@ impl StartArgs {
         };
         if let Some(limit) = self.disk_limit {
             broker.limit_disk(limit)?;
+        }
+        if let Some(bytes) = self.memory_limit {
+            broker.label += &format!(" in {} MiB", bytes >> 20);
         }
         if credentials.is_some() {
             broker.label += " with TLS and SCRAM";

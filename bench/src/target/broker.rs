@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use millrace_client::blocking_client::BlockingClient;
 
+use super::control_group::ControlGroup;
 use super::disk_limit::{DiskLimit, LimitedGroup};
+use super::memory_limit;
 use super::node::{self, Node};
 use super::start_error::{StartError, io_error};
 use crate::clock::sleep;
@@ -35,6 +37,8 @@ pub struct BrokerProcess {
     keep_directory: bool,
     /// One for each process whose disk is limited.
     limited_groups: Vec<LimitedGroup>,
+    /// One for each broker whose memory is limited.
+    memory_groups: Vec<ControlGroup>,
 }
 
 /// A directory for `millrace.wal.dirs`. Dropping it removes it.
@@ -62,6 +66,8 @@ pub struct StartOptions<'s> {
     pub address: String,
     pub directory: &'s Path,
     pub core: Option<usize>,
+    /// For each broker, including its page cache. Bytes.
+    pub memory_limit: Option<u64>,
 }
 
 /// Two different ports that are free now.
@@ -76,7 +82,7 @@ pub fn free_port_pair() -> Result<(u16, u16), StartError> {
 impl BrokerProcess {
     /// Waits until the broker responds to requests.
     pub fn start(start: StartOptions<'_>) -> Result<Self, StartError> {
-        let StartOptions { label, brokers, controller, address, directory, core } = start;
+        let StartOptions { label, brokers, controller, address, directory, core, memory_limit } = start;
         let mut target = Self {
             label,
             address,
@@ -87,9 +93,15 @@ impl BrokerProcess {
             suspended: false,
             keep_directory: false,
             limited_groups: Vec::new(),
+            memory_groups: Vec::new(),
         };
         let is_cluster = controller.is_some();
-        for (id, command) in (1..).zip(brokers) {
+        for (id, mut command) in (1..).zip(brokers) {
+            if let Some(bytes) = memory_limit {
+                let group;
+                (group, command) = memory_limit::confine(&command, bytes)?;
+                target.memory_groups.push(group);
+            }
             let log = if is_cluster { format!("broker-{id}.log") } else { "broker.log".into() };
             target.nodes.push(Node::start(command, directory.join(log), core)?);
         }

@@ -62,6 +62,7 @@ impl Cluster<'_> {
             address: format!("127.0.0.1:{port}"),
             directory: self.directory,
             core: self.core,
+            memory_limit: None,
         })
     }
 

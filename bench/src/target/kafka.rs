@@ -68,6 +68,8 @@ pub struct Kafka<'k> {
     /// Where the libraries are kept. `None` uses the cache directory of the user.
     pub cache: Option<&'k Path>,
     pub core: Option<usize>,
+    /// Including the page cache. Bytes.
+    pub memory_limit: Option<u64>,
     pub overrides: &'k [(String, String)],
     pub credentials: Option<&'k Credentials>,
 }
@@ -88,7 +90,10 @@ impl Kafka<'_> {
         let written = fs::write(&settings, lines.join("\n"));
         written.map_err(io_error(format!("cannot write {}", settings.display())))?;
         format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ", self.credentials)?;
-        let command = server_command(&libraries, &JVM_OPTIONS, &settings);
+        let heap = self.memory_limit.map(heap_options);
+        let heap = heap.iter().flatten().map(String::as_str);
+        let options: Vec<_> = JVM_OPTIONS.into_iter().chain(heap).collect();
+        let command = server_command(&libraries, &options, &settings);
         let mut label = self.flush_policy.label();
         for (name, value) in self.overrides {
             label += &format!(" {name}={value}");
@@ -101,6 +106,7 @@ impl Kafka<'_> {
             address,
             directory: &directory,
             core: self.core,
+            memory_limit: self.memory_limit,
         })
     }
 
@@ -156,6 +162,12 @@ pub fn format_storage(
         )));
     }
     Ok(())
+}
+
+/// Leaves most of a memory limit to the page cache, as operators do. The JVM uses the last of repeated options.
+fn heap_options(memory_limit: u64) -> [String; 2] {
+    let mebibytes = ((memory_limit / 4) >> 20).clamp(256, 1024);
+    [format!("-Xmx{mebibytes}M"), format!("-Xms{mebibytes}M")]
 }
 
 /// The command of a broker or a controller.

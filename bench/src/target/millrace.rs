@@ -18,6 +18,8 @@ pub struct Millrace<'m> {
     /// `key=value` settings.
     pub overrides: &'m [(String, String)],
     pub core: Option<usize>,
+    /// Including the page cache. Bytes.
+    pub memory_limit: Option<u64>,
     pub credentials: Option<&'m Credentials>,
 }
 
@@ -63,6 +65,7 @@ impl Millrace<'_> {
             address,
             directory,
             core,
+            memory_limit: self.memory_limit,
         })?;
         broker.wal_dir = wal_dir;
         Ok(broker)

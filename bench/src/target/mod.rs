@@ -3,11 +3,13 @@
 pub mod acls;
 pub mod broker;
 pub mod cluster;
+mod control_group;
 pub mod credentials;
 pub mod disk_limit;
 pub mod durability;
 pub mod filesystem;
 pub mod kafka;
+mod memory_limit;
 pub mod memory_warmer;
 pub mod millrace;
 mod node;

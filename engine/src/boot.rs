@@ -86,6 +86,8 @@ pub struct EngineSettings {
     pub memory_bytes: usize,
     /// Memory for cached indexes, and as much again for read-ahead, for all shards together. Bytes.
     pub cache_bytes: usize,
+    /// Memory for the read caches of all shards together, which the kernel can take back. Bytes.
+    pub read_cache_bytes: usize,
     /// Memory that the pools of all shards keep instead of returning it to the kernel, including memory in use. Bytes.
     pub pool_bytes: usize,
     /// File descriptors for the files of logs, for all shards together.
@@ -146,6 +148,7 @@ impl EngineSettings {
             io_backend: Backend::default(),
             memory_bytes: 64 << 20,
             cache_bytes: 16 << 20,
+            read_cache_bytes: 0,
             pool_bytes: 64 << 20,
             file_descriptors: usize::MAX,
             wal_bytes: 64 << 20,

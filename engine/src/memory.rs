@@ -10,6 +10,7 @@
 // See docs/decisions/0002-aligned-memory.md.
 #![expect(unsafe_code, reason = "aligned allocation and append-while-shared need raw memory")]
 
+pub mod discardable;
 mod non_temporal;
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -267,6 +268,22 @@ impl Drop for Pool {
 impl fmt::Debug for Pool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pool").field("used_bytes", &self.used_bytes()).finish_non_exhaustive()
+    }
+}
+
+/// The only owner of memory that the disk can read into.
+///
+/// # Safety
+/// [`ReadTarget::bytes`] must return aligned memory that stays valid and in place until the owner is dropped, even if that is moved.
+pub unsafe trait ReadTarget: Unpin + 'static {
+    /// The bytes, to be written.
+    fn bytes(&mut self) -> &mut [u8];
+}
+
+// SAFETY: a block is aligned, and on the heap.
+unsafe impl ReadTarget for Buffer {
+    fn bytes(&mut self) -> &mut [u8] {
+        self.as_mut_slice()
     }
 }
 

@@ -336,6 +336,7 @@ fn create_storage<E: Env>(
         was_clean: recovered.was_clean,
         recovery_points: Arc::clone(&recovered.recovery_points),
         cache_bytes: settings.per_shard(settings.cache_bytes),
+        read_cache_bytes: settings.per_shard(settings.read_cache_bytes),
     };
     let storage = Storage::with_descriptors(env.clone(), settings, descriptors);
     if recovered.is_from_kafka {

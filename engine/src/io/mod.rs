@@ -22,6 +22,7 @@ pub mod timers;
 
 use std::future::Future;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ use bytes::Bytes;
 
 use self::network::Network;
 use self::shortage::{Shortage, Shortages};
-use crate::memory::{AlignedSlice, Pool};
+use crate::memory::{AlignedSlice, Pool, ReadTarget};
 use crate::types::{Nanos, TimestampMs};
 
 /// Whether an operation failed because the system lacked memory or file descriptors, which says nothing about the disk.
@@ -142,6 +143,19 @@ pub struct DirEntry {
 pub trait File: Clone + 'static {
     /// Reads `len` bytes at `position`, or fewer at the end of the file.
     fn read_at(&self, position: u64, len: usize) -> impl Future<Output = io::Result<Bytes>>;
+    /// Reads the bytes at `position` into a range of `target`. Returns that with their number, which is lower at the end of the file.
+    fn read_into<T: ReadTarget>(
+        &self,
+        position: u64,
+        mut target: T,
+        range: Range<usize>,
+    ) -> impl Future<Output = io::Result<(T, usize)>> {
+        async move {
+            let bytes = self.read_at(position, range.len()).await?;
+            target.bytes()[range][..bytes.len()].copy_from_slice(&bytes);
+            Ok((target, bytes.len()))
+        }
+    }
     /// Writes all slices, one after the other, from `position` on. This is not durable before
     /// [`File::sync_data`].
     fn write_at(

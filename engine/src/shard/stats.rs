@@ -43,6 +43,10 @@ pub struct ShardStats {
     pub segment_bytes: u64,
     /// Known ranges of corrupt records.
     pub corrupt_ranges: u64,
+    /// Size of the blocks in the read cache. Bytes.
+    pub read_cache_bytes: usize,
+    /// Bytes that were read from disk into the read cache.
+    pub read_cache_loaded_bytes: u64,
     /// File operations that have waited for descriptors, memory or threads since the start.
     pub resource_waits: u64,
     /// Whether the log directory is offline.

@@ -55,6 +55,12 @@ impl<K: Ord + Clone, V: Clone> LruCache<K, V> {
         }
     }
 
+    /// Returns a clone of the entry that would be evicted next, without marking it as used.
+    pub fn least_recently_used(&self) -> Option<(K, V)> {
+        let (_, key) = self.by_last_used.first_key_value()?;
+        Some((key.clone(), self.entries.get(key)?.value.clone()))
+    }
+
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let entry = self.entries.remove(key)?;
         self.by_last_used.remove(&entry.last_used);

@@ -26,7 +26,9 @@ pub use descriptor_budget::DescriptorBudget;
 use integrity::corrupt_ranges::CorruptRanges;
 use open_files::OpenFiles;
 use read::index_cache::IndexCache;
+use read::pacer::Pacer;
 use read::read_ahead::ReadAhead;
+use read::read_cache::ReadCache;
 use scheduler::disk_pressure::DiskPressure;
 use scheduler::partition_dirs::PartitionDirs;
 pub use scheduler::run_jobs::QueuedJob;
@@ -57,6 +59,8 @@ pub struct StorageSettings {
     pub recovery_points: Arc<LogOffsets>,
     /// Limit for cached indexes, and for data that is read ahead. Bytes, each.
     pub cache_bytes: usize,
+    /// Limit for the read cache, whose memory the kernel can take back. Bytes.
+    pub read_cache_bytes: usize,
 }
 
 struct Inner<E: Env> {
@@ -67,7 +71,9 @@ struct Inner<E: Env> {
     verify_permits: Semaphore,
     open_files: OpenFiles<E>,
     index_cache: IndexCache,
+    pacer: Rc<Pacer>,
     read_ahead: ReadAhead<E>,
+    read_cache: Rc<ReadCache<E>>,
     open_permits: Semaphore,
     /// For logs that are being recovered. Their buffers take about four times as much memory as one of the caches.
     scan_permits: Semaphore,
@@ -116,9 +122,12 @@ impl<E: Env> Storage<E> {
     #[must_use]
     pub fn with_descriptors(env: E, settings: StorageSettings, descriptors: usize) -> Self {
         let budget = DescriptorBudget::new(descriptors);
+        let pacer = Rc::new(Pacer::new(Arc::clone(env.pool())));
         Self(Rc::new(Inner {
             open_files: OpenFiles::new(env.clone(), budget.open_files),
-            read_ahead: ReadAhead::new(env.clone(), settings.cache_bytes),
+            read_ahead: ReadAhead::new(env.clone(), Rc::clone(&pacer), settings.cache_bytes),
+            read_cache: ReadCache::new(env.clone(), Rc::clone(&pacer), settings.read_cache_bytes),
+            pacer,
             env,
             partition_dirs: PartitionDirs::default(),
             corrupt_ranges: CorruptRanges::default(),
@@ -218,6 +227,12 @@ impl<E: Env> Storage<E> {
     #[must_use]
     pub fn read_ahead_hits(&self) -> u64 {
         self.0.read_ahead.hits()
+    }
+
+    /// Size of the blocks in the read cache, and how much has been read into it since the start. Bytes.
+    #[must_use]
+    pub fn read_cache_bytes(&self) -> (usize, u64) {
+        (self.0.read_cache.bytes(), self.0.read_cache.loaded_bytes())
     }
 
     /// Number of known ranges of corrupt records.

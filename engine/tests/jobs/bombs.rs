@@ -44,6 +44,7 @@ fn search(batch: Bytes, timestamp: i64) -> (Result<Option<OffsetAndTimestamp>, S
     let sim = Sim::new(1);
     let settings = StorageSettings {
         cache_bytes: 16 << 20,
+        read_cache_bytes: 0,
         shard: 0,
         log_dir: Arc::from(Path::new("/d")),
         wal_dir: None,

@@ -59,6 +59,7 @@ pub fn config(segment_bytes: i32) -> Arc<TopicConfig> {
 pub fn settings(was_clean: bool) -> StorageSettings {
     StorageSettings {
         cache_bytes: 16 << 20,
+        read_cache_bytes: 0,
         shard: 0,
         log_dir: Arc::from(Path::new(LOG_DIR)),
         wal_dir: None,

@@ -186,6 +186,18 @@ const STATS: &[(MetricType, &str, &str, ReadStats)] = &[
         "Memory of recent records that fetches can read without disk access.",
         |r| r.stats.tail_bytes as f64,
     ),
+    (
+        MetricType::Gauge,
+        "millrace_read_cache_bytes",
+        "Older records that are cached in memory which the kernel can take back.",
+        |r| r.stats.read_cache_bytes as f64,
+    ),
+    (
+        MetricType::Counter,
+        "millrace_read_cache_loaded_bytes_total",
+        "Bytes read from disk into the read cache.",
+        |r| r.stats.read_cache_loaded_bytes as f64,
+    ),
     (MetricType::Gauge, "millrace_appends_deferred", "Appends waiting for memory.", |r| {
         r.stats.appends_deferred as f64
     }),

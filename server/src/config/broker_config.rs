@@ -214,6 +214,8 @@ pub struct MillraceConfig {
     pub pin_cores: Vec<usize>,
     /// Memory of all shards together for recent records, caches and requests. Bytes.
     pub memory_bytes: u64,
+    /// Size of the read caches of all shards together. Bytes.
+    pub read_cache_bytes: u64,
     /// Size of each shard's write-ahead log. Bytes.
     pub wal_bytes: u64,
     /// When records are acknowledged.
@@ -507,6 +509,7 @@ fn millrace(
         shards: u16::try_from(wanted).ok()?,
         pin_cores,
         memory_bytes: s.count("millrace.memory.bytes"),
+        read_cache_bytes: s.limit("millrace.read.cache.bytes").unwrap_or_default(),
         wal_bytes: s.count("millrace.wal.bytes"),
         durability: match s.text("millrace.durability").map(str::to_ascii_lowercase).as_deref() {
             Some("written") => Durability::Written,

@@ -1,4 +1,4 @@
-//! Fits the defaults of `millrace.shards` and `millrace.memory.bytes` to the limits of the process.
+//! Fits the defaults of `millrace.shards`, `millrace.memory.bytes` and `millrace.read.cache.bytes` to the limits of the process.
 
 use std::path::Path;
 
@@ -9,6 +9,7 @@ use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup};
 
 const SHARDS: &str = "millrace.shards";
 const MEMORY: &str = "millrace.memory.bytes";
+const READ_CACHE: &str = "millrace.read.cache.bytes";
 
 const MIB: u64 = 1 << 20;
 /// The least value of `millrace.memory.bytes`.
@@ -27,6 +28,8 @@ const DESCRIPTORS_PER_SHARD: u64 = 64;
 pub struct ResourceLimits {
     /// The limit of the cgroup. Bytes.
     pub memory_bytes: u64,
+    /// The memory of the machine, or 0 if memory that the kernel can take back counts against a limit all the same. Bytes.
+    pub discardable_bytes: u64,
     /// The hard limit of open files.
     pub open_files: u64,
 }
@@ -38,7 +41,13 @@ impl ResourceLimits {
         // The path of any mount may be invalid UTF-8.
         let read =
             |path: &Path| Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned());
+        let is_strict = read(Path::new("/proc/sys/vm/overcommit_memory"))
+            .is_some_and(|mode| mode.trim_ascii() == "2")
+            || [Resource::As, Resource::Data].iter().any(|it| getrlimit(*it).current.is_some());
+        let machine = rustix::system::sysinfo();
+        let machine_bytes = machine.totalram.saturating_mul(machine.mem_unit.into());
         Self {
+            discardable_bytes: if is_strict { 0 } else { machine_bytes },
             memory_bytes: cgroup::memory_limit(read).unwrap_or(u64::MAX),
             open_files: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         }
@@ -52,6 +61,7 @@ impl ResourceLimits {
         let LoadedConfig { mut config, mut notices } = loaded;
         notices.extend(self.fit_shards(&mut config));
         notices.extend(self.fit_memory(&mut config));
+        self.fit_read_cache(&mut config);
         if let Some(message) = self.memory_shortage(&config) {
             if self.memory_bytes < BYTES_PER_PROCESS + BYTES_PER_SHARD + MEMORY_BYTES_MIN {
                 let problems = vec![Problem::new(MEMORY, "", message)];
@@ -111,6 +121,14 @@ impl ResourceLimits {
         ))
     }
 
+    fn fit_read_cache(self, config: &mut BrokerConfig) {
+        if config.settings.limit(READ_CACHE).is_none() {
+            let bytes = self.memory_bytes.min(self.discardable_bytes) / 4 * 3 / MIB * MIB;
+            config.millrace.read_cache_bytes = bytes;
+            config.settings.set_default(READ_CACHE, ConfigValue::Long(bytes.cast_signed()));
+        }
+    }
+
     fn memory_shortage(self, config: &BrokerConfig) -> Option<String> {
         let (bytes, shards) = (config.millrace.memory_bytes, config.millrace.shards);
         let needed = bytes + overhead_bytes(config);
@@ -150,7 +168,8 @@ mod tests {
     /// The shards and the MiB of memory on a machine with 32 cores.
     fn fit(properties: &str, memory_mib: u64, open_files: u64) -> Result<(u16, u64), String> {
         let host = HostEnvironment { cores: 32, host_name: None };
-        let limits = ResourceLimits { memory_bytes: memory_mib.saturating_mul(MIB), open_files };
+        let memory_bytes = memory_mib.saturating_mul(MIB);
+        let limits = ResourceLimits { memory_bytes, discardable_bytes: 1 << 30, open_files };
         let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap());
         let LoadedConfig { config, notices } = fitted.map_err(|errors| errors.to_string())?;
         if let Some(warning) = notices.iter().find(|notice| notice.level == Level::Warning) {
@@ -180,6 +199,21 @@ mod tests {
                 Ok(expected),
                 "{properties} {memory_mib}"
             );
+        }
+    }
+
+    #[test]
+    fn read_cache_follows_the_memory_of_the_machine_or_container() {
+        for (properties, memory_bytes, discardable_bytes, expected) in [
+            ("", u64::MAX, 4096 * MIB, 3072 * MIB),
+            ("millrace.read.cache.bytes=-1", 1024 * MIB, 4096 * MIB, 768 * MIB),
+            ("", 1024 * MIB, 0, 0),
+            ("millrace.read.cache.bytes=0", u64::MAX, 4096 * MIB, 0),
+        ] {
+            let host = HostEnvironment { cores: 2, host_name: None };
+            let limits = ResourceLimits { memory_bytes, discardable_bytes, open_files: u64::MAX };
+            let fitted = limits.fit(load(properties.as_bytes(), &[], &host).unwrap()).unwrap();
+            assert_eq!(fitted.config.millrace.read_cache_bytes, expected, "{properties}");
         }
     }
 

@@ -50,6 +50,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
             pool_bytes - millrace.memory_bytes / RESPONSE_MEMORY_DIVISOR - 2 * cache_bytes,
         ),
         cache_bytes: bytes(cache_bytes),
+        read_cache_bytes: bytes(millrace.read_cache_bytes),
         pool_bytes: bytes(pool_bytes),
         file_descriptors: usize::MAX,
         wal_bytes: millrace.wal_bytes,
@@ -193,6 +194,7 @@ mod tests {
         let default = settings("");
         let small = settings("millrace.memory.bytes=268435456");
         assert_eq!(small.memory_bytes, default.memory_bytes / 2);
+        assert_eq!(settings("millrace.read.cache.bytes=4096").read_cache_bytes, 4096);
         // Requests get what the engine does not.
         let requests = "socket.request.max.bytes=1048576\nqueued.max.request.bytes=1048576";
         let spare = settings(requests).memory_bytes - default.memory_bytes;

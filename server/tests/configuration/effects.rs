@@ -39,6 +39,13 @@ const BROKER: &[(&[&str], &[Test])] = &[
         ],
     ),
     (
+        &["millrace.read.cache.bytes"],
+        &[
+            (ENGINE_SETTINGS, "memory_is_divided_between_requests_and_the_engine"),
+            ("engine/tests/jobs/read_cache.rs", "second_replay_is_served_from_memory"),
+        ],
+    ),
+    (
         &["millrace.wal.bytes"],
         &[
             (ENGINE_SETTINGS, "broker_settings_reach_the_engine"),

@@ -80,6 +80,7 @@ async fn open(
 ) -> Result<RecoveredLog, StorageError> {
     let settings = StorageSettings {
         cache_bytes: 16 << 20,
+        read_cache_bytes: 0,
         shard: 0,
         log_dir: Arc::from(Path::new("/d")),
         wal_dir: None,

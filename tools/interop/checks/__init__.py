@@ -3,7 +3,7 @@
 from . import documentation  # noqa: F401
 from . import selftest  # noqa: F401 (first, because it takes no time)
 from . import startup, quickstart, kafka_tools, single_node, kcat, confluent, python_clients, rdkafka, bench  # noqa: F401
-from . import sigkill, error_codes, bad_input, memory, partitions, files, disks, io_backends  # noqa: F401
+from . import sigkill, error_codes, bad_input, memory, read_cache, partitions, files, disks, io_backends  # noqa: F401
 from . import log_dirs, corruption, kafka_log_dirs, supervision, daily_use, settings  # noqa: F401
 from . import compaction, compaction_oracle, monitoring, cluster, cluster_failures, cluster_members  # noqa: F401
 from . import backup, cluster_log_dirs, cluster_tools, features, same_answers  # noqa: F401

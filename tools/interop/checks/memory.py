@@ -37,8 +37,9 @@ ATTEMPTS_MAX = 3
 # Default `request.timeout.ms` of Kafka clients, in seconds.
 REQUEST_TIMEOUT_SECONDS = 30
 
+# The read cache is resident memory outside of the limit.
 SETTINGS = {**TEST_SETTINGS, "millrace.memory.bytes": str(MEMORY_BYTES), "millrace.wal.bytes": str(128 * MIB),
-            "log.retention.check.interval.ms": "1000", "log.segment.delete.delay.ms": "0"}
+            "log.retention.check.interval.ms": "1000", "log.segment.delete.delay.ms": "0", "millrace.read.cache.bytes": "0"}
 RETENTION = [("segment.bytes", str(32 * MIB)), ("retention.bytes", str(192 * MIB)), ("file.delete.delay.ms", "0")]
 RETAINED_FETCH = wire.request(
     wire.FETCH, 4, wire.fetch_body(RETAINED, 0, 0, max_bytes=50 * MIB, partition_max_bytes=50 * MIB))

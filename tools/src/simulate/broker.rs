@@ -59,10 +59,14 @@ impl BrokerConfig {
     }
 }
 
+/// So small that its blocks are smaller than segments, and that they are evicted.
+pub(super) const READ_CACHE_BYTES: usize = 120 << 10;
+
 fn settings(setup: BrokerConfig) -> EngineSettings {
     EngineSettings {
         shards: setup.shards,
         memory_bytes: setup.memory_bytes,
+        read_cache_bytes: READ_CACHE_BYTES,
         wal_bytes: setup.wal_bytes,
         metadata_segment_ms: 50,
         // Only the end of the metadata log is kept.

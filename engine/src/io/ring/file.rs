@@ -4,6 +4,7 @@
 
 use std::cell::Cell;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::rc::Rc;
@@ -21,7 +22,7 @@ use super::op::{Op, Payload};
 use super::operation::{Completion, FileOperation, WriteOptions};
 use crate::io::File;
 use crate::limits::BLOCK_BYTES;
-use crate::memory::{AlignedSlice, Buffer, Pool};
+use crate::memory::{AlignedSlice, Pool, ReadTarget};
 use crate::types::TimestampMs;
 
 /// Slices in one write operation at most (`UIO_MAXIOV` of the kernel).
@@ -29,7 +30,7 @@ const IOVECS_MAX: usize = 1024;
 /// Bytes in one operation at most. The kernel's own limit is just below 2 GiB.
 const OPERATION_BYTES_MAX: usize = 1 << 30;
 
-impl Payload for Buffer {}
+impl<T: ReadTarget> Payload for T {}
 
 /// The data of a write, and the array through which the kernel finds it.
 struct WritePayload {
@@ -79,12 +80,11 @@ impl RingFile {
         self.0.file.clone()
     }
 
-    fn start_read(&self, mut buffer: Buffer, filled: usize, position: u64) -> Op<Buffer> {
-        let rest = buffer.as_mut_slice().get_mut(filled..).unwrap_or_default();
+    fn start_read<T: ReadTarget>(&self, mut buffer: T, range: Range<usize>, offset: u64) -> Op<T> {
+        let rest = &mut buffer.bytes()[range];
         let len = u32::try_from(rest.len().min(OPERATION_BYTES_MAX)).expect("below 2^30");
-        let offset = position + filled as u64;
         let operation = FileOperation::Read { buffer: rest.as_mut_ptr(), len, offset };
-        // SAFETY: the address points to `len` bytes of the buffer's memory on the heap, and the operation
+        // SAFETY: the address points to `len` bytes of the buffer's memory, which does not move, and the operation
         // is the buffer's only owner.
         unsafe { self.0.ring.start(self.fd(), operation, buffer) }
     }
@@ -201,11 +201,22 @@ fn assert_aligned(position: u64, len: usize) {
 
 impl File for RingFile {
     async fn read_at(&self, position: u64, len: usize) -> io::Result<Bytes> {
+        let (mut buffer, count) = self.read_into(position, self.0.pool.buffer(len), 0..len).await?;
+        buffer.truncate(count);
+        Ok(buffer.freeze())
+    }
+
+    async fn read_into<T: ReadTarget>(
+        &self,
+        position: u64,
+        mut buffer: T,
+        range: Range<usize>,
+    ) -> io::Result<(T, usize)> {
+        let len = range.len();
         assert_aligned(position, len);
-        let mut buffer = self.0.pool.buffer(len);
         let (mut total, mut backoff) = (0, self.0.ring.shortages().backoff());
         while total < len {
-            let (completion, returned) = self.start_read(buffer, total, position).await;
+            let (completion, returned) = self.start_read(buffer, range.start + total..range.end, position + total as u64).await;
             buffer = returned;
             if completion.is_retry() {
                 continue;
@@ -221,8 +232,7 @@ impl File for RingFile {
                 break;
             }
         }
-        buffer.truncate(total);
-        Ok(buffer.freeze())
+        Ok((buffer, total))
     }
 
     async fn write_at(&self, position: u64, slices: Vec<AlignedSlice>) -> io::Result<()> {

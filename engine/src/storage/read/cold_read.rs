@@ -67,6 +67,7 @@ pub(crate) async fn read<E: Env>(
     plan: DiskRead,
 ) -> Result<DiskRecords, StorageError> {
     let permit = storage.0.read_permits.acquire().await;
+    storage.0.pacer.note_written(storage.wal_bytes() + storage.segment_bytes());
     let result = match read_around_corruption(storage, dir, plan).await {
         Ok(records) if plan.lists_aborted && !records.slices.is_empty() => {
             add_aborted(storage, dir, plan.offset, records).await
@@ -103,6 +104,8 @@ async fn read_around_corruption<E: Env>(
     let readable = || corrupt_ranges.readable_range(dir, plan.segment, plan.offset, plan.to);
     match read_batches(storage, dir, plan, readable()?).await {
         Err(error) if error.is_corruption => {
+            // The disk may return something else next time.
+            storage.0.read_cache.evict_segment(dir, plan.segment);
             let suspect = SuspectSegment {
                 base_offset: plan.segment,
                 content_end: plan.to,
@@ -144,9 +147,15 @@ async fn read_batches<E: Env>(
     let step =
         (budget + INDEX_INTERVAL_BYTES_MIN as usize).next_multiple_of(COLD_READ_STEP_BYTES_MIN);
     let path = log_path(dir, plan.segment);
-    let mut reader = SegmentReader::new(file.clone(), path, plan.to, step);
-    if let Some((at, bytes)) = read_ahead.get_prefetched(dir, plan.segment, start.position).await {
-        reader.preload(at, &bytes);
+    let mut reader = SegmentReader::new(file.clone(), path, plan.to, step).paced_by(&storage.0.pacer);
+    let (cache, segment) = (&storage.0.read_cache, (dir.incarnation, plan.segment));
+    let cached = cache.get(segment, start.position..start.position + step as u64).await;
+    if !cached.is_empty() {
+        reader.preload(start.position, cached);
+    } else if let Some((at, bytes)) =
+        read_ahead.get_prefetched(dir, plan.segment, start.position).await
+    {
+        reader.preload(at, [bytes]);
     }
     let Some(range) = find_batches(&mut reader, start, &plan, budget as u64).await? else {
         return Ok(DiskRecords { next_offset: plan.limit, ..DiskRecords::default() });
@@ -164,7 +173,8 @@ async fn read_batches<E: Env>(
         }
     };
     read_ahead.set_cursor(dir, plan.segment, range.next_offset, range.end);
-    if cursor.is_some() {
+    let next = range.end..range.end + step as u64;
+    if cursor.is_some() && !cache.load((segment, &file), &next, plan.to) {
         read_ahead.prefetch(dir, plan.segment, &file, range.end, plan.to);
     }
     let slices = reader.slices(range.begin, range.end);

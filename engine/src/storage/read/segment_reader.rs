@@ -1,7 +1,9 @@
 //! Reads a segment file batch by batch, with large aligned reads and without copying the batches.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -12,6 +14,7 @@ use crate::record::batch::BatchHeader;
 use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
+use crate::storage::read::pacer::Pacer;
 use crate::storage::read_error;
 
 /// The result of one read operation.
@@ -35,6 +38,7 @@ pub struct SegmentReader<F> {
     /// Size of one read operation.
     read_bytes: usize,
     chunks: VecDeque<Chunk>,
+    pacer: Option<Rc<Pacer>>,
 }
 
 impl<F: File> SegmentReader<F> {
@@ -42,20 +46,26 @@ impl<F: File> SegmentReader<F> {
     /// `read_bytes`.
     pub fn new(file: F, path: PathBuf, content_end: u64, read_bytes: usize) -> Self {
         let read_bytes = read_bytes.min(READ_BYTES_MAX);
-        Self { file, path, content_end, read_bytes, chunks: VecDeque::new() }
+        Self { file, path, content_end, read_bytes, chunks: VecDeque::new(), pacer: None }
+    }
+
+    pub fn paced_by(self, pacer: &Rc<Pacer>) -> Self {
+        Self { pacer: Some(Rc::clone(pacer)), ..self }
     }
 
     pub fn content_end(&self) -> u64 {
         self.content_end
     }
 
-    /// Replaces the buffered range by bytes that have been read already.
-    pub fn preload(&mut self, start: u64, bytes: &Bytes) {
-        let len = usize::try_from(self.content_end.saturating_sub(start)).unwrap_or(usize::MAX);
-        let bytes = bytes.slice(..bytes.len().min(len));
-        if !bytes.is_empty() {
-            self.chunks.clear();
-            self.chunks.push_back(Chunk { start, bytes });
+    /// Replaces the buffered range by consecutive parts that have been read already.
+    pub fn preload(&mut self, mut start: u64, parts: impl IntoIterator<Item = Bytes>) {
+        self.chunks.clear();
+        for mut bytes in parts {
+            let content = self.content_end.saturating_sub(start);
+            bytes.truncate(usize::try_from(content).unwrap_or(usize::MAX));
+            let chunk = Chunk { start, bytes };
+            start = chunk.end();
+            self.chunks.extend((!chunk.bytes.is_empty()).then_some(chunk));
         }
     }
 
@@ -94,7 +104,10 @@ impl<F: File> SegmentReader<F> {
         let start = align_down(position);
         let len = align_up(self.content_end).saturating_sub(start).min(self.read_bytes as u64);
         let len = usize::try_from(len).unwrap_or(self.read_bytes);
-        let read = self.file.read_at(start, len).await;
+        let read = match &self.pacer {
+            Some(pacer) => pacer.read_at(&self.file, start, len).await,
+            None => self.file.read_at(start, len).await,
+        };
         let bytes = read.map_err(|error| read_error("read", &self.path, error))?;
         let skip = usize::try_from(position - start).unwrap_or_default().min(bytes.len());
         let end = usize::try_from(self.content_end.saturating_sub(start)).unwrap_or(usize::MAX);
@@ -108,7 +121,6 @@ impl<F: File> SegmentReader<F> {
         if position >= self.content_end {
             return Ok(None);
         }
-        let at = format!("at position {position}");
         let remaining = self.content_end - position;
         // A message of an older format can be shorter than a batch header.
         let mut bytes = [0; HEADER_BYTES];
@@ -116,14 +128,14 @@ impl<F: File> SegmentReader<F> {
         self.fill(position, position + bytes.len() as u64).await?;
         self.copy(position, bytes);
         let header = BatchHeader::parse_stored(bytes)
-            .map_err(|error| corruption_error("read", &self.path, format!("{error} {at}")))?;
+            .map_err(|error| corruption_error("read", &self.path, format!("{error} at position {position}")))?;
         let size = header.size_bytes();
         let is_plausible = size <= BATCH_BYTES_MAX
             && size as u64 <= remaining
             && header.base_offset >= 0
             && header.last_offset_delta >= 0;
         if !is_plausible {
-            let reason = format!("the batch header {at} is invalid");
+            let reason = format!("the batch header at position {position} is invalid");
             return Err(corruption_error("read", &self.path, reason));
         }
         Ok(Some(header))
@@ -133,26 +145,27 @@ impl<F: File> SegmentReader<F> {
     fn copy(&self, from: u64, target: &mut [u8]) {
         let to = from + target.len() as u64;
         let mut filled = 0;
-        for part in self.slices(from, to) {
+        for (bytes, range) in self.parts(from, to) {
+            let part = &bytes[range];
             if let Some(target) = target.get_mut(filled..filled + part.len()) {
-                target.copy_from_slice(&part);
+                target.copy_from_slice(part);
             }
             filled += part.len();
         }
     }
 
+    /// Returns the buffers that overlap `from..to`, each with its part of that range.
+    fn parts(&self, from: u64, to: u64) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
+        let index = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
+        self.chunks.iter().filter_map(move |chunk| {
+            let (begin, end) = (from.max(chunk.start), to.min(chunk.end()));
+            (begin < end).then(|| (&chunk.bytes, index(begin - chunk.start)..index(end - chunk.start)))
+        })
+    }
+
     /// Returns the buffered part of `from..to` without copying it.
     pub fn slices(&self, from: u64, to: u64) -> Vec<Bytes> {
-        let index = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
-        let mut parts = Vec::new();
-        for chunk in &self.chunks {
-            let (begin, end) = (from.max(chunk.start), to.min(chunk.end()));
-            if begin < end {
-                let range = index(begin - chunk.start)..index(end - chunk.start);
-                parts.push(chunk.bytes.slice(range));
-            }
-        }
-        parts
+        self.parts(from, to).map(|(bytes, range)| bytes.slice(range)).collect()
     }
 
     /// Returns `from..to` as one slice. Copies only if the range was read by more than one operation.
@@ -169,7 +182,7 @@ impl<F: File> SegmentReader<F> {
     pub fn is_intact(&self, position: u64, header: &BatchHeader) -> bool {
         let end = position + header.size_bytes() as u64;
         let mut verifier = header.verifier();
-        self.slices(position, end).iter().for_each(|part| verifier.update(part));
+        self.parts(position, end).for_each(|(bytes, range)| verifier.update(&bytes[range]));
         verifier.is_intact()
     }
 

@@ -97,6 +97,7 @@ async fn rename_segment<E: Env>(
         }
     }
     storage.0.index_cache.evict_segment(dir, segment.base_offset);
+    storage.0.read_cache.evict_segment(dir, segment.base_offset);
     storage.0.corrupt_ranges.clear_segment(dir, segment.base_offset);
     dir.sealed_files.deleted(segment.base_offset);
     let mut synced = storage.in_turn(env.sync_dir(&dir.path)).await;
@@ -184,6 +185,7 @@ impl<E: Env> Storage<E> {
         self.0.index_cache.evict_dir(dir);
         self.0.corrupt_ranges.clear_dir(dir);
         self.0.read_ahead.evict_dir(dir);
+        self.0.read_cache.evict_dir(dir);
     }
 }
 

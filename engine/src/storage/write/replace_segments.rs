@@ -54,6 +54,7 @@ pub(super) async fn replace_segments<E: Env>(
         storage.0.open_files.evict_segment(dir, old.base_offset);
         storage.0.index_cache.evict_segment(dir, old.base_offset);
         storage.0.read_ahead.evict_segment(dir, old.base_offset);
+        storage.0.read_cache.evict_segment(dir, old.base_offset);
         storage.0.corrupt_ranges.clear_segment(dir, old.base_offset);
     }
     dir.transaction_indexes.remove(first_offset..end_offset);

@@ -9,6 +9,8 @@ definitions! {
         "Cores that the shards are pinned to, one per shard, such as `0-3,8`. By default, the broker picks the last of the cores that it may use; it does not pin a single shard on a machine with several cores, nor shards whose number a CPU quota or another limit has lowered.";
     "millrace.memory.bytes" Long "536870912" [AtLeast(16_777_216)] High supported
         "Memory for all shards together: recent records, index caches, requests in flight and responses that are being sent. The default is lower if the memory limit of the container or service requires it.";
+    "millrace.read.cache.bytes" Long "-1" [AtLeast(-1)] Medium supported
+        "Memory for older records that consumers have read from disk, for all shards together and in addition to `millrace.memory.bytes`. The kernel takes it back when it needs memory, as it does with the page cache. -1 uses three quarters of the memory of the machine or container, and 0 disables the cache.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported
         "Size of each shard's write-ahead log on disk. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
     "millrace.wal.dirs" List "" [DistinctList] Medium supported

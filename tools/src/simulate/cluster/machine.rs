@@ -377,6 +377,7 @@ fn shrink_settings(settings: EngineSettings, rng: &Rng) -> EngineSettings {
         TopicConfig { segment_bytes: 60_000, retention_ms: -1, ..TopicConfig::default() };
     EngineSettings {
         memory_bytes: if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 },
+        read_cache_bytes: crate::simulate::broker::READ_CACHE_BYTES,
         wal_bytes: rng.between(2, 5) * WAL_FILE_BYTES,
         broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
         ..settings

@@ -1,0 +1,97 @@
+//! Keeps the reads of consumers that are behind from delaying commits, which wait for everything that the disk has accepted before them.
+
+use std::cell::Cell;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::io::File;
+use crate::memory::{Pool, ReadTarget};
+use crate::storage::limits::{
+    PACED_BYTES_AFTER_WRITE, PACED_READ_BYTES, UNPACED_BYTES_MAX, UNPACED_BYTES_PER_WRITTEN,
+};
+use crate::storage::scheduler::semaphore::Semaphore;
+
+/// While a shard writes, its reads take turns and are split into small operations. A multiple of what it writes is exempt, so that readers
+/// catch up under any load.
+#[derive(Debug)]
+pub struct Pacer {
+    pool: Arc<Pool>,
+    turn: Semaphore,
+    written_bytes: Cell<u64>,
+    /// How much more is read at a slow pace if nothing else is written.
+    paced_bytes: Cell<u64>,
+    exempt_bytes: Cell<u64>,
+    piece: usize,
+}
+
+impl Pacer {
+    pub fn new(pool: Arc<Pool>) -> Self {
+        let [written_bytes, paced_bytes, exempt_bytes] = Default::default();
+        let piece = std::env::var("X_PIECE").map_or(PACED_READ_BYTES, |v| v.parse().unwrap());
+        Self { pool, turn: Semaphore::new(1), written_bytes, paced_bytes, exempt_bytes, piece }
+    }
+
+    /// Notes how many bytes the shard has written since the start.
+    pub fn note_written(&self, total: u64) {
+        let bytes = total - self.written_bytes.replace(total);
+        if bytes > 0 {
+            self.paced_bytes.set(PACED_BYTES_AFTER_WRITE);
+            let earned = bytes.saturating_mul(UNPACED_BYTES_PER_WRITTEN);
+            self.exempt_bytes.update(|left| left.saturating_add(earned).min(UNPACED_BYTES_MAX));
+        }
+    }
+
+    /// Accounts for a read, and returns whether it has to be paced.
+    fn must_pace(&self, len: usize) -> bool {
+        let paced = self.paced_bytes.get();
+        self.paced_bytes.set(paced.saturating_sub(len as u64));
+        let exempt = self.exempt_bytes.get().checked_sub(len as u64);
+        exempt.inspect(|left| self.exempt_bytes.set(*left)).is_none() && paced > 0
+    }
+
+    /// Like [`File::read_at`].
+    pub async fn read_at(&self, file: &impl File, position: u64, len: usize) -> io::Result<Bytes> {
+        if !self.must_pace(len) {
+            return file.read_at(position, len).await;
+        }
+        let allocate = || self.pool.buffer(len);
+        let (mut buffer, count) = self.read_in_turn(file, position, allocate).await?;
+        buffer.truncate(count);
+        Ok(buffer.freeze())
+    }
+
+    /// Fills the target of `len` bytes that `allocate` returns. Returns it with the number of bytes, which is lower at the end of the file.
+    pub async fn read_into<T: ReadTarget>(
+        &self,
+        file: &impl File,
+        (position, len): (u64, usize),
+        allocate: impl FnOnce() -> T,
+    ) -> io::Result<(T, usize)> {
+        match self.must_pace(len) {
+            true => self.read_in_turn(file, position, allocate).await,
+            false => file.read_into(position, allocate(), 0..len).await,
+        }
+    }
+
+    async fn read_in_turn<T: ReadTarget>(
+        &self,
+        file: &impl File,
+        position: u64,
+        allocate: impl FnOnce() -> T,
+    ) -> io::Result<(T, usize)> {
+        let _turn = self.turn.acquire().await;
+        let mut target = allocate();
+        let len = target.bytes().len();
+        for start in (0..len).step_by(self.piece) {
+            let end = len.min(start + self.piece);
+            let count;
+            (target, count) = file.read_into(position + start as u64, target, start..end).await?;
+            if start + count < end {
+                return Ok((target, start + count));
+            }
+        }
+        Ok((target, len))
+    }
+}

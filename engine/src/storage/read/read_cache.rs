@@ -1,0 +1,294 @@
+//! Keeps what sequential readers have read from segment files in memory that the kernel can take back.
+//!
+//! The cache has aligned blocks of the files as they are on disk, so readers verify them like the result of any other read. It only has blocks
+//! that end within the content of their segment, which appends never change. See `docs/decisions/0031-read-cache.md`.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use crate::io::Env;
+use crate::limits::BLOCK_BYTES;
+use crate::memory::discardable::{DiscardableBlock, DiscardablePool, EmptyBlock};
+use crate::storage::limits::{
+    READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_KEEP_MS_MIN, READ_CACHE_PREFAULT_BLOCKS,
+};
+use crate::storage::lru_cache::LruCache;
+use crate::storage::read::pacer::Pacer;
+use crate::storage::scheduler::partition_dirs::PartitionDir;
+use crate::storage::scheduler::semaphore::Semaphore;
+use crate::types::{Nanos, Offset};
+
+/// The incarnation of a partition's directory, and the base offset of a segment.
+pub type SegmentKey = (u64, Offset);
+
+struct Entry {
+    /// Its permit is taken until the read has ended.
+    reading: Semaphore,
+    /// `None` during the read, and if that has failed.
+    block: RefCell<Option<DiscardableBlock>>,
+    last_used: Cell<Nanos>,
+}
+
+/// The read cache of one shard.
+pub struct ReadCache<E: Env> {
+    env: E,
+    pacer: Rc<Pacer>,
+    block_bytes: usize,
+    /// By the position of their first byte.
+    entries: RefCell<LruCache<(SegmentKey, u64), Rc<Entry>>>,
+    pool: RefCell<DiscardablePool>,
+    /// Blocks that can be filled without page faults.
+    prefaulted: RefCell<Vec<EmptyBlock>>,
+    /// Stays set after a failure.
+    is_prefaulting: Cell<bool>,
+    loaded_bytes: Cell<u64>,
+}
+
+impl<E: Env> ReadCache<E> {
+    /// Creates a cache that never uses more than `bytes_max`.
+    pub fn new(env: E, pacer: Rc<Pacer>, bytes_max: usize) -> Rc<Self> {
+        let block_bytes = (bytes_max / READ_CACHE_PREFAULT_BLOCKS).max(BLOCK_BYTES);
+        let block_bytes = READ_CACHE_BLOCK_BYTES_MAX.min(1 << block_bytes.ilog2());
+        Rc::new(Self {
+            env,
+            pacer,
+            block_bytes,
+            // The pool limits their number.
+            entries: RefCell::new(LruCache::new(usize::MAX)),
+            pool: RefCell::new(DiscardablePool::new(block_bytes, bytes_max / block_bytes)),
+            prefaulted: RefCell::default(),
+            is_prefaulting: Cell::new(false),
+            loaded_bytes: Cell::new(0),
+        })
+    }
+
+    /// The positions of the blocks that overlap a range.
+    fn blocks(&self, range: &Range<u64>) -> impl Iterator<Item = u64> + use<E> {
+        (range.start - range.start % self.block_bytes as u64..range.end).step_by(self.block_bytes)
+    }
+
+    /// Returns a range from its start on, as far as it is cached. Waits for blocks that are being read.
+    pub async fn get(&self, segment: SegmentKey, range: Range<u64>) -> Vec<Bytes> {
+        let mut parts = Vec::new();
+        for start in self.blocks(&range) {
+            let Some(entry) = self.entries.borrow_mut().get(&(segment, start)) else { break };
+            drop(entry.reading.acquire().await);
+            entry.last_used.set(self.env.now());
+            let within = |position: u64| {
+                usize::try_from(position.saturating_sub(start))
+                    .map_or(self.block_bytes, |at| at.min(self.block_bytes))
+            };
+            let wanted = within(range.start)..within(range.end);
+            match entry.block.borrow_mut().as_mut().and_then(|block| block.get(wanted)) {
+                Some(bytes) => parts.push(bytes),
+                None => {
+                    self.entries.borrow_mut().remove(&(segment, start));
+                    break;
+                }
+            }
+        }
+        parts
+    }
+
+    /// Reads the missing blocks of a range in the background. The segment's content ends at `content_end`. Returns false if the
+    /// start of the range will not be in the cache.
+    pub fn load(
+        self: &Rc<Self>,
+        (segment, file): (SegmentKey, &E::File),
+        range: &Range<u64>,
+        content_end: u64,
+    ) -> bool {
+        let is_complete = |start: &u64| start + self.block_bytes as u64 <= content_end;
+        let blocks = self.blocks(range).take_while(is_complete);
+        blocks.take_while(|start| self.load_block(segment, file, *start)).count() > 0
+    }
+
+    fn load_block(self: &Rc<Self>, segment: SegmentKey, file: &E::File, start: u64) -> bool {
+        if self.entries.borrow_mut().get(&(segment, start)).is_some() {
+            return true;
+        }
+        let empty = self.prefaulted.borrow_mut().pop();
+        self.prefault();
+        let Some(empty) = empty else { return false };
+        let (reading, last_used) = (Semaphore::new(1), Cell::new(self.env.now()));
+        let permit = reading.acquire();
+        let entry = Rc::new(Entry { reading, block: RefCell::new(None), last_used });
+        self.entries.borrow_mut().insert((segment, start), Rc::clone(&entry), 1);
+        self.loaded_bytes.update(|bytes| bytes + self.block_bytes as u64);
+        let (file, pacer, len) = (file.clone(), Rc::clone(&self.pacer), self.block_bytes);
+        self.env.spawn(async move {
+            let _permit = permit.await;
+            let read = pacer.read_into(&file, (start, len), || empty.into_writable()).await;
+            // Otherwise the reader tries itself.
+            if let Ok((block, count)) = read && count == len {
+                entry.block.replace(Some(block.finish()));
+            }
+        });
+        true
+    }
+
+    /// Prepares more blocks on the background thread if few are left. While there are none, readers bypass the cache.
+    fn prefault(self: &Rc<Self>) {
+        if self.is_prefaulting.get() || self.prefaulted.borrow().len() > READ_CACHE_PREFAULT_BLOCKS
+        {
+            return;
+        }
+        let mut blocks: Vec<_> =
+            std::iter::from_fn(|| self.unused_block()).take(READ_CACHE_PREFAULT_BLOCKS).collect();
+        if blocks.is_empty() {
+            return;
+        }
+        self.is_prefaulting.set(true);
+        let own = Rc::clone(self);
+        self.env.spawn(async move {
+            let work = move || (blocks.iter_mut().try_for_each(EmptyBlock::prefault), blocks);
+            match own.env.compute_in_background(work).await {
+                Ok((Ok(()), blocks)) => {
+                    own.prefaulted.borrow_mut().extend(blocks);
+                    own.is_prefaulting.set(false);
+                    own.prefault();
+                }
+                Ok((Err(error), _)) | Err(error) => report_lack_of_memory(&error),
+            }
+        });
+    }
+
+    /// Evicts blocks if necessary, but none that was used recently: a replay of more than fits would otherwise evict everything
+    /// before it is used again.
+    fn unused_block(&self) -> Option<EmptyBlock> {
+        let mut entries = self.entries.borrow_mut();
+        loop {
+            match self.pool.borrow_mut().take() {
+                Ok(None) => {}
+                Ok(block) => return block,
+                Err(error) => report_lack_of_memory(&error),
+            }
+            let (key, entry) = entries.least_recently_used()?;
+            if self.env.now().ms_since(entry.last_used.get()) < READ_CACHE_KEEP_MS_MIN {
+                return None;
+            }
+            entries.remove(&key);
+        }
+    }
+
+    /// Size of the cached blocks in bytes. It includes those that the kernel has discarded, until a reader notices that.
+    pub fn bytes(&self) -> usize {
+        self.entries.borrow().len() * self.block_bytes
+    }
+
+    /// Bytes that were read from disk into the cache since the start.
+    pub fn loaded_bytes(&self) -> u64 {
+        self.loaded_bytes.get()
+    }
+
+    /// Forgets a segment whose file was replaced or deleted, or seems to be corrupt.
+    pub fn evict_segment(&self, dir: &PartitionDir, base: Offset) {
+        let segment = (dir.incarnation, base);
+        self.entries.borrow_mut().remove_range((segment, 0)..=(segment, u64::MAX));
+    }
+
+    pub fn evict_dir(&self, dir: &PartitionDir) {
+        let (first, last) = ((dir.incarnation, Offset::MIN), (dir.incarnation, Offset::MAX));
+        self.entries.borrow_mut().remove_range((first, 0)..=(last, u64::MAX));
+    }
+}
+
+fn report_lack_of_memory(error: &io::Error) {
+    tracing::warn!(%error, "cannot get discardable memory: the read cache of this shard stops growing");
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::io::{File, OpenMode};
+    use crate::io::sim::{Sim, SimEnv};
+
+    const BLOCK: u64 = 64 * 1024;
+    const BLOCKS: u64 = READ_CACHE_PREFAULT_BLOCKS as u64;
+    const FILE_BYTES: u64 = 4 * BLOCKS * BLOCK;
+    const SEGMENT: SegmentKey = (1, 0);
+
+    struct Fixture {
+        cache: Rc<ReadCache<SimEnv>>,
+        file: <SimEnv as Env>::File,
+    }
+
+    impl Fixture {
+        /// Loads blocks as a reader does, and returns how many of them are cached then.
+        async fn replay(&self, blocks: Range<u64>) -> u64 {
+            let mut cached = 0;
+            for start in blocks.map(|index| index * BLOCK) {
+                self.cache.load((SEGMENT, &self.file), &(start..start + 1), FILE_BYTES - 1);
+                let parts = self.cache.get(SEGMENT, start..start + BLOCK).await;
+                assert!(parts.iter().flatten().all(|byte| *byte == 7));
+                cached += parts.len() as u64;
+            }
+            cached
+        }
+
+        async fn pause(&self, ms: u64) {
+            self.cache.env.sleep_until(self.cache.env.now().plus_ms(ms)).await;
+        }
+
+        /// Lets the cache prepare blocks.
+        async fn warm_up(&self) {
+            self.cache.prefault();
+            self.pause(1_000).await;
+        }
+    }
+
+    fn run(test: impl AsyncFnOnce(Fixture) + 'static) {
+        let sim = Sim::new(1);
+        let env = sim.env(0);
+        let test = async move {
+            env.create_dir(Path::new("/d")).await.unwrap();
+            let file = env.open(Path::new("/d/log"), OpenMode::CreateNew).await.unwrap();
+            let mut content = env.pool().buffer(FILE_BYTES as usize);
+            content.as_mut_slice().fill(7);
+            file.write_at(0, vec![content.into_aligned_slice()]).await.unwrap();
+            let pacer = Rc::new(Pacer::new(env.pool().clone()));
+            let fixture = Fixture { cache: ReadCache::new(env, pacer, (BLOCKS * BLOCK) as usize), file };
+            fixture.warm_up().await;
+            test(fixture).await;
+        };
+        sim.run(test).unwrap();
+    }
+
+    #[test]
+    fn long_replay_evicts_only_blocks_that_are_no_longer_used() {
+        run(async |it| {
+            for _ in 0..2 {
+                assert_eq!(it.replay(0..4 * BLOCKS).await, BLOCKS);
+                assert_eq!(it.cache.loaded_bytes(), BLOCKS * BLOCK);
+            }
+            it.pause(READ_CACHE_KEEP_MS_MIN).await;
+            assert_eq!(it.replay(0..1).await, 1);
+            it.warm_up().await;
+            assert_eq!(it.replay(BLOCKS..2 * BLOCKS).await, BLOCKS - 1);
+            assert_eq!((it.replay(0..1).await, it.cache.bytes() as u64), (1, BLOCKS * BLOCK));
+        });
+    }
+
+    #[test]
+    fn block_that_can_still_grow_is_not_cached() {
+        run(async |it| assert_eq!(it.replay(4 * BLOCKS - 2..4 * BLOCKS).await, 1));
+    }
+
+    #[test]
+    fn discarded_block_is_read_again() {
+        run(async |it| {
+            assert_eq!(it.replay(0..3).await, 3);
+            let entry = it.cache.entries.borrow_mut().get(&(SEGMENT, BLOCK)).unwrap();
+            entry.block.borrow_mut().as_mut().unwrap().discard(0);
+            let parts = it.cache.get(SEGMENT, 10..3 * BLOCK).await;
+            assert_eq!(parts.concat().len() as u64, BLOCK - 10);
+            assert_eq!((it.replay(0..3).await, it.cache.loaded_bytes()), (3, 4 * BLOCK));
+        });
+    }
+}

@@ -201,7 +201,8 @@ impl<E: Env> Driver<E> {
     fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Reply(caller, Reply::GetStats(mut stats)) => {
-                (stats.read_cache_bytes, stats.read_cache_loaded_bytes) = self.storage.read_cache_bytes();
+                (stats.read_cache_bytes, stats.read_cache_loaded_bytes) =
+                    self.storage.read_cache_bytes();
                 stats.corrupt_ranges = self.storage.corrupt_ranges();
                 stats.resource_waits = self.env.shortages().waits();
                 stats.wal_bytes = self.storage.wal_bytes();

@@ -82,7 +82,8 @@ pub fn free_port_pair() -> Result<(u16, u16), StartError> {
 impl BrokerProcess {
     /// Waits until the broker responds to requests.
     pub fn start(start: StartOptions<'_>) -> Result<Self, StartError> {
-        let StartOptions { label, brokers, controller, address, directory, core, memory_limit } = start;
+        let StartOptions { label, brokers, controller, address, directory, core, memory_limit } =
+            start;
         let mut target = Self {
             label,
             address,

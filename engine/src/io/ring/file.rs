@@ -216,7 +216,9 @@ impl File for RingFile {
         assert_aligned(position, len);
         let (mut total, mut backoff) = (0, self.0.ring.shortages().backoff());
         while total < len {
-            let (completion, returned) = self.start_read(buffer, range.start + total..range.end, position + total as u64).await;
+            let (completion, returned) = self
+                .start_read(buffer, range.start + total..range.end, position + total as u64)
+                .await;
             buffer = returned;
             if completion.is_retry() {
                 continue;

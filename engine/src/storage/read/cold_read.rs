@@ -147,7 +147,8 @@ async fn read_batches<E: Env>(
     let step =
         (budget + INDEX_INTERVAL_BYTES_MIN as usize).next_multiple_of(COLD_READ_STEP_BYTES_MIN);
     let path = log_path(dir, plan.segment);
-    let mut reader = SegmentReader::new(file.clone(), path, plan.to, step).paced_by(&storage.0.pacer);
+    let mut reader =
+        SegmentReader::new(file.clone(), path, plan.to, step).paced_by(&storage.0.pacer);
     let (cache, segment) = (&storage.0.read_cache, (dir.incarnation, plan.segment));
     let cached = cache.get(segment, start.position..start.position + step as u64).await;
     if !cached.is_empty() {

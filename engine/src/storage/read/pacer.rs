@@ -23,14 +23,13 @@ pub struct Pacer {
     /// How much more is read at a slow pace if nothing else is written.
     paced_bytes: Cell<u64>,
     exempt_bytes: Cell<u64>,
-    piece: usize,
 }
 
 impl Pacer {
     pub fn new(pool: Arc<Pool>) -> Self {
-        let [written_bytes, paced_bytes, exempt_bytes] = Default::default();
-        let piece = std::env::var("X_PIECE").map_or(PACED_READ_BYTES, |v| v.parse().unwrap());
-        Self { pool, turn: Semaphore::new(1), written_bytes, paced_bytes, exempt_bytes, piece }
+        let zero = || Cell::new(0);
+        let turn = Semaphore::new(1);
+        Self { pool, turn, written_bytes: zero(), paced_bytes: zero(), exempt_bytes: zero() }
     }
 
     /// Notes how many bytes the shard has written since the start.
@@ -84,8 +83,8 @@ impl Pacer {
         let _turn = self.turn.acquire().await;
         let mut target = allocate();
         let len = target.bytes().len();
-        for start in (0..len).step_by(self.piece) {
-            let end = len.min(start + self.piece);
+        for start in (0..len).step_by(PACED_READ_BYTES) {
+            let end = len.min(start + PACED_READ_BYTES);
             let count;
             (target, count) = file.read_into(position + start as u64, target, start..end).await?;
             if start + count < end {
@@ -93,5 +92,51 @@ impl Pacer {
             }
         }
         Ok((target, len))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::io::sim::Sim;
+    use crate::io::{Env, OpenMode};
+
+    const LEN: usize = 4 * PACED_READ_BYTES;
+
+    #[test]
+    fn reads_are_split_only_beside_light_writes() {
+        let sim = Rc::new(Sim::new(1));
+        let (env, own) = (sim.env(0), Rc::clone(&sim));
+        let test = async move {
+            env.create_dir(Path::new("/d")).await.unwrap();
+            let file = env.open(Path::new("/d/log"), OpenMode::CreateNew).await.unwrap();
+            let content: Vec<u8> = (0..LEN).map(|at| (at % 251) as u8).collect();
+            let mut buffer = env.pool().buffer(LEN);
+            buffer.as_mut_slice().copy_from_slice(&content);
+            file.write_at(0, vec![buffer.into_aligned_slice()]).await.unwrap();
+            let pacer = Pacer::new(Arc::clone(env.pool()));
+            let operations = async |position: usize| {
+                let before = own.disk_ops();
+                let bytes = pacer.read_at(&file, position as u64, LEN).await.unwrap();
+                assert!(bytes == content[position..]);
+                own.disk_ops() - before
+            };
+            assert_eq!(operations(0).await, 1);
+            pacer.note_written(4096);
+            assert_eq!(operations(LEN - 4096).await, 1, "the file ends");
+            for _ in 1..PACED_BYTES_AFTER_WRITE / LEN as u64 {
+                assert_eq!(operations(0).await, 4);
+            }
+            assert_eq!(operations(0).await, 1, "the writes have ended");
+            pacer.note_written(4096 + LEN as u64);
+            for _ in 0..UNPACED_BYTES_PER_WRITTEN {
+                assert_eq!(operations(0).await, 1, "readers outrun writers");
+            }
+            assert_eq!(operations(0).await, 4);
+        };
+        sim.run(test).unwrap();
     }
 }

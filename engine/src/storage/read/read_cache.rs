@@ -124,7 +124,9 @@ impl<E: Env> ReadCache<E> {
             let _permit = permit.await;
             let read = pacer.read_into(&file, (start, len), || empty.into_writable()).await;
             // Otherwise the reader tries itself.
-            if let Ok((block, count)) = read && count == len {
+            if let Ok((block, count)) = read
+                && count == len
+            {
                 entry.block.replace(Some(block.finish()));
             }
         });
@@ -206,8 +208,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::io::{File, OpenMode};
     use crate::io::sim::{Sim, SimEnv};
+    use crate::io::{File, OpenMode};
 
     const BLOCK: u64 = 64 * 1024;
     const BLOCKS: u64 = READ_CACHE_PREFAULT_BLOCKS as u64;
@@ -253,7 +255,8 @@ mod tests {
             content.as_mut_slice().fill(7);
             file.write_at(0, vec![content.into_aligned_slice()]).await.unwrap();
             let pacer = Rc::new(Pacer::new(env.pool().clone()));
-            let fixture = Fixture { cache: ReadCache::new(env, pacer, (BLOCKS * BLOCK) as usize), file };
+            let fixture =
+                Fixture { cache: ReadCache::new(env, pacer, (BLOCKS * BLOCK) as usize), file };
             fixture.warm_up().await;
             test(fixture).await;
         };

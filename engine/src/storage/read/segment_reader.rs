@@ -127,8 +127,9 @@ impl<F: File> SegmentReader<F> {
         let bytes = &mut bytes[..remaining.min(HEADER_BYTES as u64) as usize];
         self.fill(position, position + bytes.len() as u64).await?;
         self.copy(position, bytes);
-        let header = BatchHeader::parse_stored(bytes)
-            .map_err(|error| corruption_error("read", &self.path, format!("{error} at position {position}")))?;
+        let header = BatchHeader::parse_stored(bytes).map_err(|error| {
+            corruption_error("read", &self.path, format!("{error} at position {position}"))
+        })?;
         let size = header.size_bytes();
         let is_plausible = size <= BATCH_BYTES_MAX
             && size as u64 <= remaining
@@ -159,7 +160,8 @@ impl<F: File> SegmentReader<F> {
         let index = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
         self.chunks.iter().filter_map(move |chunk| {
             let (begin, end) = (from.max(chunk.start), to.min(chunk.end()));
-            (begin < end).then(|| (&chunk.bytes, index(begin - chunk.start)..index(end - chunk.start)))
+            (begin < end)
+                .then(|| (&chunk.bytes, index(begin - chunk.start)..index(end - chunk.start)))
         })
     }
 

@@ -132,6 +132,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
     };
     let storage = StorageSettings {
         cache_bytes: 4 << 20,
+        read_cache_bytes: 0,
         shard: 0,
         log_dir: Arc::from(Path::new(DIR)),
         wal_dir: None,

@@ -34,13 +34,13 @@ pub const READ_CACHE_PREFAULT_BLOCKS: usize = 8;
 /// Time after its last use during which a block of the read cache is not evicted, in milliseconds.
 pub const READ_CACHE_KEEP_MS_MIN: u64 = 10_000;
 /// Size of a read operation while the shard writes, in bytes.
-pub const PACED_READ_BYTES: usize = 256 * 1024;
-/// Reads are no longer paced when this many bytes have been read since the last write.
-pub const PACED_BYTES_AFTER_WRITE: u64 = 16 * 1024 * 1024;
+pub const QUEUED_READ_BYTES: usize = 256 * 1024;
+/// Reads are no longer queued when this many bytes have been read since the last write.
+pub const QUEUED_BYTES_AFTER_WRITE: u64 = 16 * 1024 * 1024;
 /// Bytes that may be read at full speed for each byte that the shard writes.
-pub const UNPACED_BYTES_PER_WRITTEN: u64 = 3;
+pub const UNQUEUED_BYTES_PER_WRITTEN: u64 = 3;
 /// The most that these add up to, in bytes.
-pub const UNPACED_BYTES_MAX: u64 = 8 * 1024 * 1024;
+pub const UNQUEUED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Sequential readers whose position in a segment is cached.
 pub const READ_CURSORS_MAX: usize = 4_096;
 /// Size of the result of one cold read in bytes. A larger batch is returned alone.

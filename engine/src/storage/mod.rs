@@ -26,9 +26,9 @@ pub use descriptor_budget::DescriptorBudget;
 use integrity::corrupt_ranges::CorruptRanges;
 use open_files::OpenFiles;
 use read::index_cache::IndexCache;
-use read::pacer::Pacer;
 use read::read_ahead::ReadAhead;
 use read::read_cache::ReadCache;
+use read::read_queue::ReadQueue;
 use scheduler::disk_pressure::DiskPressure;
 use scheduler::partition_dirs::PartitionDirs;
 pub use scheduler::run_jobs::QueuedJob;
@@ -71,7 +71,7 @@ struct Inner<E: Env> {
     verify_permits: Semaphore,
     open_files: OpenFiles<E>,
     index_cache: IndexCache,
-    pacer: Rc<Pacer>,
+    read_queue: Rc<ReadQueue>,
     read_ahead: ReadAhead<E>,
     read_cache: Rc<ReadCache<E>>,
     open_permits: Semaphore,
@@ -122,12 +122,16 @@ impl<E: Env> Storage<E> {
     #[must_use]
     pub fn with_descriptors(env: E, settings: StorageSettings, descriptors: usize) -> Self {
         let budget = DescriptorBudget::new(descriptors);
-        let pacer = Rc::new(Pacer::new(Arc::clone(env.pool())));
+        let read_queue = Rc::new(ReadQueue::new(Arc::clone(env.pool())));
         Self(Rc::new(Inner {
             open_files: OpenFiles::new(env.clone(), budget.open_files),
-            read_ahead: ReadAhead::new(env.clone(), Rc::clone(&pacer), settings.cache_bytes),
-            read_cache: ReadCache::new(env.clone(), Rc::clone(&pacer), settings.read_cache_bytes),
-            pacer,
+            read_ahead: ReadAhead::new(env.clone(), Rc::clone(&read_queue), settings.cache_bytes),
+            read_cache: ReadCache::new(
+                env.clone(),
+                Rc::clone(&read_queue),
+                settings.read_cache_bytes,
+            ),
+            read_queue,
             env,
             partition_dirs: PartitionDirs::default(),
             corrupt_ranges: CorruptRanges::default(),

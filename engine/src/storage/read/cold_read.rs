@@ -67,7 +67,7 @@ pub(crate) async fn read<E: Env>(
     plan: DiskRead,
 ) -> Result<DiskRecords, StorageError> {
     let permit = storage.0.read_permits.acquire().await;
-    storage.0.pacer.note_written(storage.wal_bytes() + storage.segment_bytes());
+    storage.0.read_queue.note_written(storage.wal_bytes() + storage.segment_bytes());
     let result = match read_around_corruption(storage, dir, plan).await {
         Ok(records) if plan.lists_aborted && !records.slices.is_empty() => {
             add_aborted(storage, dir, plan.offset, records).await
@@ -148,7 +148,7 @@ async fn read_batches<E: Env>(
         (budget + INDEX_INTERVAL_BYTES_MIN as usize).next_multiple_of(COLD_READ_STEP_BYTES_MIN);
     let path = log_path(dir, plan.segment);
     let mut reader =
-        SegmentReader::new(file.clone(), path, plan.to, step).paced_by(&storage.0.pacer);
+        SegmentReader::new(file.clone(), path, plan.to, step).through(&storage.0.read_queue);
     let (cache, segment) = (&storage.0.read_cache, (dir.incarnation, plan.segment));
     let cached = cache.get(segment, start.position..start.position + step as u64).await;
     if !cached.is_empty() {

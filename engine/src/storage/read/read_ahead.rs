@@ -15,7 +15,7 @@ use crate::storage::Shared;
 use crate::storage::limits::READ_AHEAD_BYTES;
 use crate::storage::limits::READ_CURSORS_MAX;
 use crate::storage::lru_cache::LruCache;
-use crate::storage::read::pacer::Pacer;
+use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::types::Offset;
 
@@ -33,7 +33,7 @@ type PositionKey = (u64, Offset, u64);
 
 pub struct ReadAhead<E: Env> {
     env: E,
-    pacer: Rc<Pacer>,
+    read_queue: Rc<ReadQueue>,
     /// Positions of batches by their first offset.
     cursors: RefCell<LruCache<OffsetKey, u64>>,
     prefetched: Shared<LruCache<PositionKey, Rc<Prefetch>>>,
@@ -44,12 +44,12 @@ pub struct ReadAhead<E: Env> {
 
 impl<E: Env> ReadAhead<E> {
     /// Creates a cache that never uses more than `cache_bytes`.
-    pub fn new(env: E, pacer: Rc<Pacer>, cache_bytes: usize) -> Self {
+    pub fn new(env: E, read_queue: Rc<ReadQueue>, cache_bytes: usize) -> Self {
         let bytes_max = READ_AHEAD_BYTES.min(cache_bytes);
         let prefetched = Rc::new(RefCell::new(LruCache::new(bytes_max)));
         let cursors = RefCell::new(LruCache::new(READ_CURSORS_MAX));
         let read_bytes = READ_BYTES_MAX.min(align_down(bytes_max as u64 / 2) as usize);
-        Self { env, pacer, cursors, prefetched, hits: Cell::new(0), read_bytes }
+        Self { env, read_queue, cursors, prefetched, hits: Cell::new(0), read_bytes }
     }
 
     /// Returns the position of the batch that starts with `offset`, if an earlier read ended there.
@@ -84,9 +84,9 @@ impl<E: Env> ReadAhead<E> {
             .map_or(self.read_bytes, |len| len.min(self.read_bytes));
         let prefetch = Rc::new(Prefetch::default());
         self.prefetched.borrow_mut().insert(key, Rc::clone(&prefetch), len);
-        let (file, pacer) = (file.clone(), Rc::clone(&self.pacer));
+        let (file, read_queue) = (file.clone(), Rc::clone(&self.read_queue));
         self.env.spawn(async move {
-            let read = pacer.read_at(&file, start, len).await.ok();
+            let read = read_queue.read_at(&file, start, len).await.ok();
             // The file may still change after its content.
             let content = usize::try_from(content).unwrap_or(usize::MAX);
             let read = read.map(|bytes| bytes.slice(..bytes.len().min(content)));

@@ -17,7 +17,7 @@ use crate::storage::limits::{
     READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_KEEP_MS_MIN, READ_CACHE_PREFAULT_BLOCKS,
 };
 use crate::storage::lru_cache::LruCache;
-use crate::storage::read::pacer::Pacer;
+use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::types::{Nanos, Offset};
@@ -36,7 +36,7 @@ struct Entry {
 /// The read cache of one shard.
 pub struct ReadCache<E: Env> {
     env: E,
-    pacer: Rc<Pacer>,
+    read_queue: Rc<ReadQueue>,
     block_bytes: usize,
     /// By the position of their first byte.
     entries: RefCell<LruCache<(SegmentKey, u64), Rc<Entry>>>,
@@ -50,12 +50,12 @@ pub struct ReadCache<E: Env> {
 
 impl<E: Env> ReadCache<E> {
     /// Creates a cache that never uses more than `bytes_max`.
-    pub fn new(env: E, pacer: Rc<Pacer>, bytes_max: usize) -> Rc<Self> {
+    pub fn new(env: E, read_queue: Rc<ReadQueue>, bytes_max: usize) -> Rc<Self> {
         let block_bytes = (bytes_max / READ_CACHE_PREFAULT_BLOCKS).max(BLOCK_BYTES);
         let block_bytes = READ_CACHE_BLOCK_BYTES_MAX.min(1 << block_bytes.ilog2());
         Rc::new(Self {
             env,
-            pacer,
+            read_queue,
             block_bytes,
             // The pool limits their number.
             entries: RefCell::new(LruCache::new(usize::MAX)),
@@ -119,10 +119,10 @@ impl<E: Env> ReadCache<E> {
         let entry = Rc::new(Entry { reading, block: RefCell::new(None), last_used });
         self.entries.borrow_mut().insert((segment, start), Rc::clone(&entry), 1);
         self.loaded_bytes.update(|bytes| bytes + self.block_bytes as u64);
-        let (file, pacer, len) = (file.clone(), Rc::clone(&self.pacer), self.block_bytes);
+        let (file, read_queue, len) = (file.clone(), Rc::clone(&self.read_queue), self.block_bytes);
         self.env.spawn(async move {
             let _permit = permit.await;
-            let read = pacer.read_into(&file, (start, len), || empty.into_writable()).await;
+            let read = read_queue.read_into(&file, (start, len), || empty.into_writable()).await;
             // Otherwise the reader tries itself.
             if let Ok((block, count)) = read
                 && count == len
@@ -254,9 +254,9 @@ mod tests {
             let mut content = env.pool().buffer(FILE_BYTES as usize);
             content.as_mut_slice().fill(7);
             file.write_at(0, vec![content.into_aligned_slice()]).await.unwrap();
-            let pacer = Rc::new(Pacer::new(env.pool().clone()));
+            let read_queue = Rc::new(ReadQueue::new(env.pool().clone()));
             let fixture =
-                Fixture { cache: ReadCache::new(env, pacer, (BLOCKS * BLOCK) as usize), file };
+                Fixture { cache: ReadCache::new(env, read_queue, (BLOCKS * BLOCK) as usize), file };
             fixture.warm_up().await;
             test(fixture).await;
         };

@@ -14,7 +14,7 @@ use crate::record::batch::BatchHeader;
 use crate::record::layout::HEADER_BYTES;
 use crate::shard::event::StorageError;
 use crate::storage::corruption_error;
-use crate::storage::read::pacer::Pacer;
+use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::read_error;
 
 /// The result of one read operation.
@@ -38,7 +38,7 @@ pub struct SegmentReader<F> {
     /// Size of one read operation.
     read_bytes: usize,
     chunks: VecDeque<Chunk>,
-    pacer: Option<Rc<Pacer>>,
+    read_queue: Option<Rc<ReadQueue>>,
 }
 
 impl<F: File> SegmentReader<F> {
@@ -46,11 +46,11 @@ impl<F: File> SegmentReader<F> {
     /// `read_bytes`.
     pub fn new(file: F, path: PathBuf, content_end: u64, read_bytes: usize) -> Self {
         let read_bytes = read_bytes.min(READ_BYTES_MAX);
-        Self { file, path, content_end, read_bytes, chunks: VecDeque::new(), pacer: None }
+        Self { file, path, content_end, read_bytes, chunks: VecDeque::new(), read_queue: None }
     }
 
-    pub fn paced_by(self, pacer: &Rc<Pacer>) -> Self {
-        Self { pacer: Some(Rc::clone(pacer)), ..self }
+    pub fn through(self, read_queue: &Rc<ReadQueue>) -> Self {
+        Self { read_queue: Some(Rc::clone(read_queue)), ..self }
     }
 
     pub fn content_end(&self) -> u64 {
@@ -104,8 +104,8 @@ impl<F: File> SegmentReader<F> {
         let start = align_down(position);
         let len = align_up(self.content_end).saturating_sub(start).min(self.read_bytes as u64);
         let len = usize::try_from(len).unwrap_or(self.read_bytes);
-        let read = match &self.pacer {
-            Some(pacer) => pacer.read_at(&self.file, start, len).await,
+        let read = match &self.read_queue {
+            Some(read_queue) => read_queue.read_at(&self.file, start, len).await,
             None => self.file.read_at(start, len).await,
         };
         let bytes = read.map_err(|error| read_error("read", &self.path, error))?;

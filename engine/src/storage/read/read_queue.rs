@@ -9,50 +9,50 @@ use bytes::Bytes;
 use crate::io::File;
 use crate::memory::{Pool, ReadTarget};
 use crate::storage::limits::{
-    PACED_BYTES_AFTER_WRITE, PACED_READ_BYTES, UNPACED_BYTES_MAX, UNPACED_BYTES_PER_WRITTEN,
+    QUEUED_BYTES_AFTER_WRITE, QUEUED_READ_BYTES, UNQUEUED_BYTES_MAX, UNQUEUED_BYTES_PER_WRITTEN,
 };
 use crate::storage::scheduler::semaphore::Semaphore;
 
 /// While a shard writes, its reads take turns and are split into small operations. A multiple of what it writes is exempt, so that readers
 /// catch up under any load.
 #[derive(Debug)]
-pub struct Pacer {
+pub struct ReadQueue {
     pool: Arc<Pool>,
     turn: Semaphore,
     written_bytes: Cell<u64>,
-    /// How much more is read at a slow pace if nothing else is written.
-    paced_bytes: Cell<u64>,
+    /// How much more is read through the queue if nothing else is written.
+    throughtes: Cell<u64>,
     exempt_bytes: Cell<u64>,
 }
 
-impl Pacer {
+impl ReadQueue {
     pub fn new(pool: Arc<Pool>) -> Self {
         let zero = || Cell::new(0);
         let turn = Semaphore::new(1);
-        Self { pool, turn, written_bytes: zero(), paced_bytes: zero(), exempt_bytes: zero() }
+        Self { pool, turn, written_bytes: zero(), throughtes: zero(), exempt_bytes: zero() }
     }
 
     /// Notes how many bytes the shard has written since the start.
     pub fn note_written(&self, total: u64) {
         let bytes = total - self.written_bytes.replace(total);
         if bytes > 0 {
-            self.paced_bytes.set(PACED_BYTES_AFTER_WRITE);
-            let earned = bytes.saturating_mul(UNPACED_BYTES_PER_WRITTEN);
-            self.exempt_bytes.update(|left| left.saturating_add(earned).min(UNPACED_BYTES_MAX));
+            self.throughtes.set(QUEUED_BYTES_AFTER_WRITE);
+            let earned = bytes.saturating_mul(UNQUEUED_BYTES_PER_WRITTEN);
+            self.exempt_bytes.update(|left| left.saturating_add(earned).min(UNQUEUED_BYTES_MAX));
         }
     }
 
-    /// Accounts for a read, and returns whether it has to be paced.
-    fn must_pace(&self, len: usize) -> bool {
-        let paced = self.paced_bytes.get();
-        self.paced_bytes.set(paced.saturating_sub(len as u64));
+    /// Accounts for a read, and returns whether it has to queue.
+    fn must_queue(&self, len: usize) -> bool {
+        let queued = self.throughtes.get();
+        self.throughtes.set(queued.saturating_sub(len as u64));
         let exempt = self.exempt_bytes.get().checked_sub(len as u64);
-        exempt.inspect(|left| self.exempt_bytes.set(*left)).is_none() && paced > 0
+        exempt.inspect(|left| self.exempt_bytes.set(*left)).is_none() && queued > 0
     }
 
     /// Like [`File::read_at`].
     pub async fn read_at(&self, file: &impl File, position: u64, len: usize) -> io::Result<Bytes> {
-        if !self.must_pace(len) {
+        if !self.must_queue(len) {
             return file.read_at(position, len).await;
         }
         let allocate = || self.pool.buffer(len);
@@ -68,7 +68,7 @@ impl Pacer {
         (position, len): (u64, usize),
         allocate: impl FnOnce() -> T,
     ) -> io::Result<(T, usize)> {
-        match self.must_pace(len) {
+        match self.must_queue(len) {
             true => self.read_in_turn(file, position, allocate).await,
             false => file.read_into(position, allocate(), 0..len).await,
         }
@@ -83,8 +83,8 @@ impl Pacer {
         let _turn = self.turn.acquire().await;
         let mut target = allocate();
         let len = target.bytes().len();
-        for start in (0..len).step_by(PACED_READ_BYTES) {
-            let end = len.min(start + PACED_READ_BYTES);
+        for start in (0..len).step_by(QUEUED_READ_BYTES) {
+            let end = len.min(start + QUEUED_READ_BYTES);
             let count;
             (target, count) = file.read_into(position + start as u64, target, start..end).await?;
             if start + count < end {
@@ -104,7 +104,7 @@ mod tests {
     use crate::io::sim::Sim;
     use crate::io::{Env, OpenMode};
 
-    const LEN: usize = 4 * PACED_READ_BYTES;
+    const LEN: usize = 4 * QUEUED_READ_BYTES;
 
     #[test]
     fn reads_are_split_only_beside_light_writes() {
@@ -117,22 +117,22 @@ mod tests {
             let mut buffer = env.pool().buffer(LEN);
             buffer.as_mut_slice().copy_from_slice(&content);
             file.write_at(0, vec![buffer.into_aligned_slice()]).await.unwrap();
-            let pacer = Pacer::new(Arc::clone(env.pool()));
+            let read_queue = ReadQueue::new(Arc::clone(env.pool()));
             let operations = async |position: usize| {
                 let before = own.disk_ops();
-                let bytes = pacer.read_at(&file, position as u64, LEN).await.unwrap();
+                let bytes = read_queue.read_at(&file, position as u64, LEN).await.unwrap();
                 assert!(bytes == content[position..]);
                 own.disk_ops() - before
             };
             assert_eq!(operations(0).await, 1);
-            pacer.note_written(4096);
+            read_queue.note_written(4096);
             assert_eq!(operations(LEN - 4096).await, 1, "the file ends");
-            for _ in 1..PACED_BYTES_AFTER_WRITE / LEN as u64 {
+            for _ in 1..QUEUED_BYTES_AFTER_WRITE / LEN as u64 {
                 assert_eq!(operations(0).await, 4);
             }
             assert_eq!(operations(0).await, 1, "the writes have ended");
-            pacer.note_written(4096 + LEN as u64);
-            for _ in 0..UNPACED_BYTES_PER_WRITTEN {
+            read_queue.note_written(4096 + LEN as u64);
+            for _ in 0..UNQUEUED_BYTES_PER_WRITTEN {
                 assert_eq!(operations(0).await, 1, "readers outrun writers");
             }
             assert_eq!(operations(0).await, 4);

@@ -196,6 +196,13 @@ impl Pool {
         Chunk { block: Arc::new(self.allocate(CHUNK_BYTES)), len: 0 }
     }
 
+    /// An empty chunk with space for `bytes`, or a whole one if that is more than a quarter of [`CHUNK_BYTES`].
+    #[must_use]
+    pub fn chunk_for(self: &Arc<Self>, bytes: usize) -> Chunk {
+        let capacity = if bytes > CHUNK_BYTES / 4 { CHUNK_BYTES } else { bytes };
+        Chunk { block: Arc::new(self.allocate(capacity)), len: 0 }
+    }
+
     /// Whether less than `bytes` of chunks are free, although the pool could keep that much more.
     #[must_use]
     pub fn lacks_free_chunks(&self, bytes: usize) -> bool {
@@ -366,7 +373,7 @@ impl Chunk {
     /// Free space, in bytes.
     #[must_use]
     pub fn remaining_bytes(&self) -> usize {
-        CHUNK_BYTES - self.len
+        self.block.len - self.len
     }
 
     /// Copies as much of `source` as fits, and returns the number of bytes.

@@ -29,6 +29,7 @@ pub struct BatchPosition {
 /// The newest bytes of one segment, in memory.
 #[derive(Debug)]
 pub struct Tail {
+    /// Each has [`CHUNK_BYTES`], but a single one may be smaller, so that many partitions with few records fit into memory.
     chunks: VecDeque<Chunk>,
     /// Position of the first chunk's first byte, a multiple of the block size.
     chunks_start: u64,
@@ -71,7 +72,8 @@ impl Tail {
     /// Memory held, in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.chunks.len() * CHUNK_BYTES
+        let last = self.chunks.back().map_or(0, |last| last.len() + last.remaining_bytes());
+        self.chunks.len().saturating_sub(1) * CHUNK_BYTES + last
     }
 
     /// The first batch that can be read from memory.
@@ -86,15 +88,23 @@ impl Tail {
         self.batches.front().map_or(self.end, |batch| batch.position)
     }
 
-    /// Appends one batch, which is given in pieces. This is the only copy of the payload.
+    /// Appends one batch, which is given in pieces. This is the only copy of the payload, except while a small chunk grows.
     pub fn append(&mut self, pool: &Arc<Pool>, batch: BatchPosition, pieces: &[&[u8]]) {
         assert_eq!(batch.position, self.end, "batches follow each other without gaps");
+        let bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
         if self.chunks.is_empty() {
-            let mut chunk = pool.chunk();
+            let mut chunk = pool.chunk_for(self.partial_block.len() + bytes);
             chunk.append(&self.partial_block);
             self.partial_block = Bytes::new();
             self.chunks_start = align_down(self.end);
             self.chunks.push_back(chunk);
+        } else if self.memory_bytes() < CHUNK_BYTES
+            && let Some(small) = self.chunks.back_mut()
+            && small.remaining_bytes() < bytes
+        {
+            let mut larger = pool.chunk_for(small.len() + bytes);
+            larger.append(small.as_slice());
+            *small = larger;
         }
         for piece in pieces {
             let mut rest: &[u8] = piece;
@@ -334,6 +344,24 @@ mod tests {
         assert_eq!(tail.find_batch(-1), None);
         assert_eq!(tail.position_of(11), tail.batch(2).unwrap().position);
         assert_eq!(tail.position_of(1000), end);
+    }
+
+    #[test]
+    fn a_short_tail_takes_little_memory_and_keeps_its_bytes_while_it_grows() {
+        let pool = Pool::new(1 << 22);
+        let mut tail = Tail::new(4196, Bytes::from(bytes_at(4096, 100)));
+        let mut shared = Vec::new();
+        for i in 0..100 {
+            let position = tail.end();
+            tail.append(&pool, batch_at(i, position), &[&bytes_at(position, 999)]);
+            let used = index(tail.end() - 4096);
+            assert!((used..=BLOCK_BYTES.max(4 * used)).contains(&tail.memory_bytes()), "{used}");
+            assert_eq!(collect(&tail.slices(4096, tail.end())), bytes_at(4096, used));
+            shared.extend(tail.slices(position, tail.end()));
+        }
+        assert_eq!(collect(&shared), bytes_at(4196, 99_900));
+        drop(shared);
+        assert_eq!(pool.used_bytes(), tail.memory_bytes());
     }
 
     #[test]

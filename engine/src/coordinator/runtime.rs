@@ -2,7 +2,7 @@
 //!
 //! The runtime does no I/O either: it returns [`Operation`]s to the shard, which reads and appends to the logs.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -52,6 +52,8 @@ pub enum Operation<R> {
 #[derive(Debug)]
 pub struct CoordinatorRuntime<C: Coordinator> {
     hosted: BTreeMap<TopicPartition, Hosted<C>>,
+    /// The next deadline of each coordinator that has one. The shard asks for the earliest in every iteration.
+    deadlines: BTreeSet<(Nanos, TopicPartition)>,
     last_load: LoadId,
     status: Status,
 }
@@ -69,6 +71,8 @@ enum Status {
 struct Hosted<C: Coordinator> {
     coordinator: C,
     load: LoadId,
+    /// Its entry in [`CoordinatorRuntime::deadlines`].
+    deadline: Nanos,
     /// Set until the whole log has been replayed.
     loading: Option<Loading<C::Call>>,
     /// Appends that are not committed yet, oldest first.
@@ -126,7 +130,12 @@ impl<C: Coordinator> Hosted<C> {
 
 impl<C: Coordinator> Default for CoordinatorRuntime<C> {
     fn default() -> Self {
-        Self { hosted: BTreeMap::new(), last_load: LoadId::default(), status: Status::Running }
+        Self {
+            hosted: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            last_load: LoadId::default(),
+            status: Status::Running,
+        }
     }
 }
 
@@ -142,6 +151,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         let hosted = Hosted {
             coordinator,
             load: self.last_load,
+            deadline: Nanos::NEVER,
             loading,
             appends: VecDeque::new(),
             is_disk_full: false,
@@ -323,8 +333,11 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// When [`CoordinatorRuntime::tick`] must be called next.
     #[must_use]
     pub fn next_deadline(&self, now: Nanos) -> Nanos {
-        let ticking = self.hosted.values().filter(|hosted| hosted.is_ticking(now));
-        ticking.map(|hosted| hosted.coordinator.next_deadline()).min().unwrap_or(Nanos::NEVER)
+        debug_assert!(self.hosted.values().all(|hosted| {
+            hosted.loading.is_some() || hosted.deadline == hosted.coordinator.next_deadline()
+        }));
+        let is_ticking = |id| self.hosted.get(id).is_some_and(|hosted| hosted.is_ticking(now));
+        self.deadlines.iter().find(|(_, id)| is_ticking(id)).map_or(Nanos::NEVER, |(at, _)| *at)
     }
 
     /// The oldest pending append of a coordinator is committed.
@@ -379,6 +392,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
     /// The partition leaves this shard, or its log cannot be read.
     pub fn unload(&mut self, partition: TopicPartition, operations: &mut Vec<Operation<C::Reply>>) {
         let Some(mut hosted) = self.hosted.remove(&partition) else { return };
+        self.deadlines.remove(&(hosted.deadline, partition));
         let mut actions = Vec::new();
         hosted.coordinator.unload(&mut actions);
         for action in actions {
@@ -453,6 +467,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         self.status = Status::Closed;
     }
 
+    /// Follows everything that can change the deadline of a loaded coordinator.
     fn execute(
         &mut self,
         clock: Clock,
@@ -461,6 +476,11 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         operations: &mut Vec<Operation<C::Reply>>,
     ) {
         let Some(hosted) = self.hosted.get_mut(&partition) else { return };
+        let deadline = hosted.coordinator.next_deadline();
+        if deadline != hosted.deadline {
+            self.deadlines.remove(&(std::mem::replace(&mut hosted.deadline, deadline), partition));
+            self.deadlines.extend((deadline != Nanos::NEVER).then_some((deadline, partition)));
+        }
         for action in actions {
             operations.push(match action {
                 Action::Reply(token, reply) => Operation::Reply(token, Ok(reply)),

@@ -168,10 +168,11 @@ fn members_join_and_leave_in_every_version() {
 fn check_description(client: &mut Client, group: &str) {
     for version in 0..=6 {
         let request = DescribeGroupsRequest {
-            groups: vec![group.into(), "absent".into()],
+            groups: vec![group.into(), "absent".into(), group.into()],
             include_authorized_operations: true,
         };
         let described = client.call(&request, version).groups;
+        assert_eq!(described.len(), 2, "a group is described once");
         let (one, absent) = (&described[0], &described[1]);
         assert_eq!(
             (one.error_code, &*one.group_state, &*one.protocol_data),
@@ -311,7 +312,8 @@ fn fetch_many(client: &mut Client, version: i16, topic_id: TopicId, offset: i64)
         ..OffsetFetchRequestGroup::default()
     };
     let topics = vec![topic(TOPIC, topic_id, 0), topic("unknown", UNKNOWN_ID, 4)];
-    let groups = vec![group("g", Some(topics)), group("g", None), group("absent", None)];
+    let groups =
+        vec![group("g", Some(topics)), group("g", None), group("absent", None), group("g", None)];
     let request = OffsetFetchRequest { groups, ..OffsetFetchRequest::default() };
     let fetched = client.call(&request, version).groups;
     let [named, all, absent] = &fetched[..] else { panic!("{fetched:?}") };

@@ -3,6 +3,8 @@
 //! Describes the state and members of classic groups. Any other group has the state `Dead`, and from
 //! version 6 also the error `GROUP_ID_NOT_FOUND` (KIP-1043).
 
+use std::collections::BTreeSet;
+
 use millrace_engine::codec::Str;
 use millrace_engine::group::call::{DescribeCall, DescribedGroup, DescribedMember, GroupState};
 use millrace_engine::io::Env;
@@ -22,13 +24,21 @@ pub(super) async fn handle<E: Env>(
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
+    // A group that is named again is described once, so that a small request cannot cause a huge response.
+    let mut seen = BTreeSet::new();
     for group_id in request.groups {
+        if seen.contains(group_id.as_str()) {
+            continue;
+        }
         let mut group = describe(broker, context, &group_id)
             .await
             .unwrap_or_else(|error| error_response(group_id, error));
         if request.include_authorized_operations && group.error_code == ErrorCode::None.code() {
             let resource = Resource::Group(&group.group_id);
             group.authorized_operations = broker.authorized_operations(context, resource);
+        }
+        if !group.protocol_type.is_empty() || !group.members.is_empty() {
+            seen.insert(group.group_id.to_string());
         }
         groups.push(group);
     }

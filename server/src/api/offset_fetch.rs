@@ -8,6 +8,8 @@
 //!
 //! From version 9, a member of a consumer group (KIP-848) sends its id and epoch, which must be current.
 
+use std::collections::BTreeSet;
+
 use millrace_engine::group::call::{
     OffsetFetchCall, OffsetFetchTopic, PartitionOffset, TopicOffsets,
 };
@@ -35,7 +37,12 @@ pub(super) async fn handle<E: Env>(
     let require_stable = request.require_stable;
     let groups = if version >= 8 { request.groups } else { vec![legacy_request_group(request)] };
     let mut responses = Vec::with_capacity(groups.len());
+    // All offsets of a group are returned once, so that a small request cannot cause a huge response.
+    let mut seen = BTreeSet::new();
     for group in groups {
+        if group.topics.is_none() && !seen.insert(group.group_id.to_string()) {
+            continue;
+        }
         responses.push(match fetch_group(broker, context, &group, require_stable).await {
             Ok(topics) => OffsetFetchResponseGroup {
                 group_id: group.group_id,

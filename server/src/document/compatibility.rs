@@ -45,13 +45,13 @@ kafka_apis! {
     2 ListOffsets 1 11 "there is no tiered storage";
     3 Metadata 0 13 "";
     8 OffsetCommit 2 10 "";
-    9 OffsetFetch 1 10 "";
+    9 OffsetFetch 1 10 "all offsets of a group are returned once, however often they are requested";
     10 FindCoordinator 0 6 "groups and transactions; if a request creates their internal topic, the response waits for it";
     11 JoinGroup 0 9 "";
     12 Heartbeat 0 4 "";
     13 LeaveGroup 0 5 "";
     14 SyncGroup 0 5 "";
-    15 DescribeGroups 0 6 "";
+    15 DescribeGroups 0 6 "a group that is named twice is described once";
     16 ListGroups 0 5 "";
     17 SaslHandshake 0 1 "there is no Kerberos; other requests before the end of an authentication close the connection without a response";
     18 ApiVersions 0 5 "";

@@ -14,6 +14,7 @@ mod memory_warmer;
 mod perf_tools;
 mod replication;
 mod report;
+mod restart;
 mod result;
 mod scenario;
 mod session;
@@ -90,6 +91,7 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
         }
         Command::Compare(args) => Ok(args.execute()?),
         Command::Clusters(args) => Ok(args.execute()?),
+        Command::Restarts(args) => Ok(args.execute()?),
         Command::DiskLimits(args) => Ok(args.execute()?),
         Command::PerfTools(args) => Ok(args.execute()?),
         Command::Knee(args) => Ok(args.execute()?),

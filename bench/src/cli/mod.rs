@@ -12,6 +12,7 @@ pub mod memory_warmer;
 pub mod openmessaging;
 pub mod perf_tools;
 pub mod report;
+pub mod restarts;
 pub mod run;
 pub mod scenario;
 mod security;
@@ -38,6 +39,8 @@ pub enum Command {
     Compare(Box<compare::CompareArgs>),
     /// Compares clusters: replicated produces, a follower that catches up, and idle partitions.
     Clusters(Box<clusters::ClustersArgs>),
+    /// Compares how long brokers with many partitions take to recover from a crash, to stop and to start.
+    Restarts(Box<restarts::RestartsArgs>),
     /// Compares brokers with the limit of the disk, on the local disk and on a simulated cloud volume.
     DiskLimits(Box<disk_limits::DiskLimitsArgs>),
     /// Compares two targets with Kafka's own perf tools.

@@ -132,6 +132,10 @@ impl BrokerProcess {
         Ok(())
     }
 
+    pub fn is_single_node(&self) -> bool {
+        self.nodes.len() == 1
+    }
+
     /// Limits from now on what the broker may write to its disk. Each node of a cluster gets a limit of its own, as if it had its
     /// own volume.
     pub fn limit_disk(&mut self, limit: DiskLimit) -> Result<(), StartError> {

@@ -163,6 +163,14 @@ pub const APPEND_TIMEOUT_CHECK_MS: u64 = 100;
 /// and their memory is released, unless consumers have read them in that time.
 pub const IDLE_MS: u64 = 5_000;
 
+/// With at least this many storage jobs on a shard, those that open, trim or close partitions share flushes of the file system.
+pub const SHARED_FLUSH_JOBS_MIN: usize = bound(256, 4);
+/// How long a shared flush waits for more jobs, in milliseconds.
+pub const SHARED_FLUSH_DELAY_MS: u64 = bound(20, 1);
+/// A shutdown of many partitions writes no indexes and no snapshot for an active segment of at most this many bytes. A start reads
+/// that much of the segment anyway, because its offset index has no entry.
+pub const UNINDEXED_SEGMENT_BYTES_MAX: u64 = bound(32 * 1024, 2 * 1024);
+
 /// How many partitions, groups and offsets a shard copies at a time for monitoring. This takes much less than a millisecond.
 pub const INVENTORY_SLICE_ITEMS: usize = bound(64, 4);
 

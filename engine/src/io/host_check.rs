@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use super::ring::sys::kernel_version;
 use super::ring::{Backend, Ring, RingOptions, RingWaker, sys};
 use super::shortage::Shortage;
 use crate::types::ShardId;
@@ -133,11 +134,6 @@ pub(super) fn check_epoll_support() -> Result<(), StartError> {
 fn probe(backend: Backend) -> io::Result<()> {
     let options = RingOptions { entries: 8, receive_buffers: 1, receive_buffer_bytes: 4096 };
     Ring::with_backend(backend, options, Arc::new(RingWaker::new()?)).map(drop)
-}
-
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 #[cfg(test)]

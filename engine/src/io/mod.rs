@@ -38,6 +38,13 @@ pub(crate) fn lacks_resources(error: &io::Error) -> bool {
     Shortage::of(error).is_some() || error.kind() == io::ErrorKind::Interrupted
 }
 
+/// The name under which the new content of a file is written before it replaces the old one.
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".tmp");
+    temporary.into()
+}
+
 /// How to open a file. All modes use direct I/O where the file system has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
@@ -107,6 +114,11 @@ pub trait Env: Network + Clone + 'static {
         path: &Path,
         bytes: Bytes,
     ) -> impl Future<Output = io::Result<()>>;
+    /// Creates a small file, after removing any file of that name. Neither its name nor its content is durable before
+    /// [`Env::sync_file_system`].
+    fn write_unflushed(&self, path: &Path, bytes: Bytes) -> impl Future<Output = io::Result<()>>;
+    /// Creates a directory whose parent exists. Returns false if it exists already. This is not durable before [`Env::sync_dir`].
+    fn create_one_dir(&self, path: &Path) -> impl Future<Output = io::Result<bool>>;
     /// Creates a directory and missing parents, durably. Succeeds if it exists already.
     fn create_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Asks btrfs to overwrite the files that are created in a directory from now on in place, which needs no free space. Other file
@@ -124,6 +136,11 @@ pub trait Env: Network + Clone + 'static {
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>>;
     /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
+    /// Identifies the file system of a file or directory. Returns `None` if [`Env::sync_file_system`] is not reliable there.
+    fn flushable_file_system(&self, path: &Path) -> impl Future<Output = io::Result<Option<u64>>>;
+    /// Makes all completed changes on the file system of `file` durable. Fails if any write to that file system has failed in the
+    /// background since `file` was opened.
+    fn sync_file_system(&self, file: &Self::File) -> impl Future<Output = io::Result<()>>;
 }
 
 /// One entry of a directory.

@@ -77,6 +77,8 @@ pub struct Seal {
     pub aborted: Vec<AbortedTransaction>,
     /// The producer snapshot at the end of the segment: its offset and content.
     pub snapshot: Option<(Offset, bytes::Bytes)>,
+    /// Whether the segment stays the active one. Then only a start after a clean shutdown relies on these files.
+    pub is_active: bool,
 }
 
 impl OpenSegment {
@@ -222,6 +224,10 @@ impl<W> Partition<W> {
         if self.has_reserved_space() {
             return writes;
         }
+        // Space that is reserved ahead would be freed at once, which is slow where the file system discards freed blocks.
+        for write in &mut writes {
+            write.allocate = write.allocate.map(|_| align_up(write.end));
+        }
         let active = self.active_mut();
         if !active.is_writing && active.written == active.bytes() {
             active.is_writing = true;
@@ -284,7 +290,7 @@ impl<W> Partition<W> {
         let snapshot = producer_snapshot::encode(&self.producers.snapshot()).into();
         let active = self.active_mut();
         active.snapshot_at_end = Some(snapshot);
-        Self::seal_of(active)
+        Seal { is_active: true, ..Self::seal_of(active) }
     }
 
     fn seal_of(segment: &mut OpenSegment) -> Seal {
@@ -299,6 +305,7 @@ impl<W> Partition<W> {
             time_index,
             aborted: segment.aborted.clone(),
             snapshot: segment.snapshot_at_end.take().map(|bytes| (segment.next_offset, bytes)),
+            is_active: false,
         }
     }
 }

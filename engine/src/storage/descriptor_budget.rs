@@ -10,7 +10,8 @@ use crate::limits::CONVERSIONS_MAX;
 const PER_JOB: usize = 2;
 /// Opening a partition also waits for the helper thread that lists its directory.
 const PER_OPEN: usize = 3;
-/// For jobs of which few run at a time. 16 are for commits, new WAL files, checkpoint files, snapshots, compaction, scrubs and moves.
+/// For jobs of which few run at a time. 16 are for commits, new WAL files, checkpoint files, snapshots, compaction, scrubs, moves
+/// and shared flushes.
 const FOR_SINGLE_JOBS: usize =
     16 + CONVERSIONS_MAX + CONCURRENT_REMOVALS_MAX + PER_JOB * CONCURRENT_CATCH_UP_WRITES_MAX;
 /// For the jobs that run concurrently, at their highest concurrency.

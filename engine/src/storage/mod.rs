@@ -34,6 +34,7 @@ use scheduler::partition_dirs::PartitionDirs;
 pub use scheduler::run_jobs::QueuedJob;
 use scheduler::semaphore::{Acquire, Semaphore};
 use write::checkpoint_files::CheckpointWriters;
+use write::shared_flush::SharedFlush;
 
 use crate::io::shortage::Shortage;
 use crate::io::{Env, lacks_resources};
@@ -87,6 +88,7 @@ struct Inner<E: Env> {
     /// Followers that are behind have permits of their own, so that they cannot take all `write_permits`.
     catch_up_writes: Semaphore,
     checkpoint_writers: CheckpointWriters,
+    shared_flush: SharedFlush<E::File>,
     disk_pressure: DiskPressure,
     checkpoint_removal: Semaphore,
     move_permits: Semaphore,
@@ -150,6 +152,7 @@ impl<E: Env> Storage<E> {
             removal_permits: Semaphore::new(limits::CONCURRENT_REMOVALS_MAX),
             background_writes: Semaphore::new(1),
             checkpoint_writers: CheckpointWriters::default(),
+            shared_flush: SharedFlush::default(),
             disk_pressure: DiskPressure::default(),
             checkpoint_removal: Semaphore::new(1),
             move_permits: Semaphore::new(1),

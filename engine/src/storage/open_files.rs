@@ -14,6 +14,7 @@ use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::types::Offset;
 use crate::wal::allocator::WalFileId;
 
+use crate::storage::none_if_missing;
 use crate::storage::read_error;
 use crate::storage::storage_error;
 
@@ -141,6 +142,29 @@ impl<E: Env> OpenFiles<E> {
         }
         let opened = self.env.open(&path, OpenMode::ReadWrite).await;
         let file = opened.map_err(|error| storage_error("open", &path, error))?;
+        self.insert(key, &file);
+        Ok(file)
+    }
+
+    /// Like [`OpenFiles::segment_or_create`], for a job that flushes the whole file system before the name has to be durable.
+    pub async fn segment_or_create_unflushed(
+        &self,
+        dir: &PartitionDir,
+        base: Offset,
+    ) -> Result<E::File, StorageError> {
+        let (key, path) = (FileKey::Segment(dir.incarnation, base), log_path(dir, base));
+        if let Some(file) = self.cached(key) {
+            return Ok(file);
+        }
+        let opened = none_if_missing(self.env.open(&path, OpenMode::ReadWrite).await);
+        let file = match opened.map_err(|error| storage_error("open", &path, error))? {
+            Some(file) => file,
+            None => {
+                self.flush_before(dir, base).await?;
+                let created = self.env.open(&path, OpenMode::CreateNew).await;
+                created.map_err(|error| storage_error("create", &path, error))?
+            }
+        };
         self.insert(key, &file);
         Ok(file)
     }

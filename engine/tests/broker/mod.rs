@@ -10,6 +10,7 @@ mod hard_links;
 mod harness;
 mod log_dir_moves;
 mod log_dirs;
+mod many_partitions;
 mod memory_at_start;
 mod missing_logs;
 mod old_formats;

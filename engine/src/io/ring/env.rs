@@ -14,7 +14,7 @@ use super::core::Ring;
 use super::file::RingFile;
 use super::file_system::FileSystem;
 use super::reactor::{spawn, submit_early};
-use super::sys;
+use super::{sys, whole_flush};
 use crate::io::clock::monotonic;
 use crate::io::shortage::Shortages;
 use crate::io::timers::Sleep;
@@ -30,6 +30,8 @@ struct Inner {
     blocking: Rc<BlockingThread>,
     client_computations: BlockingThread,
     background_computations: BlockingThread,
+    /// Flushes of a whole file system take long. Few brokers need this thread.
+    whole_flushes: BlockingThread,
 }
 
 /// The production [`Env`] of one shard. Cheap to clone.
@@ -41,6 +43,7 @@ impl RingEnv {
         let blocking = Rc::new(BlockingThread::new(ring.clone(), ThreadPriority::Normal));
         let client_computations = BlockingThread::new(ring.clone(), ThreadPriority::AnyProcessor);
         let background_computations = BlockingThread::new(ring.clone(), ThreadPriority::Idle);
+        let whole_flushes = BlockingThread::new(ring.clone(), ThreadPriority::Normal);
         let file_system = FileSystem::new(ring.clone(), Arc::clone(&pool), Rc::clone(&blocking));
         Self(Rc::new(Inner {
             shard,
@@ -50,6 +53,7 @@ impl RingEnv {
             blocking,
             client_computations,
             background_computations,
+            whole_flushes,
         }))
     }
 
@@ -163,6 +167,14 @@ impl Env for RingEnv {
         self.0.file_system.write_file_atomically(path, bytes).await
     }
 
+    async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
+        self.0.file_system.write_unflushed(path, bytes).await.map(drop)
+    }
+
+    async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
+        self.0.file_system.create_one_dir(path).await
+    }
+
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.0.file_system.create_dir(path).await
     }
@@ -189,6 +201,17 @@ impl Env for RingEnv {
 
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.0.file_system.sync_dir(path).await
+    }
+
+    async fn flushable_file_system(&self, path: &Path) -> io::Result<Option<u64>> {
+        whole_flush::flushable_device(&self.0.file_system.open_raw(path, libc::O_RDONLY).await?)
+    }
+
+    async fn sync_file_system(&self, file: &RingFile) -> io::Result<()> {
+        // Fails instead of waiting if the process may have no more threads, because the caller can do without.
+        self.0.whole_flushes.start()?;
+        let file = self.0.ring.retry(async || file.file().try_clone()).await?;
+        self.0.whole_flushes.run(move || whole_flush::flush(&file)).await?
     }
 }
 

@@ -72,7 +72,7 @@ impl RingFile {
         }))
     }
 
-    fn file(&self) -> &std::fs::File {
+    pub(super) fn file(&self) -> &std::fs::File {
         &self.0.file
     }
 

@@ -20,7 +20,7 @@ use super::file::RingFile;
 use super::op::Payload;
 use super::operation::{Close, Completion, FileOperation, WriteOptions};
 use super::{buffered, sys};
-use crate::io::{DirEntry, OpenMode};
+use crate::io::{DirEntry, OpenMode, temporary_path};
 use crate::memory::Pool;
 
 /// Permissions of new files and directories: only the broker's user may read its data.
@@ -91,7 +91,7 @@ impl FileSystem {
         Self { ring, pool, blocking }
     }
 
-    async fn open_raw(&self, path: &Path, flags: i32) -> io::Result<File> {
+    pub(super) async fn open_raw(&self, path: &Path, flags: i32) -> io::Result<File> {
         let open = async || {
             let path = c_path(path)?;
             let flags = flags | libc::O_CLOEXEC;
@@ -192,15 +192,24 @@ impl FileSystem {
     /// # Errors
     /// The system's error. The file then has either its old or its new content.
     pub async fn write_file_atomically(&self, path: &Path, content: Bytes) -> io::Result<()> {
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".tmp");
-        let temporary = PathBuf::from(temporary);
+        let temporary = temporary_path(path);
+        self.sync(self.write_unflushed(&temporary, content).await?).await?;
+        self.rename(&temporary, path).await?;
+        self.sync_dir(parent(path)).await
+    }
+
+    /// Creates a small file, and returns it.
+    pub(super) async fn write_unflushed(
+        &self,
+        path: &Path,
+        content: Bytes,
+    ) -> io::Result<SharedFd> {
         let flags = libc::O_WRONLY | libc::O_CREAT | libc::O_EXCL;
-        let file = match self.open_raw(&temporary, flags).await {
+        let file = match self.open_raw(path, flags).await {
             // A leftover may have another name, so it is not overwritten.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                self.remove_file(&temporary).await?;
-                self.open_raw(&temporary, flags).await?
+                self.remove_file(path).await?;
+                self.open_raw(path, flags).await?
             }
             created => created?,
         };
@@ -222,9 +231,7 @@ impl FileSystem {
                 count => total += count,
             }
         }
-        self.sync(file).await?;
-        self.rename(&temporary, path).await?;
-        self.sync_dir(parent(path)).await
+        Ok(file)
     }
 
     async fn sync(&self, file: SharedFd) -> io::Result<()> {
@@ -259,7 +266,7 @@ impl FileSystem {
     }
 
     /// Returns false if the directory exists already.
-    async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
+    pub(super) async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
         let create = async || {
             let name = c_path(path)?;
             let operation = FileOperation::CreateDir { path: name.as_ptr(), mode: DIR_MODE };

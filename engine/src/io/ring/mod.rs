@@ -4,7 +4,7 @@
 //! * `operation`: what a backend executes; `uring`, `epoll`: the backends; `queues`: one of them. `buffers`: the
 //!   provided receive buffers; `wake`: waking the shard from other threads.
 //! * `core`: operations in flight and their waiting tasks; `op`: one operation as a future; `descriptor`: closing after the last one.
-//! * `listener`, `stream` (with `receive` and `send`): TCP. `file_system`, `file`, `buffered`: disk. `blocking`: system
+//! * `listener`, `stream` (with `receive` and `send`): TCP. `file_system`, `file`, `buffered`, `whole_flush`: disk. `blocking`: system
 //!   calls without an operation. `sys`: direct system calls. `file_lock`: locks that outlast all operations.
 //! * `reactor`: the task that submits operations, delivers completions and sleeps. Other tasks only queue
 //!   operations; the reactor submits those of one event-loop iteration with a single system call.
@@ -36,6 +36,7 @@ pub(super) mod sys;
 mod transfer_lock;
 mod uring;
 mod wake;
+mod whole_flush;
 
 pub use self::buffered::uses_buffered_files;
 pub use self::core::{Ring, RingOptions, RingStats};

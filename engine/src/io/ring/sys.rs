@@ -58,6 +58,12 @@ pub fn use_idle_processors() -> io::Result<()> {
     unpinned
 }
 
+/// The major and minor version in the name of a kernel release.
+pub(crate) fn kernel_version(release: &str) -> Option<(u32, u32)> {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit());
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
 /// Returns 64 bits from `getrandom(2)`.
 #[must_use]
 pub fn random() -> u64 {

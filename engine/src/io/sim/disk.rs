@@ -9,6 +9,7 @@
 //! * Creations, renames and removals are durable after a flush of a directory that they change. A rename is
 //!   atomic, as it is one entry in the file system's journal. A power failure keeps an arbitrary subset of
 //!   the others. A file whose name is lost is lost.
+//! * A flush of the file system counts as a flush of each file and directory, all started at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -323,10 +324,26 @@ impl Disk {
     /// Completes a flush of a directory. `mark` is the last change id when it started.
     pub(super) fn sync_dir(&mut self, path: &Path, mark: u64) -> io::Result<()> {
         self.check_dir(path)?;
+        self.sync_names(mark, |dirs| dirs.contains(path));
+        Ok(())
+    }
+
+    /// Completes a flush of everything in and below a directory. `mark` is the last change id when it started.
+    pub(super) fn sync_tree(&mut self, path: &Path, mark: u64) -> io::Result<()> {
+        self.check_dir(path)?;
+        self.sync_names(mark, |dirs| dirs.iter().any(|dir| dir.starts_with(path)));
+        let nodes: Vec<Node> = self.live.descendants(path).map(|(_, node)| node).collect();
+        nodes.into_iter().try_for_each(|node| match node {
+            Node::File(inode) => self.sync(inode, mark),
+            Node::Dir => Ok(()),
+        })
+    }
+
+    fn sync_names(&mut self, mark: u64, is_flushed: impl Fn(&BTreeSet<PathBuf>) -> bool) {
         self.version += 1;
         let mut remaining: Vec<UnsyncedChange> = Vec::new();
         for unsynced in std::mem::take(&mut self.unsynced) {
-            if unsynced.id > mark || !unsynced.dirs.contains(path) {
+            if unsynced.id > mark || !is_flushed(&unsynced.dirs) {
                 remaining.push(unsynced);
                 continue;
             }
@@ -340,7 +357,6 @@ impl Disk {
         if self.files.len() > 2 * self.live.len() + ORPHANED_FILES_MAX {
             self.remove_orphaned_files();
         }
-        Ok(())
     }
 
     pub(super) fn size(&mut self, inode: Inode) -> io::Result<u64> {

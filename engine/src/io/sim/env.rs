@@ -19,7 +19,7 @@ use super::world::{SimShard, World};
 use crate::io::network::Network;
 use crate::io::shortage::Shortages;
 use crate::io::timers::Sleep;
-use crate::io::{DirEntry, Env, File, OpenMode, Wake};
+use crate::io::{DirEntry, Env, File, OpenMode, Wake, temporary_path};
 use crate::limits::BLOCK_BYTES;
 use crate::memory::{AlignedSlice, Pool};
 use crate::types::{Nanos, ShardId, TimestampMs};
@@ -331,16 +331,16 @@ impl SimEnv {
         Ok(SimFile { handle, writable })
     }
 
-    async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
-        let work = |world: &World, path: &Path| world.disk.borrow_mut().create_dir(path);
-        match run_simple_op(&self.world, OpKind::CreateDir, path, work).await {
-            Ok(()) => Ok(true),
+    async fn create_small_file(&self, path: &Path, bytes: Bytes) -> io::Result<SimFile> {
+        let file = match self.open_file(path, true, true).await {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                let is_dir = self.world.disk.borrow().lookup(path) == Some(Node::Dir);
-                if is_dir { Ok(false) } else { Err(error) }
+                self.remove_file(path).await?;
+                self.open_file(path, true, true).await?
             }
-            Err(error) => Err(error),
-        }
+            created => created?,
+        };
+        file.submit_edit(OpKind::Write, Edit::Write(0, bytes)).await?;
+        Ok(file)
     }
 }
 
@@ -444,21 +444,26 @@ impl Env for SimEnv {
     }
 
     async fn write_file_atomically(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
-        let mut temporary = path.as_os_str().to_owned();
-        temporary.push(".tmp");
-        let temporary = PathBuf::from(temporary);
-        let file = match self.open_file(&temporary, true, true).await {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                self.remove_file(&temporary).await?;
-                self.open_file(&temporary, true, true).await?
-            }
-            created => created?,
-        };
-        file.submit_edit(OpKind::Write, Edit::Write(0, bytes)).await?;
-        file.sync_data().await?;
-        drop(file);
+        let temporary = temporary_path(path);
+        self.create_small_file(&temporary, bytes).await?.sync_data().await?;
         self.rename(&temporary, path).await?;
         self.sync_dir(path.parent().unwrap_or(path)).await
+    }
+
+    async fn write_unflushed(&self, path: &Path, bytes: Bytes) -> io::Result<()> {
+        self.create_small_file(path, bytes).await.map(drop)
+    }
+
+    async fn create_one_dir(&self, path: &Path) -> io::Result<bool> {
+        let work = |world: &World, path: &Path| world.disk.borrow_mut().create_dir(path);
+        match run_simple_op(&self.world, OpKind::CreateDir, path, work).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                let is_dir = self.world.disk.borrow().lookup(path) == Some(Node::Dir);
+                if is_dir { Ok(false) } else { Err(error) }
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn create_dir(&self, path: &Path) -> io::Result<()> {
@@ -503,6 +508,21 @@ impl Env for SimEnv {
         let mark = self.world.disk.borrow().last_change_id();
         let work = move |world: &World, path: &Path| world.disk.borrow_mut().sync_dir(path, mark);
         run_simple_op(&self.world, OpKind::SyncDir, path, work).await
+    }
+
+    async fn flushable_file_system(&self, path: &Path) -> io::Result<Option<u64>> {
+        let _descriptor = self.descriptor().await?;
+        let node = self.world.disk.borrow().lookup(path);
+        node.map(|_| Some(0)).ok_or_else(|| os_error(libc::ENOENT))
+    }
+
+    async fn sync_file_system(&self, file: &SimFile) -> io::Result<()> {
+        let _descriptor = self.descriptor().await?;
+        // Only the log directory of the file, as if each had its own disk.
+        let dir = file.handle.path.parent().unwrap_or(&file.handle.path);
+        let mark = self.world.disk.borrow().last_change_id();
+        let work = move |world: &World, dir: &Path| world.disk.borrow_mut().sync_tree(dir, mark);
+        run_simple_op(&self.world, OpKind::Sync, dir, work).await
     }
 }
 

@@ -9,7 +9,7 @@ pub enum OpKind {
     Read,
     /// Writing to a file.
     Write,
-    /// Flushing a file (`fdatasync`).
+    /// Flushing a file (`fdatasync`) or a whole file system (`syncfs`).
     Sync,
     /// Reserving disk space (`fallocate`).
     Allocate,

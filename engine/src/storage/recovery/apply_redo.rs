@@ -95,12 +95,23 @@ impl<F: File> ScannedSegment<F> {
 
     /// Writes the patches, truncates the file to its content, and flushes it. Returns whether the file was changed.
     pub async fn repair<E: Env<File = F>>(&mut self, env: &E) -> Result<bool, StorageError> {
+        let is_changed = self.repair_unflushed(env).await?;
+        // Even without a change: a killed process may have written the file without flushing it.
+        if let Some(file) = &self.file {
+            file.sync_data().await.map_err(|error| storage_error("flush", &self.path, error))?;
+        }
+        Ok(is_changed)
+    }
+
+    /// Like [`ScannedSegment::repair`], without the flush.
+    pub(super) async fn repair_unflushed<E: Env<File = F>>(
+        &mut self,
+        env: &E,
+    ) -> Result<bool, StorageError> {
         let Some(file) = self.file.clone() else { return Ok(false) };
         let is_wrong_size =
             self.file_bytes != self.valid_end && !self.keeps_tail && !self.keeps_reserved_space;
         if self.patches.is_empty() && !is_wrong_size {
-            // A killed process may have written this without flushing it.
-            file.sync_data().await.map_err(|error| storage_error("flush", &self.path, error))?;
             return Ok(false);
         }
         for mut patch in std::mem::take(&mut self.patches) {
@@ -116,7 +127,6 @@ impl<F: File> ScannedSegment<F> {
             let truncated = file.truncate(self.valid_end).await;
             truncated.map_err(|error| storage_error("truncate", &self.path, error))?;
         }
-        file.sync_data().await.map_err(|error| storage_error("flush", &self.path, error))?;
         if !self.keeps_reserved_space {
             self.file_bytes = self.valid_end;
         }

@@ -24,13 +24,14 @@ use crate::storage::read_error;
 use crate::storage::recovery::kafka_swap::complete_kafka_swap;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::recover_log::group_by_segment;
-use crate::storage::recovery::transactions::TransactionIndexFiles;
+use crate::storage::recovery::transactions::{IndexOrigin, TransactionIndexFiles};
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
 use crate::storage::write::copy_log::adopt_copy;
 use crate::storage::write::replace_segments::swap_segment_files;
 use crate::storage::write::seal::replace_file;
+use crate::storage::write::shared_flush::Flushes;
 use crate::types::{Generation, LeaderEpoch, LogId, Offset, TopicId, Uuid};
 use crate::wal::replay::RedoRecord;
 
@@ -49,6 +50,10 @@ struct DirListing {
 }
 
 impl DirListing {
+    fn is_empty(&self) -> bool {
+        self.segments.is_empty() && self.index_files.is_empty() && self.stale_files.is_empty()
+    }
+
     /// Base offsets of the `.txnindex` files.
     fn transaction_indexes(&self) -> BTreeSet<Offset> {
         let files = self.index_files.iter().filter(|file| file.kind == FileKind::TransactionIndex);
@@ -62,28 +67,31 @@ pub(crate) async fn open<E: Env>(
     dir: &DirGuard,
     open: Open,
 ) -> Result<RecoveredLog, StorageError> {
+    let is_among_many = storage.has_many_jobs() && open.truncation.is_none() && open.copy.is_none();
     dir.wait_for_previous().await;
     let permit = storage.0.open_permits.acquire_with_key(dir.incarnation).await;
+    let flushes = storage.flushes_in(&dir.path, is_among_many).await;
     // All partitions wait for their permits at once, so the large state is allocated only now.
-    let recovered = Box::pin(open_dir(storage, dir, open)).await;
+    let recovered = Box::pin(open_dir(storage, dir, open, &flushes)).await;
     drop(permit);
-    recovered
+    Box::pin(flushes.finish(storage, recovered)).await
 }
 
 async fn open_dir<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     open: Open,
+    flushes: &Flushes,
 ) -> Result<RecoveredLog, StorageError> {
     if let Some(copy) = &open.copy {
         adopt_copy(storage, dir, &copy.path).await?;
     }
-    let stored = identify_or_create_dir(storage, dir, &open).await?;
+    let stored = identify_or_create_dir(storage, dir, &open, flushes).await?;
     let listing = list_files(storage, dir).await?;
     let is_new = stored.is_none();
     let metadata = match stored {
         Some(metadata) => metadata,
-        None => create_metadata(storage, dir, &listing, &open).await?,
+        None => create_metadata(storage, dir, &listing, &open, flushes).await?,
     };
     if metadata.pending_change.is_some() {
         // A process that was killed may not have flushed the commit point. Without it, its consequences must not survive.
@@ -98,6 +106,7 @@ async fn open_dir<E: Env>(
     }
     if !is_new
         && !storage.settings().was_clean
+        && !flushes.is_shared()
         && !are_names_durable(&listing, open.segment_checkpoint.as_deref())
     {
         // A killed process may have created files whose names are not durable yet.
@@ -129,7 +138,7 @@ async fn open_dir<E: Env>(
         true => None,
         false => Some(storage.0.scan_permits.acquire_with_key(dir.incarnation).await),
     };
-    let recovered = recover(storage, dir, &mut metadata, &listing, open).await?;
+    let recovered = recover(storage, dir, &mut metadata, &listing, open, flushes).await?;
     drop(permit);
     // If the end of the log is corrupt, nothing was cut yet. The next start tries again.
     if metadata.pending_change.is_some() && recovered.unrecoverable_tail.is_none() {
@@ -147,6 +156,7 @@ async fn recover<E: Env>(
     metadata: &mut PartitionMetadata,
     listing: &DirListing,
     open: Open,
+    flushes: &Flushes,
 ) -> Result<RecoveredLog, StorageError> {
     let end_offset_max = match metadata.pending_change {
         Some(LogChange::Truncate { end_offset }) => end_offset,
@@ -180,12 +190,16 @@ async fn recover<E: Env>(
     let indexes = listing.index_files.iter().map(|file| file.offset);
     let gaps_end =
         if is_strict { 0 } else { offset_gaps::gaps_end(metadata, &listing.segments, indexes) };
+    let origin = storage.index_origin(metadata, recovery_point);
+    // Completing a change and adopting indexes write metadata that rely on the repaired log.
+    let defers_flush =
+        flushes.is_shared() && metadata.pending_change.is_none() && origin == IndexOrigin::Own;
     let mut input = RecoveryInput {
         redo: group_by_segment(&listing.segments, redo),
         segments: listing.segments.clone(),
         snapshots: listing.snapshots.clone(),
         transaction_indexes: TransactionIndexFiles {
-            origin: storage.index_origin(metadata, recovery_point),
+            origin,
             segments: listing.transaction_indexes(),
         },
         epochs: stored_epochs.clone(),
@@ -204,6 +218,7 @@ async fn recover<E: Env>(
             epoch => epoch,
         },
         is_strict,
+        defers_flush,
     };
     let log = storage.recover_with_transactions(dir, &mut input, metadata).await?;
     let (sealed, active, mut state, unrecoverable_tail) =
@@ -221,7 +236,11 @@ async fn recover<E: Env>(
     }
     if stored_epochs.as_ref() != Some(&state.epochs) {
         let text = Bytes::from(state.epochs.to_text());
-        replace_file(storage, &dir.path.join(epochs::FILE_NAME), text).await?;
+        let path = dir.path.join(epochs::FILE_NAME);
+        match defers_flush {
+            true => flushes.replace_file(storage, &path, text).await?,
+            false => replace_file(storage, &path, text).await?,
+        }
     }
     let bases = sealed.iter().map(|segment| segment.base_offset).chain([active.base_offset]);
     remove_stale_snapshots(storage, dir, &listing.snapshots, &bases.collect(), end).await?;
@@ -257,6 +276,7 @@ async fn identify_or_create_dir<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     open: &Open,
+    flushes: &Flushes,
 ) -> Result<Option<PartitionMetadata>, StorageError> {
     if let Some(stored) = read_metadata(storage, dir).await? {
         if stored.topic_id == open.partition.topic_id {
@@ -264,7 +284,10 @@ async fn identify_or_create_dir<E: Env>(
         }
         quarantine(storage, dir, open, stored.topic_id).await?;
     }
-    let created = storage.env().create_dir(&dir.path).await;
+    let created = match flushes.is_shared() {
+        true => storage.env().create_one_dir(&dir.path).await.map(drop),
+        false => storage.env().create_dir(&dir.path).await,
+    };
     created.map_err(|error| storage_error("create", &dir.path, error))?;
     Ok(None)
 }
@@ -275,6 +298,7 @@ async fn create_metadata<E: Env>(
     dir: &PartitionDir,
     listing: &DirListing,
     open: &Open,
+    flushes: &Flushes,
 ) -> Result<PartitionMetadata, StorageError> {
     let generation = if listing.segments.is_empty() {
         // The partition may have been on this broker before. Then WAL files and checkpoints may still describe its earlier
@@ -291,7 +315,13 @@ async fn create_metadata<E: Env>(
             && open.partition.topic_id != TopicId::METADATA_TOPIC,
         ..PartitionMetadata::new(open.partition.topic_id, generation)
     };
-    write_metadata(storage, dir, &metadata).await?;
+    // In any other directory, the next steps may write the file again or remove its temporary file.
+    if listing.is_empty() {
+        let path = dir.path.join(PARTITION_METADATA);
+        flushes.replace_file(storage, &path, metadata.to_text().into()).await?;
+    } else {
+        write_metadata(storage, dir, &metadata).await?;
+    }
     Ok(metadata)
 }
 

@@ -33,6 +33,7 @@ use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::recovery::transactions::TransactionIndexFiles;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::write_auxiliary_files;
+use crate::storage::write::shared_flush::Flushes;
 use crate::types::{LeaderEpoch, Offset};
 use crate::wal::replay::RedoRecord;
 
@@ -67,6 +68,8 @@ pub struct RecoveryInput {
     pub epoch_max: LeaderEpoch,
     /// Whether corruption is an error. The metadata log is of no use if a part of it is missing.
     pub is_strict: bool,
+    /// Whether the repair of the last segment is left to a shared flush.
+    pub defers_flush: bool,
 }
 
 impl RecoveryInput {
@@ -192,7 +195,7 @@ impl<E: Env> Storage<E> {
             return Err(corruption_error("recover", &segment.path, reason));
         }
         for ExaminedSegment { mut segment, producer_snapshot } in examined {
-            self.repair_segment(dir, &mut segment).await?;
+            self.repair_segment(dir, &mut segment, false).await?;
             let corrupt_ranges = std::mem::take(&mut segment.corrupt_ranges);
             self.0.corrupt_ranges.add(dir, segment.base_offset, corrupt_ranges);
             sealed.push(SealedSegment {
@@ -203,10 +206,11 @@ impl<E: Env> Storage<E> {
                 max_timestamp: segment.max_timestamp,
                 modified_ms: segment.modified_ms().await?,
             });
-            write_auxiliary_files(self, dir, build_seal(segment, producer_snapshot)).await?;
+            let seal = build_seal(segment, producer_snapshot);
+            write_auxiliary_files(self, dir, seal, &Flushes::default()).await?;
         }
         last.keep_reserved_space().await?;
-        self.repair_segment(dir, &mut last).await?;
+        self.repair_segment(dir, &mut last, input.defers_flush).await?;
         let corrupt_ranges = std::mem::take(&mut last.corrupt_ranges);
         self.0.corrupt_ranges.add(dir, last.base_offset, corrupt_ranges);
         self.report_unrecoverable_tail(dir, last.next_offset, unrecoverable_tail);
@@ -421,13 +425,17 @@ impl<E: Env> Storage<E> {
         &self,
         dir: &PartitionDir,
         segment: &mut ScannedSegment<E::File>,
+        defers_flush: bool,
     ) -> Result<(), StorageError> {
         self.keep_aborted_in_corrupt_ranges(dir, segment).await?;
         // Even if a corrupt WAL entry is all that is known of the segment: its file name keeps the offsets before it from
         // being assigned again.
         if segment.file.is_none() {
-            segment.file =
-                Some(self.0.open_files.segment_or_create(dir, segment.base_offset).await?);
+            let (files, base) = (&self.0.open_files, segment.base_offset);
+            segment.file = Some(match defers_flush {
+                true => files.segment_or_create_unflushed(dir, base).await?,
+                false => files.segment_or_create(dir, base).await?,
+            });
         }
         let is_changed = !segment.patches.is_empty()
             || segment.file_bytes != segment.valid_end
@@ -438,7 +446,11 @@ impl<E: Env> Storage<E> {
         }
         let (bytes_before, bytes, patches) =
             (segment.file_bytes, segment.valid_end, segment.patches.len());
-        if segment.repair(self.env()).await? {
+        let is_repaired = match defers_flush {
+            true => segment.repair_unflushed(self.env()).await?,
+            false => segment.repair(self.env()).await?,
+        };
+        if is_repaired {
             tracing::debug!(file = %segment.path.display(), bytes_before, bytes, patches,
                 stop = ?segment.stop, "recovered a segment: applied redo records, truncated it to its content");
         }
@@ -535,5 +547,6 @@ fn build_seal<F>(segment: ScannedSegment<F>, producers_at_end: Bytes) -> Seal {
         time_index: Bytes::copy_from_slice(index.time_bytes()),
         aborted: segment.aborted,
         snapshot: Some((segment.next_offset, producers_at_end)),
+        is_active: false,
     }
 }

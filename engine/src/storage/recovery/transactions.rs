@@ -18,6 +18,7 @@ use crate::storage::recovery::recover_log::{RecoveredSegments, RecoveryInput};
 use crate::storage::recovery::segment_scan::ScannedSegment;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::write::seal::write_producer_snapshot;
+use crate::storage::write::shared_flush::Flushes;
 use crate::types::{Offset, TopicId};
 
 /// The program that last wrote the transaction indexes of a log.
@@ -321,6 +322,7 @@ impl<E: Env> Storage<E> {
         let is_expected = producer_snapshot::has_transactions(&snapshot);
         self.write_transaction_index(dir, segment.base_offset, aborted, is_expected).await?;
         let missing = (!is_stored).then(|| producer_snapshot::encode(&snapshot).into());
-        write_producer_snapshot(self, dir, missing.map(|bytes| (segment.next_offset, bytes))).await
+        let missing = missing.map(|bytes| (segment.next_offset, bytes));
+        write_producer_snapshot(self, dir, missing, &Flushes::default()).await
     }
 }

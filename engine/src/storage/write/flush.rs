@@ -1,8 +1,9 @@
 //! Flushes the tails of partitions to their segments.
 
 use crate::io::Env;
+use crate::limits::SEGMENT_WRITE_BYTES;
 use crate::partition::commit::SegmentWrite;
-use crate::shard::event::{Event, WritePriority, WrittenSegment};
+use crate::shard::event::{Event, StorageError, WritePriority, WrittenSegment};
 use crate::storage::Storage;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::write::segment_write::WriteOptions;
@@ -22,9 +23,41 @@ pub(crate) async fn flush<E: Env>(
             &storage.0.write_permits
         }
     };
-    let permit = permits.acquire().await;
     let written: Vec<WrittenSegment> = writes.iter().map(WrittenSegment::from).collect();
+    if options.truncate_to_content
+        && storage.has_many_jobs()
+        && let [write] = writes.as_slice()
+        && write.bytes() <= SEGMENT_WRITE_BYTES as u64
+    {
+        let result = Box::pin(trim_among_many(storage, dir, writes, options)).await;
+        return Event::SegmentsWritten { partition, written, result };
+    }
+    let permit = permits.acquire().await;
     let result = storage.write_segments(dir, writes, options).await;
     drop(permit);
     Event::SegmentsWritten { partition, written, result }
+}
+
+/// Completes the active segment of one of many partitions that are idle or being closed.
+async fn trim_among_many<E: Env>(
+    storage: &Storage<E>,
+    dir: &DirGuard,
+    writes: Vec<SegmentWrite>,
+    mut options: WriteOptions,
+) -> Result<(), StorageError> {
+    let flushes = storage.flushes_in(&dir.path, true).await;
+    let permit = storage.0.write_permits.acquire().await;
+    let write = async {
+        if let Some(write) = writes.first().filter(|_| flushes.is_shared() && !dir.is_removed()) {
+            storage.0.open_files.segment_or_create_unflushed(dir, write.segment).await?;
+            options.fsync = false;
+        }
+        storage.write_segments(dir, writes, options).await
+    };
+    let result = Box::pin(write).await.or_else(|failure| match dir.is_removed() {
+        true => Ok(()),
+        false => Err(failure),
+    });
+    drop(permit);
+    flushes.finish(storage, result).await
 }

@@ -12,5 +12,6 @@ pub(crate) mod metadata_snapshot;
 pub(crate) mod replace_segments;
 pub(crate) mod seal;
 pub(crate) mod segment_write;
+pub(crate) mod shared_flush;
 mod unshare;
 pub mod wal_file;

@@ -5,16 +5,19 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::io::{Env, File};
+use crate::limits::UNINDEXED_SEGMENT_BYTES_MAX;
 use crate::log::file_names::FileKind;
 use crate::partition::commit::Seal;
 use crate::partition::producer_snapshot;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
+use crate::storage::none_if_missing;
 use crate::storage::open_files::log_path;
 use crate::storage::open_files::segment_file_path;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
+use crate::storage::write::shared_flush::Flushes;
 
 /// Seals a segment whose content is on disk.
 pub(crate) async fn seal<E: Env>(
@@ -22,10 +25,26 @@ pub(crate) async fn seal<E: Env>(
     dir: &DirGuard,
     seal: Seal,
 ) -> Result<(), StorageError> {
-    let _permit = storage.0.write_permits.acquire().await;
+    let is_among_many = seal.is_active && storage.has_many_jobs();
+    let flushes = storage.flushes_in(&dir.path, is_among_many).await;
+    let permit = storage.0.write_permits.acquire().await;
+    // All partitions wait for their permits at once, so the large state is allocated only now.
+    let result = Box::pin(complete_files(storage, dir, seal, is_among_many, &flushes)).await;
+    drop(permit);
+    flushes.finish(storage, result).await
+}
+
+async fn complete_files<E: Env>(
+    storage: &Storage<E>,
+    dir: &DirGuard,
+    seal: Seal,
+    is_among_many: bool,
+    flushes: &Flushes,
+) -> Result<(), StorageError> {
     let Some(file) = storage.0.open_files.segment(dir, seal.segment).await? else {
         // An empty segment may have no file. Then it needs no index either.
-        return write_producer_snapshot(storage, dir, seal.snapshot).await;
+        let snapshot = seal.snapshot.filter(|(offset, _)| *offset > 0 || !is_among_many);
+        return write_producer_snapshot(storage, dir, snapshot, flushes).await;
     };
     let path = log_path(dir, seal.segment);
     let size = file.size().await;
@@ -37,7 +56,24 @@ pub(crate) async fn seal<E: Env>(
         truncated.map_err(|error| storage_error("truncate", &path, error))?;
         file.sync_data().await.map_err(|error| storage_error("flush", &path, error))?;
     }
-    write_auxiliary_files(storage, dir, seal).await
+    if is_among_many && can_omit_auxiliary_files(storage, dir, &seal).await {
+        return Ok(());
+    }
+    write_auxiliary_files(storage, dir, seal, flushes).await
+}
+
+/// Whether the segment is read faster than its other files are written. Without an offset index, both this broker and Apache Kafka
+/// rebuild everything from the batches. An outdated one would be trusted.
+async fn can_omit_auxiliary_files<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    seal: &Seal,
+) -> bool {
+    if seal.bytes > UNINDEXED_SEGMENT_BYTES_MAX || !seal.aborted.is_empty() {
+        return false;
+    }
+    let path = segment_file_path(dir, seal.segment, FileKind::OffsetIndex);
+    matches!(none_if_missing(storage.env().read_file(&path, 0).await), Ok(None))
 }
 
 /// Writes the files that belong to a segment's `.log` file. The time index comes last: recovery trusts a segment only if
@@ -46,26 +82,43 @@ pub(crate) async fn write_auxiliary_files<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     seal: Seal,
+    flushes: &Flushes,
 ) -> Result<(), StorageError> {
     let producers = seal.snapshot.as_ref().map(|(_, bytes)| producer_snapshot::decode(bytes));
     let is_expected =
         producer_snapshot::has_transactions(&producers.and_then(Result::ok).unwrap_or_default());
     storage.write_transaction_index(dir, seal.segment, &seal.aborted, is_expected).await?;
-    write_producer_snapshot(storage, dir, seal.snapshot).await?;
+    write_producer_snapshot(storage, dir, seal.snapshot, flushes).await?;
     let path = segment_file_path(dir, seal.segment, FileKind::OffsetIndex);
-    replace_file(storage, &path, seal.offset_index).await?;
+    update_file(storage, &path, seal.offset_index, flushes).await?;
     let path = segment_file_path(dir, seal.segment, FileKind::TimeIndex);
-    replace_file(storage, &path, seal.time_index).await
+    update_file(storage, &path, seal.time_index, flushes).await
 }
 
 pub(crate) async fn write_producer_snapshot<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     snapshot: Option<(i64, Bytes)>,
+    flushes: &Flushes,
 ) -> Result<(), StorageError> {
     let Some((offset, content)) = snapshot else { return Ok(()) };
     let path = segment_file_path(dir, offset, FileKind::ProducerSnapshot);
-    replace_file(storage, &path, content).await
+    update_file(storage, &path, content, flushes).await
+}
+
+async fn update_file<E: Env>(
+    storage: &Storage<E>,
+    path: &Path,
+    content: Bytes,
+    flushes: &Flushes,
+) -> Result<(), StorageError> {
+    // Of many partitions, most have not changed since the last shutdown. The shared flush covers the name of the file.
+    if flushes.is_shared()
+        && storage.env().read_file(path, content.len()).await.is_ok_and(|stored| stored == content)
+    {
+        return Ok(());
+    }
+    flushes.replace_file(storage, path, content).await
 }
 
 /// Replaces a small file atomically and durably.

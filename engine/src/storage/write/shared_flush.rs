@@ -1,0 +1,178 @@
+//! One flush of the whole file system for many jobs, instead of flushes for each file and directory.
+//!
+//! A job that shares flushes does its work without any, releases its permit, and reports its result after a flush of the file system
+//! that began later. The shard therefore sees only durable results, as with any other job.
+//! `docs/decisions/0035-shared-flushes.md` explains which jobs can do that.
+
+use std::cell::{Cell, OnceCell, RefCell};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::io::{Env, OpenMode, temporary_path};
+use crate::limits::{SHARED_FLUSH_DELAY_MS, SHARED_FLUSH_JOBS_MIN};
+use crate::log::meta_properties::META_PROPERTIES;
+use crate::shard::event::StorageError;
+use crate::storage::scheduler::semaphore::Semaphore;
+use crate::storage::write::seal::replace_file;
+use crate::storage::{Storage, storage_error};
+
+/// The flushes of the file system that holds a shard's log directory.
+pub struct SharedFlush<F> {
+    /// `None` if the file system cannot be flushed as a whole.
+    file_system: OnceCell<Option<FileSystem<F>>>,
+    /// Held while the file system is examined or flushed.
+    turn: Semaphore,
+    started: Cell<u64>,
+    completed: Cell<u64>,
+    /// A later flush proves nothing about one that has failed.
+    failure: OnceCell<StorageError>,
+}
+
+struct FileSystem<F> {
+    id: u64,
+    /// Any of its files. It stays open, because a flush reports only the errors since it was opened.
+    file: F,
+}
+
+impl<F> Default for SharedFlush<F> {
+    fn default() -> Self {
+        Self {
+            file_system: OnceCell::new(),
+            turn: Semaphore::new(1),
+            started: Cell::new(0),
+            completed: Cell::new(0),
+            failure: OnceCell::new(),
+        }
+    }
+}
+
+/// How one job makes its changes durable. By default it flushes each of them.
+#[derive(Debug, Default)]
+pub(crate) struct Flushes {
+    is_shared: bool,
+    /// Files whose new content waits in a temporary file.
+    replaced: RefCell<Vec<PathBuf>>,
+}
+
+impl Flushes {
+    /// Whether the job may leave changes to [`Flushes::finish`]. If so, everything that earlier processes wrote is durable already.
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    /// Replaces a small file atomically. With shared flushes, it keeps its old content until [`Flushes::finish`].
+    pub async fn replace_file<E: Env>(
+        &self,
+        storage: &Storage<E>,
+        path: &Path,
+        content: Bytes,
+    ) -> Result<(), StorageError> {
+        if !self.is_shared {
+            return replace_file(storage, path, content).await;
+        }
+        let written = storage.env().write_unflushed(&temporary_path(path), content).await;
+        written.map_err(|error| storage_error("write", path, error))?;
+        self.replaced.borrow_mut().push(path.to_owned());
+        Ok(())
+    }
+
+    /// Makes the changes of the job durable. That includes a job that has failed, because its next attempt trusts the names that it finds.
+    pub async fn finish<E: Env, T>(
+        self,
+        storage: &Storage<E>,
+        result: Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
+        if !self.is_shared {
+            return result;
+        }
+        storage.flush_file_system().await?;
+        let (value, replaced) = (result?, self.replaced.into_inner());
+        if replaced.is_empty() {
+            return Ok(value);
+        }
+        let rename_all = async {
+            for path in &replaced {
+                let renamed = storage.env().rename(&temporary_path(path), path).await;
+                renamed.map_err(|error| storage_error("write", path, error))?;
+            }
+            Ok(value)
+        };
+        let result = storage.in_turn(Box::pin(rename_all)).await;
+        storage.flush_file_system().await?;
+        result
+    }
+}
+
+impl<E: Env> Storage<E> {
+    /// Whether so many jobs are running that they should share flushes. A job asks before it waits for anything.
+    pub(crate) fn has_many_jobs(&self) -> bool {
+        self.running_jobs() >= SHARED_FLUSH_JOBS_MIN
+    }
+
+    /// Decides how a job flushes its changes in the directory of a partition.
+    pub(crate) async fn flushes_in(&self, dir: &Path, wants_to_share: bool) -> Flushes {
+        let is_shared = wants_to_share && Box::pin(self.can_share_flushes(dir)).await;
+        Flushes { is_shared, ..Flushes::default() }
+    }
+
+    async fn can_share_flushes(&self, dir: &Path) -> bool {
+        let shared = &self.0.shared_flush;
+        if shared.file_system.get().is_none() {
+            let _turn = shared.turn.acquire().await;
+            if shared.file_system.get().is_none() {
+                let opened = Box::pin(self.open_file_system()).await.unwrap_or_else(|error| {
+                    tracing::info!(log_dir = %self.log_dir().display(), %error,
+                        "cannot flush the file system as a whole: flushing each file instead");
+                    None
+                });
+                shared.file_system.get_or_init(|| opened);
+            }
+        }
+        let Some(Some(file_system)) = shared.file_system.get() else { return false };
+        // The directory may be a mount point or a symbolic link.
+        let is_inside = match self.in_turn(self.env().flushable_file_system(dir)).await {
+            Ok(id) => id == Some(file_system.id),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        is_inside && shared.failure.get().is_none()
+    }
+
+    /// Finds out whether the file system of the log directory can be flushed as a whole, and does so.
+    async fn open_file_system(&self) -> io::Result<Option<FileSystem<E::File>>> {
+        let (env, path) = (self.env(), self.log_dir().join(META_PROPERTIES));
+        let Some(id) = env.flushable_file_system(self.log_dir()).await? else { return Ok(None) };
+        if env.flushable_file_system(&path).await? != Some(id) {
+            return Ok(None);
+        }
+        let file = env.open(&path, OpenMode::ReadOnly).await?;
+        env.sync_file_system(&file).await?;
+        Ok(Some(FileSystem { id, file }))
+    }
+
+    /// Waits for a flush of the file system that begins after this call.
+    async fn flush_file_system(&self) -> Result<(), StorageError> {
+        let (env, shared) = (self.env(), &self.0.shared_flush);
+        let file_system = shared.file_system.get().and_then(Option::as_ref);
+        let file = &file_system.expect("jobs share flushes only if that is possible").file;
+        let needed = shared.started.get() + 1;
+        let _turn = shared.turn.acquire().await;
+        if shared.completed.get() < needed && shared.failure.get().is_none() {
+            env.sleep_until(env.now().plus_ms(SHARED_FLUSH_DELAY_MS)).await;
+            shared.started.update(|started| started + 1);
+            match Box::pin(env.sync_file_system(file)).await {
+                Ok(()) => shared.completed.set(shared.started.get()),
+                Err(error) => {
+                    let failure = storage_error("flush the file system of", self.log_dir(), error);
+                    // Jobs are repeated after a full disk, and would then trust what this flush has lost.
+                    shared.failure.get_or_init(|| StorageError { is_full: false, ..failure });
+                }
+            }
+        }
+        match shared.failure.get() {
+            Some(failure) if shared.completed.get() < needed => Err(failure.clone()),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Brokers with so many partitions that their jobs share flushes of the file system.
+
+use std::path::Path;
+
+use millrace_engine::io::Env;
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
+use millrace_engine::limits::{SHARED_FLUSH_JOBS_MIN, UNINDEXED_SEGMENT_BYTES_MAX};
+use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
+use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
+use millrace_engine::record::builder::{BatchOptions, single_record};
+use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, AwaitRecovery};
+use millrace_engine::types::TopicPartition;
+
+use crate::broker::harness::{
+    LOG_DIR, SimClient, call_controller, partition, read_partition, run_broker, settings,
+    start_observed, stop,
+};
+
+const PARTITIONS: i32 = SHARED_FLUSH_JOBS_MIN as i32 + 4;
+const TOPIC: &str = "t";
+
+fn partitions(client: &SimClient) -> impl Iterator<Item = TopicPartition> + use<> {
+    let first = partition(client, TOPIC);
+    (0..PARTITIONS).map(move |partition| TopicPartition { partition, ..first })
+}
+
+/// Every tenth partition is large enough to get indexes at a shutdown.
+fn value(id: TopicPartition, round: i64) -> Vec<u8> {
+    let bytes = if id.partition % 10 == 0 { UNINDEXED_SEGMENT_BYTES_MAX as usize } else { 100 };
+    vec![(i64::from(id.partition) + round) as u8; bytes]
+}
+
+/// Creates the topic unless it exists, and waits until its partitions are open.
+async fn create_and_open(client: SimClient) {
+    let name = TOPIC.to_owned();
+    let topic =
+        NewTopic { name, partitions: PARTITIONS, replication_factor: 1, ..NewTopic::default() };
+    call_controller(&client, CreateTopics { topics: vec![topic], validate_only: false }).await;
+    assert!(client.call(0, AwaitRecovery).await.is_complete);
+}
+
+/// Checks the records of earlier rounds, and appends one to every partition.
+async fn run_round(client: SimClient, round: i64) {
+    create_and_open(client.clone()).await;
+    let mut items = Vec::new();
+    for id in partitions(&client) {
+        for offset in 0..round {
+            let records = read_partition(&client, id, offset).await.unwrap().records.concat();
+            // The number of headers follows the value.
+            assert!(records.ends_with(&[value(id, offset), vec![0]].concat()), "{id:?}@{offset}");
+        }
+        let (now_ms, value) = (client.env().wall_ms(), value(id, round));
+        let records = single_record(BatchOptions::default(), now_ms, None, Some(&value)).unwrap();
+        items.push(AppendItem { partition: id, records });
+    }
+    let origin = AppendOrigin::Client { zstd_allowed: true };
+    let reply = client.call(0, Append { items, acks: Acks::All, timeout_ms: 30_000, origin }).await;
+    for result in reply.results {
+        assert_eq!(result.map(|appended| appended.base_offset), Ok(round));
+    }
+}
+
+fn start_round(sim: &Sim, round: i64) {
+    run_broker(sim, settings(1), move |client| run_round(client, round));
+}
+
+fn exists(sim: &Sim, name: &str) -> bool {
+    let (env, path) = (sim.env(0), Path::new(LOG_DIR).join(name));
+    sim.run(async move { env.read_file(&path, usize::MAX).await.is_ok() }).unwrap()
+}
+
+#[test]
+fn creation_shutdown_start_and_recovery_need_less_than_one_flush_per_partition() {
+    let sim = Sim::new(1);
+    let mut counted = 0;
+    let mut check = |step: &str| {
+        let kinds = sim.op_kinds();
+        let is_flush = |kind: &&OpKind| matches!(kind, OpKind::Sync | OpKind::SyncDir);
+        let flushes = kinds[counted..].iter().filter(is_flush).count();
+        assert!(flushes < PARTITIONS as usize / 2, "{step}: {flushes} flushes");
+        counted = kinds.len();
+    };
+    start_round(&sim, 0);
+    check("creation");
+    sim.kill();
+    let ((), signals, ended) = run_broker(&sim, settings(1), |client| run_round(client, 1));
+    check("recovery");
+    stop(&sim, &signals, &ended, 1);
+    check("shutdown");
+    sim.power_cut();
+    assert!(exists(&sim, CLEAN_SHUTDOWN));
+    let has_index = |index: i32| exists(&sim, &format!("{TOPIC}-{index}/{:020}.index", 0));
+    assert_eq!((has_index(0), has_index(1)), (true, false));
+    start_round(&sim, 2);
+    check("start");
+}
+
+/// Copies the machine whenever this many more operations have started.
+fn fork_regularly<'s>(sim: &'s Sim, forks: &'s mut Vec<Sim>, ops: u64) -> impl FnMut() + 's {
+    let mut next = sim.disk_ops() + ops;
+    move || {
+        if sim.disk_ops() >= next {
+            next += ops;
+            forks.push(sim.fork(next));
+        }
+    }
+}
+
+#[test]
+fn a_power_failure_during_creation_recovery_or_shutdown_loses_nothing() {
+    const OPS_BETWEEN_FAILURES: u64 = 2 * PARTITIONS as u64;
+    let sim = Sim::new(2);
+    let check = |forks: Vec<Sim>, round| {
+        assert!(forks.len() >= 2, "{} power failures", forks.len());
+        for fork in forks {
+            fork.power_cut();
+            start_round(&fork, round);
+        }
+    };
+    for round in 0..2 {
+        let mut forks = Vec::new();
+        let observe = (10, fork_regularly(&sim, &mut forks, OPS_BETWEEN_FAILURES));
+        start_observed(&sim, settings(1), None, create_and_open, observe).unwrap();
+        // Whatever the broker has reported as open is durable.
+        forks.push(sim.fork(1));
+        check(forks, round);
+        sim.kill();
+        start_round(&sim, round);
+        sim.kill();
+    }
+    let ((), signals, ended) = run_broker(&sim, settings(1), |client| run_round(client, 2));
+    let mut forks = Vec::new();
+    let mut observe = fork_regularly(&sim, &mut forks, OPS_BETWEEN_FAILURES);
+    signals.shutdown.start();
+    while ended.get() == 0 {
+        sim.run_steps(10);
+        observe();
+    }
+    drop(observe);
+    assert!(sim.is_durable(), "everything is durable before the marker is written");
+    check(forks, 3);
+}
+
+#[test]
+fn a_failed_shared_flush_makes_the_shutdown_unclean() {
+    let sim = Sim::new(3);
+    let ((), signals, ended) = run_broker(&sim, settings(1), |client| run_round(client, 0));
+    sim.run_until(sim.now().plus_ms(2_000));
+    sim.add_fault(FaultRule::Next(OpKind::Sync, String::new(), Fault::NoSpace));
+    stop(&sim, &signals, &ended, 1);
+    assert!(sim.triggered_faults().concat().ends_with(&format!("Sync of {LOG_DIR}")));
+    assert!(!exists(&sim, CLEAN_SHUTDOWN));
+    sim.power_cut();
+    start_round(&sim, 1);
+}

@@ -175,7 +175,8 @@ impl CompareArgs {
             notes.push(format!("the machine baseline could not be measured: {error}"));
             None
         });
-        let mut targets = [self.start.open(&a, "a")?, self.start.open(&b, "b")?];
+        let [start_a, start_b] = self.start.for_pair();
+        let mut targets = [start_a.open(&a, "a")?, start_b.open(&b, "b")?];
         if targets[0].label == targets[1].label {
             for (side, name) in targets.iter_mut().zip(["A", "B"]) {
                 side.label = format!("{} ({name})", side.label);

@@ -18,6 +18,7 @@ use crate::target::cluster::{BrokerKind, Cluster};
 use crate::target::disk_limit::DiskLimit;
 use crate::target::filesystem;
 use crate::target::kafka::{self, FlushPolicy, Kafka};
+use crate::target::loop_volume::{FileSystem, LoopVolume};
 use crate::target::millrace::{Millrace, default_program};
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
@@ -63,6 +64,13 @@ pub struct StartArgs {
     /// Start brokers with an authorizer and this many ACLs, one of which allows the load.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     acls: Option<u32>,
+    /// Keep the data of each started broker in a new file system of this kind, on a loop device in --data-dir. `compare`
+    /// also accepts two, one for each target. Needs root.
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    file_system: Vec<FileSystem>,
+    /// Size of each new file system. It must hold the records of one run.
+    #[arg(long, value_name = "BYTES", default_value = "16GiB", value_parser = parse::bytes, requires = "file_system")]
+    file_system_size: u64,
     /// Limit the memory of started brokers, including their page cache, as a container does. Kafka needs at least 768MiB. Needs root.
     #[arg(long, value_name = "BYTES", value_parser = parse::bytes, conflicts_with = "cluster")]
     memory_limit: Option<u64>,
@@ -222,6 +230,31 @@ impl StartArgs {
         self
     }
 
+    /// The flags for each of two targets.
+    pub fn for_pair(&self) -> [Self; 2] {
+        match self.file_system[..] {
+            [a, b] => [a, b].map(|kind| Self { file_system: vec![kind], ..self.clone() }),
+            _ => [self.clone(), self.clone()],
+        }
+    }
+
+    /// Creates the volume that `--file-system` asks for.
+    fn volume(&self, target: &TargetSpec, name: &str) -> Result<Option<LoopVolume>, StartError> {
+        let problem = match (&self.file_system[..], target) {
+            ([], _) => return Ok(None),
+            (_, TargetSpec::Address(_)) => {
+                "needs a broker that this program starts (--millrace or --kafka)"
+            }
+            ([kind], _) => {
+                terminal::print_line(&format!("creating {} on a loop device", kind.label()));
+                return LoopVolume::create(*kind, self.file_system_size, &self.data_dir, name)
+                    .map(Some);
+            }
+            _ => "takes one file system, or two with compare for a single workload",
+        };
+        Err(StartError::Usage(format!("--file-system {problem}")))
+    }
+
     /// `None` is the cache directory of the user.
     pub fn cache(&self) -> Option<&Path> {
         self.kafka_cache.as_deref()
@@ -263,7 +296,9 @@ impl StartArgs {
         target: &TargetSpec,
         name: &str,
     ) -> Result<RunningTarget, StartError> {
-        let directory = self.data_dir.join(format!("{name}-{}", std::process::id()));
+        let volume = self.volume(target, name)?;
+        let parent = volume.as_ref().map_or(self.directory(), LoopVolume::path);
+        let directory = parent.join(format!("{name}-{}", std::process::id()));
         if !matches!(target, TargetSpec::Address(_)) && filesystem::is_in_memory(&self.data_dir) {
             terminal::print_error(&format!(
                 "warning: {} is not on a disk but in memory, so flushes have no effect (choose a directory on a disk with --data-dir)",
@@ -312,6 +347,10 @@ impl StartArgs {
             }
             .start(terminal::print_line)?,
         };
+        broker.volumes.extend(volume);
+        if let [kind] = self.file_system[..] {
+            broker.label = format!("{} on {}", broker.label, kind.label());
+        }
         if let Some(limit) = self.disk_limit {
             broker.limit_disk(limit)?;
         }

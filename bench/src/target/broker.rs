@@ -10,6 +10,7 @@ use millrace_client::blocking_client::BlockingClient;
 
 use super::control_group::ControlGroup;
 use super::disk_limit::{DiskLimit, LimitedGroup};
+use super::loop_volume::LoopVolume;
 use super::memory_limit;
 use super::node::{self, Node};
 use super::start_error::{StartError, io_error};
@@ -37,6 +38,8 @@ pub struct BrokerProcess {
     keep_directory: bool,
     /// One for each process whose disk is limited.
     limited_groups: Vec<LimitedGroup>,
+    /// Unmounted after the processes have stopped.
+    pub volumes: Vec<LoopVolume>,
     /// One for each broker whose memory is limited.
     memory_groups: Vec<ControlGroup>,
 }
@@ -94,6 +97,7 @@ impl BrokerProcess {
             suspended: false,
             keep_directory: false,
             limited_groups: Vec::new(),
+            volumes: Vec::new(),
             memory_groups: Vec::new(),
         };
         let is_cluster = controller.is_some();

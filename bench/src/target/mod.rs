@@ -9,6 +9,7 @@ pub mod disk_limit;
 pub mod durability;
 pub mod filesystem;
 pub mod kafka;
+pub mod loop_volume;
 mod memory_limit;
 pub mod memory_warmer;
 pub mod millrace;

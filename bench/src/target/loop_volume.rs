@@ -148,3 +148,45 @@ fn remove_abandoned_volumes(parent: &Path) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    fn new_directory(name: &str) -> PathBuf {
+        let directory = std::env::temp_dir().join(format!("bench-{name}-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        directory
+    }
+
+    #[test]
+    fn rewritten_image_keeps_its_content_and_has_no_holes() {
+        let directory = new_directory("image");
+        let (path, bytes) = (directory.join("image"), REWRITE_BYTES + 4096);
+        let image = File::create_new(&path).unwrap();
+        image.set_len(bytes).unwrap();
+        image.write_all_at(b"superblock", 1024).unwrap();
+        let before = fs::read(&path).unwrap();
+        rewrite(&image, bytes).unwrap();
+        assert!(fs::read(&path).unwrap() == before);
+        assert!(image.metadata().unwrap().blocks() * 512 >= bytes);
+        fs::remove_dir_all(directory).unwrap();
+    }
+
+    #[test]
+    fn only_volumes_of_ended_processes_are_removed() {
+        let directory = new_directory("volumes");
+        let [own, abandoned] = [std::process::id(), u32::MAX]
+            .map(|pid| directory.join(format!("a{MOUNT_POINT_INFIX}{pid}")));
+        for mount_point in [&own, &abandoned] {
+            fs::create_dir(mount_point).unwrap();
+            fs::write(mount_point.with_extension("img"), "").unwrap();
+        }
+        remove_abandoned_volumes(&directory);
+        assert!(own.exists() && own.with_extension("img").exists());
+        assert!(!abandoned.exists() && !abandoned.with_extension("img").exists());
+        fs::remove_dir_all(directory).unwrap();
+    }
+}

@@ -27,7 +27,7 @@ pub struct RestartsArgs {
 
 impl RestartsArgs {
     pub fn execute(&self) -> Result<ExitCode, CompareError> {
-        let mut targets = self.common.start.start_all(&self.targets, "restarts")?;
+        let mut targets = self.common.start.for_restarts().start_all(&self.targets, "restarts")?;
         let (mut notes, mut rows) = (Vec::new(), Vec::new());
         let _memory_warmer = self.common.warm_memory(&mut notes)?;
         if let Some(core) = self.common.client_core {

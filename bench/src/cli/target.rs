@@ -53,7 +53,7 @@ pub struct StartArgs {
     /// Directory on another disk for the write-ahead log of a started millrace. With --disk-limit, that disk gets the same
     /// limit of its own.
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
-    wal_volume: Option<PathBuf>,
+    pub wal_volume: Option<PathBuf>,
     /// Broker setting for a started Kafka. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::key_value)]
     kafka_override: Vec<(String, String)>,
@@ -218,6 +218,13 @@ impl StartArgs {
     /// The same flags without `--disk-limit`, and its value.
     pub fn without_disk_limit(&self) -> (Self, Option<DiskLimit>) {
         (Self { disk_limit: None, ..self.clone() }, self.disk_limit)
+    }
+
+    /// The same flags with Kafka's default length of a session. After a crash, Kafka waits until its old session has ended.
+    pub fn for_restarts(&self) -> Self {
+        let mut args = self.clone();
+        args.kafka_override.insert(0, ("broker.session.timeout.ms".into(), "9000".into()));
+        args
     }
 
     /// The same flags without those that have no effect on `target`.

@@ -1,8 +1,7 @@
 //! The Markdown table of `compare --all-scenarios`, line by line.
 
-use std::time::Duration;
-
 use crate::compare::stats::{self, Ratio};
+use crate::restart::RestartRow;
 use crate::result::{RunResult, TrafficStats};
 
 /// A target that is this close to the other one has kept up with a constant rate.
@@ -18,15 +17,9 @@ const REASON_CHARS_MAX: usize = 200;
 pub struct RowResults {
     pub runs: [Vec<RunResult>; 2],
     /// Empty, or one for each side.
-    pub restarts: Vec<Restarts>,
+    pub restarts: Vec<RestartRow>,
     /// Whether the sides have different loads, so that only their latencies are comparable.
     pub is_latency_only: bool,
-}
-
-pub struct Restarts {
-    /// From SIGKILL until all partitions are served again.
-    pub start_after_crash: Duration,
-    pub stop: Duration,
 }
 
 struct Column {
@@ -162,11 +155,10 @@ fn notes(RowResults { runs, restarts, .. }: &RowResults) -> String {
         notes.push("the limit does not apply to the page cache".into());
     }
     if let [own, other] = &restarts[..] {
-        let times = |what, own: Duration, other: Duration| {
-            format!("{what} in {:.1} s against {:.1} s", own.as_secs_f64(), other.as_secs_f64())
-        };
-        notes.push(times("serves after a crash", own.start_after_crash, other.start_after_crash));
-        notes.push(times("stops", own.stop, other.stop));
+        notes.push(format!(
+            "with {} partitions, restarts after a crash in {:.1} s against {:.1} s, and stops in {:.1} s against {:.1} s",
+            own.partitions, own.crash_restart_s, other.crash_restart_s, own.stop_s, other.stop_s
+        ));
     }
     if runs.iter().any(|runs| 2 * runs.iter().filter(|run| run.client_limited).count() > runs.len())
     {

@@ -159,7 +159,7 @@ impl BrokerProcess {
     }
 
     #[expect(clippy::disallowed_methods, reason = "a deadline while preparing, not a measurement")]
-    pub fn wait_until_ready(&mut self) -> Result<(), StartError> {
+    fn wait_until_ready(&mut self) -> Result<(), StartError> {
         let deadline = Instant::now() + START_TIMEOUT;
         let mut log = self.nodes.first().map(|node| node.log.clone()).unwrap_or_default();
         let problem = loop {

@@ -66,7 +66,7 @@ fn row_compares_a_target_with_its_variant() {
 #[test]
 fn row_reports_the_times_of_restarts() {
     let scenario = "[flags]\npartitions = 6\nproducers = 3\ngroups = 3\nclient_partitions = 2\n\
-                    [row]\nrestarts = true";
+                    [row]\nrestarts = 4";
     let (status, rows) = run_table("table-restarts", &[scenario]);
     assert_eq!(status, Some(0), "{rows:?}");
     assert!(rows[0][6].contains("after a crash in") && rows[0][6].contains("stops in"), "{rows:?}");

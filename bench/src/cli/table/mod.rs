@@ -99,9 +99,10 @@ fn measure_sides(
             })?;
         }
     }
-    for (index, plan) in plans.iter().enumerate().filter(|(_, plan)| plan.section.restarts) {
+    for (index, plan) in plans.iter().enumerate() {
+        let Some(partitions) = plan.section.restarts else { break };
         step(index, "restarting", &mut |side| {
-            results.restarts.push(side.measure_restarts(plan)?);
+            results.restarts.push(side.measure_restarts(plan, partitions.get().into())?);
             Ok(())
         })?;
     }

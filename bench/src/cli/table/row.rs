@@ -1,6 +1,7 @@
 //! The rows of the table, from the section `row` of scenarios.
 
 use std::ffi::OsString;
+use std::num::NonZeroU16;
 
 use clap::Parser;
 use serde::Deserialize;
@@ -29,7 +30,9 @@ const TABLE_FLAGS: [&str; 8] = [
 pub struct RowSection {
     title: Option<String>,
     all_cores: bool,
-    pub restarts: bool,
+    /// The number of partitions.
+    pub restarts: Option<NonZeroU16>,
+    wal_volume: bool,
     pub small_disk: bool,
     pub latency_only: bool,
     flags: toml::Table,
@@ -63,6 +66,12 @@ pub struct SidePlan {
     pub target: TargetSpec,
     pub args: CompareArgs,
     pub section: RowSection,
+}
+
+impl SidePlan {
+    pub fn has_wal_volume(&self) -> bool {
+        self.section.wal_volume && matches!(self.target, TargetSpec::Millrace(_))
+    }
 }
 
 /// Reads the scenarios `names`, or all that have a row. `flags` are those of the command line.
@@ -99,7 +108,7 @@ fn to_row(
     let mut line = scenario.flags;
     line.extend(TABLE_FLAGS.map(str::to_owned));
     let needed = to_flags(&section.flags)?;
-    let plan = |target: &TargetSpec, last: &toml::Table| {
+    let plan = |side: usize, target: &TargetSpec, last: &toml::Table| {
         let line = line.iter().map(OsString::from).chain(given.iter().cloned());
         let line = line.chain(needed.iter().map(OsString::from));
         let line = line.chain(to_flags(last)?.into_iter().map(OsString::from));
@@ -109,6 +118,7 @@ fn to_row(
         };
         let mut args = RowCommandLine::try_parse_from(line).map_err(first_line)?.args;
         args.load.check()?;
+        args.start = args.start.for_pair()[side].clone();
         if section.all_cores {
             (args.start.broker_core, args.client_core) = (None, None);
         }
@@ -119,11 +129,11 @@ fn to_row(
     let variant = section.variant.as_ref().filter(|_| !is_other_build);
     let unchanged = toml::Table::new();
     let reference = match variant {
-        Some(variant) => plan(first, &variant.flags),
-        None => plan(second, &unchanged),
+        Some(variant) => plan(1, first, &variant.flags),
+        None => plan(1, second, &unchanged),
     };
     Ok(Row {
-        sides: plan(first, &unchanged).and_then(|own| Ok([own, reference?])),
+        sides: plan(0, first, &unchanged).and_then(|own| Ok([own, reference?])),
         title: section.title.clone().unwrap_or_else(|| name.to_owned()),
         variant_title: variant.map(|variant| variant.title.clone()),
     })

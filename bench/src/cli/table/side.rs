@@ -3,6 +3,7 @@
 //! millrace starts quickly, but deletes large files slowly, to protect its other clients. So it gets one topic for a whole row, and is
 //! then replaced.
 
+use std::path::Path;
 use std::time::Duration;
 
 use millrace_client::blocking_client::BlockingClient;
@@ -10,14 +11,15 @@ use millrace_client::blocking_client::BlockingClient;
 use super::row::SidePlan;
 use crate::cli::compare::CompareError;
 use crate::cli::load::LoadArgs;
-use crate::cli::target::{RunningTarget, TargetSpec};
-use crate::client::setup::{self, REQUEST_TIMEOUT};
+use crate::cli::target::{RunningTarget, StartArgs, TargetSpec};
+use crate::client::setup::REQUEST_TIMEOUT;
 use crate::clock::{Clock, sleep};
-use crate::report::scenario_table::{Restarts, batch_bytes_per_s};
+use crate::report::scenario_table::batch_bytes_per_s;
+use crate::restart::{self, RestartRow};
 use crate::result::RunResult;
-use crate::session::SessionError;
 use crate::sys::{self, CpuSet};
 use crate::target::broker::BrokerProcess;
+use crate::target::loop_volume::{FileSystem, LoopVolume};
 use crate::target::start_error::{StartError, io_error};
 use crate::wire::{self, TOPIC_PREFIX};
 
@@ -32,7 +34,9 @@ const WARMUP_RUN_MAX: Duration = Duration::from_secs(4);
 /// A broker that has stored more than this in the topic of a row is replaced before the next run.
 const ROW_TOPIC_BYTES_MAX: f64 = 8e9;
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
-const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+/// An image on the disk of the data would count against the limit of that disk.
+const WAL_IMAGE_DIRECTORY: &str = "/dev/shm/millrace-bench";
+const WAL_VOLUME_BYTES: u64 = 640 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Side {
@@ -79,8 +83,8 @@ impl Side {
         self.row_topic_bytes = 0.0;
         let deletes_slowly =
             matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;
-        if deletes_slowly || load.prefill.is_some() || plan.section.restarts || load.topic.is_some()
-        {
+        let is_expensive = load.prefill.is_some() || plan.section.restarts.is_some();
+        if deletes_slowly || is_expensive || load.topic.is_some() {
             self.row_topic = Some(load.topic_spec().name);
         }
         for _ in 0..runs {
@@ -98,13 +102,11 @@ impl Side {
             TargetSpec::Kafka(_) => start.without_disk_limit(),
             _ => (start, None),
         };
-        let configuration = format!("{:?} {start:?}", plan.target);
+        let configuration = format!("{:?} {start:?} {}", plan.target, plan.has_wal_volume());
         let is_reused = self.running.is_some() && self.configuration == configuration;
         if !is_reused {
             self.discard();
-            self.started += 1;
-            self.running =
-                Some(start.open(&plan.target, &format!("{}{}", self.name, self.started))?);
+            self.start(plan, start)?;
             self.configuration = configuration;
         }
         if matches!(plan.target, TargetSpec::Kafka(_)) {
@@ -113,6 +115,21 @@ impl Side {
             late_limit.map_or(Ok(()), |limit| broker.limit_disk(limit))?;
         }
         Ok(is_reused)
+    }
+
+    fn start(&mut self, plan: &SidePlan, mut start: StartArgs) -> Result<(), StartError> {
+        self.started += 1;
+        let name = format!("{}{}", self.name, self.started);
+        let mut wal_volume = None;
+        if plan.has_wal_volume() {
+            let (kind, parent) = (FileSystem::Ext4NoJournal, Path::new(WAL_IMAGE_DIRECTORY));
+            let volume = LoopVolume::create(kind, WAL_VOLUME_BYTES, parent, &name)?;
+            start.wal_volume = Some(volume.path().to_owned());
+            wal_volume = Some(volume);
+        }
+        self.running = Some(start.open(&plan.target, &name)?);
+        self.broker()?.volumes.extend(wal_volume);
+        Ok(())
     }
 
     pub fn run(&mut self, plan: &SidePlan) -> Result<RunResult, CompareError> {
@@ -154,31 +171,23 @@ impl Side {
         Ok(result)
     }
 
-    /// Kills the broker right after a load and starts it again, then stops it right after another load.
-    pub fn measure_restarts(&mut self, plan: &SidePlan) -> Result<Restarts, CompareError> {
-        let mut load = LoadArgs { prefill: None, await_writes: false, ..plan.args.load.clone() };
-        load.topic.clone_from(&self.row_topic);
-        load.set_warmup_only(plan.args.load.measured_duration());
-        self.measure(plan, load.clone())?;
-        let broker = self.broker()?;
-        let clock = Clock::start();
-        broker.kill_and_restart()?;
-        broker.wait_until_ready()?;
-        let served = setup::prepare(&broker.address, &load.topic_spec(), load.timeout);
-        served.map_err(SessionError::from)?;
-        let start_after_crash = Duration::from_nanos(clock.now_ns());
-        self.measure(plan, load)?;
-        let clock = Clock::start();
-        self.broker()?.stop(STOP_TIMEOUT)?;
-        let stop = Duration::from_nanos(clock.now_ns());
+    /// Replaces the broker by one that has only these partitions.
+    pub fn measure_restarts(
+        &mut self,
+        plan: &SidePlan,
+        partitions: i32,
+    ) -> Result<RestartRow, CompareError> {
         self.discard();
-        Ok(Restarts { start_after_crash, stop })
+        self.start(plan, plan.args.start.for_restarts())?;
+        let measured = restart::measure(self.running.as_mut().ok_or_else(not_running)?, partitions);
+        self.discard();
+        measured
     }
 
     /// Deletes the topic of the row. A broker that cannot delete it quickly is not used again.
     pub fn finish_row(&mut self, plan: &SidePlan) {
         let Some(topic) = self.row_topic.take() else { return };
-        if matches!(plan.target, TargetSpec::Millrace(_)) || plan.section.restarts {
+        if matches!(plan.target, TargetSpec::Millrace(_)) {
             return self.discard();
         }
         let Ok(broker) = self.broker() else { return };

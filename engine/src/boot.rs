@@ -49,7 +49,7 @@ use crate::metadata::broker_config::{DynamicBrokerConfig, FixedBrokerConfig};
 use crate::metadata::controller::ControllerSettings;
 use crate::metadata::record::{Endpoint, UserScramCredential};
 use crate::metadata::snapshot_schedule::SnapshotSettings;
-use crate::shard::ShardSettings;
+use crate::shard::{CommitStrategy, ShardSettings};
 use crate::storage::write::wal_file::wal_file_name;
 use crate::topic_config::TopicConfig;
 use crate::transaction::TransactionConfig;
@@ -96,6 +96,8 @@ pub struct EngineSettings {
     pub wal_bytes: u64,
     /// Whether acknowledgements wait until the records have been flushed to disk.
     pub fsync: bool,
+    /// The strategy that `millrace.commit.strategy` pins. With `None`, a shard measures which one is the fastest.
+    pub commit_strategy: Option<CommitStrategy>,
     /// Whether to decompress and check the records of compressed batches.
     pub validate_records: bool,
     /// Settings of group coordinators.
@@ -153,6 +155,7 @@ impl EngineSettings {
             file_descriptors: usize::MAX,
             wal_bytes: 64 << 20,
             fsync: true,
+            commit_strategy: None,
             validate_records: false,
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
@@ -186,6 +189,7 @@ impl EngineSettings {
             node_id: self.node_id,
             log_dir: Arc::from(self.log_dir_of(shard)),
             fsync: self.fsync,
+            commit_strategy: self.commit_strategy,
             validate_records: self.validate_records,
             memory_bytes: self.per_shard(self.memory_bytes),
             wal_files_max: usize::try_from(files).unwrap_or(usize::MAX),

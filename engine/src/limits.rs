@@ -90,9 +90,17 @@ pub const STRATEGY_TRIAL_WINDOWS_MAX: u32 = 256;
 /// A strategy with less than half of the best throughput is not tried again for this many milliseconds, because clients notice each trial.
 pub const SLOW_STRATEGY_RETRY_MS: u64 = 64 * STRATEGY_WINDOW_MS;
 
-/// While partitions are committed one at a time, none is left out of more commits in a row. More would save operations and
-/// raise the p99 latency.
-pub const SKIPPED_COMMITS_MAX: u32 = 5;
+/// With the mixed strategy, a commit writes one in this many of the waiting partitions, and at least one. Shorter turns save operations,
+/// but the disk has fewer writes to work on at a time.
+pub const MIXED_TURNS: usize = 12;
+
+/// The mixed strategy allows itself one write to a segment for this many bytes that the disk writes. Such a write takes two operations,
+/// and the basic volumes of the large clouds allow one for about 42 kB (125 MB/s and 3,000 a second).
+pub const MIXED_BYTES_PER_WRITE: u64 = bound(88 * 1024, 7 * 1024);
+
+/// When its writes are short of that by more than this many bytes in all, a commit uses the WAL. Each such commit interrupts the turns,
+/// so it should be rare, but not so rare that a volume throttles the operations in between.
+pub const MIXED_DEFICIT_BYTES_MAX: u64 = bound(1024 * 1024, 8 * 1024);
 
 /// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment.
 pub const FLUSH_BYTES: u64 = bound(1024 * 1024, 128 * 1024);

@@ -301,6 +301,8 @@ fn metrics_and_probes() {
         ("millrace_produce_seconds_count{shard=\"0\"}", 3.0),
         ("millrace_produce_seconds_bucket{shard=\"0\",le=\"+Inf\"}", 3.0),
         ("millrace_produce_stage_seconds_count{shard=\"0\",stage=\"flushed\"}", 3.0),
+        ("millrace_commit_strategy{shard=\"0\",strategy=\"wal\"}", 1.0),
+        ("millrace_commit_strategy{shard=\"0\",strategy=\"mixed\"}", 0.0),
         ("millrace_appends_deferred{shard=\"0\"}", 0.0),
         ("millrace_corrupt_ranges{shard=\"0\"}", 0.0),
         ("millrace_unrecoverable_tails{shard=\"0\"}", 0.0),

@@ -38,6 +38,7 @@ use call::{Acks, Call, Caller};
 use checkpoint::Checkpointing;
 use cleaner::LogCleaner;
 use commit::CommitPipeline;
+pub use commit::CommitStrategy;
 use commit::verification::VERIFICATIONS;
 use controller_host::ControllerHost;
 use coordinators::Coordinators;
@@ -92,6 +93,8 @@ pub struct ShardSettings {
     pub log_dir: Arc<Path>,
     /// Whether to flush before an append is acknowledged (`millrace.durability`).
     pub fsync: bool,
+    /// The strategy that `millrace.commit.strategy` pins. With `None`, a shard measures which one is the fastest.
+    pub commit_strategy: Option<CommitStrategy>,
     /// Whether the records of compressed batches are validated (`millrace.validate.records`).
     pub validate_records: bool,
     /// Memory for records at the ends of partitions. Bytes.
@@ -260,6 +263,7 @@ impl Shard {
         for file in reusable_wal_files {
             wal.add_file(file);
         }
+        let commits = CommitPipeline::new(wal, wal_id, was_clean, settings.commit_strategy);
         let dynamic_settings = settings.broker_config.settings(&BrokerOverrides::default());
         Self {
             settings,
@@ -267,7 +271,7 @@ impl Shard {
             pool,
             partitions: BTreeMap::new(),
             replication: Replication::new(high_watermarks),
-            commits: CommitPipeline::new(wal, wal_id, was_clean),
+            commits,
             stages: Stages::default(),
             reads: PendingReads::default(),
             queries: PendingQueries::default(),

@@ -1,7 +1,7 @@
 //! Counters and gauges of a shard.
 
 use super::cleaner::CleanerStats;
-use super::{PartitionState, Shard};
+use super::{CommitStrategy, PartitionState, Shard};
 use crate::transaction::TransactionStats;
 use crate::types::TimestampMs;
 
@@ -33,6 +33,8 @@ pub struct ShardStats {
     pub tail_bytes: usize,
     /// Batches that wait for memory.
     pub appends_deferred: usize,
+    /// How medium-sized appends are committed.
+    pub commit_strategy: CommitStrategy,
     /// Writes to the write-ahead log since the start.
     pub commits: u64,
     /// Writes to segment files since the start.
@@ -72,6 +74,7 @@ impl Shard {
             partitions_unserved: self.unserved_partitions(),
             tail_bytes: self.memory.bytes(),
             appends_deferred: self.commits.deferred_count(),
+            commit_strategy: self.commits.strategy(),
             commits: self.stages.commits_started(),
             flushes: self.stages.flushes_started(),
             is_offline: self.is_offline,

@@ -117,6 +117,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
         node_id,
         log_dir: Arc::from(Path::new(DIR)),
         fsync: true,
+        commit_strategy: None,
         validate_records: true,
         memory_bytes: 4 << 20,
         wal_files_max: 4,

@@ -26,7 +26,7 @@ use millrace_engine::shard::event::{
     CheckpointFile, Compaction, Conversion, Effect, Event, Job, StorageError, WrittenSegment,
 };
 use millrace_engine::shard::scrub::ScrubSettings;
-use millrace_engine::shard::{RecoveredState, Shard, ShardSettings};
+use millrace_engine::shard::{CommitStrategy, RecoveredState, Shard, ShardSettings};
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::transaction::TransactionConfig;
 use millrace_engine::typed_call::TypedCall;
@@ -76,7 +76,7 @@ impl TestShard {
         memory_bytes: usize,
         topic_defaults: TopicConfig,
     ) -> Self {
-        Self::start(partitions, memory_bytes, topic_defaults, RecoveredState::default())
+        Self::start(partitions, memory_bytes, topic_defaults, RecoveredState::default(), None)
     }
 
     /// The same, for a broker with these log directories.
@@ -86,7 +86,7 @@ impl TestShard {
 
     /// The same, with what the previous run has left.
     pub fn after_restart(partitions: i32, recovered: RecoveredState) -> Self {
-        Self::start(partitions, 64 << 20, TopicConfig::default(), recovered)
+        Self::start(partitions, 64 << 20, TopicConfig::default(), recovered, None)
     }
 
     fn start(
@@ -94,6 +94,7 @@ impl TestShard {
         memory_bytes: usize,
         topic_defaults: TopicConfig,
         recovered: RecoveredState,
+        commit_strategy: Option<CommitStrategy>,
     ) -> Self {
         let settings = ShardSettings {
             shard: 0,
@@ -101,6 +102,7 @@ impl TestShard {
             node_id: 1,
             log_dir: Arc::from(Path::new("/d")),
             fsync: true,
+            commit_strategy,
             validate_records: true,
             memory_bytes,
             wal_files_max: 4,
@@ -139,7 +141,13 @@ impl TestShard {
 
     /// A shard with a topic of so many open partitions.
     pub fn new(partitions: i32) -> Self {
-        let mut shard = Self::with_opening_partitions(partitions, 64 << 20);
+        Self::with_commit_strategy(partitions, None)
+    }
+
+    /// The same, with this value of `millrace.commit.strategy`.
+    pub fn with_commit_strategy(partitions: i32, strategy: Option<CommitStrategy>) -> Self {
+        let (topic_defaults, recovered) = (TopicConfig::default(), RecoveredState::default());
+        let mut shard = Self::start(partitions, 64 << 20, topic_defaults, recovered, strategy);
         for index in 0..partitions {
             shard.open(0, index);
         }

@@ -1,8 +1,11 @@
 //! How a shard commits the appends of many clients on disks with different limits. The time is simulated.
 
-use millrace_engine::limits::{BUSY_DISK_WRITES, SKIPPED_COMMITS_MAX, URGENT_FLUSH_BYTES};
+use std::collections::VecDeque;
+
+use millrace_engine::limits::{BUSY_DISK_WRITES, URGENT_FLUSH_BYTES};
 use millrace_engine::memory::AlignedSlice;
 use millrace_engine::partition::commit::SegmentWrite;
+use millrace_engine::shard::CommitStrategy;
 use millrace_engine::shard::event::{Job, WritePriority};
 
 use crate::shard::harness::TestShard;
@@ -27,6 +30,14 @@ const VOLUME: Disk = Disk { byte: 80, wal_write: S / 300, segment_write: S / 150
 type Partitioner = fn(i32, i32) -> i32;
 const ROUND_ROBIN: Partitioner = |previous, _| previous + 1;
 const RANDOM: Partitioner = |_, random| random;
+
+fn write_bytes(job: &Job) -> u64 {
+    match job {
+        Job::Commit(commit) => AlignedSlice::total_len(&commit.wal.slices),
+        Job::Flush { writes, .. } => writes.iter().map(SegmentWrite::bytes).sum(),
+        other => panic!("{other:?}"),
+    }
+}
 
 /// Clients that wait for each acknowledgement.
 struct Load {
@@ -73,15 +84,9 @@ impl Load {
 
     fn complete_write(&mut self) {
         self.shard.end_iteration(self.now);
-        let (bytes, nanos_min) = match &self.shard.pending_writes[0] {
-            Job::Commit(commit) => {
-                (AlignedSlice::total_len(&commit.wal.slices), self.disk.wal_write)
-            }
-            Job::Flush { writes, .. } => {
-                (writes.iter().map(SegmentWrite::bytes).sum(), self.disk.segment_write)
-            }
-            other => panic!("{other:?}"),
-        };
+        let job = &self.shard.pending_writes[0];
+        let (bytes, is_segment) = (write_bytes(job), matches!(job, Job::Flush { .. }));
+        let nanos_min = if is_segment { self.disk.segment_write } else { self.disk.wal_write };
         self.written_bytes += bytes;
         self.now += nanos_min.max(bytes * self.disk.byte);
         self.shard.complete_oldest_write(self.now);
@@ -122,11 +127,74 @@ fn small_appends_use_the_log_if_writes_to_segments_take_long() {
 fn busy_partitions_do_not_starve_a_quiet_one() {
     let mut load = Load::measure(VOLUME, RANDOM);
     load.shard.append(load.now, 1_000, &[(BUSY_PARTITIONS, 10)]);
-    (0..SKIPPED_COMMITS_MAX).for_each(|_| load.complete_write());
-    assert_eq!(load.shard.base_offsets(1_000), None, "partitions take turns");
     // Some commits have several writes.
-    (0..2 * SKIPPED_COMMITS_MAX).for_each(|_| load.complete_write());
+    (0..2 * BUSY_PARTITIONS).for_each(|_| load.complete_write());
     assert_eq!(load.shard.base_offsets(1_000), Some(vec![Ok(0)]));
+}
+
+/// The partition of each write that has not ended, or `None` for the log.
+fn pending_targets(shard: &TestShard) -> Vec<Option<i32>> {
+    let target = |job: &Job| match job {
+        Job::Flush { partition, .. } => Some(partition.partition),
+        _ => None,
+    };
+    shard.pending_writes.iter().map(target).collect()
+}
+
+#[test]
+fn pinned_strategy_decides_how_medium_appends_are_committed() {
+    for (strategy, commits) in [
+        (CommitStrategy::Wal, &[&[None][..]][..]),
+        (CommitStrategy::Direct, &[&[Some(0), Some(2), Some(3), None]]),
+        // In order of arrival. The small append shares the turn of the next one.
+        (CommitStrategy::Mixed, &[&[Some(2)], &[Some(3), None], &[Some(0)]]),
+    ] {
+        let mut shard = TestShard::with_commit_strategy(4, Some(strategy));
+        shard.append(0, 1, &[(2, 40_000), (1, 10), (3, 50_000), (0, 60_000)]);
+        for expected in commits {
+            shard.end_iteration(0);
+            assert_eq!(pending_targets(&shard), *expected, "{strategy:?}");
+            expected.iter().for_each(|_| shard.complete_oldest_write(0));
+        }
+        assert_eq!(shard.base_offsets(1), Some(vec![Ok(0); 4]));
+    }
+}
+
+/// Eight producers have five requests in flight, each with compressed batches for the next six partitions. Returns the share of a volume
+/// with 125 MB/s and 3,000 operations a second that their records fill, in percent.
+fn share_of_cloud_volume(partitions: i32, strategy: CommitStrategy) -> u64 {
+    const BATCH_BYTES: usize = 4_200;
+    let mut shard = TestShard::with_commit_strategy(partitions, Some(strategy));
+    let mut producers: Vec<_> = (0..8).map(|i| (i * partitions / 8, VecDeque::new())).collect();
+    let (mut requests, mut stored, mut written, mut operations) = (0, 0, 0, 0);
+    while requests < 1_500 {
+        // The next commit starts before the producers have their responses, which arrive in order.
+        shard.end_iteration(0);
+        for (next, in_flight) in &mut producers {
+            while in_flight.pop_front_if(|call| shard.replies.remove(call).is_some()).is_some() {}
+            while in_flight.len() < 5 {
+                let batches = [0, 1, 2, 3, 4, 5].map(|i| ((*next + i) % partitions, BATCH_BYTES));
+                (*next, requests) = (*next + 6, requests + 1);
+                shard.append(0, requests, &batches);
+                in_flight.push_back(requests);
+            }
+        }
+        while let Some(job) = shard.pending_writes.first() {
+            let bytes = write_bytes(job);
+            let is_segment = matches!(job, Job::Flush { .. });
+            written += bytes;
+            operations += 1 + u64::from(is_segment);
+            stored += if is_segment { bytes.saturating_sub(4_096) } else { 0 };
+            shard.complete_oldest_write(0);
+        }
+    }
+    100 * stored / written.max(operations * 125_000_000 / 3_000)
+}
+
+#[test]
+fn mixed_strategy_fills_most_of_a_cloud_volume_with_compressed_batches() {
+    let [wal, direct, mixed] = CommitStrategy::ALL.map(|it| share_of_cloud_volume(24, it));
+    assert!(wal <= 50 && direct <= 60 && mixed >= 70, "{wal} {direct} {mixed}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use millrace_engine::io::ring::uses_buffered_files;
+use millrace_engine::shard::CommitStrategy;
 use millrace_engine::shard::stats::ReplicationStats;
 
 use super::AdminState;
@@ -333,6 +334,15 @@ fn put_engine(out: &mut Exposition, reports: &[ShardReport]) {
             ("failed", stats.partitions_failed),
         ] {
             family.put(&[("shard", shard), ("state", &state)], count);
+        }
+    }
+    let help =
+        "1 for the strategy with which the shard commits medium-sized appends, 0 for the others.";
+    let mut family = out.family(MetricType::Gauge, "millrace_commit_strategy", help);
+    for ShardReport { shard, stats, .. } in reports {
+        for strategy in CommitStrategy::ALL {
+            let is_used = u8::from(strategy == stats.commit_strategy);
+            family.put(&[("shard", shard), ("strategy", &strategy.name())], is_used);
         }
     }
     for (kind, name, help, read) in STATS {

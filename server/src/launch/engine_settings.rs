@@ -8,6 +8,7 @@ use millrace_engine::io::backend::Backend;
 use millrace_engine::metadata::bootstrap::SUPPORTED_FEATURES;
 use millrace_engine::metadata::controller::ControllerSettings;
 use millrace_engine::metadata::record::Endpoint;
+use millrace_engine::shard::CommitStrategy;
 use millrace_engine::topic_config::value::ConfigValue;
 
 use super::listeners::Addresses;
@@ -55,6 +56,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         file_descriptors: usize::MAX,
         wal_bytes: millrace.wal_bytes,
         fsync: millrace.durability == Durability::Fsync,
+        commit_strategy: pinned_commit_strategy(config),
         validate_records: millrace.validation == RecordValidation::Deep,
         group: group_config(config),
         transaction: config.transactions.coordinator,
@@ -89,6 +91,14 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
 pub(super) fn forced_backend(config: &BrokerConfig) -> Option<Backend> {
     let ConfigValue::Text(name) = config.settings.value("millrace.io.backend") else { return None };
     [Backend::IoUring, Backend::Epoll].into_iter().find(|backend| backend.to_string() == **name)
+}
+
+/// `millrace.commit.strategy`, or `None` for `auto`.
+fn pinned_commit_strategy(config: &BrokerConfig) -> Option<CommitStrategy> {
+    let ConfigValue::Text(name) = config.settings.value("millrace.commit.strategy") else {
+        return None;
+    };
+    CommitStrategy::ALL.into_iter().find(|strategy| strategy.name() == &**name)
 }
 
 fn group_config(config: &BrokerConfig) -> GroupConfig {
@@ -187,6 +197,13 @@ mod tests {
         assert_eq!((engine.scrub.interval_ms, engine.scrub.bytes_per_second), (7, 65_537));
         assert_eq!(settings("millrace.cluster.id=a ").cluster_id.as_deref(), Some("a"));
         assert_eq!(settings("log.dir=/c").log_dirs, [std::path::PathBuf::from("/c")]);
+    }
+
+    #[test]
+    fn commit_strategy_is_pinned_by_its_name() {
+        let pinned = |name| settings(&format!("millrace.commit.strategy={name}")).commit_strategy;
+        assert_eq!(["wal", "direct", "mixed"].map(pinned), CommitStrategy::ALL.map(Some));
+        assert_eq!([pinned("auto"), settings("").commit_strategy], [None, None]);
     }
 
     #[test]

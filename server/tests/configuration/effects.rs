@@ -60,6 +60,16 @@ const BROKER: &[(&[&str], &[Test])] = &[
         ],
     ),
     (&["millrace.durability"], &[(SIMULATED, "only_durable_acknowledgements_flush_the_disk")]),
+    (
+        &["millrace.commit.strategy"],
+        &[
+            (ENGINE_SETTINGS, "commit_strategy_is_pinned_by_its_name"),
+            (
+                "engine/tests/shard/write_path.rs",
+                "pinned_strategy_decides_how_medium_appends_are_committed",
+            ),
+        ],
+    ),
     (&["millrace.io.backend"], &[("tools/interop/checks/io_backends.py", "choice")]),
     (
         &["millrace.validate.records"],

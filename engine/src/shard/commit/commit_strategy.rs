@@ -12,29 +12,41 @@ use crate::types::Nanos;
 /// How a shard commits the appends of a partition that have between [`crate::limits::DIRECT_APPEND_BYTES_MIN`] and
 /// [`crate::limits::DIRECT_APPEND_BYTES_MAX`] bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Strategy {
+pub enum CommitStrategy {
     /// Through the write-ahead log: one operation for all partitions, but each byte is written twice.
     #[default]
-    Log,
+    Wal,
     /// Directly in the segments of all partitions at once.
     Direct,
-    /// Directly, one partition at a time. The others collect more appends meanwhile, so this takes fewer operations.
-    LargestFirst,
+    /// Directly, a few partitions at a time. The others collect more appends meanwhile, so this takes fewer operations. If it still
+    /// takes too many, some commits use the write-ahead log.
+    Mixed,
 }
 
-impl Strategy {
+impl CommitStrategy {
+    /// All strategies, in the order of their first trials.
+    pub const ALL: [Self; 3] = [Self::Wal, Self::Direct, Self::Mixed];
+
+    /// The name in `millrace.commit.strategy` and in metrics.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Wal => "wal",
+            Self::Direct => "direct",
+            Self::Mixed => "mixed",
+        }
+    }
+
     /// Decides between strategies with about the same throughput, as when clients send at a constant rate. Writing once is better than
     /// writing twice, and appends wait less if partitions do not take turns. The margin over the log exceeds the usual noise of a window.
     const fn bonus_percent(self) -> u64 {
         match self {
-            Self::Log => 0,
+            Self::Wal => 0,
             Self::Direct => 17,
-            Self::LargestFirst => 15,
+            Self::Mixed => 15,
         }
     }
 }
-
-const STRATEGIES: [Strategy; 3] = [Strategy::Log, Strategy::Direct, Strategy::LargestFirst];
 
 /// What has happened since the last decision.
 #[derive(Debug, Default)]
@@ -69,13 +81,15 @@ struct Estimate {
     updated: Nanos,
 }
 
-/// Chooses a [`Strategy`] for one window at a time.
+/// Chooses a [`CommitStrategy`] for one window at a time.
 #[derive(Debug, Default)]
 pub(super) struct StrategySelector {
-    pub current: Strategy,
+    pub current: CommitStrategy,
     pub window: Window,
+    /// Whether the configuration has chosen the strategy.
+    is_pinned: bool,
     /// By strategy. `None` if it has not been tried with this load.
-    estimates: [Option<Estimate>; STRATEGIES.len()],
+    estimates: [Option<Estimate>; CommitStrategy::ALL.len()],
     /// Whether the strategy has just changed, so that the window is not measured.
     is_warming_up: bool,
     windows_since_trial: u32,
@@ -83,6 +97,11 @@ pub(super) struct StrategySelector {
 }
 
 impl StrategySelector {
+    /// A selector that never leaves the strategy `pinned`, if there is one.
+    pub fn new(pinned: Option<CommitStrategy>) -> Self {
+        Self { current: pinned.unwrap_or_default(), is_pinned: pinned.is_some(), ..Self::default() }
+    }
+
     /// Chooses the next strategy if the window is long enough. No joint commit may be running.
     pub fn update(&mut self, now: Nanos) {
         let window_ms = if self.is_warming_up { STRATEGY_WARMUP_MS } else { STRATEGY_WINDOW_MS };
@@ -90,7 +109,7 @@ impl StrategySelector {
             return;
         }
         let (window, before) = (std::mem::take(&mut self.window), self.current);
-        if !self.is_warming_up {
+        if !self.is_warming_up && !self.is_pinned {
             self.choose(now, &window);
         }
         self.is_warming_up = self.current != before;
@@ -106,7 +125,7 @@ impl StrategySelector {
         *estimate = Some(Estimate { bytes_per_ms: (3 * expected + measured) / 4, updated: now });
         let has_load_changed = !(expected / 2..=expected * 2).contains(&measured);
         tracing::debug!(strategy = ?self.current, bytes_per_ms = measured, "measured commits");
-        if has_load_changed || (self.current == Strategy::Log && !window.is_saturated(now)) {
+        if has_load_changed || (self.current == CommitStrategy::Wal && !window.is_saturated(now)) {
             *self = Self::default();
         } else {
             self.current = self.next_trial(now).unwrap_or_else(|| self.fastest());
@@ -114,14 +133,15 @@ impl StrategySelector {
     }
 
     /// The strategy with the oldest estimate, if it is time to try it. Trials get rarer while the load stays the same.
-    fn next_trial(&mut self, now: Nanos) -> Option<Strategy> {
-        let updated = |strategy: &Strategy| self.estimates[*strategy as usize].map(|e| e.updated);
+    fn next_trial(&mut self, now: Nanos) -> Option<CommitStrategy> {
+        let updated =
+            |strategy: &CommitStrategy| self.estimates[*strategy as usize].map(|e| e.updated);
         let half_of_best = self.bytes_per_ms(self.fastest()) / 2;
-        let may_be_tried = |strategy: &Strategy| {
+        let may_be_tried = |strategy: &CommitStrategy| {
             self.bytes_per_ms(*strategy) >= half_of_best
                 || updated(strategy).is_none_or(|at| now.ms_since(at) >= SLOW_STRATEGY_RETRY_MS)
         };
-        let oldest = STRATEGIES.into_iter().filter(may_be_tried).min_by_key(updated)?;
+        let oldest = CommitStrategy::ALL.into_iter().filter(may_be_tried).min_by_key(updated)?;
         if updated(&oldest).is_none() {
             return Some(oldest);
         }
@@ -135,13 +155,14 @@ impl StrategySelector {
         Some(oldest)
     }
 
-    fn fastest(&self) -> Strategy {
-        let score =
-            |strategy: &Strategy| self.bytes_per_ms(*strategy) * (100 + strategy.bonus_percent());
-        STRATEGIES.into_iter().max_by_key(score).unwrap_or_default()
+    fn fastest(&self) -> CommitStrategy {
+        let score = |strategy: &CommitStrategy| {
+            self.bytes_per_ms(*strategy) * (100 + strategy.bonus_percent())
+        };
+        CommitStrategy::ALL.into_iter().max_by_key(score).unwrap_or_default()
     }
 
-    fn bytes_per_ms(&self, strategy: Strategy) -> u64 {
+    fn bytes_per_ms(&self, strategy: CommitStrategy) -> u64 {
         self.estimates[strategy as usize].map_or(0, |estimate| estimate.bytes_per_ms)
     }
 }
@@ -155,7 +176,7 @@ mod tests {
         selector: &mut StrategySelector,
         windows: u32,
         rates: [u64; 3],
-        change: impl Fn(&mut Window, Strategy),
+        change: impl Fn(&mut Window, CommitStrategy),
     ) -> [u32; 3] {
         let mut counts = [0; 3];
         for _ in 0..windows {
@@ -182,12 +203,12 @@ mod tests {
     fn fastest_strategy_is_found_also_when_the_disk_changes() {
         let mut selector = StrategySelector::default();
         for (rates, fastest) in [
-            ([300, 200, 150], Strategy::Log),
-            ([60, 65, 110], Strategy::LargestFirst),
+            ([300, 200, 150], CommitStrategy::Wal),
+            ([60, 65, 110], CommitStrategy::Mixed),
             // The strategy in use does not notice this change.
-            ([60, 150, 110], Strategy::Direct),
+            ([60, 150, 110], CommitStrategy::Direct),
             // A constant rate.
-            ([51, 50, 50], Strategy::Direct),
+            ([51, 50, 50], CommitStrategy::Direct),
         ] {
             run(&mut selector, 3 * STRATEGY_TRIAL_WINDOWS_MAX, rates, |_, _| ());
             let counts = run(&mut selector, 1_000, rates, |_, _| ());
@@ -206,12 +227,12 @@ mod tests {
     #[test]
     fn log_gains_nothing_by_postponing_writes_to_segments() {
         let postpone = |window: &mut Window, strategy| {
-            if strategy == Strategy::Log {
+            if strategy == CommitStrategy::Wal {
                 window.segment_bytes = 0;
             }
         };
         let counts = run(&mut StrategySelector::default(), 100, [120, 100, 50], postpone);
-        assert!(counts[Strategy::Direct as usize] >= 85, "{counts:?}");
+        assert!(counts[CommitStrategy::Direct as usize] >= 85, "{counts:?}");
     }
 
     #[test]
@@ -219,8 +240,8 @@ mod tests {
         let mut selector = StrategySelector::default();
         run(&mut selector, 1, [60; 3], |_, _| ());
         selector.update(selector.window.started.plus_ms(STRATEGY_WINDOW_MS));
-        assert_eq!(selector.current, Strategy::Direct);
-        assert!(selector.estimates[Strategy::Direct as usize].is_none());
+        assert_eq!(selector.current, CommitStrategy::Direct);
+        assert!(selector.estimates[CommitStrategy::Direct as usize].is_none());
     }
 
     #[test]
@@ -228,6 +249,16 @@ mod tests {
         let (mut selector, rates) = (StrategySelector::default(), [10, 20, 30]);
         assert_eq!(run(&mut selector, 50, rates, |w, _| w.busy_nanos /= 2), [50, 0, 0]);
         assert_eq!(run(&mut selector, 50, rates, |w, _| w.medium_bytes /= 10), [50, 0, 0]);
+    }
+
+    #[test]
+    fn pinned_strategy_is_kept_although_others_are_faster() {
+        for pinned in CommitStrategy::ALL {
+            let mut rates = [100; 3];
+            rates[pinned as usize] = 10;
+            let counts = run(&mut StrategySelector::new(Some(pinned)), 50, rates, |_, _| ());
+            assert_eq!(counts[pinned as usize], 50);
+        }
     }
 
     #[test]

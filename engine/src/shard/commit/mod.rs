@@ -9,7 +9,7 @@ pub(super) mod verification;
 mod wal_files;
 pub mod write_path;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -24,9 +24,10 @@ use crate::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
 use crate::wal::allocator::{Wal, WalPosition};
 use crate::wal::entry::{EntryBuilder, EntrySize, RedoRange};
 use append::QueuedAppend;
+pub use commit_strategy::CommitStrategy;
 use conversion::Conversions;
 use wal_files::{WalGrowth, WalVolume};
-use write_path::WritePath;
+use write_path::{Arrival, WritePath};
 
 /// Appends from their arrival until they are durable, and the write-ahead log.
 #[derive(Debug)]
@@ -43,7 +44,8 @@ pub struct CommitPipeline {
     /// When the write-ahead log is used again after a write to it found the disk full.
     wal_retry_at: Nanos,
     /// Partitions with appends that are not part of a commit yet.
-    dirty: BTreeSet<TopicPartition>,
+    dirty: BTreeMap<TopicPartition, Arrival>,
+    last_arrival: Arrival,
     running: RunningCommit,
     path: WritePath,
 }
@@ -66,7 +68,12 @@ impl RunningCommit {
 }
 
 impl CommitPipeline {
-    pub(super) fn new(wal: Wal, wal_id: Option<Uuid>, may_grow_wal: bool) -> Self {
+    pub(super) fn new(
+        wal: Wal,
+        wal_id: Option<Uuid>,
+        may_grow_wal: bool,
+        strategy: Option<CommitStrategy>,
+    ) -> Self {
         Self {
             calls: PendingAppends::default(),
             deferred: VecDeque::new(),
@@ -75,22 +82,33 @@ impl CommitPipeline {
             wal_growth: WalGrowth::new(may_grow_wal),
             wal_volume: wal_id.map(WalVolume::new),
             wal_retry_at: Nanos::default(),
-            dirty: BTreeSet::new(),
+            dirty: BTreeMap::new(),
+            last_arrival: 0,
             running: RunningCommit::default(),
-            path: WritePath::default(),
+            path: WritePath::new(strategy),
         }
     }
 
     /// Includes the partition in the next commit if it has new records.
     pub(super) fn note_appends<W>(&mut self, partition: &Partition<W>) {
         if partition.is_dirty() {
-            self.dirty.insert(partition.id);
+            self.mark_dirty(partition.id);
         }
+    }
+
+    fn mark_dirty(&mut self, id: TopicPartition) {
+        self.last_arrival += 1;
+        self.dirty.entry(id).or_insert(self.last_arrival);
+    }
+
+    /// How medium-sized appends are committed at present.
+    pub(super) fn strategy(&self) -> CommitStrategy {
+        self.path.strategy()
     }
 
     /// Partitions with appends that are not part of a commit yet.
     pub(super) fn dirty(&self) -> impl Iterator<Item = TopicPartition> {
-        self.dirty.iter().copied()
+        self.dirty.keys().copied()
     }
 
     /// Lets these appends continue at the end of the iteration, before those that wait for memory, which arrived later.
@@ -158,15 +176,15 @@ impl Shard {
         }
     }
 
-    /// Decides which partitions wait for a later joint commit than the one that starts now.
-    fn choose_skipped(&mut self) {
-        let ready = self.commits.dirty.iter().filter_map(|id| {
-            let PartitionState::Open(partition) = self.partitions.get(id)? else { return None };
+    /// Partitions that have arrived after this one wait for a later joint commit than the one that starts now.
+    fn last_in_turn(&self) -> Option<Arrival> {
+        let ready = self.commits.dirty.iter().filter_map(|(id, arrival)| {
+            let partition = self.partition(*id)?;
             let is_ready =
                 partition.can_write() && !partition.is_catching_up() && !self.full_disk.blocks(*id);
-            is_ready.then(|| (*id, partition.unscheduled_bytes()))
+            is_ready.then(|| (*arrival, partition.unscheduled_bytes()))
         });
-        self.commits.path.choose_skipped(ready);
+        self.commits.path.last_in_turn(ready)
     }
 
     /// Starts to commit what was appended. Large amounts are written directly to their segments, each partition on
@@ -174,16 +192,15 @@ impl Shard {
     fn begin_commit(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let can_join = self.commits.running.is_finished();
         let is_serial = self.commits.path.is_serial();
-        if can_join {
-            self.choose_skipped();
-        } else if is_serial {
+        if is_serial && !can_join {
             return;
         }
+        let last_in_turn = self.last_in_turn();
         let direct_bytes = self.commits.path.direct_append_bytes();
         let delays_separate = self.commits.path.delays_separate_writes();
         let mut ranges: Vec<(TopicPartition, WalRange)> = Vec::new();
         let mut size = EntrySize::default();
-        for id in std::mem::take(&mut self.commits.dirty) {
+        for (id, arrival) in std::mem::take(&mut self.commits.dirty) {
             let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
                 continue;
             };
@@ -192,15 +209,15 @@ impl Shard {
                 continue;
             }
             let bytes = partition.unscheduled_bytes();
-            let is_delayed =
-                delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX && !partition.is_catching_up();
-            let plan = match is_delayed || self.commits.path.is_skipped(id) {
+            let is_delayed = (delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX)
+                || last_in_turn.is_some_and(|last| arrival > last);
+            let plan = match is_delayed && !partition.is_catching_up() {
                 true => CommitPlan::Later,
                 false => partition.plan_commit(can_join, direct_bytes),
             };
             match plan {
                 CommitPlan::Later => {
-                    self.commits.dirty.insert(id);
+                    self.commits.dirty.insert(id, arrival);
                 }
                 CommitPlan::Segments(writes) => {
                     let dir = partition.dir.clone();
@@ -210,6 +227,7 @@ impl Shard {
                     {
                         self.commits.running.direct.insert(id);
                         self.commits.path.joint_write_started(now, bytes);
+                        self.commits.path.direct_write_started(written);
                         WritePriority::Urgent
                     } else {
                         self.begin_separate_write(now, id, bytes)
@@ -220,7 +238,7 @@ impl Shard {
                     let larger = size.with(&wal_range(partition.log_id(), range));
                     if larger.bytes() > WAL_ENTRY_BYTES_MAX {
                         partition.unschedule(range);
-                        self.commits.dirty.insert(id);
+                        self.commits.dirty.insert(id, arrival);
                     } else {
                         size = larger;
                         ranges.push((id, range));
@@ -248,6 +266,7 @@ impl Shard {
         for (_, range) in ranges {
             self.commits.path.joint_write_started(now, range.to - range.from);
         }
+        self.commits.path.wal_write_started(size.bytes());
         let logged = ranges.iter().map(|&(id, range)| (id, range.to_offset)).collect();
         self.commits.running.logged = Some(logged);
         let fsync = self.settings.fsync;
@@ -272,7 +291,7 @@ impl Shard {
                 let priority = self.begin_separate_write(now, id, range.to - range.from);
                 effects.push(self.segment_write(id, dir, writes, priority));
             } else {
-                self.commits.dirty.insert(id);
+                self.commits.mark_dirty(id);
             }
         }
     }

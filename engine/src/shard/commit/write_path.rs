@@ -3,16 +3,29 @@
 //! The log makes the appends of many partitions durable with one operation, but each byte is written a second time later, and
 //! commits wait while the disk does that. A direct write costs an operation per partition, and the file system has to record
 //! the new extents. So large appends are written directly, and small ones go through the log. For those in between, the shard uses
-//! the [`Strategy`] that it has measured to be the fastest.
+//! the [`CommitStrategy`] that it has measured to be the fastest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::commit_strategy::{Strategy, StrategySelector};
+use super::commit_strategy::{CommitStrategy, StrategySelector};
 use crate::limits::{
-    BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, SKIPPED_COMMITS_MAX,
-    SMALL_APPENDS_EXPECTED_MS,
+    BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, MIXED_BYTES_PER_WRITE,
+    MIXED_DEFICIT_BYTES_MAX, MIXED_TURNS, SMALL_APPENDS_EXPECTED_MS,
 };
 use crate::types::{Nanos, TopicPartition};
+
+/// TEMPORARY: overrides a limit for experiments.
+fn knob(index: usize, default: u64) -> u64 {
+    static KNOBS: std::sync::LazyLock<Vec<Option<u64>>> = std::sync::LazyLock::new(|| {
+        let text = std::env::var("MILLRACE_WRITE_KNOBS").unwrap_or_default();
+        text.split(',').map(|value| value.parse().ok()).collect()
+    });
+    let unit = if index == 0 { 1 } else { 1024 };
+    KNOBS.get(index).copied().flatten().map_or(default, |value| value * unit)
+}
+
+/// Orders partitions by their oldest append that is not part of a commit.
+pub(super) type Arrival = u64;
 
 /// The policy for joint commits, of which one runs at a time, and for the separate commits of large appends.
 #[derive(Debug, Default)]
@@ -20,8 +33,8 @@ pub(super) struct WritePath {
     selector: StrategySelector,
     /// When the running joint commit started.
     started: Option<Nanos>,
-    /// Partitions that the last joint commit has left out, and for how many commits in a row.
-    skipped: BTreeMap<TopicPartition, u32>,
+    /// How many more bytes the disk would have had to write to justify the operations of the mixed strategy.
+    deficit_bytes: u64,
     /// Partitions whose large appends are being committed on their own, except for followers that are behind.
     separate: BTreeSet<TopicPartition>,
     /// When the last joint commit ended.
@@ -29,39 +42,68 @@ pub(super) struct WritePath {
 }
 
 impl WritePath {
+    /// A policy that always uses the strategy `pinned`, if there is one.
+    pub fn new(pinned: Option<CommitStrategy>) -> Self {
+        Self { selector: StrategySelector::new(pinned), ..Self::default() }
+    }
+
+    pub fn strategy(&self) -> CommitStrategy {
+        self.selector.current
+    }
+
     /// If at least this many bytes of a partition are to be committed, they go directly to the segment.
     pub fn direct_append_bytes(&self) -> u64 {
-        if self.prefers_direct() { DIRECT_APPEND_BYTES_MIN } else { DIRECT_APPEND_BYTES_MAX }
+        if self.prefers_direct() && !self.is_over_budget() {
+            knob(3, DIRECT_APPEND_BYTES_MIN)
+        } else {
+            DIRECT_APPEND_BYTES_MAX
+        }
     }
 
     /// Whether medium-sized appends go directly to their segments.
     pub fn prefers_direct(&self) -> bool {
-        self.selector.current != Strategy::Log
+        self.selector.current != CommitStrategy::Wal
     }
 
     /// Whether large appends are part of the joint commit, too. Otherwise each partition writes them on its own.
     pub fn is_serial(&self) -> bool {
-        self.selector.current == Strategy::LargestFirst
+        self.selector.current == CommitStrategy::Mixed
     }
 
-    /// Chooses the partitions that the next joint commit leaves out. `ready` has those that could be written now, with the
-    /// number of their waiting bytes. At least one of them is not left out.
-    pub fn choose_skipped(&mut self, ready: impl Iterator<Item = (TopicPartition, u64)> + Clone) {
-        let before = std::mem::take(&mut self.skipped);
-        if self.is_serial()
-            && let Some((largest, bytes)) = ready.clone().max_by_key(|(_, bytes)| *bytes)
-            && bytes >= DIRECT_APPEND_BYTES_MIN
-        {
-            self.skipped = ready
-                .map(|(id, _)| (id, before.get(&id).map_or(1, |commits| commits + 1)))
-                .filter(|(id, commits)| *id != largest && *commits <= SKIPPED_COMMITS_MAX)
-                .collect();
+    /// Chooses the partitions of the next joint commit while they take turns. Those that have waited longest come first, because that
+    /// completes whole requests, whose clients then add to the other partitions.
+    ///
+    /// `ready` has the partitions that could be written now, with their waiting bytes. Returns the last one to include, or `None` for all.
+    pub fn last_in_turn(&self, ready: impl Iterator<Item = (Arrival, u64)>) -> Option<Arrival> {
+        if !self.is_serial() || self.is_over_budget() {
+            return None;
+        }
+        let floor = self.direct_append_bytes();
+        let mut direct: Vec<Arrival> =
+            ready.filter(|(_, bytes)| *bytes >= floor).map(|(arrival, _)| arrival).collect();
+        let last = direct.len().div_ceil(knob(0, MIXED_TURNS as u64) as usize).checked_sub(1)?;
+        Some(*direct.select_nth_unstable(last).1)
+    }
+
+    /// Whether the direct writes of the mixed strategy have been too small on average, so that the next commit uses the log.
+    fn is_over_budget(&self) -> bool {
+        self.is_serial() && self.deficit_bytes > knob(2, MIXED_DEFICIT_BYTES_MAX)
+    }
+
+    /// The joint commit writes this many bytes to a segment.
+    pub fn direct_write_started(&mut self, bytes: u64) {
+        if self.is_serial() {
+            self.deficit_bytes =
+                (self.deficit_bytes + knob(1, MIXED_BYTES_PER_WRITE)).saturating_sub(bytes);
         }
     }
 
-    /// The result of [`WritePath::choose_skipped`].
-    pub fn is_skipped(&self, id: TopicPartition) -> bool {
-        self.is_serial() && self.skipped.contains_key(&id)
+    /// The joint commit writes this many bytes to the log.
+    pub fn wal_write_started(&mut self, bytes: u64) {
+        if self.is_serial() && !self.is_over_budget() {
+            self.deficit_bytes += knob(5, 0);
+        }
+        self.deficit_bytes = self.deficit_bytes.saturating_sub(bytes);
     }
 
     /// Whether large appends wait for running writes before they are committed on their own.
@@ -93,7 +135,7 @@ impl WritePath {
     pub fn joint_write_started(&mut self, now: Nanos, bytes: u64) {
         self.started = Some(now);
         self.selector.window.committed_bytes += bytes;
-        if bytes >= DIRECT_APPEND_BYTES_MIN {
+        if bytes >= knob(4, DIRECT_APPEND_BYTES_MIN) {
             self.selector.window.medium_bytes += bytes;
         }
     }

@@ -17,6 +17,8 @@ definitions! {
         "Directories for the write-ahead log on other volumes, one for each entry of `log.dirs` and in the same order. They must exist. By default, the log is in the log directories. Change or remove the setting only after a clean shutdown. The broker does not start with a missing or wrong WAL directory.";
     "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported
         "When records are acknowledged: after they have been flushed to disk (`fsync`), or as soon as the operating system has them (`written`). With `written`, a power failure can lose acknowledged records.";
+    "millrace.commit.strategy" String "auto" [OneOf(&["auto", "wal", "direct", "mixed"])] Low supported
+        "How appends of 16 to 96 KiB to a partition are committed: through the write-ahead log (`wal`), directly in their segments (`direct`), or directly in turns, and through the log if that takes too many disk operations (`mixed`). All are equally durable. With `auto`, a shard under heavy load tries each from time to time and keeps the fastest.";
     "millrace.io.backend" String "auto" [OneOf(&["auto", "io_uring", "epoll"])] Medium supported
         "How shards wait for sockets and files: with `io_uring`, or with `epoll` and a bounded pool of file threads. Both are equally durable. `auto` uses io_uring where it is available, and otherwise epoll. With another value, the broker does not start if that backend is unavailable.";
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported

@@ -73,8 +73,8 @@ pub trait Env: Network + Clone + 'static {
     /// Submits the operations of the tasks that can run now, before tasks that are woken later run. Otherwise all are submitted
     /// together, and the kernel passes writes to the device only after it has executed the others.
     fn submit_early(&self) {}
-    /// Lets the shard sleep through completions and wake-ups until `until`, so that it handles them together. Operations are still
-    /// submitted, and timers fire on time. A backend may ignore this.
+    /// Lets the shard sleep through completions and wake-ups until `until`, so that it handles them together. Operations other than
+    /// receives are still submitted, and a timer ends the pause. A backend may ignore this.
     fn defer_wake_ups(&self, _until: Nanos) {}
     /// Waits until `deadline`.
     fn sleep_until(&self, deadline: Nanos) -> impl Future<Output = ()>;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use super::buffers::BufferRing;
 use super::epoll::Epoll;
 use super::epoll::executor::Executor;
-use super::operation::{Close, Completion, DETACHED, Operation, WaitMode};
+use super::operation::{Close, Completion, DETACHED, Operation, SocketOperation, WaitMode};
 use super::queues::{Backend, Queues};
 use super::uring::Uring;
 use super::wake::RingWaker;
@@ -96,6 +96,9 @@ struct State {
     reaped: Vec<(u64, Completion)>,
     /// Completions of low-priority operations that have not been delivered yet, by slot.
     low_priority: VecDeque<(u32, Completion)>,
+    /// Receives that start when wake-ups are no longer deferred, with their `user_data` and their `len_max`. One that completed at the
+    /// start of a pause would leave all later data in the socket for another pause.
+    held_receives: Vec<(u64, RawFd, u32)>,
     /// `enters` and `receive_buffers_in_use` are counted elsewhere.
     stats: RingStats,
 }
@@ -159,6 +162,7 @@ impl Ring {
                 in_flight: 0,
                 reaped: Vec::with_capacity(REAP_BATCH),
                 low_priority: VecDeque::new(),
+                held_receives: Vec::new(),
                 stats: RingStats::default(),
             }),
             buffers,
@@ -259,9 +263,15 @@ impl Ring {
         self.0.polls.get()
     }
 
-    /// See [`crate::io::Env::defer_wake_ups`].
-    pub(super) fn deferred_until(&self) -> &Cell<Option<Nanos>> {
-        &self.0.deferred_until
+    /// See [`crate::io::Env::defer_wake_ups`]. A pause is never extended, so that held receives also start on a busy shard.
+    pub(super) fn defer_wake_ups(&self, until: Nanos) {
+        if self.backend() == Backend::IoUring {
+            self.0.deferred_until.update(|earlier| Some(earlier.unwrap_or(until).min(until)));
+        }
+    }
+
+    pub(super) fn deferred_until(&self) -> Option<Nanos> {
+        self.0.deferred_until.get()
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -294,14 +304,34 @@ impl Ring {
         // retry spin.
         if !self.0.stopping.get() {
             state.in_flight += 1;
-            // SAFETY: guaranteed by the caller.
-            unsafe { state.queues.push(user_data, fd, operation) };
+            match operation {
+                Operation::Socket(SocketOperation::ReceiveProvided {
+                    len_max,
+                    expects_data: false,
+                }) if self.0.deferred_until.get().is_some() => {
+                    state.held_receives.push((user_data, fd, len_max));
+                }
+                // SAFETY: guaranteed by the caller.
+                _ => unsafe { state.queues.push(user_data, fd, operation) },
+            }
         }
         user_data
     }
 
+    /// Stops deferring wake-ups, and queues the receives that were held back.
+    pub(super) fn end_pause(&self) {
+        self.0.deferred_until.set(None);
+        let State { held_receives, queues, .. } = &mut *self.0.state.borrow_mut();
+        for (user_data, fd, len_max) in held_receives.drain(..) {
+            let receive = SocketOperation::ReceiveProvided { len_max, expects_data: true };
+            // SAFETY: the operation contains no address, and the caller of `submit` keeps `fd` open.
+            unsafe { queues.push(user_data, fd, receive.into()) };
+        }
+    }
+
     /// Cancels an operation on the socket `fd`. The operation still completes, usually with `ECANCELED`.
     pub(super) fn cancel(&self, user_data: u64, fd: RawFd) {
+        self.end_pause();
         let mut state = self.0.state.borrow_mut();
         if matches!(state.slot(slot_index(user_data)), OpSlot::InFlight(_) | OpSlot::Orphaned(_)) {
             state.queues.cancel(user_data, fd);
@@ -462,6 +492,7 @@ impl Ring {
     /// An error that leaves the backend unusable.
     pub(crate) fn stop(&self) -> io::Result<()> {
         self.0.stopping.set(true);
+        self.end_pause();
         self.0.state.borrow_mut().queues.cancel_all();
         while self.in_flight() > 0 {
             self.enter(WaitMode::Timeout(Duration::from_millis(100)))?;

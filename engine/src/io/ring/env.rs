@@ -110,7 +110,7 @@ impl Env for RingEnv {
     }
 
     fn defer_wake_ups(&self, until: Nanos) {
-        self.0.ring.deferred_until().set(Some(until));
+        self.0.ring.defer_wake_ups(until);
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {

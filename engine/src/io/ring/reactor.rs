@@ -84,16 +84,17 @@ async fn run_reactor(ring: Ring) {
             ring.notify().notify();
             busy = true;
         }
-        let (next, deferred) = (ring.timers().next_deadline(), ring.deferred_until().get());
+        let (next, deferred) = (ring.timers().next_deadline(), ring.deferred_until());
         let now = if next.or(deferred).is_some() { monotonic() } else { Nanos::default() };
         if next.is_some_and(|next| next <= now) {
             ring.timers().fire(now);
             busy = true;
         }
-        let deferred = deferred.filter(|until| *until > now);
-        ring.deferred_until().set(deferred);
+        if deferred.is_some_and(|until| until <= now) {
+            ring.end_pause();
+        }
         let time_until = |deadline: Nanos| Duration::from_nanos(deadline.0 - now.0);
-        let wait = match (next, deferred) {
+        let wait = match (next, ring.deferred_until()) {
             _ if busy => WaitMode::NoWait,
             (_, Some(until)) => WaitMode::Pause(time_until(until.min(next.unwrap_or(until)))),
             (Some(next), None) => WaitMode::Timeout(time_until(next)),
@@ -109,8 +110,13 @@ fn submit_and_reap(ring: &Ring, wait: WaitMode) {
     let sleep = wait != WaitMode::NoWait && ring.waker().prepare_to_sleep();
     if sleep || ring.has_work() {
         let wait = if sleep { wait } else { WaitMode::NoWait };
-        let entered = ring.enter(wait);
+        let mut entered = ring.enter(wait);
         ring.waker().mark_awake();
+        if matches!(wait, WaitMode::Pause(_)) {
+            // What has arrived meanwhile joins this round.
+            ring.end_pause();
+            entered = entered.and_then(|()| ring.enter(WaitMode::NoWait));
+        }
         if let Err(error) = entered {
             panic!("{} failed, the shard cannot continue: {error}", ring.backend());
         }

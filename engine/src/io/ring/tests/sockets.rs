@@ -48,6 +48,34 @@ async fn connected_pair(env: &RingEnv) -> (Stream, Stream) {
     (client, listener.accept().await.unwrap())
 }
 
+#[test]
+fn receives_start_after_a_pause_even_if_the_shard_never_sleeps() {
+    on_shard(small_ring(), async |env| {
+        let (client, server) = connected_pair(&env).await;
+        client.send(vec![Bytes::from_static(b"request")]).await.unwrap();
+        env.defer_wake_ups(env.now().plus_ms(5));
+        let stay_busy = async {
+            loop {
+                env.defer_wake_ups(env.now().plus_ms(5));
+                future::yield_now().await;
+            }
+        };
+        assert_eq!(&*future::or(server.recv(), stay_busy).await.unwrap(), b"request");
+    });
+}
+
+#[test]
+fn connection_is_closed_although_its_receive_waits_for_a_pause() {
+    on_shard(small_ring(), async |env| {
+        let (client, server) = connected_pair(&env).await;
+        env.defer_wake_ups(env.now().plus_ms(50));
+        assert!(poll_once(server.recv()).await.is_none());
+        drop(server);
+        assert!(client.recv().await.unwrap().is_empty());
+        wait_until(&env, || is_idle(&env)).await;
+    });
+}
+
 /// Sends `total` bytes in several parts and checks that they come back.
 async fn check_echo(env: &RingEnv, address: SocketAddr, seed: usize, total: usize) {
     let stream = Stream::connect(env.ring(), address).await.unwrap();

@@ -35,6 +35,8 @@ pub const READ_CACHE_PREFAULT_BLOCKS: usize = 8;
 pub const READ_CACHE_KEEP_MS_MIN: u64 = 10_000;
 /// Size of a read operation while the shard writes, in bytes.
 pub const QUEUED_READ_BYTES: usize = 256 * 1024;
+/// Time between the starts of cold reads while the shard writes, in nanoseconds per byte. Sending takes about a quarter of that.
+pub const QUEUED_NS_PER_BYTE: u64 = 2;
 /// Reads are no longer queued when this many bytes have been read since the last write.
 pub const QUEUED_BYTES_AFTER_WRITE: u64 = 16 * 1024 * 1024;
 /// Bytes that may be read at full speed for each byte that the shard writes.

@@ -66,8 +66,8 @@ pub(crate) async fn read<E: Env>(
     dir: &DirGuard,
     plan: DiskRead,
 ) -> Result<DiskRecords, StorageError> {
+    wait_for_turn(storage, &plan).await;
     let permit = storage.0.read_permits.acquire().await;
-    storage.0.read_queue.note_written(storage.wal_bytes() + storage.segment_bytes());
     let result = match read_around_corruption(storage, dir, plan).await {
         Ok(records) if plan.lists_aborted && !records.slices.is_empty() => {
             add_aborted(storage, dir, plan.offset, records).await
@@ -77,6 +77,18 @@ pub(crate) async fn read<E: Env>(
     drop(permit);
     // Errors do not matter once the partition has been deleted.
     if dir.is_removed() { result.or(Ok(DiskRecords::default())) } else { result }
+}
+
+/// Leaves time for commits if the shard is writing.
+async fn wait_for_turn<E: Env>(storage: &Storage<E>, plan: &DiskRead) {
+    let (queue, env) = (&storage.0.read_queue, storage.env());
+    queue.note_written(storage.wal_bytes() + storage.segment_bytes());
+    let available = plan.to.saturating_sub(plan.from.map_or(0, |from| from.position.into()));
+    let available = usize::try_from(available).unwrap_or(usize::MAX);
+    let len = plan.bytes_max.min(COLD_READ_BYTES_MAX).min(available);
+    if let Some(start) = queue.schedule(env.now(), len) {
+        env.sleep_until(start).await;
+    }
 }
 
 /// Adds the aborted transactions of batches that were read from `offset` on.

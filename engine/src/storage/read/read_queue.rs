@@ -1,4 +1,5 @@
-//! Keeps the reads of consumers that are behind from delaying commits, which wait for everything that the disk has accepted before them.
+//! Keeps consumers that are behind from delaying commits, which need the shard's processor and wait for everything that the disk has accepted
+//! before them.
 
 use std::cell::Cell;
 use std::io;
@@ -9,50 +10,92 @@ use bytes::Bytes;
 use crate::io::File;
 use crate::memory::{Pool, ReadTarget};
 use crate::storage::limits::{
-    QUEUED_BYTES_AFTER_WRITE, QUEUED_READ_BYTES, UNQUEUED_BYTES_MAX, UNQUEUED_BYTES_PER_WRITTEN,
+    QUEUED_BYTES_AFTER_WRITE, QUEUED_NS_PER_BYTE, QUEUED_READ_BYTES, UNQUEUED_BYTES_MAX,
+    UNQUEUED_BYTES_PER_WRITTEN,
 };
 use crate::storage::scheduler::semaphore::Semaphore;
+use crate::types::Nanos;
 
-/// While a shard writes, its reads take turns and are split into small operations. A multiple of what it writes is exempt, so that readers
-/// catch up under any load.
+/// TEMPORARY: overrides a limit for one measurement.
+fn variant(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
+/// Decides which reads have to queue for a resource.
+#[derive(Debug, Default)]
+struct Admission {
+    /// How much more queues if nothing else is written.
+    queued_bytes: Cell<u64>,
+    exempt_bytes: Cell<u64>,
+}
+
+impl Admission {
+    fn note_write(&self, bytes: u64) {
+        self.queued_bytes.set(QUEUED_BYTES_AFTER_WRITE);
+        let earned = bytes.saturating_mul(variant("X_READ_EXEMPT", UNQUEUED_BYTES_PER_WRITTEN));
+        self.exempt_bytes.update(|left| left.saturating_add(earned).min(UNQUEUED_BYTES_MAX));
+    }
+
+    /// Accounts for a read, and returns whether it has to queue.
+    fn must_queue(&self, len: usize) -> bool {
+        let queued = self.queued_bytes.get();
+        self.queued_bytes.set(queued.saturating_sub(len as u64));
+        match self.exempt_bytes.get().checked_sub(len as u64) {
+            Some(left) => {
+                self.exempt_bytes.set(left);
+                false
+            }
+            None => queued > 0,
+        }
+    }
+}
+
+/// While a shard writes, its cold reads start at a limited rate, and their disk operations are small and take turns. A multiple of what it
+/// writes is exempt, so that readers catch up under any load.
 #[derive(Debug)]
 pub struct ReadQueue {
     pool: Arc<Pool>,
-    turn: Semaphore,
     written_bytes: Cell<u64>,
-    /// How much more is read through the queue if nothing else is written.
-    throughtes: Cell<u64>,
-    exempt_bytes: Cell<u64>,
+    processor: Admission,
+    next_start: Cell<Nanos>,
+    disk: Admission,
+    turn: Semaphore,
 }
 
 impl ReadQueue {
     pub fn new(pool: Arc<Pool>) -> Self {
-        let zero = || Cell::new(0);
-        let turn = Semaphore::new(1);
-        Self { pool, turn, written_bytes: zero(), throughtes: zero(), exempt_bytes: zero() }
+        Self {
+            pool,
+            written_bytes: Cell::new(0),
+            processor: Admission::default(),
+            next_start: Cell::default(),
+            disk: Admission::default(),
+            turn: Semaphore::new(1),
+        }
     }
 
     /// Notes how many bytes the shard has written since the start.
     pub fn note_written(&self, total: u64) {
         let bytes = total - self.written_bytes.replace(total);
         if bytes > 0 {
-            self.throughtes.set(QUEUED_BYTES_AFTER_WRITE);
-            let earned = bytes.saturating_mul(UNQUEUED_BYTES_PER_WRITTEN);
-            self.exempt_bytes.update(|left| left.saturating_add(earned).min(UNQUEUED_BYTES_MAX));
+            self.processor.note_write(bytes);
+            self.disk.note_write(bytes);
         }
     }
 
-    /// Accounts for a read, and returns whether it has to queue.
-    fn must_queue(&self, len: usize) -> bool {
-        let queued = self.throughtes.get();
-        self.throughtes.set(queued.saturating_sub(len as u64));
-        let exempt = self.exempt_bytes.get().checked_sub(len as u64);
-        exempt.inspect(|left| self.exempt_bytes.set(*left)).is_none() && queued > 0
+    /// Returns when a cold read of `len` bytes may start, if it has to wait.
+    pub fn schedule(&self, now: Nanos, len: usize) -> Option<Nanos> {
+        if !self.processor.must_queue(len) {
+            return None;
+        }
+        let start = self.next_start.get().max(now);
+        self.next_start.set(Nanos(start.0 + len as u64 * variant("X_READ_NS", QUEUED_NS_PER_BYTE)));
+        (start > now).then_some(start)
     }
 
     /// Like [`File::read_at`].
     pub async fn read_at(&self, file: &impl File, position: u64, len: usize) -> io::Result<Bytes> {
-        if !self.must_queue(len) {
+        if !self.disk.must_queue(len) {
             return file.read_at(position, len).await;
         }
         let allocate = || self.pool.buffer(len);
@@ -68,7 +111,7 @@ impl ReadQueue {
         (position, len): (u64, usize),
         allocate: impl FnOnce() -> T,
     ) -> io::Result<(T, usize)> {
-        match self.must_queue(len) {
+        match self.disk.must_queue(len) {
             true => self.read_in_turn(file, position, allocate).await,
             false => file.read_into(position, allocate(), 0..len).await,
         }
@@ -105,6 +148,18 @@ mod tests {
     use crate::io::{Env, OpenMode};
 
     const LEN: usize = 4 * QUEUED_READ_BYTES;
+
+    #[test]
+    fn reads_start_at_a_limited_rate_only_beside_light_writes() {
+        let (queue, now) = (ReadQueue::new(Pool::new(0)), Nanos(5));
+        let starts = || [(); 3].map(|()| queue.schedule(now, LEN));
+        assert_eq!(starts(), [None; 3]);
+        queue.note_written(1);
+        let after = |reads: u64| Some(Nanos(5 + reads * LEN as u64 * QUEUED_NS_PER_BYTE));
+        assert_eq!(starts(), [None, after(1), after(2)]);
+        queue.note_written(1 + LEN as u64);
+        assert_eq!(starts(), [None; 3], "readers outrun writers");
+    }
 
     #[test]
     fn reads_are_split_only_beside_light_writes() {

@@ -68,7 +68,7 @@ pub struct StartArgs {
     /// also accepts two, one for each target. Needs root.
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     file_system: Vec<FileSystem>,
-    /// Size of each new file system. It must hold the records of one run.
+    /// Size of each new file system. It must hold the records of all runs, because brokers delete topics with a delay.
     #[arg(long, value_name = "BYTES", default_value = "16GiB", value_parser = parse::bytes, requires = "file_system")]
     file_system_size: u64,
     /// Limit the memory of started brokers, including their page cache, as a container does. Kafka needs at least 768MiB. Needs root.

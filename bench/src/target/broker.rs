@@ -194,8 +194,16 @@ impl BrokerProcess {
         self.limited_groups.clear();
     }
 
+    /// Leaves it to the caller to remove the data. Returns its directory.
+    pub fn keep_directory(&mut self) -> PathBuf {
+        self.keep_directory = true;
+        self.directory.clone()
+    }
+
     /// Sends SIGKILL, which saves the time of a clean shutdown if the data is not needed.
     pub fn kill(mut self) {
+        // A process that is ending cannot leave its control group.
+        self.lift_disk_limit();
         // The id of a process that has been waited for may belong to another process by now.
         self.nodes.retain_mut(|node| node.exit_status().is_none());
         self.signal_all(Signal::Kill).ok();

@@ -3,7 +3,8 @@
 //! millrace starts quickly, but deletes large files slowly, to protect its other clients. So it gets one topic for a whole row, and is
 //! then replaced.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use millrace_client::blocking_client::BlockingClient;
@@ -21,6 +22,7 @@ use crate::sys::{self, CpuSet};
 use crate::target::broker::BrokerProcess;
 use crate::target::loop_volume::{FileSystem, LoopVolume};
 use crate::target::start_error::{StartError, io_error};
+use crate::terminal;
 use crate::wire::{self, TOPIC_PREFIX};
 
 /// A JVM that has served other rows has compiled most of its code, and gets this part of `--initial-warmup`.
@@ -33,6 +35,10 @@ const WARMUP_MIN: Duration = Duration::from_millis(100);
 const WARMUP_RUN_MAX: Duration = Duration::from_secs(4);
 /// A broker that has stored more than this in the topic of a row is replaced before the next run.
 const ROW_TOPIC_BYTES_MAX: f64 = 8e9;
+/// Creating and deleting a topic with this many partitions takes longer than a run.
+const EXPENSIVE_PARTITIONS_MIN: i32 = 100;
+/// Removing the files of this many partitions can take minutes, so it waits until the table is complete.
+const LEFTOVER_PARTITIONS_MIN: i32 = 1000;
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 /// An image on the disk of the data would count against the limit of that disk.
 const WAL_IMAGE_DIRECTORY: &str = "/dev/shm/millrace-bench";
@@ -49,6 +55,9 @@ pub struct Side {
     /// The topic of all runs of the current row, if it is too expensive to create one for each.
     row_topic: Option<String>,
     row_topic_bytes: f64,
+    has_many_files: bool,
+    /// Directories of brokers that had many files.
+    leftovers: Vec<PathBuf>,
     /// The cores of this program. A run pins it, and a broker would inherit that.
     cores: CpuSet,
 }
@@ -64,6 +73,8 @@ impl Side {
             configuration,
             row_topic: None,
             row_topic_bytes: 0.0,
+            has_many_files: false,
+            leftovers: Vec::new(),
             cores,
         })
     }
@@ -83,7 +94,9 @@ impl Side {
         self.row_topic_bytes = 0.0;
         let deletes_slowly =
             matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;
-        let is_expensive = load.prefill.is_some() || plan.section.restarts.is_some();
+        self.has_many_files = load.partitions >= Some(LEFTOVER_PARTITIONS_MIN);
+        let is_expensive =
+            load.prefill.is_some() || load.partitions >= Some(EXPENSIVE_PARTITIONS_MIN);
         if deletes_slowly || is_expensive || load.topic.is_some() {
             self.row_topic = Some(load.topic_spec().name);
         }
@@ -179,6 +192,7 @@ impl Side {
     ) -> Result<RestartRow, CompareError> {
         self.discard();
         self.start(plan, plan.args.start.for_restarts())?;
+        self.has_many_files = partitions >= LEFTOVER_PARTITIONS_MIN;
         let measured = restart::measure(self.running.as_mut().ok_or_else(not_running)?, partitions);
         self.discard();
         measured
@@ -187,7 +201,7 @@ impl Side {
     /// Deletes the topic of the row. A broker that cannot delete it quickly is not used again.
     pub fn finish_row(&mut self, plan: &SidePlan) {
         let Some(topic) = self.row_topic.take() else { return };
-        if matches!(plan.target, TargetSpec::Millrace(_)) {
+        if matches!(plan.target, TargetSpec::Millrace(_)) || self.has_many_files {
             return self.discard();
         }
         let Ok(broker) = self.broker() else { return };
@@ -222,7 +236,10 @@ impl Side {
     /// Ends the broker and removes its data.
     pub fn discard(&mut self) {
         self.row_topic = None;
-        if let Some(broker) = self.running.take().and_then(|running| running.broker) {
+        if let Some(mut broker) = self.running.take().and_then(|running| running.broker) {
+            if std::mem::take(&mut self.has_many_files) {
+                self.leftovers.push(broker.keep_directory());
+            }
             broker.kill();
             sys::sync_disks();
         }
@@ -236,6 +253,10 @@ impl Side {
 impl Drop for Side {
     fn drop(&mut self) {
         self.discard();
+        for directory in &self.leftovers {
+            terminal::print_line(&format!("removing {}", directory.display()));
+            fs::remove_dir_all(directory).ok();
+        }
     }
 }
 

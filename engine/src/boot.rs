@@ -189,7 +189,10 @@ impl EngineSettings {
             node_id: self.node_id,
             log_dir: Arc::from(self.log_dir_of(shard)),
             fsync: self.fsync,
-            commit_strategy: self.commit_strategy,
+            // On a volume of its own, the log takes nothing from the segments, and it makes their writes large.
+            commit_strategy: self
+                .commit_strategy
+                .or(self.wal_dir_of(shard).map(|_| CommitStrategy::Wal)),
             validate_records: self.validate_records,
             memory_bytes: self.per_shard(self.memory_bytes),
             wal_files_max: usize::try_from(files).unwrap_or(usize::MAX),

@@ -89,11 +89,6 @@ impl Wal {
         self.active_file.as_ref().map(|active| active.sequence)
     }
 
-    /// TEMPORARY.
-    pub fn full_eighths(&self) -> usize {
-        self.full_files.len() * 8 / self.files_max
-    }
-
     /// Adds a preallocated file.
     pub fn add_file(&mut self, file: WalFileId) {
         self.file_count += 1;

@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use millrace_engine::limits::{BUSY_DISK_WRITES, URGENT_FLUSH_BYTES};
 use millrace_engine::memory::AlignedSlice;
 use millrace_engine::partition::commit::SegmentWrite;
-use millrace_engine::shard::CommitStrategy;
 use millrace_engine::shard::event::{Job, WritePriority};
+use millrace_engine::shard::{CommitStrategy, RecoveredState};
+use millrace_engine::types::Uuid;
 
 use crate::shard::harness::TestShard;
 
@@ -242,5 +243,27 @@ fn large_appends_are_flushed_in_large_parts_unless_small_ones_are_expected() {
             matches!(shard.pending_writes[..], [Job::Flush { priority, .. }] if priority == expected)
         );
         shard.commit_all(at);
+    }
+}
+
+#[test]
+fn small_appends_wait_for_a_full_log_only_if_it_has_its_own_volume() {
+    for (wal_id, direct_writes) in [(None, 1), (Some(Uuid(5)), 0)] {
+        let recovered = RecoveredState { wal_id, ..RecoveredState::default() };
+        let mut shard = TestShard::after_restart(2, recovered);
+        // The write to the segment of partition 0 never ends, so that it fills the log.
+        for number in 1.. {
+            shard.append(0, number, &[(0, 60_000)]);
+            shard.end_iteration(0);
+            let is_commit = |job: &Job| matches!(job, Job::Commit(_));
+            let Some(commit) = shard.pending_writes.iter().position(is_commit) else { break };
+            shard.pending_writes.swap(0, commit);
+            shard.complete_oldest_write(0);
+        }
+        shard.append(0, 0, &[(1, RECORD_BYTES)]);
+        shard.end_iteration(0);
+        assert_eq!(shard.pending_writes.len(), 1 + direct_writes);
+        shard.commit_all(0);
+        assert_eq!(shard.base_offsets(0), Some(vec![Ok(0)]));
     }
 }

@@ -1,6 +1,6 @@
 //! The files of the write-ahead log: creates new ones as the disk allows, and frees old ones for reuse.
 
-use crate::limits::{FULL_DISK_RETRY_MS, WAL_GROWTH_HOLD_MS};
+use crate::limits::{FULL_DISK_RETRY_MS, RECLAIM_FLUSHES_MAX, WAL_GROWTH_HOLD_MS};
 use crate::log::wal_identity::progress_key;
 use crate::shard::Shard;
 use crate::shard::event::{Effect, Job, StorageError};
@@ -38,28 +38,17 @@ impl WalVolume {
     }
 }
 
-/// TEMPORARY: variants for one measurement.
-pub(super) fn knob(i: usize) -> usize {
-    static K: std::sync::OnceLock<Vec<usize>> = std::sync::OnceLock::new();
-    K.get_or_init(|| {
-        std::env::var("WK").unwrap_or_default().split(',').filter_map(|v| v.parse().ok()).collect()
-    })
-    .get(i)
-    .copied()
-    .unwrap_or(0)
-}
-
 impl Shard {
     /// Whether appends that do not fit into the log wait until a file is free. Otherwise their small writes would use up the
     /// operations of the data volume, which has to free that file.
     pub(super) fn waits_for_wal_file(&self) -> bool {
         let wal = &self.commits.wal;
-        let is_open = |id: &TopicPartition| self.partition(*id).is_some();
-        knob(1) == 1
-            && self.commits.wal_volume.is_some()
-            && wal.flush_pressure() == crate::limits::RECLAIM_FLUSHES_MAX
-            && !self.full_disk.blocks_any()
-            && wal.oldest_pinned_by(1).first().is_some_and(is_open)
+        let is_writing =
+            |id: &TopicPartition| self.partition(*id).is_some_and(|it| !it.can_write());
+        // The end of a running write starts another iteration, so the appends cannot wait forever.
+        self.commits.wal_volume.is_some()
+            && wal.flush_pressure() == RECLAIM_FLUSHES_MAX
+            && wal.oldest_pinned_by(RECLAIM_FLUSHES_MAX).iter().any(is_writing)
     }
 
     /// An entry has been written.
@@ -147,11 +136,7 @@ impl Shard {
     /// Writes records to segment files so that files of the write-ahead log can be reused. The fuller the log, the
     /// more partitions are written at a time; commits keep priority on the disk.
     pub(super) fn reclaim_wal(&mut self, effects: &mut Vec<Effect>) {
-        let mut count = self.commits.wal.flush_pressure();
-        if knob(2) > 0 && self.commits.wal.full_eighths() >= knob(3) {
-            count = count.max(knob(2));
-        }
-        for id in self.commits.wal.oldest_pinned_by(count) {
+        for id in self.commits.wal.oldest_pinned_by(self.commits.wal.flush_pressure()) {
             self.flush_to_reclaim(id, effects);
         }
     }

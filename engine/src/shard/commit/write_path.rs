@@ -145,9 +145,7 @@ impl WritePath {
         let Some(started) = self.started.take() else { return };
         self.selector.window.busy_nanos += now.0.saturating_sub(started.0);
         self.ended = Some(now);
-        if super::wal_files::knob(0) == 0 {
-            self.selector.update(now);
-        }
+        self.selector.update(now);
     }
 
     /// The segment files have grown by this many bytes.

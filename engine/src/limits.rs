@@ -213,6 +213,8 @@ pub const URGENT_RECLAIM_FLUSHES: usize = 2;
 
 /// The number of partitions flushed concurrently to free memory, unless it is nearly full.
 pub const MEMORY_RECLAIM_FLUSHES: usize = 4;
+/// The same when memory is nearly full. It exceeds what the storage writes at a time, and bounds the work of an iteration.
+pub const MEMORY_RECLAIM_FLUSHES_MAX: usize = 128;
 
 /// The number of partitions flushed concurrently when the WAL is full.
 pub const RECLAIM_FLUSHES_MAX: usize = 64;

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::{MEMORY_RECLAIM_FLUSHES, TAIL_CACHE_BYTES, UNREAD_MS};
+use crate::limits::{
+    MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES, UNREAD_MS,
+};
 use crate::partition::Partition;
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, Shard};
@@ -113,15 +115,16 @@ impl Shard {
                 self.memory.cached = cached;
             }
         }
-        let ids: Vec<_> = if self.is_memory_nearly_full() {
-            self.partition_ids()
+        let flushes = if self.is_memory_nearly_full() {
+            MEMORY_RECLAIM_FLUSHES_MAX
         } else if self.is_reclaiming_memory() {
-            let can_flush =
-                |id: &TopicPartition| self.partition(*id).is_some() && !self.full_disk.blocks(*id);
-            self.commits.pinning_wal().filter(can_flush).take(MEMORY_RECLAIM_FLUSHES).collect()
+            MEMORY_RECLAIM_FLUSHES
         } else {
             return;
         };
+        let can_flush =
+            |id: &TopicPartition| self.partition(*id).is_some() && !self.full_disk.blocks(*id);
+        let ids: Vec<_> = self.commits.pinning_wal().filter(can_flush).take(flushes).collect();
         for id in ids {
             self.flush_to_reclaim(id, effects);
         }

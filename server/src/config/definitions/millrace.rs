@@ -24,7 +24,7 @@ definitions! {
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported
         "How thoroughly produced batches are checked: only the batch header and the checksum (`headers`), or also every record after decompression, as Kafka does (`deep`).";
     "millrace.pacing.us" Int "800" [Between(0, 5_000)] Low supported
-        "While producers send many small requests without waiting for each response, a shard wakes up only at this interval in microseconds, unless that lowers their throughput. This saves processor time, and adds about one interval to the latency. 0 turns pacing off. The epoll backend does not pace.";
+        "While producers send many small requests without waiting for each response, a shard wakes up only at this interval in microseconds, unless that lowers their throughput. This saves processor time, and adds one to two intervals to the latency. 0 turns pacing off. The epoll backend does not pace.";
     "millrace.watchdog.ms" Long "10000" [AtLeast(0)] Medium supported
         "How long a shard may be unresponsive before the broker reports it as stuck, rounded up to whole seconds. 0 turns the watchdog off.";
     "millrace.watchdog.action" String "log" [OneOfIgnoreCase(&["log", "abort"])] Medium supported

@@ -171,7 +171,7 @@ pub const APPEND_TIMEOUT_CHECK_MS: u64 = 100;
 /// and their memory is released, unless consumers have read them in that time.
 pub const IDLE_MS: u64 = 5_000;
 
-/// With at least this many storage jobs on a shard, those that open, trim or close partitions share flushes of the file system.
+/// With at least this many storage jobs on a shard, those that open or close partitions share flushes of the file system.
 pub const SHARED_FLUSH_JOBS_MIN: usize = bound(256, 4);
 /// How long a shared flush waits for more jobs, in milliseconds.
 pub const SHARED_FLUSH_DELAY_MS: u64 = bound(20, 1);

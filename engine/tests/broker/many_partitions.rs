@@ -142,14 +142,19 @@ fn a_power_failure_during_creation_recovery_or_shutdown_loses_nothing() {
 }
 
 #[test]
-fn a_failed_shared_flush_makes_the_shutdown_unclean() {
-    let sim = Sim::new(3);
-    let ((), signals, ended) = run_broker(&sim, settings(1), |client| run_round(client, 0));
-    sim.run_until(sim.now().plus_ms(2_000));
-    sim.add_fault(FaultRule::Next(OpKind::Sync, String::new(), Fault::NoSpace));
-    stop(&sim, &signals, &ended, 1);
-    assert!(sim.triggered_faults().concat().ends_with(&format!("Sync of {LOG_DIR}")));
-    assert!(!exists(&sim, CLEAN_SHUTDOWN));
-    sim.power_cut();
-    start_round(&sim, 1);
+fn a_failed_shared_flush_makes_the_shutdown_unclean_if_a_job_depends_on_it() {
+    // The first flush only takes earlier errors.
+    for (failures, is_clean) in [(1, true), (2, false)] {
+        let sim = Sim::new(3);
+        let ((), signals, ended) = run_broker(&sim, settings(1), |client| run_round(client, 0));
+        sim.run_until(sim.now().plus_ms(2_000));
+        for _ in 0..failures {
+            sim.add_fault(FaultRule::Next(OpKind::Sync, String::new(), Fault::NoSpace));
+        }
+        stop(&sim, &signals, &ended, 1);
+        assert!(sim.triggered_faults().concat().ends_with(&format!("Sync of {LOG_DIR}")));
+        assert_eq!(exists(&sim, CLEAN_SHUTDOWN), is_clean);
+        sim.power_cut();
+        start_round(&sim, 1);
+    }
 }

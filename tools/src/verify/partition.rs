@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 
+use millrace_engine::limits::UNINDEXED_SEGMENT_BYTES_MAX;
 use millrace_engine::log::file_names::{FileKind, LogFileName, METADATA_TOPIC};
 use millrace_engine::log::index::{OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
 use millrace_engine::log::index_check::IndexCheck;
@@ -205,7 +206,10 @@ fn check_segment(
     {
         report.problem(&name, &format!("{base:020}{text}"))?;
     }
-    if is_indexed && segment.batches > 0 && (offsets.is_none() || times.is_none()) {
+    // A shutdown of many partitions writes no indexes for small segments.
+    let is_small = is_last && segment.end.position <= UNINDEXED_SEGMENT_BYTES_MAX;
+    let are_omitted = is_small && offsets.is_none() && times.is_none();
+    if is_indexed && !are_omitted && segment.batches > 0 && (offsets.is_none() || times.is_none()) {
         let text = format!("{base:020}: an index is missing; the broker will rebuild it");
         report.note(&name, &text)?;
     }

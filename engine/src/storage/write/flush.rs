@@ -38,15 +38,16 @@ pub(crate) async fn flush<E: Env>(
     Event::SegmentsWritten { partition, written, result }
 }
 
-/// Completes the active segment of one of many partitions that are idle or being closed.
+/// Completes the active segment of one of many partitions that are idle or being closed. They share flushes once the broker is stopping.
 async fn trim_among_many<E: Env>(
     storage: &Storage<E>,
     dir: &DirGuard,
     writes: Vec<SegmentWrite>,
     mut options: WriteOptions,
 ) -> Result<(), StorageError> {
-    let flushes = storage.flushes_in(&dir.path, true).await;
     let permit = storage.0.write_permits.acquire().await;
+    // Partitions become idle all the time, and a running broker should not depend on the writes of other programs for that.
+    let flushes = storage.flushes_in(&dir.path, storage.is_stopping()).await;
     let write = async {
         if let Some(write) = writes.first().filter(|_| flushes.is_shared() && !dir.is_removed()) {
             storage.0.open_files.segment_or_create_unflushed(dir, write.segment).await?;

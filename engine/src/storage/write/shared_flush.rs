@@ -7,6 +7,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -24,6 +25,8 @@ pub struct SharedFlush<F> {
     file_system: OnceCell<Option<FileSystem<F>>>,
     /// Held while the file system is examined or flushed.
     turn: Semaphore,
+    /// Each job that shares flushes has a clone.
+    sharing_jobs: Rc<()>,
     started: Cell<u64>,
     completed: Cell<u64>,
     /// A later flush proves nothing about one that has failed.
@@ -41,6 +44,7 @@ impl<F> Default for SharedFlush<F> {
         Self {
             file_system: OnceCell::new(),
             turn: Semaphore::new(1),
+            sharing_jobs: Rc::default(),
             started: Cell::new(0),
             completed: Cell::new(0),
             failure: OnceCell::new(),
@@ -51,7 +55,7 @@ impl<F> Default for SharedFlush<F> {
 /// How one job makes its changes durable. By default it flushes each of them.
 #[derive(Debug, Default)]
 pub(crate) struct Flushes {
-    is_shared: bool,
+    sharing: Option<Rc<()>>,
     /// Files whose new content waits in a temporary file.
     replaced: RefCell<Vec<PathBuf>>,
 }
@@ -59,7 +63,7 @@ pub(crate) struct Flushes {
 impl Flushes {
     /// Whether the job may leave changes to [`Flushes::finish`]. If so, everything that earlier processes wrote is durable already.
     pub fn is_shared(&self) -> bool {
-        self.is_shared
+        self.sharing.is_some()
     }
 
     /// Replaces a small file atomically. With shared flushes, it keeps its old content until [`Flushes::finish`].
@@ -69,7 +73,7 @@ impl Flushes {
         path: &Path,
         content: Bytes,
     ) -> Result<(), StorageError> {
-        if !self.is_shared {
+        if !self.is_shared() {
             return replace_file(storage, path, content).await;
         }
         let written = storage.env().write_unflushed(&temporary_path(path), content).await;
@@ -84,11 +88,11 @@ impl Flushes {
         storage: &Storage<E>,
         result: Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        if !self.is_shared {
+        if !self.is_shared() {
             return result;
         }
         storage.flush_file_system().await?;
-        let (value, replaced) = (result?, self.replaced.into_inner());
+        let (value, replaced) = (result?, self.replaced.take());
         if replaced.is_empty() {
             return Ok(value);
         }
@@ -113,11 +117,11 @@ impl<E: Env> Storage<E> {
 
     /// Decides how a job flushes its changes in the directory of a partition.
     pub(crate) async fn flushes_in(&self, dir: &Path, wants_to_share: bool) -> Flushes {
-        let is_shared = wants_to_share && Box::pin(self.can_share_flushes(dir)).await;
-        Flushes { is_shared, ..Flushes::default() }
+        let sharing = if wants_to_share { Box::pin(self.begin_sharing(dir)).await } else { None };
+        Flushes { sharing, ..Flushes::default() }
     }
 
-    async fn can_share_flushes(&self, dir: &Path) -> bool {
+    async fn begin_sharing(&self, dir: &Path) -> Option<Rc<()>> {
         let shared = &self.0.shared_flush;
         if shared.file_system.get().is_none() {
             let _turn = shared.turn.acquire().await;
@@ -130,13 +134,26 @@ impl<E: Env> Storage<E> {
                 shared.file_system.get_or_init(|| opened);
             }
         }
-        let Some(Some(file_system)) = shared.file_system.get() else { return false };
+        let file_system = shared.file_system.get()?.as_ref()?;
         // The directory may be a mount point or a symbolic link.
         let is_inside = match self.in_turn(self.env().flushable_file_system(dir)).await {
             Ok(id) => id == Some(file_system.id),
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         };
-        is_inside && shared.failure.get().is_none()
+        if !is_inside || shared.failure.get().is_some() {
+            return None;
+        }
+        let is_first = || Rc::strong_count(&shared.sharing_jobs) == 1;
+        if is_first() {
+            let _turn = shared.turn.acquire().await;
+            // This takes the errors that other files have had meanwhile. No job depends on it.
+            if is_first()
+                && let Err(error) = Box::pin(self.env().sync_file_system(&file_system.file)).await
+            {
+                tracing::warn!(log_dir = %self.log_dir().display(), %error, "the file system reports an earlier write error");
+            }
+        }
+        Some(Rc::clone(&shared.sharing_jobs))
     }
 
     /// Finds out whether the file system of the log directory can be flushed as a whole, and does so.

@@ -6,6 +6,7 @@ use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_engine::limits::{SHARED_FLUSH_JOBS_MIN, UNINDEXED_SEGMENT_BYTES_MAX};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
+use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
 use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin, AwaitRecovery};
@@ -149,10 +150,10 @@ fn a_failed_shared_flush_makes_the_shutdown_unclean_if_a_job_depends_on_it() {
         let ((), signals, ended) = run_broker(&sim, settings(1), |client| run_round(client, 0));
         sim.run_until(sim.now().plus_ms(2_000));
         for _ in 0..failures {
-            sim.add_fault(FaultRule::Next(OpKind::Sync, String::new(), Fault::NoSpace));
+            sim.add_fault(FaultRule::Next(OpKind::Sync, META_PROPERTIES.into(), Fault::NoSpace));
         }
         stop(&sim, &signals, &ended, 1);
-        assert!(sim.triggered_faults().concat().ends_with(&format!("Sync of {LOG_DIR}")));
+        assert_eq!(sim.triggered_faults().len(), failures);
         assert_eq!(exists(&sim, CLEAN_SHUTDOWN), is_clean);
         sim.power_cut();
         start_round(&sim, 1);

@@ -518,11 +518,12 @@ impl Env for SimEnv {
 
     async fn sync_file_system(&self, file: &SimFile) -> io::Result<()> {
         let _descriptor = self.descriptor().await?;
-        // Only the log directory of the file, as if each had its own disk.
-        let dir = file.handle.path.parent().unwrap_or(&file.handle.path);
         let mark = self.world.disk.borrow().last_change_id();
-        let work = move |world: &World, dir: &Path| world.disk.borrow_mut().sync_tree(dir, mark);
-        run_simple_op(&self.world, OpKind::Sync, dir, work).await
+        // Only the log directory of the file, as if each had its own disk.
+        let work = move |world: &World, path: &Path| {
+            world.disk.borrow_mut().sync_tree(path.parent().unwrap_or(path), mark)
+        };
+        run_simple_op(&self.world, OpKind::Sync, &file.handle.path, work).await
     }
 }
 

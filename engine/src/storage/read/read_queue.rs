@@ -16,11 +16,6 @@ use crate::storage::limits::{
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::types::Nanos;
 
-/// TEMPORARY: overrides a limit for one measurement.
-fn variant(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
-
 /// Decides which reads have to queue for a resource.
 #[derive(Debug, Default)]
 struct Admission {
@@ -32,7 +27,7 @@ struct Admission {
 impl Admission {
     fn note_write(&self, bytes: u64) {
         self.queued_bytes.set(QUEUED_BYTES_AFTER_WRITE);
-        let earned = bytes.saturating_mul(variant("X_READ_EXEMPT", UNQUEUED_BYTES_PER_WRITTEN));
+        let earned = bytes.saturating_mul(UNQUEUED_BYTES_PER_WRITTEN);
         self.exempt_bytes.update(|left| left.saturating_add(earned).min(UNQUEUED_BYTES_MAX));
     }
 
@@ -89,7 +84,7 @@ impl ReadQueue {
             return None;
         }
         let start = self.next_start.get().max(now);
-        self.next_start.set(Nanos(start.0 + len as u64 * variant("X_READ_NS", QUEUED_NS_PER_BYTE)));
+        self.next_start.set(Nanos(start.0 + len as u64 * QUEUED_NS_PER_BYTE));
         (start > now).then_some(start)
     }
 

@@ -14,16 +14,6 @@ use crate::limits::{
 };
 use crate::types::{Nanos, TopicPartition};
 
-/// TEMPORARY: overrides a limit for experiments.
-fn knob(index: usize, default: u64) -> u64 {
-    static KNOBS: std::sync::LazyLock<Vec<Option<u64>>> = std::sync::LazyLock::new(|| {
-        let text = std::env::var("MILLRACE_WRITE_KNOBS").unwrap_or_default();
-        text.split(',').map(|value| value.parse().ok()).collect()
-    });
-    let unit = if index == 0 { 1 } else { 1024 };
-    KNOBS.get(index).copied().flatten().map_or(default, |value| value * unit)
-}
-
 /// Orders partitions by their oldest append that is not part of a commit.
 pub(super) type Arrival = u64;
 
@@ -54,7 +44,7 @@ impl WritePath {
     /// If at least this many bytes of a partition are to be committed, they go directly to the segment.
     pub fn direct_append_bytes(&self) -> u64 {
         if self.prefers_direct() && !self.is_over_budget() {
-            knob(3, DIRECT_APPEND_BYTES_MIN)
+            DIRECT_APPEND_BYTES_MIN
         } else {
             DIRECT_APPEND_BYTES_MAX
         }
@@ -81,28 +71,24 @@ impl WritePath {
         let floor = self.direct_append_bytes();
         let mut direct: Vec<Arrival> =
             ready.filter(|(_, bytes)| *bytes >= floor).map(|(arrival, _)| arrival).collect();
-        let last = direct.len().div_ceil(knob(0, MIXED_TURNS as u64) as usize).checked_sub(1)?;
+        let last = direct.len().div_ceil(MIXED_TURNS).checked_sub(1)?;
         Some(*direct.select_nth_unstable(last).1)
     }
 
     /// Whether the direct writes of the mixed strategy have been too small on average, so that the next commit uses the log.
     fn is_over_budget(&self) -> bool {
-        self.is_serial() && self.deficit_bytes > knob(2, MIXED_DEFICIT_BYTES_MAX)
+        self.is_serial() && self.deficit_bytes > MIXED_DEFICIT_BYTES_MAX
     }
 
     /// The joint commit writes this many bytes to a segment.
     pub fn direct_write_started(&mut self, bytes: u64) {
         if self.is_serial() {
-            self.deficit_bytes =
-                (self.deficit_bytes + knob(1, MIXED_BYTES_PER_WRITE)).saturating_sub(bytes);
+            self.deficit_bytes = (self.deficit_bytes + MIXED_BYTES_PER_WRITE).saturating_sub(bytes);
         }
     }
 
     /// The joint commit writes this many bytes to the log.
     pub fn wal_write_started(&mut self, bytes: u64) {
-        if self.is_serial() && !self.is_over_budget() {
-            self.deficit_bytes += knob(5, 0);
-        }
         self.deficit_bytes = self.deficit_bytes.saturating_sub(bytes);
     }
 
@@ -135,7 +121,7 @@ impl WritePath {
     pub fn joint_write_started(&mut self, now: Nanos, bytes: u64) {
         self.started = Some(now);
         self.selector.window.committed_bytes += bytes;
-        if bytes >= knob(4, DIRECT_APPEND_BYTES_MIN) {
+        if bytes >= DIRECT_APPEND_BYTES_MIN {
             self.selector.window.medium_bytes += bytes;
         }
     }

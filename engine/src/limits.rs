@@ -95,8 +95,9 @@ pub const SLOW_STRATEGY_RETRY_MS: u64 = 64 * STRATEGY_WINDOW_MS;
 pub const MIXED_TURNS: usize = 12;
 
 /// The mixed strategy allows itself one write to a segment for this many bytes that the disk writes. Such a write takes two operations,
-/// and the basic volumes of the large clouds allow one for about 42 kB (125 MB/s and 3,000 a second).
-pub const MIXED_BYTES_PER_WRITE: u64 = bound(88 * 1024, 7 * 1024);
+/// and the basic volumes of the large clouds allow one for about 42 kB (125 MB/s and 3,000 a second). The value is a little below twice
+/// that, because a large write or entry of the WAL earns nothing beyond the deficit that it pays off.
+pub const MIXED_BYTES_PER_WRITE: u64 = bound(76 * 1024, 7 * 1024);
 
 /// When its writes are short of that by more than this many bytes in all, a commit uses the WAL. Each such commit interrupts the turns,
 /// so it should be rare, but not so rare that a volume throttles the operations in between.

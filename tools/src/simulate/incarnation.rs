@@ -309,7 +309,9 @@ fn fill_disk(sim: &Sim, context: &Rc<SimContext>, steps: u64) {
             return;
         }
     }
-    if context.failure().is_none() {
+    // The workload stops using a topic whose deletion has failed on the full disk, so it may have none left.
+    let has_partitions = !context.model.borrow().live_partitions().is_empty();
+    if has_partitions && context.failure().is_none() {
         context.fail("appends do not resume although the disk has free space again");
     }
 }

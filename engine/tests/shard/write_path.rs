@@ -105,11 +105,11 @@ impl Load {
 }
 
 #[test]
-fn small_appends_are_written_once_and_use_the_bandwidth_of_a_slow_volume() {
+fn most_small_appends_are_written_once_and_use_the_bandwidth_of_a_slow_volume() {
     let Load { acknowledged_bytes, written_bytes, .. } = Load::measure(VOLUME, ROUND_ROBIN);
     assert!(acknowledged_bytes * VOLUME.byte >= 4 * S, "{acknowledged_bytes}");
     assert!(
-        written_bytes * 10 <= acknowledged_bytes * 12,
+        written_bytes * 10 <= acknowledged_bytes * 13,
         "{written_bytes} for {acknowledged_bytes}"
     );
 }

@@ -1,6 +1,6 @@
 //! Brokers with so many partitions that their jobs share flushes of the file system.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
@@ -96,6 +96,23 @@ fn creation_shutdown_start_and_recovery_need_less_than_one_flush_per_partition()
     check("start");
 }
 
+/// The files of all partitions, with their contents.
+fn partition_files(sim: &Sim) -> Vec<(PathBuf, Vec<u8>)> {
+    let env = sim.env(0);
+    let read = async move {
+        let mut files = Vec::new();
+        for index in 0..PARTITIONS {
+            let dir = Path::new(LOG_DIR).join(format!("{TOPIC}-{index}"));
+            for entry in env.list_dir(&dir).await.unwrap() {
+                let content = env.read_file(&entry.path, usize::MAX).await.unwrap();
+                files.push((entry.path, content));
+            }
+        }
+        files
+    };
+    sim.run(read).unwrap()
+}
+
 /// Copies the machine whenever this many more operations have started.
 fn fork_regularly<'s>(sim: &'s Sim, forks: &'s mut Vec<Sim>, ops: u64) -> impl FnMut() + 's {
     let mut next = sim.disk_ops() + ops;
@@ -138,7 +155,12 @@ fn a_power_failure_during_creation_recovery_or_shutdown_loses_nothing() {
         observe();
     }
     drop(observe);
-    assert!(sim.is_durable(), "everything is durable before the marker is written");
+    let complete = partition_files(&sim.fork(0));
+    for seed in 1..=6 {
+        let fork = sim.fork(seed);
+        fork.power_cut();
+        assert!(partition_files(&fork) == complete, "all is durable before the marker is written");
+    }
     check(forks, 3);
 }
 

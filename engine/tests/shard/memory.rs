@@ -68,11 +68,11 @@ fn cache_of_an_idle_partition_is_released_despite_readers_if_memory_is_short() {
 
 #[test]
 fn memory_is_freed_a_few_partitions_at_a_time_unless_it_is_nearly_full() {
-    // Each partition with a record takes one of 64 chunks.
+    // Each partition takes one of 64 chunks, because its record is too large for a small one.
     for (partitions, flushes) in [(48, 0), (56, MEMORY_RECLAIM_FLUSHES), (57, 57)] {
         let mut shard = TestShard::with_opening_partitions(partitions, 64 * CHUNK_BYTES);
         (0..partitions).for_each(|index| shard.open(0, index));
-        shard.append(0, 1, &Vec::from_iter((0..partitions).map(|index| (index, 10))));
+        shard.append(0, 1, &Vec::from_iter((0..partitions).map(|index| (index, CHUNK_BYTES / 4))));
         shard.end_iteration(0);
         shard.complete_oldest_write(0);
         shard.end_iteration(0);

@@ -1,8 +1,12 @@
 //! The compression codecs of record batches. Decompression has a size limit.
 
+mod gzip;
+mod zstandard;
+
 use std::io::{self, Read, Write};
 
-use flate2::bufread::GzDecoder;
+use gzip::GzipReader;
+use zstandard::ZstdReader;
 
 /// The compression codec of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -69,12 +73,9 @@ const SNAPPY_GROWTH_MAX: usize = 22;
 /// The size limit of a decompressed snappy block in bytes, which has to be decompressed at once.
 /// Clients send blocks of 32 KiB, or the whole batch.
 const SNAPPY_BLOCK_BYTES_MAX: u64 = 64 * 1024 * 1024;
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The default of `compression.lz4.level`.
 const LZ4_DEFAULT_LEVEL: i32 = 9;
 const LZ4_MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
-/// The binary logarithm of the largest zstd window that Kafka accepts.
-const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 
 /// The flag of LZ4 frames whose blocks are independent. Kafka rejects other frames.
 const LZ4_INDEPENDENT_BIT: u8 = 0x20;
@@ -90,10 +91,10 @@ pub struct Decompressor<'a> {
 
 enum Source<'a> {
     Plain(&'a [u8]),
-    Gzip(Box<GzDecoder<&'a [u8]>>),
+    Gzip(GzipReader<'a>),
     Snappy(SnappyReader<'a>),
     Lz4(Box<lz4_flex::frame::FrameDecoder<&'a [u8]>>),
-    Zstd(Box<zstd::stream::read::Decoder<'static, &'a [u8]>>),
+    Zstd(ZstdReader<'a>),
 }
 
 impl<'a> Decompressor<'a> {
@@ -108,10 +109,10 @@ impl<'a> Decompressor<'a> {
     ) -> Result<Self, DecompressError> {
         let source = match codec {
             CompressionType::None => Source::Plain(compressed),
-            CompressionType::Gzip => Source::Gzip(Box::new(GzDecoder::new(compressed))),
+            CompressionType::Gzip => Source::Gzip(GzipReader::new(compressed)),
             CompressionType::Snappy => Source::Snappy(SnappyReader::new(compressed, limit)?),
             CompressionType::Lz4 => Source::Lz4(Box::new(lz4_decoder(compressed)?)),
-            CompressionType::Zstd => Source::Zstd(Box::new(zstd_decoder(compressed)?)),
+            CompressionType::Zstd => Source::Zstd(ZstdReader::new(compressed)),
         };
         Ok(Self { source, left: limit, limit })
     }
@@ -123,10 +124,10 @@ impl<'a> Decompressor<'a> {
     pub fn read(&mut self, out: &mut [u8]) -> Result<usize, DecompressError> {
         let count = match &mut self.source {
             Source::Plain(rest) => read_some(rest, out),
-            Source::Gzip(decoder) => read_gzip(decoder, out),
+            Source::Gzip(reader) => read_some(reader, out),
             Source::Snappy(reader) => reader.read(out),
             Source::Lz4(decoder) => read_some(decoder.as_mut(), out),
-            Source::Zstd(decoder) => read_some(decoder.as_mut(), out),
+            Source::Zstd(reader) => read_some(reader, out),
         }?;
         self.left =
             self.left.checked_sub(count as u64).ok_or(DecompressError::TooLarge(self.limit))?;
@@ -134,8 +135,8 @@ impl<'a> Decompressor<'a> {
     }
 }
 
-/// Decompresses at most `limit` bytes. Memory is allocated for the actual output, whatever size the
-/// data claims.
+/// Decompresses at most `limit` bytes. The size that the data claims
+/// decides at most 2 MiB of the allocated memory.
 ///
 /// # Errors
 /// [`DecompressError`]
@@ -230,18 +231,6 @@ fn read_some(reader: &mut impl Read, out: &mut [u8]) -> Result<usize, Decompress
     reader.read(out).map_err(|_| DecompressError::Malformed)
 }
 
-/// Reads from consecutive gzip members. Like Java, it ignores anything else after the last one.
-fn read_gzip(decoder: &mut GzDecoder<&[u8]>, out: &mut [u8]) -> Result<usize, DecompressError> {
-    loop {
-        let count = read_some(decoder, out)?;
-        let rest = *decoder.get_ref();
-        if count > 0 || out.is_empty() || !rest.starts_with(&GZIP_MAGIC) {
-            return Ok(count);
-        }
-        *decoder = GzDecoder::new(rest);
-    }
-}
-
 fn lz4_decoder(compressed: &[u8]) -> Result<lz4_flex::frame::FrameDecoder<&[u8]>, DecompressError> {
     // Unlike Kafka, the decoder accepts older frame formats.
     let flags = *compressed.get(LZ4_MAGIC.len()).ok_or(DecompressError::Malformed)?;
@@ -249,15 +238,6 @@ fn lz4_decoder(compressed: &[u8]) -> Result<lz4_flex::frame::FrameDecoder<&[u8]>
         return Err(DecompressError::Malformed);
     }
     Ok(lz4_flex::frame::FrameDecoder::new(compressed))
-}
-
-fn zstd_decoder(
-    compressed: &[u8],
-) -> Result<zstd::stream::read::Decoder<'static, &[u8]>, DecompressError> {
-    let mut decoder = zstd::stream::read::Decoder::with_buffer(compressed)
-        .map_err(|_| DecompressError::Malformed)?;
-    decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(|_| DecompressError::Malformed)?;
-    Ok(decoder)
 }
 
 /// Decompresses snappy. Java clients send xerial's framing, librdkafka a single raw block.

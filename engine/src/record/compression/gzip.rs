@@ -1,0 +1,112 @@
+//! Decompresses gzip. libdeflate is much faster than a streaming decoder, but needs room for the whole output.
+
+use std::io::{self, Cursor, Read};
+
+use flate2::bufread::GzDecoder;
+
+const MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// The magic and the only compression method, with which every member starts.
+const MEMBER_START: [u8; 3] = [MAGIC[0], MAGIC[1], 8];
+/// The largest output in bytes that is decompressed at once.
+const WHOLE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The maximum compression ratio of DEFLATE.
+const GROWTH_MAX: usize = 1032;
+
+/// Reads from consecutive gzip members. Like Java, it ignores anything else after the last one.
+pub(super) enum GzipReader<'a> {
+    Whole(Cursor<Vec<u8>>),
+    Stream(Box<GzDecoder<&'a [u8]>>),
+}
+
+impl<'a> GzipReader<'a> {
+    pub(super) fn new(compressed: &'a [u8]) -> Self {
+        match decompress_single_member(compressed) {
+            Some(plain) => Self::Whole(Cursor::new(plain)),
+            None => Self::Stream(Box::new(GzDecoder::new(compressed))),
+        }
+    }
+}
+
+impl Read for GzipReader<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Whole(plain) => plain.read(out),
+            Self::Stream(decoder) => loop {
+                let count = decoder.read(out)?;
+                let rest = *decoder.get_ref();
+                if count > 0 || out.is_empty() || !rest.starts_with(&MAGIC) {
+                    return Ok(count);
+                }
+                **decoder = GzDecoder::new(rest);
+            },
+        }
+    }
+}
+
+/// Decompresses what clients usually send: one member without optional header fields. Returns `None` for anything else,
+/// valid or not, because libdeflate stops after the first member and does not verify the checksum of a header.
+fn decompress_single_member(compressed: &[u8]) -> Option<Vec<u8>> {
+    let (&flags, rest) = compressed.strip_prefix(&MEMBER_START)?.split_first()?;
+    let size = u32::from_le_bytes(*rest.last_chunk()?) as usize;
+    let size_max = WHOLE_BYTES_MAX.min(rest.len().saturating_mul(GROWTH_MAX));
+    if flags != 0 || size > size_max || memchr::memmem::find(rest, &MEMBER_START).is_some() {
+        return None;
+    }
+    let mut plain = vec![0; size];
+    let written = libdeflater::Decompressor::new().gzip_decompress(compressed, &mut plain).ok()?;
+    (written == size).then_some(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use flate2::{Compression, GzBuilder};
+
+    use super::*;
+
+    fn member(builder: GzBuilder, plain: &[u8]) -> Vec<u8> {
+        let mut encoder = builder.write(Vec::new(), Compression::fast());
+        encoder.write_all(plain).unwrap();
+        encoder.finish().unwrap()
+    }
+
+    fn read_all(mut reader: impl Read) -> Option<Vec<u8>> {
+        let mut plain = Vec::new();
+        reader.read_to_end(&mut plain).ok().map(|_| plain)
+    }
+
+    #[test]
+    fn only_a_small_single_member_is_decompressed_at_once() {
+        let text = b"some text, some text".as_slice();
+        let one = member(GzBuilder::new(), text);
+        let large = vec![7; WHOLE_BYTES_MAX + 1];
+        for (compressed, plain, is_whole) in [
+            (one.clone(), text.to_vec(), true),
+            (one.repeat(2), text.repeat(2), false),
+            ([&one[..], b"padding"].concat(), text.to_vec(), false),
+            (member(GzBuilder::new().filename("a"), text), text.to_vec(), false),
+            (member(GzBuilder::new(), &large), large.clone(), false),
+        ] {
+            let reader = GzipReader::new(&compressed);
+            assert_eq!(matches!(reader, GzipReader::Whole(_)), is_whole);
+            assert_eq!(read_all(reader), Some(plain));
+        }
+    }
+
+    #[test]
+    fn both_decoders_agree_on_truncated_members_and_flipped_bits() {
+        let text: Vec<u8> =
+            (0..600_u32).flat_map(|n| (n * n % 97).to_string().into_bytes()).collect();
+        let intact = member(GzBuilder::new(), &text);
+        let truncated = (0..intact.len()).map(|length| intact[..length].to_vec());
+        let flipped = (0..intact.len() * 8).map(|bit| {
+            let mut changed = intact.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            changed
+        });
+        for bytes in truncated.chain(flipped) {
+            assert_eq!(read_all(GzipReader::new(&bytes)), read_all(GzDecoder::new(&bytes[..])));
+        }
+    }
+}

@@ -1,12 +1,16 @@
 //! Certificates of X.509 version 1, which rustls does not decode. `openssl x509 -req` makes them unless it is given extensions, so many
-//! Kafka clusters have them. They are accepted if a trusted certificate has signed them directly. The algorithms of rustls verify each signature.
+//! Kafka clusters have them. They are accepted if a trusted certificate has signed them directly. webpki, the library of rustls,
+//! verifies each signature with the raw key.
 
 use pkcs8::der::asn1::{AnyRef, BitStringRef};
 use pkcs8::der::{Decode, Encode, Tag, Tagged};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::{SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use rustls::pki_types::{
+    SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime,
+};
 use rustls::{CertificateError, DigitallySignedStruct, Error};
+use webpki::RawPublicKeyEntity;
 
 use super::certificate::Certificate;
 
@@ -87,12 +91,7 @@ fn verifies<'v>(
     message: &[u8],
     signature: &[u8],
 ) -> bool {
-    let Ok(&[kind, key]) = Vec::<AnyRef<'_>>::from_der(key).as_deref() else { return false };
-    let Some(key) = BitStringRef::try_from(key).ok().and_then(|it| it.as_bytes()) else {
-        return false;
-    };
-    algorithms.any(|it| {
-        *it.public_key_alg_id() == *kind.value()
-            && it.verify_signature(key, message, signature).is_ok()
-    })
+    let key = SubjectPublicKeyInfoDer::from(key);
+    RawPublicKeyEntity::try_from(&key)
+        .is_ok_and(|key| algorithms.any(|it| key.verify_signature(*it, message, signature).is_ok()))
 }

@@ -562,9 +562,9 @@ fn invalid_dynamic_settings_are_refused_with_a_reason() {
             ("1", "ssl.keystore.location", "/x", "using the listener prefix"),
             (
                 "1",
-                "listener.name.a.max.connections",
+                "listener.name.a.num.network.threads",
                 "3",
-                "settings of a single listener are not implemented yet",
+                "a single listener cannot have this setting",
             ),
             ("1", "metric.reporters", "a.B", "metrics are available at"),
             ("1", "log.cleaner.min.compaction.lag.ms", "10", "(10) > max.compaction.lag.ms (9)"),

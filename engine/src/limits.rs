@@ -93,6 +93,9 @@ pub const SLOW_STRATEGY_RETRY_MS: u64 = 64 * STRATEGY_WINDOW_MS;
 /// With the mixed strategy, a commit writes one in this many of the waiting partitions, and at least one. Shorter turns save operations,
 /// but the disk has fewer writes to work on at a time.
 pub const MIXED_TURNS: usize = 12;
+/// Has no effect.
+#[deprecated = "partitions take turns in the order of their appends: see `MIXED_TURNS`"]
+pub const SKIPPED_COMMITS_MAX: u32 = 5;
 
 /// The mixed strategy allows itself one write to a segment for this many bytes that the disk writes. Such a write takes two operations,
 /// and the basic volumes of the large clouds allow one for about 42 kB (125 MB/s and 3,000 a second). The value is a little below twice

@@ -8,6 +8,7 @@ use crate::tree::{Source, SourceTree};
 /// Public items that only tests use, each with the reason.
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("IDS", "the tests compare all record types with Kafka's"),
+    ("SKIPPED_COMMITS_MAX", "it was released"),
     ("is_same_state", "tests and fuzz targets compare images of different positions"),
     ("markdown", "a test generates the reference pages"),
     ("read_ahead_hits", "its effect cannot be observed otherwise"),

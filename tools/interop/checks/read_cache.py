@@ -7,6 +7,7 @@ import urllib.request
 import kafka_node
 from cgroup import MemoryCgroup
 from check import FRESH, Context, check, expect
+
 from target import TEST_SETTINGS
 
 from . import wire

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from check import Context, check, expect
+
 from target import Broker, Kafka
 
 from .corruption import tools

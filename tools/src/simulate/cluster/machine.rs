@@ -303,6 +303,10 @@ impl Machine {
     pub fn replace_disk(&self) {
         self.remove_dirs();
         self.create_wal_dirs();
+        if !self.wal_dirs.is_empty() {
+            // The simulated disk identifies directories by path, so a power failure would bring back the files of the removed ones.
+            self.for_each_log_dir(async |env, dir| drop(env.sync_dir(dir).await));
+        }
     }
 
     fn create_wal_dirs(&self) {

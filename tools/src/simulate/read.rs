@@ -122,6 +122,8 @@ pub async fn read_own_write(
     if let Some(next) = read_and_check(context, client, key, offset, 1).await
         && next <= offset
         && context.is_live(key)
+        // A read from a segment that is deleted meanwhile returns nothing.
+        && offset >= context.model.borrow().requested_log_start(key)
     {
         context.fail(format!("{key:?}: the acknowledged batch at {offset} cannot be read"));
     }

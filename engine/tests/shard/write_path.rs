@@ -251,6 +251,7 @@ fn small_appends_wait_for_a_full_log_only_if_it_has_its_own_volume() {
     for (wal_id, direct_writes) in [(None, 1), (Some(Uuid(5)), 0)] {
         let recovered = RecoveredState { wal_id, ..RecoveredState::default() };
         let mut shard = TestShard::after_restart(2, recovered);
+        (0..2).for_each(|index| shard.open(0, index));
         // The write to the segment of partition 0 never ends, so that it fills the log.
         for number in 1.. {
             shard.append(0, number, &[(0, 60_000)]);

@@ -241,6 +241,16 @@ pub(crate) const SHARDS_MAX: usize = 64;
 /// Minimum of a topic's `segment.bytes`.
 pub(super) const SEGMENT_BYTES_MIN: u32 = 1 << 20;
 
+fn topics_config(s: &Settings) -> TopicsConfig {
+    TopicsConfig {
+        partitions: s.count_u32("num.partitions"),
+        replication_factor: s.count_u32("default.replication.factor"),
+        auto_create: s.boolean("auto.create.topics.enable"),
+        delete: s.boolean("delete.topic.enable"),
+        described_partitions_max: s.count_u32("max.request.partition.size.limit"),
+    }
+}
+
 fn groups_config(s: &Settings) -> GroupsConfig {
     GroupsConfig {
         session_timeout_ms_min: s.count_u32("group.min.session.timeout.ms"),
@@ -304,13 +314,7 @@ impl BrokerConfig {
                 connection_rate_max: s.count_u32("max.connection.creation.rate"),
                 queued_bytes_max: s.limit("queued.max.request.bytes").filter(|bytes| *bytes > 0),
             },
-            topics: TopicsConfig {
-                partitions: s.count_u32("num.partitions"),
-                replication_factor: s.count_u32("default.replication.factor"),
-                auto_create: s.boolean("auto.create.topics.enable"),
-                delete: s.boolean("delete.topic.enable"),
-                described_partitions_max: s.count_u32("max.request.partition.size.limit"),
-            },
+            topics: topics_config(s),
             fetch: FetchConfig {
                 bytes_max: s.count_u32("fetch.max.bytes"),
                 sessions_max: s.count_u32("max.incremental.fetch.session.cache.slots"),

@@ -149,6 +149,15 @@ async fn open_dir<E: Env>(
     Ok(recovered)
 }
 
+/// The offset at which a pending change ends the log.
+fn end_offset_max(metadata: &PartitionMetadata) -> Offset {
+    match metadata.pending_change {
+        Some(LogChange::Truncate { end_offset }) => end_offset,
+        Some(LogChange::Restart { start_offset }) => start_offset,
+        _ => Offset::MAX,
+    }
+}
+
 /// Recovers the log from the files that belong to it.
 async fn recover<E: Env>(
     storage: &Storage<E>,
@@ -158,11 +167,7 @@ async fn recover<E: Env>(
     open: Open,
     flushes: &Flushes,
 ) -> Result<RecoveredLog, StorageError> {
-    let end_offset_max = match metadata.pending_change {
-        Some(LogChange::Truncate { end_offset }) => end_offset,
-        Some(LogChange::Restart { start_offset }) => start_offset,
-        _ => Offset::MAX,
-    };
+    let end_offset_max = end_offset_max(metadata);
     let recorded = LogId { partition: open.partition, generation: metadata.recorded_generation() };
     // If a truncation is repeated, the file may already lack what is between the cut and a later redo record.
     let is_removed = |redo: &RedoRecord| {

@@ -9,7 +9,7 @@ use millrace_engine::shard::call::{AwaitRecovery, GetPartitionSizes};
 use millrace_engine::shard::log_dir_moves::{MoveError, MovePartition};
 
 use super::broker::LOG_DIRS;
-use super::context::{SimClient, SimContext, call_owner, sleep};
+use super::context::{DiskFault, SimClient, SimContext, call_owner, sleep};
 use super::model::PartitionKey;
 
 /// How often to check whether a move has ended. Nanoseconds.
@@ -47,7 +47,9 @@ async fn watch(context: Rc<SimContext>, client: SimClient, key: PartitionKey) {
     loop {
         sleep(&client, CHECK_INTERVAL_NS).await;
         let sizes = client.call(client.owner(partition), GetPartitionSizes(vec![partition])).await;
-        if client.is_stopping() || !context.is_live(key) {
+        // A move into a log directory that is offline continues at a later start.
+        let is_suspended = matches!(context.disk_fault.get(), DiskFault::LogDirFailure);
+        if client.is_stopping() || !context.is_live(key) || is_suspended {
             return;
         }
         if sizes.first().copied().flatten().is_some_and(|size| size.future.is_none()) {

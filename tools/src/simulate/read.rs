@@ -279,6 +279,10 @@ fn check_read(
             return None;
         }
     };
+    // Errors of a read are dropped if its topic is deleted meanwhile.
+    if bytes.is_empty() && !context.is_live(key) {
+        return None;
+    }
     // A read is empty if its segment is deleted meanwhile. The next one is out of range.
     let is_kept = offset >= context.model.borrow().requested_log_start(key);
     if found.is_empty() && (!rest.is_empty() || (is_kept && offset < part.high_watermark)) {

@@ -126,7 +126,7 @@ impl<'a> Headers<'a> {
 
 /// Removes the first record from `rest`.
 #[inline(always)]
-fn take_record<'a>(rest: &mut &'a [u8]) -> Result<Record<'a>, RecordError> {
+pub(super) fn take_record<'a>(rest: &mut &'a [u8]) -> Result<Record<'a>, RecordError> {
     let length = take_varint(rest).ok_or(RecordError::InvalidVarint)?;
     let length = usize::try_from(length).map_err(|_| RecordError::Length)?;
     let (mut body, after) = rest.split_at_checked(length).ok_or(RecordError::Length)?;

@@ -1,7 +1,8 @@
 //! Reads the records of a compressed batch as a stream, which needs little memory.
 
 use super::compression::{DecompressError, Decompressor};
-use super::records::RecordError;
+use super::records::{Record, RecordError, take_record};
+use super::varint::take_varint;
 
 /// The number of bytes that are decompressed at a time.
 const BUFFER_BYTES: usize = 16 * 1024;
@@ -53,6 +54,7 @@ impl<'a> RecordStream<'a> {
     ///
     /// # Errors
     /// [`StreamError`]
+    #[inline]
     pub fn next_record(&mut self) -> Result<Option<PartialRecord>, StreamError> {
         let more = self.read < self.filled || self.fill()?;
         if self.left <= 0 {
@@ -62,9 +64,23 @@ impl<'a> RecordStream<'a> {
             return Err(RecordError::MissingRecords.into());
         }
         self.left -= 1;
-        self.read_record().map(Some)
+        match self.take_buffered_record() {
+            Some(record) => Ok(Some(record)),
+            None => self.read_record().map(Some),
+        }
     }
 
+    /// Returns `None`, and takes nothing, unless the buffer has all of the next record and it is valid.
+    #[inline(always)]
+    fn take_buffered_record(&mut self) -> Option<PartialRecord> {
+        let mut rest = self.buffer.get(self.read..self.filled)?;
+        let length = u64::try_from(take_varint(&mut { rest })?).ok()?;
+        let Record { timestamp_delta, offset_delta, key, .. } = take_record(&mut rest).ok()?;
+        self.read = self.filled - rest.len();
+        Some(PartialRecord { timestamp_delta, offset_delta, has_key: key.is_some(), length })
+    }
+
+    #[inline(never)]
     fn read_record(&mut self) -> Result<PartialRecord, StreamError> {
         let length = u64::try_from(self.varint()?).map_err(|_| RecordError::Length)?;
         let end = self.position() + length;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::record::compression::{Decompressor, compress};
 use crate::record::records::RecordError;
-use crate::record::stream::RecordStream;
+use crate::record::stream::{PartialRecord, RecordStream};
 use crate::record::varint::put_varint;
 
 #[test]
@@ -53,6 +53,23 @@ fn malformed_records_are_rejected() {
     let last = Records::new(&trailing, 1).last();
     assert_eq!(last, Some(Err(RecordError::TrailingBatchBytes)));
     assert_eq!(Records::new(&[], 0).next(), None);
+}
+
+#[test]
+fn stream_reads_the_same_record_wherever_its_buffer_ends() {
+    for padding in 16_300..16_400 {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(NOW, None, Some(&vec![7; padding]), &[]).unwrap();
+        builder.push(NOW + 300, Some(b"key"), Some(b"value"), &[(b"k", Some(b"1"))]).unwrap();
+        let batch = builder.finish();
+        let source = Decompressor::new(CompressionType::None, &batch[HEADER_BYTES..], 1 << 20);
+        let mut stream = RecordStream::new(source.unwrap(), 2);
+        assert!(!stream.next_record().unwrap().unwrap().has_key);
+        let second =
+            PartialRecord { timestamp_delta: 300, offset_delta: 1, has_key: true, length: 19 };
+        assert_eq!(stream.next_record(), Ok(Some(second)), "{padding}");
+        assert_eq!(stream.next_record(), Ok(None));
+    }
 }
 
 #[test]

@@ -3,48 +3,74 @@
 use std::cell::Cell;
 use std::io::{self, ErrorKind, Read};
 
-use zstd::zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
+use zstd::zstd_safe::{self, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 /// The binary logarithm of the largest window that Kafka accepts.
 const WINDOW_LOG_MAX: u32 = 27;
 /// The size in bytes of the largest context that is kept. The default level has a window of 2 MiB.
 const KEPT_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// The flag of a frame header whose window is its whole content (RFC 8878, 3.1.1.1.1).
+const SINGLE_SEGMENT: u8 = 1 << 5;
 
 thread_local! {
-    static IDLE_CONTEXT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+    static IDLE_CONTEXT: Cell<Option<Context>> = const { Cell::new(None) };
+}
+
+struct Context {
+    decoder: DCtx<'static>,
+    /// The largest window that it has served, in bytes.
+    window: u64,
+}
+
+impl Context {
+    /// libzstd keeps the buffer of a larger window, and would then accept references beyond the window of `frame`, which consumers refuse.
+    fn for_frame(used: Option<Self>, frame: &[u8]) -> Option<Self> {
+        let (window, is_whole_content) = match *frame {
+            [_, _, _, _, flags, descriptor, ..] if flags & SINGLE_SEGMENT == 0 => {
+                ((128 << (descriptor >> 3)) * u64::from(8 + (descriptor & 7)), false)
+            }
+            _ => (zstd_safe::get_frame_content_size(frame).ok().flatten().unwrap_or(0), true),
+        };
+        let mut context = match used {
+            Some(used) if is_whole_content || used.window <= window => used,
+            _ => Self { decoder: DCtx::try_create()?, window },
+        };
+        context.window = context.window.max(window);
+        context.decoder.reset(ResetDirective::SessionOnly).ok()?;
+        context.decoder.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX)).ok()?;
+        Some(context)
+    }
 }
 
 /// Reads from consecutive frames.
 pub(super) struct ZstdReader<'a> {
     /// `None` if there was no memory for it, which makes reads fail.
-    context: Option<DCtx<'static>>,
+    context: Option<Context>,
     input: InBuffer<'a>,
     is_at_frame_end: bool,
 }
 
 impl<'a> ZstdReader<'a> {
     pub(super) fn new(compressed: &'a [u8]) -> Self {
-        Self { context: context(), input: InBuffer::around(compressed), is_at_frame_end: false }
+        let context = Context::for_frame(IDLE_CONTEXT.take(), compressed);
+        Self { context, input: InBuffer::around(compressed), is_at_frame_end: false }
     }
-}
-
-fn context() -> Option<DCtx<'static>> {
-    let mut context = IDLE_CONTEXT.take().or_else(DCtx::try_create)?;
-    context.reset(ResetDirective::SessionOnly).ok()?;
-    context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX)).ok()?;
-    Some(context)
 }
 
 impl Read for ZstdReader<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let context = self.context.as_mut().ok_or(ErrorKind::OutOfMemory)?;
         let mut output = OutBuffer::around(out);
         while output.pos() == 0 && output.capacity() > 0 {
             let is_exhausted = self.input.pos() == self.input.src.len();
             if is_exhausted && self.is_at_frame_end {
                 break;
             }
-            let wanted = context.decompress_stream(&mut output, &mut self.input);
+            if self.is_at_frame_end {
+                let frame = &self.input.src[self.input.pos()..];
+                self.context = Context::for_frame(self.context.take(), frame);
+            }
+            let context = self.context.as_mut().ok_or(ErrorKind::OutOfMemory)?;
+            let wanted = context.decoder.decompress_stream(&mut output, &mut self.input);
             self.is_at_frame_end = wanted.map_err(|_| ErrorKind::InvalidData)? == 0;
             if is_exhausted && !self.is_at_frame_end && output.pos() == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
@@ -56,7 +82,8 @@ impl Read for ZstdReader<'_> {
 
 impl Drop for ZstdReader<'_> {
     fn drop(&mut self) {
-        IDLE_CONTEXT.set(self.context.take().filter(|context| context.sizeof() <= KEPT_BYTES_MAX));
+        let is_small = |context: &Context| context.decoder.sizeof() <= KEPT_BYTES_MAX;
+        IDLE_CONTEXT.set(self.context.take().filter(is_small));
     }
 }
 
@@ -91,6 +118,25 @@ mod tests {
             }
             ZstdReader::new(&intact).read_exact(&mut [0; 3]).unwrap();
             assert_eq!(read_all(&intact), Some(text.repeat(2)));
+        }
+    }
+
+    #[test]
+    fn reference_beyond_the_window_is_refused_after_a_frame_with_a_larger_one() {
+        let numbers: Vec<u8> = (0..5_000_u32).flat_map(|at| at.pow(2).to_be_bytes()).collect();
+        let plain = [&numbers[..], &vec![0; 800_000], &numbers[..]].concat();
+        let intact = frame(&plain, 21);
+        let mut narrowed = intact.clone();
+        narrowed[5] = (17 - 10) << 3;
+        assert!(zstd::decode_all(&narrowed[..]).is_err());
+        for before in [intact, zstd::bulk::compress(&plain, 3).unwrap()] {
+            assert!(read_all(&before).as_ref() == Some(&plain));
+            assert!(read_all(&narrowed).is_none());
+            assert!(read_all(&before).as_ref() == Some(&plain));
+            assert!(
+                read_all(&[zstd::bulk::compress(b"a", 1).unwrap(), narrowed.clone()].concat())
+                    .is_none()
+            );
         }
     }
 

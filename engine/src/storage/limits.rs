@@ -37,8 +37,10 @@ pub const READ_CACHE_KEEP_MS_MIN: u64 = 10_000;
 pub const QUEUED_READ_BYTES: usize = 256 * 1024;
 /// Time between the starts of cold reads while the shard writes, in nanoseconds per byte. Sending takes about a quarter of that.
 pub const QUEUED_NS_PER_BYTE: u64 = 2;
-/// Reads are no longer queued when this many bytes have been read since the last write.
+/// Disk operations no longer take turns when this many bytes have been read since the last write.
 pub const QUEUED_BYTES_AFTER_WRITE: u64 = 16 * 1024 * 1024;
+/// How long after a write has been noticed cold reads start at the limited rate, in milliseconds.
+pub const QUEUED_MS_AFTER_WRITE: u64 = 32;
 /// Bytes that may be read at full speed for each byte that the shard writes.
 pub const UNQUEUED_BYTES_PER_WRITTEN: u64 = 3;
 /// The most that these add up to, in bytes.

@@ -82,7 +82,7 @@ pub(crate) async fn read<E: Env>(
 /// Leaves time for commits if the shard is writing.
 async fn wait_for_turn<E: Env>(storage: &Storage<E>, plan: &DiskRead) {
     let (queue, env) = (&storage.0.read_queue, storage.env());
-    queue.note_written(storage.wal_bytes() + storage.segment_bytes());
+    queue.note_written(env.now(), storage.wal_bytes() + storage.segment_bytes());
     // The position in a sealed segment is not known yet, so the last read of each one may be charged too much.
     let available = plan.to.saturating_sub(plan.from.map_or(0, |from| from.position.into()));
     let available = usize::try_from(available).unwrap_or(usize::MAX);

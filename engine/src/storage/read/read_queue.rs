@@ -10,38 +10,25 @@ use bytes::Bytes;
 use crate::io::File;
 use crate::memory::{Pool, ReadTarget};
 use crate::storage::limits::{
-    QUEUED_BYTES_AFTER_WRITE, QUEUED_NS_PER_BYTE, QUEUED_READ_BYTES, UNQUEUED_BYTES_MAX,
-    UNQUEUED_BYTES_PER_WRITTEN,
+    QUEUED_BYTES_AFTER_WRITE, QUEUED_MS_AFTER_WRITE, QUEUED_NS_PER_BYTE, QUEUED_READ_BYTES,
+    UNQUEUED_BYTES_MAX, UNQUEUED_BYTES_PER_WRITTEN,
 };
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::types::Nanos;
 
-/// Decides which reads have to queue for a resource.
+/// The bytes that need not queue for a resource.
 #[derive(Debug, Default)]
-struct Admission {
-    /// How much more queues if nothing else is written.
-    queued_bytes: Cell<u64>,
-    exempt_bytes: Cell<u64>,
-}
+struct Exemption(Cell<u64>);
 
-impl Admission {
+impl Exemption {
     fn note_write(&self, bytes: u64) {
-        self.queued_bytes.set(QUEUED_BYTES_AFTER_WRITE);
         let earned = bytes.saturating_mul(UNQUEUED_BYTES_PER_WRITTEN);
-        self.exempt_bytes.update(|left| left.saturating_add(earned).min(UNQUEUED_BYTES_MAX));
+        self.0.update(|left| left.saturating_add(earned).min(UNQUEUED_BYTES_MAX));
     }
 
-    /// Accounts for a read, and returns whether it has to queue.
-    fn must_queue(&self, len: usize) -> bool {
-        let queued = self.queued_bytes.get();
-        self.queued_bytes.set(queued.saturating_sub(len as u64));
-        match self.exempt_bytes.get().checked_sub(len as u64) {
-            Some(left) => {
-                self.exempt_bytes.set(left);
-                false
-            }
-            None => queued > 0,
-        }
+    /// Returns whether it covers a read, and then accounts for it.
+    fn take(&self, len: usize) -> bool {
+        self.0.get().checked_sub(len as u64).inspect(|left| self.0.set(*left)).is_some()
     }
 }
 
@@ -51,9 +38,13 @@ impl Admission {
 pub struct ReadQueue {
     pool: Arc<Pool>,
     written_bytes: Cell<u64>,
-    processor: Admission,
+    processor: Exemption,
+    /// A time instead of a number of bytes, because all reads of a fetch are scheduled at once.
+    limited_until: Cell<Nanos>,
     next_start: Cell<Nanos>,
-    disk: Admission,
+    disk: Exemption,
+    /// How much more takes turns if nothing else is written.
+    queued_bytes: Cell<u64>,
     turn: Semaphore,
 }
 
@@ -62,25 +53,29 @@ impl ReadQueue {
         Self {
             pool,
             written_bytes: Cell::new(0),
-            processor: Admission::default(),
+            processor: Exemption::default(),
+            limited_until: Cell::default(),
             next_start: Cell::default(),
-            disk: Admission::default(),
+            disk: Exemption::default(),
+            queued_bytes: Cell::new(0),
             turn: Semaphore::new(1),
         }
     }
 
     /// Notes how many bytes the shard has written since the start.
-    pub fn note_written(&self, total: u64) {
+    pub fn note_written(&self, now: Nanos, total: u64) {
         let bytes = total - self.written_bytes.replace(total);
         if bytes > 0 {
             self.processor.note_write(bytes);
+            self.limited_until.set(now.plus_ms(QUEUED_MS_AFTER_WRITE));
             self.disk.note_write(bytes);
+            self.queued_bytes.set(QUEUED_BYTES_AFTER_WRITE);
         }
     }
 
     /// Returns when a cold read of `len` bytes may start, if it has to wait.
     pub fn schedule(&self, now: Nanos, len: usize) -> Option<Nanos> {
-        if !self.processor.must_queue(len) {
+        if self.processor.take(len) || now >= self.limited_until.get() {
             return None;
         }
         let start = self.next_start.get().max(now);
@@ -88,9 +83,16 @@ impl ReadQueue {
         (start > now).then_some(start)
     }
 
+    /// Accounts for a disk operation, and returns whether it has to take turns.
+    fn must_queue(&self, len: usize) -> bool {
+        let queued = self.queued_bytes.get();
+        self.queued_bytes.set(queued.saturating_sub(len as u64));
+        !self.disk.take(len) && queued > 0
+    }
+
     /// Like [`File::read_at`].
     pub async fn read_at(&self, file: &impl File, position: u64, len: usize) -> io::Result<Bytes> {
-        if !self.disk.must_queue(len) {
+        if !self.must_queue(len) {
             return file.read_at(position, len).await;
         }
         let allocate = || self.pool.buffer(len);
@@ -106,7 +108,7 @@ impl ReadQueue {
         (position, len): (u64, usize),
         allocate: impl FnOnce() -> T,
     ) -> io::Result<(T, usize)> {
-        match self.disk.must_queue(len) {
+        match self.must_queue(len) {
             true => self.read_in_turn(file, position, allocate).await,
             false => file.read_into(position, allocate(), 0..len).await,
         }
@@ -149,10 +151,15 @@ mod tests {
         let (queue, now) = (ReadQueue::new(Pool::new(0)), Nanos(5));
         let starts = || [(); 3].map(|()| queue.schedule(now, LEN));
         assert_eq!(starts(), [None; 3]);
-        queue.note_written(1);
+        queue.note_written(now, 1);
         let after = |reads: u64| Some(Nanos(5 + reads * LEN as u64 * QUEUED_NS_PER_BYTE));
         assert_eq!(starts(), [None, after(1), after(2)]);
-        queue.note_written(1 + LEN as u64);
+        for reads in 3..50 {
+            assert_eq!(queue.schedule(now, LEN), after(reads), "a large fetch");
+        }
+        let later = now.plus_ms(QUEUED_MS_AFTER_WRITE);
+        assert_eq!(queue.schedule(later, LEN), None, "the writes have ended");
+        queue.note_written(now, 1 + LEN as u64);
         assert_eq!(starts(), [None; 3], "readers outrun writers");
     }
 
@@ -175,13 +182,13 @@ mod tests {
                 own.disk_ops() - before
             };
             assert_eq!(operations(0).await, 1);
-            read_queue.note_written(4096);
+            read_queue.note_written(env.now(), 4096);
             assert_eq!(operations(LEN - 4096).await, 1, "the file ends");
             for _ in 1..QUEUED_BYTES_AFTER_WRITE / LEN as u64 {
                 assert_eq!(operations(0).await, 4);
             }
             assert_eq!(operations(0).await, 1, "the writes have ended");
-            read_queue.note_written(4096 + LEN as u64);
+            read_queue.note_written(env.now(), 4096 + LEN as u64);
             for _ in 0..UNQUEUED_BYTES_PER_WRITTEN {
                 assert_eq!(operations(0).await, 1, "readers outrun writers");
             }

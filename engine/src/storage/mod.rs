@@ -97,6 +97,8 @@ struct Inner<E: Env> {
     /// See [`Storage::take_over_from_kafka`].
     is_from_kafka: Cell<bool>,
     running_jobs: Cell<usize>,
+    /// Each of them that opens a partition has a clone.
+    opening_jobs: Rc<()>,
     wal_bytes: Cell<u64>,
     /// Up to where the WAL file in use is filled. Before the first commit, [`u64::MAX`].
     wal_position: Cell<u64>,
@@ -159,6 +161,7 @@ impl<E: Env> Storage<E> {
             has_removed_checkpoints: Cell::new(false),
             is_from_kafka: Cell::new(false),
             running_jobs: Cell::new(0),
+            opening_jobs: Rc::default(),
             wal_bytes: Cell::new(0),
             wal_position: Cell::new(u64::MAX),
             segment_bytes: Cell::new(0),

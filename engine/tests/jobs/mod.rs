@@ -30,4 +30,6 @@ mod reads;
 #[cfg(test)]
 mod retention;
 #[cfg(test)]
+mod shared_flushes;
+#[cfg(test)]
 mod test_shard;

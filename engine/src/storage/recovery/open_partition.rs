@@ -67,7 +67,8 @@ pub(crate) async fn open<E: Env>(
     dir: &DirGuard,
     open: Open,
 ) -> Result<RecoveredLog, StorageError> {
-    let is_among_many = storage.has_many_jobs() && open.truncation.is_none() && open.copy.is_none();
+    let is_among_many =
+        storage.opens_many_partitions() && open.truncation.is_none() && open.copy.is_none();
     dir.wait_for_previous().await;
     let permit = storage.0.open_permits.acquire_with_key(dir.incarnation).await;
     let flushes = storage.flushes_in(&dir.path, is_among_many).await;

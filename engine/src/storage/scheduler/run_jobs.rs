@@ -1,5 +1,7 @@
 //! Accepts storage jobs in the order in which the shard issues them, and runs them.
 
+use std::rc::Rc;
+
 use crate::io::Env;
 use crate::partition::AppendError;
 use crate::record::convert::convert_produce;
@@ -30,6 +32,7 @@ pub struct QueuedJob {
     job: Job,
     ordering: OrderingToken,
     _running: RunningJobGuard,
+    _opening: Option<Rc<()>>,
 }
 
 /// What a job holds from the moment in which it was accepted, so that jobs may run in any order after that.
@@ -117,13 +120,14 @@ impl<E: Env> Storage<E> {
                 OrderingToken::Checkpoint(self.0.checkpoint_writers.for_file(*file).enqueue())
             }
         };
-        QueuedJob { job, ordering, _running: self.track_running() }
+        let opening = matches!(job, Job::Open(_)).then(|| Rc::clone(&self.0.opening_jobs));
+        QueuedJob { job, ordering, _running: self.track_running(), _opening: opening }
     }
 
     /// Runs a job. Most jobs emit one event at their end. Reading a log emits several, and jobs without a
     /// result emit one only if they fail.
     pub async fn run_queued(&self, queued: QueuedJob, emit: &dyn Fn(Event)) {
-        let QueuedJob { job, ordering, _running: running } = queued;
+        let QueuedJob { job, ordering, _running: running, _opening } = queued;
         match (job, ordering) {
             (Job::Commit(commit), _) => emit(Event::Committed(commit::commit(self, commit).await)),
             (

@@ -115,6 +115,11 @@ impl<E: Env> Storage<E> {
         self.running_jobs() >= SHARED_FLUSH_JOBS_MIN
     }
 
+    /// Like [`Storage::has_many_jobs`], but reads and writes do not make a new partition wait for the whole file system.
+    pub(crate) fn opens_many_partitions(&self) -> bool {
+        Rc::strong_count(&self.0.opening_jobs) > SHARED_FLUSH_JOBS_MIN
+    }
+
     /// Decides how a job flushes its changes in the directory of a partition.
     pub(crate) async fn flushes_in(&self, dir: &Path, wants_to_share: bool) -> Flushes {
         let sharing = if wants_to_share { Box::pin(self.begin_sharing(dir)).await } else { None };

@@ -149,7 +149,7 @@ pub struct LoadArgs {
     /// --idempotent.
     #[arg(long)]
     pub reconnect: bool,
-    /// End the run if a response takes longer.
+    /// End the run if a response takes longer. A new topic has this long to become ready, but at least 30 s.
     #[arg(long, default_value = "30s", value_parser = parse::duration)]
     pub timeout: Duration,
     /// Poll without sleeping. Uses a whole core and removes wake-up delays from the latencies.

@@ -14,7 +14,7 @@ use crate::wire::{self, fetch, key, produce};
 
 /// Timeout of requests that do not belong to the load.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for all partitions of a new topic to get leaders.
+/// The least time for all partitions of a new topic to get leaders.
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +67,7 @@ impl Target {
 }
 
 /// Connects to the first reachable address of `bootstrap` and prepares the topic.
-/// `timeout` applies to each request, including the creation of the topic.
+/// `timeout` applies to each request, including the creation of the topic, and extends the wait for its leaders.
 pub fn prepare(bootstrap: &str, spec: &TopicSpec, timeout: Duration) -> Result<Target, SetupError> {
     let mut client = BlockingClient::connect_any(bootstrap, &wire::settings(timeout))?;
     let address = client.address().to_owned();
@@ -88,9 +88,10 @@ pub fn prepare(bootstrap: &str, spec: &TopicSpec, timeout: Duration) -> Result<T
     let produce_version = negotiate(key::PRODUCE, "Produce", produce::VERSIONS)?;
     let fetch_version = negotiate(key::FETCH, "Fetch", fetch::VERSIONS)?;
     let topic_created = ensure_topic(&mut client, spec)?;
-    let metadata = wait_for_leaders(&mut client, spec)?;
+    let patience = timeout.max(LEADERS_TIMEOUT);
+    let metadata = wait_for_leaders(&mut client, spec, patience)?;
     let partitions_by_leader = metadata.partitions_by_leader();
-    wait_until_ready(&spec.name, &partitions_by_leader)?;
+    wait_until_ready(&spec.name, &partitions_by_leader, patience)?;
     let first_node = metadata.nodes.first().map_or(0, |node| node.id);
     // The configuration is informational, so a broker that does not allow reading it is accepted.
     let (mut broker_configs, mut topic_configs) = (BTreeMap::new(), BTreeMap::new());
@@ -118,22 +119,30 @@ pub fn prepare(bootstrap: &str, spec: &TopicSpec, timeout: Duration) -> Result<T
 fn wait_until_ready(
     topic: &str,
     partitions_by_leader: &BTreeMap<String, Vec<i32>>,
+    timeout: Duration,
 ) -> Result<(), SetupError> {
     for (address, partitions) in partitions_by_leader {
-        let mut client = BlockingClient::connect(address, &wire::settings(REQUEST_TIMEOUT))?;
-        retry(|| client.list_offsets(topic, partitions, OffsetSpec::Latest))?;
+        let mut client = BlockingClient::connect(address, &wire::settings(timeout))?;
+        retry_for(timeout, || client.list_offsets(topic, partitions, OffsetSpec::Latest))?;
     }
     Ok(())
 }
 
 /// Repeats a request while the broker returns a retriable error.
+pub fn retry<T>(request: impl FnMut() -> Result<T, RequestError>) -> Result<T, RequestError> {
+    retry_for(LEADERS_TIMEOUT, request)
+}
+
 #[expect(clippy::disallowed_methods, reason = "a deadline while preparing, not a measurement")]
-pub fn retry<T>(mut request: impl FnMut() -> Result<T, RequestError>) -> Result<T, RequestError> {
-    let deadline = Instant::now() + LEADERS_TIMEOUT;
+fn retry_for<T>(
+    timeout: Duration,
+    mut request: impl FnMut() -> Result<T, RequestError>,
+) -> Result<T, RequestError> {
+    let started = Instant::now();
     loop {
         match request() {
             Err(RequestError::ErrorResponse { code, .. })
-                if error_code::is_retriable(code) && Instant::now() < deadline =>
+                if error_code::is_retriable(code) && started.elapsed() < timeout =>
             {
                 sleep(Duration::from_millis(20));
             }
@@ -175,8 +184,12 @@ fn ensure_topic(client: &mut BlockingClient, spec: &TopicSpec) -> Result<bool, S
 }
 
 #[expect(clippy::disallowed_methods, reason = "a deadline while preparing, not a measurement")]
-fn wait_for_leaders(client: &mut BlockingClient, spec: &TopicSpec) -> Result<Metadata, SetupError> {
-    let deadline = Instant::now() + LEADERS_TIMEOUT;
+fn wait_for_leaders(
+    client: &mut BlockingClient,
+    spec: &TopicSpec,
+    timeout: Duration,
+) -> Result<Metadata, SetupError> {
+    let started = Instant::now();
     loop {
         let metadata = client.metadata(&spec.name)?;
         let with_leader = metadata.leaders.values().filter(|leader| **leader >= 0).count();
@@ -192,12 +205,12 @@ fn wait_for_leaders(client: &mut BlockingClient, spec: &TopicSpec) -> Result<Met
                 problem: format!("cannot be used: {}", error_code::name(metadata.topic_error)),
             });
         }
-        if Instant::now() > deadline {
+        if started.elapsed() > timeout {
             return Err(SetupError::Topic {
                 topic: spec.name.clone(),
                 problem: format!(
                     "has {with_leader} of {wanted} partitions with a leader after {} s ({})",
-                    LEADERS_TIMEOUT.as_secs(),
+                    timeout.as_secs(),
                     error_code::name(metadata.topic_error)
                 ),
             });

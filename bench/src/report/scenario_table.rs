@@ -40,14 +40,24 @@ pub fn batch_bytes_per_s(traffic: &TrafficStats) -> f64 {
     traffic.batch_bytes_per_s.unwrap_or(traffic.bytes_per_s)
 }
 
+fn has_constant_rate(run: &RunResult) -> bool {
+    run.produce.is_some() && run.workload.rate.is_some()
+}
+
+/// At a constant rate only records count, because a target that answers sooner gets them in more batches, each with a header.
+fn counted_bytes_per_s(run: &RunResult, traffic: &TrafficStats) -> f64 {
+    if has_constant_rate(run) { traffic.bytes_per_s } else { batch_bytes_per_s(traffic) }
+}
+
 fn throughput(run: &RunResult) -> Option<f64> {
     let produced = run.produce.as_ref().map(|produce| &produce.traffic);
-    produced.or(run.consume.as_ref()).map(batch_bytes_per_s)
+    produced.or(run.consume.as_ref()).map(|traffic| counted_bytes_per_s(run, traffic))
 }
 
 fn cpu_s_per_gb(run: &RunResult) -> Option<f64> {
     let produced = run.produce.iter().map(|produce| &produce.traffic);
-    let bytes_per_s: f64 = produced.chain(&run.consume).map(batch_bytes_per_s).sum();
+    let counted = |traffic| counted_bytes_per_s(run, traffic);
+    let bytes_per_s: f64 = produced.chain(&run.consume).map(counted).sum();
     Some(run.broker.cores? / (bytes_per_s / 1e9))
 }
 
@@ -66,7 +76,7 @@ fn written_per_byte(run: &RunResult) -> Option<f64> {
         && !run.broker.writes_awaited
         && bytes < run.workload.partitions as f64 * POSTPONED_PARTITION_BYTES;
     let amplification = run.broker.write_amplification.filter(|_| !is_postponed)?;
-    Some(amplification * produced.bytes_per_s / batch_bytes_per_s(produced))
+    Some(amplification * produced.bytes_per_s / counted_bytes_per_s(run, produced))
 }
 
 pub fn header() -> [String; 2] {
@@ -110,17 +120,16 @@ fn cell(column: &Column, results: &RowResults) -> String {
     let [first, second] = &results.runs;
     let read = |run| (column.read)(run).filter(|value| value.is_finite());
     let pairs = first.iter().zip(second).filter_map(|(a, b)| Some((read(a)?, read(b)?)));
-    let has_constant_rate = column.more_is_better
-        && first.iter().all(|run| run.produce.is_some() && run.workload.rate.is_some());
-    format_pairs(&pairs.collect::<Vec<_>>(), column.more_is_better, has_constant_rate)
+    let is_constant = column.more_is_better && first.iter().all(has_constant_rate);
+    format_pairs(&pairs.collect::<Vec<_>>(), column.more_is_better, is_constant)
 }
 
-fn format_pairs(pairs: &[(f64, f64)], more_is_better: bool, has_constant_rate: bool) -> String {
+fn format_pairs(pairs: &[(f64, f64)], more_is_better: bool, is_constant: bool) -> String {
     let own: Vec<f64> = pairs.iter().map(|pair| pair.0).collect();
     let Some(median) = stats::median(&own).map(number) else { return String::new() };
     let Some(Ratio { ratio, low, high }) = stats::ratio(pairs) else { return median };
     let shown = number(ratio);
-    if has_constant_rate && (ratio - 1.0).abs() <= CONSTANT_RATE_TOLERANCE {
+    if is_constant && (ratio - 1.0).abs() <= CONSTANT_RATE_TOLERANCE {
         format!("{median} (fixed)")
     } else if low <= 1.0 && 1.0 <= high {
         format!("{median} ({shown}, level)")

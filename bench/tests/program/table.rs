@@ -71,3 +71,12 @@ fn row_reports_the_times_of_restarts() {
     assert_eq!(status, Some(0), "{rows:?}");
     assert!(rows[0][6].contains("after a crash in") && rows[0][6].contains("stops in"), "{rows:?}");
 }
+
+#[test]
+fn headers_of_batches_do_not_count_at_a_constant_rate() {
+    let (status, rows) = run_table("table-rate", &["[flags]\nrecord_size = 16\nconsumers = 0"]);
+    assert_eq!(status, Some(0), "{rows:?}");
+    // 200 records a second. Each has a batch of its own, with which they would be 0.02 MB/s.
+    let megabytes: f64 = rows[0][2].trim_matches('*')[..4].parse().expect("a number");
+    assert!(megabytes <= 0.01, "{rows:?}");
+}

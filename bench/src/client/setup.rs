@@ -88,10 +88,10 @@ pub fn prepare(bootstrap: &str, spec: &TopicSpec, timeout: Duration) -> Result<T
     let produce_version = negotiate(key::PRODUCE, "Produce", produce::VERSIONS)?;
     let fetch_version = negotiate(key::FETCH, "Fetch", fetch::VERSIONS)?;
     let topic_created = ensure_topic(&mut client, spec)?;
-    let patience = timeout.max(LEADERS_TIMEOUT);
-    let metadata = wait_for_leaders(&mut client, spec, patience)?;
+    let leaders_timeout = timeout.max(LEADERS_TIMEOUT);
+    let metadata = wait_for_leaders(&mut client, spec, leaders_timeout)?;
     let partitions_by_leader = metadata.partitions_by_leader();
-    wait_until_ready(&spec.name, &partitions_by_leader, patience)?;
+    wait_until_ready(&spec.name, &partitions_by_leader, leaders_timeout)?;
     let first_node = metadata.nodes.first().map_or(0, |node| node.id);
     // The configuration is informational, so a broker that does not allow reading it is accepted.
     let (mut broker_configs, mut topic_configs) = (BTreeMap::new(), BTreeMap::new());

@@ -1,4 +1,4 @@
-# Alerts for millrace. docs/monitoring/README.md says how to use them; alerts_test.yml tests them.
+# Alerts for millrace. docs/operate/monitoring.md says how to use them; alerts_test.yml tests them.
 groups:
   - name: millrace
     rules:
@@ -115,7 +115,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A transaction has held back consumers on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
-          description: kafka_cluster_partition_laststableoffsetlag names the partition. See "Hanging transactions" in TRANSACTIONS.md.
+          description: kafka_cluster_partition_laststableoffsetlag names the partition. See "Hanging transactions" in docs/use/transactions.md.
 
       - alert: MillraceStorageErrors
         expr: >-

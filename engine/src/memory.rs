@@ -7,7 +7,7 @@
 //!
 //! The pool keeps free blocks, because the first access to a new page is very slow on virtual machines.
 
-// See docs/decisions/0002-aligned-memory.md.
+// See docs/internals/decisions/0002-aligned-memory.md.
 #![expect(unsafe_code, reason = "aligned allocation and append-while-shared need raw memory")]
 
 pub mod discardable;

@@ -23,7 +23,7 @@ Examples:
       Run two shards, pinned to cores 2 and 3.
 
 RUST_LOG sets the log level, for example RUST_LOG=millrace=debug.
-docs/CONFIGURATION.md describes all settings.";
+docs/reference/settings.md describes all settings.";
 
 /// An event streaming broker for Kafka clients.
 #[derive(Debug, Clone, PartialEq, Eq, Parser)]
@@ -48,7 +48,7 @@ pub struct Cli {
     pub print_config: bool,
 
     /// Start as the image apache/kafka does: read /mnt/shared/config/server.properties if no file is given, then the
-    /// variables KAFKA_* and CLUSTER_ID, and print Kafka's ready lines on standard output (docs/CONTAINER.md).
+    /// variables KAFKA_* and CLUSTER_ID, and print Kafka's ready lines on standard output (docs/start/container.md).
     #[arg(long)]
     #[expect(clippy::doc_markdown, reason = "this is the text of --help")]
     pub container: bool,

@@ -2,7 +2,7 @@
 //!
 //! All shards read at the same time, each with its own part of the limit. The results are then reduced to what Kafka
 //! would return: it reads partitions in the order of the request, and only the first one with records may exceed the
-//! limits, by one batch. `docs/decisions/0021-fetch-limits.md` explains why this is fair to every partition.
+//! limits, by one batch. `docs/internals/decisions/0021-fetch-limits.md` explains why this is fair to every partition.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Decides when a shard pauses between rounds of requests (`docs/decisions/0034-pacing.md`).
+//! Decides when a shard pauses between rounds of requests (`docs/internals/decisions/0034-pacing.md`).
 //!
 //! At a moderate rate of small requests, most processor time goes to what each round costs: a wake-up, a commit, a send for each
 //! connection and a fetch for each consumer. A short pause lets more requests share that. It would slow down clients that wait for each

@@ -1,4 +1,4 @@
-//! `docs/COMPATIBILITY.md` is up to date, and its table of Kafka's APIs is consistent.
+//! `docs/reference/apis.md` is up to date, and its table of Kafka's APIs is consistent.
 
 use std::path::Path;
 
@@ -25,8 +25,8 @@ fn check_page(name: &str, written: &str) {
 
 #[test]
 fn documentation_is_up_to_date() {
-    check_page("COMPATIBILITY.md", &compatibility::markdown());
-    check_page("DEPRECATED.md", &deprecated::markdown());
+    check_page("reference/apis.md", &compatibility::markdown());
+    check_page("reference/deprecated.md", &deprecated::markdown());
 }
 
 #[test]

@@ -220,16 +220,16 @@ const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "process.roles=controller",
-        "process.roles=controller: millrace is a broker: run the controllers of a cluster with Apache Kafka, and set process.roles=broker here (docs/CLUSTER.md)",
+        "process.roles=controller: millrace is a broker: run the controllers of a cluster with Apache Kafka, and set process.roles=broker here (docs/operate/cluster.md)",
     ),
     ("node.id=2\nbroker.id=3", "broker.id=3: it must equal node.id, which is 2"),
     (
         "controller.quorum.bootstrap.servers=a:1,b:1",
-        "controller.quorum.bootstrap.servers=a:1,b:1: a single node has no other controllers: name this node only, or set process.roles=broker to join a cluster whose controllers run Apache Kafka (docs/CLUSTER.md)",
+        "controller.quorum.bootstrap.servers=a:1,b:1: a single node has no other controllers: name this node only, or set process.roles=broker to join a cluster whose controllers run Apache Kafka (docs/operate/cluster.md)",
     ),
     (
         "controller.quorum.voters=2@a:1",
-        "controller.quorum.voters=2@a:1: the only voter of a single node must be the node itself, 1; set process.roles=broker to join a cluster (docs/CLUSTER.md)",
+        "controller.quorum.voters=2@a:1: the only voter of a single node must be the node itself, 1; set process.roles=broker to join a cluster (docs/operate/cluster.md)",
     ),
     (
         "controller.quorum.voters=a:1",
@@ -536,7 +536,7 @@ fn printed_configuration_can_be_loaded_again() {
 
 #[test]
 fn documentation_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/CONFIGURATION.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/settings.md");
     let written = document::markdown();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &written).expect("the document can be written");
@@ -544,7 +544,7 @@ fn documentation_is_up_to_date() {
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         found == written,
-        "docs/CONFIGURATION.md is out of date: run `UPDATE_DOCS=1 cargo test -p millrace --test configuration`"
+        "docs/reference/settings.md is out of date: run `UPDATE_DOCS=1 cargo test -p millrace --test configuration`"
     );
 }
 

@@ -10,7 +10,8 @@ from compiler import rust_target
 from programs import NAMES
 from project import ROOT, run
 
-MANUAL = ("README.md", "CHANGELOG.md", "docs/*.md", "docs/*.service", "docs/bench/**/*.md", "docs/decisions/*.md", "docs/monitoring/*")
+MANUAL = ("README.md", "CHANGELOG.md", "docs/README.md", "docs/*.service", "docs/monitoring/*",
+          *(f"docs/{folder}/**/*.md" for folder in ("start", "use", "operate", "concepts", "reference", "internals")))
 LICENSE_FILE = re.compile(r"(licen[cs]e|copying|notice)(?!.*\.(rs|toml|py)$).*", re.IGNORECASE)
 
 

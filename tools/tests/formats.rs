@@ -1,4 +1,4 @@
-//! Compares the tables in `docs/FORMATS.md` with the code: positions, sizes, magic numbers.
+//! Compares the tables in `docs/internals/formats.md` with the code: positions, sizes, magic numbers.
 
 use std::fs;
 use std::path::Path;
@@ -23,8 +23,8 @@ type Row = (usize, Option<usize>, String);
 /// Returns all tables of the document that start with a position column, in order.
 fn tables() -> Vec<Vec<Row>> {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let text = fs::read_to_string(manifest.join("../docs/FORMATS.md"))
-        .expect("docs/FORMATS.md can be read");
+    let text = fs::read_to_string(manifest.join("../docs/internals/formats.md"))
+        .expect("docs/internals/formats.md can be read");
     let mut tables: Vec<Vec<Row>> = Vec::new();
     let mut is_ours = false;
     for line in text.lines() {
@@ -49,10 +49,9 @@ fn tables() -> Vec<Vec<Row>> {
 fn table(first: &str, n: usize) -> Vec<Row> {
     let found =
         tables().into_iter().filter(|table| table.first().is_some_and(|row| row.2 == first));
-    found
-        .into_iter()
-        .nth(n)
-        .unwrap_or_else(|| panic!("FORMATS.md has no table that starts with {first:?}"))
+    found.into_iter().nth(n).unwrap_or_else(|| {
+        panic!("docs/internals/formats.md has no table that starts with {first:?}")
+    })
 }
 
 /// Checks positions and sizes in a table. The fields of the sample `bytes` have distinct values,
@@ -279,8 +278,8 @@ fn wal_entries() {
 #[test]
 fn numbers_in_the_text_match_the_code() {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let text = fs::read_to_string(manifest.join("../docs/FORMATS.md"))
-        .expect("docs/FORMATS.md can be read");
+    let text = fs::read_to_string(manifest.join("../docs/internals/formats.md"))
+        .expect("docs/internals/formats.md can be read");
     for number in [
         format!("Files of {} MiB", WAL_FILE_BYTES >> 20),
         format!("at least {} KiB of batches", INDEX_INTERVAL_BYTES_MIN >> 10),
@@ -290,7 +289,7 @@ fn numbers_in_the_text_match_the_code() {
         "one block of 4,096 bytes".to_owned(),
         format!("One of {} KiB or more is\nstored out of line", OUT_OF_LINE_BYTES_MIN >> 10),
     ] {
-        assert!(text.contains(&number), "FORMATS.md does not say: {number}");
+        assert!(text.contains(&number), "docs/internals/formats.md does not say: {number}");
     }
     assert_eq!(BLOCK_BYTES, 4_096);
 }

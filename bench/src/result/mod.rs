@@ -1,4 +1,4 @@
-//! The result of a run, `result.json`. The schema is described in `docs/bench/RESULT.md`.
+//! The result of a run, `result.json`. The schema is described in `docs/reference/bench/result.md`.
 //!
 //! Unknown values are null, never zero. GB are 10^9 bytes.
 

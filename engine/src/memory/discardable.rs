@@ -3,7 +3,7 @@
 //! The kernel may replace a page with zeros at any time between `MADV_FREE` and the next write to that page. So each page has a *witness*,
 //! its first byte that is not zero. Before a page is read, its witness is atomically overwritten with the same value. If that succeeds, the
 //! page is intact, and it stays so until the next `MADV_FREE`, which follows when the block's last reader is gone.
-//! See `docs/decisions/0031-read-cache.md`.
+//! See `docs/internals/decisions/0031-read-cache.md`.
 
 use std::ffi::c_void;
 use std::io;

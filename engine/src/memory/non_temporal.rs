@@ -1,7 +1,7 @@
 //! Copies with non-temporal stores, which bypass the processor's caches.
 //!
 //! The disk has read the memory of a pool before it is reused. In a virtual machine, that makes the next ordinary copy up to ten times as slow,
-//! probably because the bytes stay in the cache of the host's core that has read them. See `docs/decisions/0002-aligned-memory.md`.
+//! probably because the bytes stay in the cache of the host's core that has read them. See `docs/internals/decisions/0002-aligned-memory.md`.
 
 /// Copies `source` to `target`.
 ///

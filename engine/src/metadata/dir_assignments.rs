@@ -260,7 +260,7 @@ impl DirAssignments {
                 partitions = offline.count() + 1,
                 first = format!("{}-{}", first.topic.name, first.partition.index),
                 "PARTITIONS ARE OFFLINE: this broker had their last in-sync replica, and its records are missing; restart the \
-                 broker with their log directory, or accept the loss as \"Replace a broker\" in CLUSTER.md describes"
+                 broker with their log directory, or accept the loss as \"Replace a broker\" in docs/operate/cluster.md describes"
             );
         }
     }

@@ -1,6 +1,6 @@
 //! `GET /v1/stages`: latency by stage as JSON, for each shard and in total, and the slowest requests.
 //!
-//! docs/ADMIN.md documents the fields. Version 1 may get new fields, but existing ones do not change.
+//! docs/reference/metrics.md documents the fields. Version 1 may get new fields, but existing ones do not change.
 
 use std::cmp::Reverse;
 

@@ -38,7 +38,7 @@ pub async fn keep_recorded<E: Env>(
                     in_use,
                     setting = topic.setting(),
                     "__consumer_offsets has grown: groups stay in their partitions, but a Kafka broker \
-                    that restarts uses all partitions and loses their offsets (see docs/COMPATIBILITY.md)"
+                    that restarts uses all partitions and loses their offsets (see docs/reference/apis.md)"
                 );
             }
             if seen.recorded.is_none() {

@@ -146,7 +146,7 @@ pub(super) fn read(
     let roles = s.list("process.roles");
     if roles == ["controller"] {
         let message = "millrace is a broker: run the controllers of a cluster with Apache Kafka, and set \
-                       process.roles=broker here (docs/CLUSTER.md)";
+                       process.roles=broker here (docs/operate/cluster.md)";
         problems.push(Problem::new("process.roles", "controller", message));
         return None;
     }
@@ -214,7 +214,7 @@ fn check_cluster_id(s: &Settings, problems: &mut Vec<Problem>) {
 /// Rejects configurations of a single node with other controllers, because its embedded controller would not join them.
 fn check_single_node(s: &Settings, problems: &mut Vec<Problem>) {
     let others = "a single node has no other controllers: name this node only, or set process.roles=broker \
-                  to join a cluster whose controllers run Apache Kafka (docs/CLUSTER.md)";
+                  to join a cluster whose controllers run Apache Kafka (docs/operate/cluster.md)";
     for key in [VOTERS, BOOTSTRAP] {
         if s.list(key).len() > 1 {
             problems.push(Problem::new(key, s.display_text(key), others));
@@ -226,7 +226,7 @@ fn check_single_node(s: &Settings, problems: &mut Vec<Problem>) {
             Some(_) => {
                 let message = format!(
                     "the only voter of a single node must be the node itself, {}; set process.roles=broker \
-                     to join a cluster (docs/CLUSTER.md)",
+                     to join a cluster (docs/operate/cluster.md)",
                     s.integer("node.id")
                 );
                 problems.push(Problem::new(VOTERS, voter, message));

@@ -1,4 +1,4 @@
-//! Generates `docs/CONFIGURATION.md` and the output of `--print-config` from the definitions.
+//! Generates `docs/reference/settings.md` and the output of `--print-config` from the definitions.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -42,7 +42,7 @@ millrace server.properties --override num.partitions=3 --override log.dirs=/data
 - If a time can be set in several units, the smallest unit takes precedence.
 - **Invalid values prevent the start.** The error message lists all of them, with the valid values.
 - **Unknown settings cause a warning**, which suggests the most similar name. A misspelled security setting
-  [can prevent the start](SECURITY.md#differences-from-kafka).
+  [can prevent the start](../operate/security.md#differences-from-kafka).
 - **Settings of missing features cause a warning or prevent the start**, unless they have their default value. They are
   [listed at the end](#settings-without-effect).
 
@@ -83,14 +83,14 @@ broker.rack=${file:/etc/site.properties:rack}
 A reference to a name that is not in `config.providers` is ordinary text. Passwords and unknown settings stay hidden in the log, in
 `--print-config` and from clients. Clients can read the values of all other settings, as in Kafka.
 
-A container is also configured by [`KAFKA_*` variables](CONTAINER.md#configuration).
+A container is also configured by [`KAFKA_*` variables](../start/container.md#configuration).
 
 ## Listeners
 
 The default listener is `PLAINTEXT`, which has neither encryption nor authentication. By default, the broker
 therefore listens on `127.0.0.1` only. If other machines can connect to a `PLAINTEXT` listener, the broker
 starts with a warning. `millrace.allow.plaintext.non.loopback=true` turns the warning off, and `false` prevents the start.
-[SECURITY.md](SECURITY.md) explains `SSL`, `SASL_PLAINTEXT` and `SASL_SSL` listeners.
+[security](../operate/security.md) explains `SSL`, `SASL_PLAINTEXT` and `SASL_SSL` listeners.
 
 With the prefix `listener.name.<listener>.`, in lower case, a setting of TLS or SASL, `max.connections` or
 `max.connection.creation.rate` applies to one listener. Connections to other
@@ -102,7 +102,7 @@ supported prevents the start if a listener would use it.
 By default the controller is embedded in the broker, so the listeners in `controller.listener.names` are accepted but not opened.
 With `process.roles=broker`, the broker joins the cluster of the Apache Kafka controllers in `controller.quorum.bootstrap.servers` or
 `controller.quorum.voters`. Each node of a cluster needs its own `node.id`. Brokers connect to each other on the listener
-`inter.broker.listener.name`. [CLUSTER.md](CLUSTER.md) has complete examples.
+`inter.broker.listener.name`. [cluster](../operate/cluster.md) has complete examples.
 
 ## Differences from Kafka
 
@@ -123,7 +123,7 @@ These settings of Kafka are validated, but change nothing in this broker. Most t
 that millrace does not need. `millrace --print-config` shows the defaults of the broker settings.
 ";
 
-/// The content of `docs/CONFIGURATION.md`.
+/// The content of `docs/reference/settings.md`.
 #[must_use]
 pub fn markdown() -> String {
     let mut text = INTRODUCTION.to_owned();

@@ -1,6 +1,6 @@
 //! Names that a release had and that have been replaced since. All programs still accept them.
 //!
-//! [`table`] lists them, [`command_line`] applies it to arguments, and [`json`] to files and responses. docs/DEPRECATED.md is
+//! [`table`] lists them, [`command_line`] applies it to arguments, and [`json`] to files and responses. docs/reference/deprecated.md is
 //! generated from it.
 
 pub mod command_line;

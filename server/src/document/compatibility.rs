@@ -1,4 +1,4 @@
-//! Generates `docs/COMPATIBILITY.md`: the supported APIs and versions, and the differences from Kafka 4.3. The supported APIs come from
+//! Generates `docs/reference/apis.md`: the supported APIs and versions, and the differences from Kafka 4.3. The supported APIs come from
 //! the table that requests are dispatched with.
 
 use crate::api::SERVED;
@@ -135,7 +135,7 @@ the first table.
   (KAFKA-18659). Versions 0 to 2 are not supported.
 - The oldest supported clients are the same as for Kafka 4.x (KIP-896): Java clients 2.1, librdkafka 1.8.2, sarama 1.29.1
   and kafkajs 1.15.
-- [Quotas](QUOTAS.md) allow shorter bursts than in Kafka by default. Without `authorizer.class.name`, every client has full access.
+- [Quotas](../operate/quotas.md) allow shorter bursts than in Kafka by default. Without `authorizer.class.name`, every client has full access.
 ";
 
 const SERVED_INTRODUCTION: &str = "
@@ -164,7 +164,7 @@ const BEHAVIOUR: &str = "
   `UNKNOWN_TOPIC_OR_PARTITION` for a topic that it has just created. `timeout_ms` has no effect on these requests. As in Kafka, a
   metadata request that creates a topic automatically does not wait for it.
 - **A single node creates topics with one replica** if the default is higher, among them the internal ones. Kafka does not create them.
-- **Brokers of a cluster** differ in a few more ways, which [CLUSTER.md](CLUSTER.md) lists.
+- **Brokers of a cluster** differ in a few more ways, which [cluster](../operate/cluster.md) lists.
 - **Batches that no consumer could read are rejected.** Kafka stores compressed batches whose records have wrong lengths. Where
   Kafka answers an invalid batch with `UNKNOWN_SERVER_ERROR`, the error code and the message say what is wrong.
 - **A batch has at most 100 MiB**, whatever `max.message.bytes` says, and at most 128 MiB after decompression. Larger ones are
@@ -176,7 +176,7 @@ const BEHAVIOUR: &str = "
   remember only the last one, and answer `OUT_OF_ORDER_SEQUENCE_NUMBER` to the others.
 - **A producer starts with sequence number 0** in a partition that has never had records, as in Kafka's trunk (KAFKA-15591). Kafka 4.4
   accepts any number, so that a batch can overtake another one.
-- **Transactions** differ in a few ways, which [TRANSACTIONS.md](TRANSACTIONS.md) lists.
+- **Transactions** differ in a few ways, which [transactions](../use/transactions.md) lists.
 - **Committed offsets are deleted with their topic**, as in Kafka 4.x.
 - **Idempotent producers are forgotten when they are idle**: when neither their newest timestamp nor their last write is younger
   than `producer.id.expiration.ms`. Kafka looks only at timestamps, and so forgets producers that copy old records.
@@ -184,7 +184,7 @@ const BEHAVIOUR: &str = "
   `NOT_LEADER_OR_FOLLOWER`, which clients retry; Kafka only delays them. A move that a restart interrupts begins again from the start.
 - **Log compaction** keeps the same records as Kafka's log cleaner. Each shard cleans one log at a time. Tombstones of a log
   without new records are removed when `delete.retention.ms` is over; Kafka keeps them until there are new records.
-- **Consumer groups** use the classic protocol or [the consumer protocol](GROUPS.md) (KIP-848). Members of the latter send
+- **Consumer groups** use the classic protocol or [the consumer protocol](../use/groups.md) (KIP-848). Members of the latter send
   heartbeats more often during a rebalance, and cannot use assignors that are Java classes.
 - **Log directories**: the metadata log is always in the first of `log.dirs`; there is no `metadata.log.dir`. If
   the log directory of a partition is missing at start-up, the partition stays offline until the directory is back or the topic is
@@ -197,7 +197,7 @@ const RESPONSES: &str = "
 ## Differences in responses
 
 A check sends requests of every API to clusters of Kafka and of millrace in several states, and compares whole responses
-([how](../tools/interop/README.md)). It accepts exactly the differences in this table. The requests have the names that the check gives them, and
+([how](../internals/testing.md)). It accepts exactly the differences in this table. The requests have the names that the check gives them, and
 `*` matches any text. Records are compared up to the end of their leader epoch, because a read from disk ends there.
 
 | APIs | requests | fields | difference and reason |
@@ -219,12 +219,12 @@ A check sends requests of every API to clusters of Kafka and of millrace in seve
 | `JoinGroup`, `SyncGroup`, `Heartbeat`, `LeaveGroup`, `OffsetDelete` | `empty id*`, `short session`, `long session` | `ErrorCode`, `MemberId` | Only the coordinator validates group ids and session timeouts. Other brokers return `NOT_COORDINATOR`. |
 | `DescribeGroups`, `DeleteGroups`, `OffsetCommit`, `OffsetDelete` | `group of the deleted topic*`, `old topic id*` | `*` | A group that never had members disappears with its last offset. Kafka keeps it until its next check for expired offsets. |
 | `DescribeConfigs` | `broker` | `*[listeners].Synonyms*`, `*[node.id].Synonyms*` | The defaults differ: the broker starts without settings, and listens on loopback. |
-| `DescribeConfigs` | `documentation` | `*Documentation` | The descriptions are those of [CONFIGURATION.md](CONFIGURATION.md). |
+| `DescribeConfigs` | `documentation` | `*Documentation` | The descriptions are those of [settings](settings.md). |
 | `DescribeConfigs`, `IncrementalAlterConfigs` | `logger` | `*` | Loggers have no settings. |
 | `DescribeConfigs` | `all brokers` | `*[millrace.offsets.topic.partitions.*` | The cluster records the number of partitions by which groups are assigned to coordinators. |
 | `AlterConfigs`, `IncrementalAlterConfigs` | `null value`, `undefined type` | `*ErrorCode` | The controllers decide: a null value removes the setting, and an undefined type is `UNSUPPORTED_VERSION`. Kafka's brokers return `INVALID_REQUEST` first. |
 | `FindCoordinator` | `share group` | `*ErrorCode` | There are no coordinators of share groups, so the error is `UNSUPPORTED_VERSION`. |
-| `ConsumerGroupHeartbeat` | `revocation`, `revoked`, `still owns the partitions`, `unreleased partitions`, `other subscription` | `HeartbeatIntervalMs` | It is shorter during a rebalance, so that partitions move sooner ([GROUPS.md](GROUPS.md)). |
+| `ConsumerGroupHeartbeat` | `revocation`, `revoked`, `still owns the partitions`, `unreleased partitions`, `other subscription` | `HeartbeatIntervalMs` | It is shorter during a rebalance, so that partitions move sooner ([groups](../use/groups.md)). |
 | `ConsumerGroupDescribe` | `empty`, `after a static member` | `*AssignmentEpoch` | It equals the group epoch in an empty group, as in Kafka 4.4. |
 | `DescribeConfigs` | `group with settings` | `*[errors.deadletterqueue.*]`, `*[streams.assignor.name]`, `*[streams.rack.aware.assignment.tags]` | Kafka 4.4 has added these settings. |
 ";
@@ -244,14 +244,14 @@ const TOOLS: &str = "
 | `kafka-leader-election`, `kafka-features`, `kafka-cluster`, `kafka-reassign-partitions` | everything |
 | `kafka-metadata-quorum` | describe |
 | `kafka-transactions` | `list`, `describe`, `describe-producers`, `find-hanging` and `abort` |
-| `kafka-acls` | everything, with an [authorizer](SECURITY.md#authorization) |
+| `kafka-acls` | everything, with an [authorizer](../operate/security.md#authorization) |
 | `kafka-delegation-tokens` | the same error as from a Kafka broker without delegation tokens |
 | `kafka-client-metrics` | everything; subscriptions are stored, but the broker does not ask clients for metrics |
 | `kafka-broker-api-versions`, `kafka-dump-log` and the performance tools | everything |
 | `kafka-share-groups`, `kafka-streams-groups` | nothing yet |
 ";
 
-/// The content of `docs/COMPATIBILITY.md`.
+/// The content of `docs/reference/apis.md`.
 #[must_use]
 pub fn markdown() -> String {
     let mut text = INTRODUCTION.to_owned();

@@ -1,4 +1,4 @@
-//! `docs/DEPRECATED.md`, generated from the table of deprecated names.
+//! `docs/reference/deprecated.md`, generated from the table of deprecated names.
 
 use crate::deprecated::json::Document;
 use crate::deprecated::table::TABLE;

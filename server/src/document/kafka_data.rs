@@ -1,4 +1,4 @@
-//! Generates `docs/KAFKA_DATA.md` from the engine's table of what Kafka writes or lets operators configure.
+//! Generates `docs/reference/kafka-data.md` from the engine's table of what Kafka writes or lets operators configure.
 
 use millrace_engine::metadata::support::table::{ANY_OTHER, Handling, Kind, Row, TABLE};
 
@@ -9,7 +9,7 @@ const INTRODUCTION: &str = "\
      `UPDATE_DOCS=1 cargo test -p millrace --test compatibility` -->
 
 millrace takes over Kafka's log directories, metadata and clusters. This page lists everything that it can find there, and what it does
-with it. It is for operators who [migrate](CLUSTER.md#migrate-from-apache-kafka), or run brokers of both kinds.
+with it. It is for operators who [migrate](../operate/cluster.md#migrate-from-apache-kafka), or run brokers of both kinds.
 
 - **honoured**: it has the same effect as on Kafka.
 - **refused**: the broker logs the cause and the remedy, and reacts as described, at the start or as soon as it appears. A refused start
@@ -22,7 +22,7 @@ are served as usual. In a cluster, the broker reports these replicas as lost, so
 on). They return when the setting is corrected.
 ";
 
-/// The content of `docs/KAFKA_DATA.md`.
+/// The content of `docs/reference/kafka-data.md`.
 #[must_use]
 pub fn markdown() -> String {
     let mut text = INTRODUCTION.to_owned();
@@ -41,7 +41,7 @@ const fn heading(kind: Kind) -> &'static str {
         Kind::File => "Files in a log directory",
         Kind::TopicSetting => "Topic settings",
         Kind::BrokerSetting => {
-            "Broker settings\n\n[CONFIGURATION.md](CONFIGURATION.md#broker-settings) lists the settings that are honoured, and those that tune \
+            "Broker settings\n\n[settings](settings.md#broker-settings) lists the settings that are honoured, and those that tune \
              something that millrace does not have. These are the rest."
         }
     }

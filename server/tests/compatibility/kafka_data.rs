@@ -28,7 +28,7 @@ fn sorted(names: impl IntoIterator<Item = &'static str>) -> Vec<&'static str> {
 
 #[test]
 fn documentation_is_up_to_date() {
-    super::check_page("KAFKA_DATA.md", &kafka_data::markdown());
+    super::check_page("reference/kafka-data.md", &kafka_data::markdown());
 }
 
 #[test]

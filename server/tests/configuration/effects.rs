@@ -27,7 +27,7 @@ const SASL: &str = "server/src/launch/settings_tests/sasl.rs";
 const QUOTAS: &str = "server/src/launch/settings_tests/quotas.rs";
 const LISTENER: &str = "server/src/net/listener.rs";
 
-/// Broker settings, in the order of `docs/CONFIGURATION.md`.
+/// Broker settings, in the order of `docs/reference/settings.md`.
 const BROKER: &[(&[&str], &[Test])] = &[
     (&["millrace.shards"], &[(ENGINE_SETTINGS, "broker_settings_reach_the_engine")]),
     (&["millrace.pin.cores"], &[(ENGINE_SETTINGS, "broker_settings_reach_the_engine")]),

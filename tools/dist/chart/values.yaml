@@ -1,4 +1,4 @@
-# docs/KUBERNETES.md explains the choices.
+# docs/start/kubernetes.md explains the choices.
 
 imagePullSecrets: []
 clusterDomain: cluster.local
@@ -16,7 +16,7 @@ broker:
   securityProtocol: PLAINTEXT
   # Names of Secrets, whose keys become files in /etc/kafka/secrets. A setting reads one with ${dir:/etc/kafka/secrets:KEY}.
   secrets: []
-  # Lines of server.properties (docs/CONFIGURATION.md).
+  # Lines of server.properties (docs/reference/settings.md).
   settings:
     # Raise it together with the requested cores. The broker's own default would follow the size of the node.
     millrace.shards: 1

@@ -45,7 +45,7 @@ INLINE = re.compile(rf"`((?:[A-Z_]+=\S+ )?(?:(?:{'|'.join(OURS)}|cargo|python3) 
 
 
 def documents():
-    pages = [ROOT / "README.md", ROOT / "tools/interop/README.md", *(ROOT / "docs").rglob("*.md")]
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
     return sorted(page for page in pages if "node_modules" not in page.parts)
 
 

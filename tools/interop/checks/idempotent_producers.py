@@ -65,7 +65,7 @@ class JavaProducer:
 
     def wait_for_all_partitions(self):
         """Waits for an acknowledgement in each partition. If a leader changed before, a batch could overtake the first one, which
-        would then be rejected forever (KAFKA-15591, see docs/DURABILITY.md)."""
+        would then be rejected forever (KAFKA-15591, see docs/concepts/durability.md)."""
         def reached():
             return {json.loads(line).get("partition") for line in self.client.lines() if line.startswith("{") and line.endswith("}")}
 

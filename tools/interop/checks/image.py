@@ -95,7 +95,7 @@ def life_cycle(context):
     before = files(data)
     for variables, parts in [
         (settings(num_partitions="many"), ("KAFKA_NUM_PARTITIONS=many", "must be")),
-        (settings(controller_quorum_voters="1@a:9093,2@b:9093,3@c:9093"), ("KAFKA_CONTROLLER_QUORUM_VOTERS", "CLUSTER.md")),
+        (settings(controller_quorum_voters="1@a:9093,2@b:9093,3@c:9093"), ("KAFKA_CONTROLLER_QUORUM_VOTERS", "docs/operate/cluster.md")),
         ({"CLUSTER_ID": CLUSTER_ID}, ("CLUSTER_ID", CLUSTER_ID, "correct")),
         (settings(log_dirs="/tmp/logs"), ("/tmp/logs", "ead-only", "log.dirs")),
     ]:
@@ -105,7 +105,7 @@ def life_cycle(context):
     expect_refusal(Container(host, volumes={DATA: foreign}), DATA, "ermission denied", "log.dirs")
 
     # The variables of the compose file in the manual, as arguments.
-    arguments = re.findall(r"^ +(KAFKA_\w+): (.*)", (provision.ROOT / "docs/CONTAINER.md").read_text(), re.MULTILINE)
+    arguments = re.findall(r"^ +(KAFKA_\w+): (.*)", (provision.ROOT / "docs/start/container.md").read_text(), re.MULTILINE)
     with Container(host, command=["/etc/kafka/docker/run", *map("=".join, arguments)], volumes={DATA: data}) as container:
         container.wait_for_line()
         consume(9092)

@@ -36,7 +36,7 @@ def app(context, broker, wanted):
     expect(wanted in text, f"app.js did not print `{wanted}`; output:\n{text[-2000:]}")
     expect(code == 0, f"app.js exited with {code} after SIGINT; output:\n{text[-2000:]}")
     expect(text == f"sent\n{wanted}\n",
-           f"the output is not what docs/quickstart/README.md shows:\n{text}")
+           f"the output is not what docs/start/quickstart.md shows:\n{text}")
 
 
 @check("quickstart: kafkajs app.js, topic created with kafka-topics", needs=("kafkajs", "jars"), stage=FRESH,

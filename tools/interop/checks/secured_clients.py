@@ -1,4 +1,4 @@
-"""Unmodified clients with TLS, each SASL mechanism and ACLs, and the set-up of docs/SECURITY.md."""
+"""Unmodified clients with TLS, each SASL mechanism and ACLs, and the set-up of docs/operate/security.md."""
 
 import json
 import os
@@ -120,7 +120,7 @@ class Documented(Broker):
         return ["env", "-C", str(self.work), "bash", "-c", f"exec {self.script}"]
 
 
-@check("security: the set-up of SECURITY.md works as it is written", needs=("venv", "jars", "openssl"), quick=False, **ONLY)
+@check("security: the set-up of docs/operate/security.md works as it is written", needs=("venv", "jars", "openssl"), quick=False, **ONLY)
 def documented_set_up(context):
     from confluent_kafka import Producer
     broker = Documented(context.work, "data")
@@ -130,7 +130,7 @@ def documented_set_up(context):
     def shell(script):
         return run(["bash", "-euo", "pipefail", "-c", functions + script], cwd=context.work, seconds=220)
 
-    section = (provision.ROOT / "docs/SECURITY.md").read_text().split("\n## ")[1]
+    section = (provision.ROOT / "docs/operate/security.md").read_text().split("\n## ")[1]
     certificates, settings, broker.script, *steps, exchange = BLOCK.findall(section.replace(":9093", f":{broker.port}"))
     shell(certificates + settings)
     with broker:

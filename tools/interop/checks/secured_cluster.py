@@ -1,4 +1,4 @@
-"""Clusters with SASL_SSL and ACLs: the migration runbook, the example of docs/SECURITY.md, and quotas."""
+"""Clusters with SASL_SSL and ACLs: the migration runbook, the example of docs/operate/security.md, and quotas."""
 
 from pathlib import Path
 
@@ -83,8 +83,8 @@ def migration(context):
 
 
 def secure_as_documented(cluster: Cluster, authority: Authority) -> None:
-    """Gives the brokers the example of SECURITY.md, with the addresses and certificates of this check."""
-    text = (provision.ROOT / "docs/SECURITY.md").read_text().split("\n## Clusters\n")[1].split("```properties\n")[1].split("```")[0]
+    """Gives the brokers the example of docs/operate/security.md, with the addresses and certificates of this check."""
+    text = (provision.ROOT / "docs/operate/security.md").read_text().split("\n## Clusters\n")[1].split("```properties\n")[1].split("```")[0]
     text = text.replace("\\\n", "").replace("ca.pem", str(authority.certificate))
     for name in ("broker", "controller"):
         text = text.replace(f"CN={name}", f"CN={name},O=Tests")
@@ -117,7 +117,7 @@ def throttle_seconds(login: Login, partition: int) -> float:
     return max(seconds)
 
 
-@check("security: the cluster of SECURITY.md replicates with SCRAM, and each broker enforces quotas", needs=("venv", "jars", "openssl"),
+@check("security: the cluster of docs/operate/security.md replicates with SCRAM, and each broker enforces quotas", needs=("venv", "jars", "openssl"),
        stage=FRESH, targets=("millrace",), seconds=600, long=True)
 def documented_cluster(context: Context) -> None:
     from confluent_kafka.admin import NewTopic

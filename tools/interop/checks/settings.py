@@ -25,7 +25,7 @@ STATIC = {
 SINGLE_NODE = dict.fromkeys(
     ["offsets.topic.replication.factor", "transaction.state.log.replication.factor", "transaction.state.log.min.isr",
      "share.coordinator.state.topic.replication.factor", "share.coordinator.state.topic.min.isr"], "1")
-# Settings whose value, default or validity differs on purpose, see docs/CONFIGURATION.md, or that depend on the run.
+# Settings whose value, default or validity differs on purpose, see docs/reference/settings.md, or that depend on the run.
 DIFFERENT = {
     "advertised.listeners", "broker.id", "controller.listener.names", "controller.quorum.bootstrap.servers",
     "inter.broker.listener.name", "listeners", "log.dir", "log.dirs", "node.id", "process.roles",

@@ -15,7 +15,7 @@ from .schemas import Message
 Answers = dict[str, Message]
 
 RECORDED = Path(__file__).with_name("kafka-4.3.1.json.xz")
-MANUAL = provision.ROOT / "docs/COMPATIBILITY.md"
+MANUAL = provision.ROOT / "docs/reference/apis.md"
 SECTION = "## Differences in responses"
 ABSENT = "(absent)"
 

@@ -1,4 +1,4 @@
-//! Consistent backups of a broker, running or not, and their restore. See `docs/BACKUP.md`.
+//! Consistent backups of a broker, running or not, and their restore. See `docs/operate/backup.md`.
 //!
 //! The broker does not take part. The order of the reads makes the copy consistent:
 //!

@@ -1,4 +1,4 @@
-//! Kafka's everyday commands, with Kafka's flags, output and exit codes (docs/TOOLS.md).
+//! Kafka's everyday commands, with Kafka's flags, output and exit codes (docs/use/commands.md).
 
 mod api_versions;
 mod connection;

@@ -24,7 +24,7 @@ const TABLE_FLAGS: [&str; 8] = [
     "--kafka-override=log.initial.task.delay.ms=100",
 ];
 
-/// The section `row`. `docs/bench/scenarios/table.md` describes it.
+/// The section `row`. `docs/reference/bench/scenarios/table.md` describes it.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RowSection {

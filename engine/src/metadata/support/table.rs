@@ -1,6 +1,6 @@
 //! The table of everything that Apache Kafka writes or lets operators configure, and what this broker does with it.
 //!
-//! `docs/KAFKA_DATA.md` is generated from it. `server/tests/compatibility/kafka_data.rs` checks that it is complete.
+//! `docs/reference/kafka-data.md` is generated from it. `server/tests/compatibility/kafka_data.rs` checks that it is complete.
 
 use Handling::{Honoured, HonouredOrRefused, NoEffect, Refused, Reported};
 
@@ -65,7 +65,7 @@ const RECORDS: &[Row] = &[
     (&["UserScramCredential", "RemoveUserScramCredential"], Honoured("")),
     (&["DelegationToken", "RemoveDelegationToken"],
         NoEffect("Tokens need `delegation.token.secret.key`, which is refused. Snapshots keep them.")),
-    (&["ClientQuota"], Honoured("See [QUOTAS.md](QUOTAS.md).")),
+    (&["ClientQuota"], Honoured("See [quotas](../operate/quotas.md).")),
     (&["NoOp", "ZkMigrationState"], NoEffect("Kafka's brokers ignore them too.")),
     (&[ANY_OTHER], Refused("The broker stops at a record of an unknown type or version, and does not start.")),
 ];
@@ -85,7 +85,7 @@ const FEATURES: &[Row] = &[
     (&["transaction.version", "group.version", "eligible.leader.replicas.version"],
         HonouredOrRefused("At a level that Kafka 4.4 lacks, the broker stops, and does not start.")),
     (&["share.version", "streams.version"],
-        HonouredOrRefused("They may be enabled, but the broker does not serve [such groups](CLUSTER.md#share-groups-and-streams-groups).")),
+        HonouredOrRefused("They may be enabled, but the broker does not serve [such groups](../operate/cluster.md#share-groups-and-streams-groups).")),
     (&[ANY_OTHER],
         Refused("Above level 0, the broker stops, and does not start. Controllers do not raise a level that a registered broker lacks.")),
 ];

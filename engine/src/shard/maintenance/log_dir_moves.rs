@@ -1,4 +1,4 @@
-//! Moves of partitions to other log directories, which other shards serve. `docs/decisions/0024-moving-partitions.md` describes the
+//! Moves of partitions to other log directories, which other shards serve. `docs/internals/decisions/0024-moving-partitions.md` describes the
 //! protocol and how it survives a crash.
 //!
 //! [`crate::log_dir_move`] copies the files and asks the shard what to do next. The shard that has the partition decides what is

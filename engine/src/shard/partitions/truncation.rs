@@ -1,5 +1,5 @@
 //! Truncation, which removes records from the end of a log. How it survives a crash is described in
-//! `docs/decisions/0020-changing-logs.md`.
+//! `docs/internals/decisions/0020-changing-logs.md`.
 
 use std::collections::BTreeMap;
 

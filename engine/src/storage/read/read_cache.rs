@@ -1,7 +1,7 @@
 //! Keeps what sequential readers have read from segment files in memory that the kernel can take back.
 //!
 //! The cache has aligned blocks of the files as they are on disk, so readers verify them like the result of any other read. It only has blocks
-//! that end within the content of their segment, which appends never change. See `docs/decisions/0031-read-cache.md`.
+//! that end within the content of their segment, which appends never change. See `docs/internals/decisions/0031-read-cache.md`.
 
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -1,5 +1,5 @@
 //! Loads the transaction indexes of a log, and rebuilds those that cannot be trusted.
-//! `docs/decisions/0027-transaction-indexes.md` explains which these are.
+//! `docs/internals/decisions/0027-transaction-indexes.md` explains which these are.
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //!
 //! A job that shares flushes does its work without any, releases its permit, and reports its result after a flush of the file system
 //! that began later. The shard therefore sees only durable results, as with any other job.
-//! `docs/decisions/0035-shared-flushes.md` explains which jobs can do that.
+//! `docs/internals/decisions/0035-shared-flushes.md` explains which jobs can do that.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::io;

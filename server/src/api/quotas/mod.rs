@@ -1,4 +1,4 @@
-//! Client quotas (`docs/QUOTAS.md`). A request that exceeds one is answered at once with the throttle time, and its connection then pauses.
+//! Client quotas (`docs/operate/quotas.md`). A request that exceeds one is answered at once with the throttle time, and its connection then pauses.
 
 mod mutations;
 mod precedence;

@@ -3,7 +3,7 @@
 {{- $controllers := int .Values.controller.replicas -}}
 
 {{- if not .Values.broker.image.repository -}}
-  {{- fail "set broker.image.repository: the image of millrace is not published, so build it and push it to your registry (docs/KUBERNETES.md)" -}}
+  {{- fail "set broker.image.repository: the image of millrace is not published, so build it and push it to your registry (docs/start/kubernetes.md)" -}}
 {{- end -}}
 {{- if and $controllers (not (and .Values.controller.image.repository .Values.controller.image.tag)) -}}
   {{- fail "set controller.image.repository and controller.image.tag to an image of Apache Kafka" -}}
@@ -25,6 +25,6 @@
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
   {{- $installed := dig "metadata" "annotations" "millrace/controllers" (toString $controllers) . -}}
   {{- if ne (int $installed) $controllers -}}
-    {{- fail (printf "controller.replicas must stay %s: another set of controllers could lose the metadata of the brokers (docs/KUBERNETES.md)" $installed) -}}
+    {{- fail (printf "controller.replicas must stay %s: another set of controllers could lose the metadata of the brokers (docs/start/kubernetes.md)" $installed) -}}
   {{- end -}}
 {{- end -}}

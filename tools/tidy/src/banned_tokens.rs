@@ -1,0 +1,143 @@
+//! Tokens that are allowed in few places only.
+
+/// A ban on a sequence of tokens in all files below `scope`, except for the listed ones.
+pub struct BannedTokens {
+    /// The banned sequence.
+    pub tokens: &'static [&'static str],
+    /// Path prefixes to which the ban applies. All files if empty.
+    pub scope: &'static [&'static str],
+    /// Path prefixes that are exempt, each with the reason.
+    pub except: &'static [(&'static str, &'static str)],
+    /// What to do instead.
+    pub instead: &'static str,
+}
+
+const BROKER: &[&str] = &["engine/src/", "server/src/"];
+const IO: (&str, &str) = ("engine/src/io/", "the abstraction of the operating system");
+const STOP: (&str, &str) =
+    ("engine/src/boot/shutdown.rs", "runs after the shards have stopped, with blocking I/O");
+const LOCK: (&str, &str) =
+    ("engine/src/boot/lock.rs", "runs before the shards start, with blocking I/O");
+const CONFIG: (&str, &str) =
+    ("server/src/config/", "the configuration is read before the shards start");
+const USER_FILE: (&str, &str) =
+    ("server/src/user_file.rs", "reads the configuration before the shards start");
+const LAUNCH: (&str, &str) = (
+    "server/src/launch/",
+    "reads the allowed cores and waits for addresses before the shards start",
+);
+const ADMIN: (&str, &str) = ("server/src/admin/mod.rs", "the admin port has its own thread");
+const PROCESS: (&str, &str) =
+    ("server/src/admin/process.rs", "reads /proc on the admin port's thread, which may block");
+const STORES: (&str, &str) =
+    ("server/src/tls/", "reads key stores on helper threads, and in programs without shards");
+const TOKEN_CLIENT: (&str, &str) = (
+    "server/src/sasl/oauth/client.rs",
+    "gets and keeps tokens on helper threads, and in programs without shards",
+);
+const ENDPOINT: (&str, &str) =
+    ("server/src/sasl/oauth/endpoint.rs", "reads keys and tokens on helper threads");
+const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the bare device");
+
+const FILES: &str = "use io::Env for files";
+const TIME: &str = "use io::Env for the time, or pass it as an argument";
+const THREADS: &str = "use io::Env for tasks and blocking work";
+const ORDER: &str = "hash order is not deterministic: use BTreeMap, BTreeSet or VecDeque";
+const LOCKS: &str = "the state of a shard belongs to its thread";
+const PRINT: &str = "use tracing, or write to a given io::Write";
+
+/// All bans.
+pub const BANS: &[BannedTokens] = &[
+    BannedTokens {
+        tokens: &["unsafe"],
+        scope: &[],
+        except: &[
+            ("engine/src/io/ring/", "io_uring: one operation per block"),
+            (
+                "engine/src/memory.rs",
+                "aligned memory: docs/internals/decisions/0002-aligned-memory.md",
+            ),
+            (
+                "engine/src/memory/",
+                "non-temporal stores: docs/internals/decisions/0002-aligned-memory.md",
+            ),
+            ("bench/src/sys/", "safe wrappers of system calls"),
+            (
+                "server/src/main.rs",
+                "a hint to the allocator: docs/internals/decisions/0017-release-idle-memory.md",
+            ),
+            FLOOR,
+        ],
+        instead: "unsafe code belongs to io_uring and its buffers",
+    },
+    BannedTokens {
+        tokens: &["glommio"],
+        scope: &[],
+        except: &[IO],
+        instead: "engine/src/io must not expose types of the executor",
+    },
+    BannedTokens {
+        tokens: &["io_uring"],
+        scope: &[],
+        except: &[IO, FLOOR],
+        instead: "engine/src/io must not expose types of io_uring",
+    },
+    BannedTokens {
+        tokens: &["tokio"],
+        scope: BROKER,
+        except: &[(
+            "server/src/admin/",
+            "the admin port: docs/internals/decisions/0009-axum-admin-port.md",
+        )],
+        instead: "the executor of shards is glommio",
+    },
+    BannedTokens { tokens: &["println", "!"], scope: BROKER, except: &[], instead: PRINT },
+    BannedTokens { tokens: &["print", "!"], scope: BROKER, except: &[], instead: PRINT },
+    BannedTokens { tokens: &["eprintln", "!"], scope: BROKER, except: &[], instead: PRINT },
+    BannedTokens { tokens: &["eprint", "!"], scope: BROKER, except: &[], instead: PRINT },
+    BannedTokens { tokens: &["dbg", "!"], scope: &[], except: &[], instead: PRINT },
+    BannedTokens { tokens: &["HashMap"], scope: BROKER, except: &[], instead: ORDER },
+    BannedTokens { tokens: &["HashSet"], scope: BROKER, except: &[], instead: ORDER },
+    BannedTokens {
+        tokens: &["Mutex"],
+        scope: BROKER,
+        except: &[
+            ("server/src/tls/reloading.rs", "all threads use the same certificates"),
+            TOKEN_CLIENT,
+            ("server/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
+        ],
+        instead: LOCKS,
+    },
+    BannedTokens { tokens: &["RwLock"], scope: BROKER, except: &[], instead: LOCKS },
+    BannedTokens { tokens: &["Instant", "::", "now"], scope: BROKER, except: &[IO], instead: TIME },
+    BannedTokens {
+        tokens: &["SystemTime", "::", "now"],
+        scope: BROKER,
+        except: &[IO, TOKEN_CLIENT],
+        instead: TIME,
+    },
+    BannedTokens {
+        tokens: &["thread", "::", "spawn"],
+        scope: BROKER,
+        except: &[],
+        instead: THREADS,
+    },
+    BannedTokens {
+        tokens: &["thread", "::", "Builder"],
+        scope: BROKER,
+        except: &[IO, ADMIN, ("server/src/launch/termination.rs", "waits for signals")],
+        instead: THREADS,
+    },
+    BannedTokens {
+        tokens: &["thread", "::", "sleep"],
+        scope: BROKER,
+        except: &[LAUNCH, LOCK],
+        instead: TIME,
+    },
+    BannedTokens {
+        tokens: &["std", "::", "fs"],
+        scope: BROKER,
+        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS, STORES, ENDPOINT],
+        instead: FILES,
+    },
+];

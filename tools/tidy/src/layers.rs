@@ -1,0 +1,457 @@
+//! The layers of the project: which module may import which. Add a row for a new module, and only
+//! add an import with a good reason. `docs/internals/architecture.md` shows the layers as a picture.
+
+/// A module and what it may import.
+pub struct Layer {
+    /// Name of the module, directly below the root of its crate.
+    pub module: &'static str,
+    /// Modules of the same crate that it may import.
+    pub same_crate: &'static [&'static str],
+    /// Modules of the engine that it may import, for other crates.
+    pub engine: &'static [&'static str],
+}
+
+const fn layer(
+    module: &'static str,
+    same_crate: &'static [&'static str],
+    engine: &'static [&'static str],
+) -> Layer {
+    Layer { module, same_crate, engine }
+}
+
+/// The layers of the engine, lowest first.
+pub const ENGINE: &[Layer] = &[
+    layer("fault_injection", &[], &[]),
+    layer("typed_call", &[], &[]),
+    layer("types", &[], &[]),
+    layer("limits", &[], &[]),
+    layer("text", &[], &[]),
+    layer("memory", &["limits"], &[]),
+    layer("codec", &["types"], &[]),
+    layer("record", &["types"], &[]),
+    layer("topic_config", &["record"], &[]),
+    layer("coordinator", &["limits", "record", "types"], &[]),
+    layer("log", &["limits", "memory", "record", "text", "types"], &[]),
+    layer("wal", &["limits", "memory", "record", "types"], &[]),
+    layer("compaction", &["limits", "log", "record", "types"], &[]),
+    // Coordinators know no partitions, logs or shards. Their records are batches of the metadata
+    // log.
+    layer(
+        "metadata",
+        &[
+            "codec",
+            "compaction",
+            "limits",
+            "coordinator",
+            "record",
+            "topic_config",
+            "typed_call",
+            "types",
+        ],
+        &[],
+    ),
+    layer(
+        "group",
+        &["codec", "coordinator", "limits", "metadata", "record", "text", "typed_call", "types"],
+        &[],
+    ),
+    layer(
+        "transaction",
+        &["codec", "coordinator", "limits", "metadata", "record", "typed_call", "types"],
+        &[],
+    ),
+    layer(
+        "partition",
+        &["compaction", "limits", "log", "memory", "record", "topic_config", "types"],
+        &[],
+    ),
+    layer(
+        "shard",
+        &[
+            "compaction",
+            "group",
+            "wal",
+            "limits",
+            "log",
+            "coordinator",
+            "memory",
+            "metadata",
+            "partition",
+            "record",
+            "topic_config",
+            "transaction",
+            "typed_call",
+            "types",
+        ],
+        &[],
+    ),
+    layer("io", &["limits", "memory", "types"], &[]),
+    // A job executes an effect of the shard and returns the result as an event.
+    layer(
+        "storage",
+        &[
+            "compaction",
+            "io",
+            "wal",
+            "limits",
+            "log",
+            "memory",
+            "metadata",
+            "partition",
+            "record",
+            "shard",
+            "topic_config",
+            "types",
+        ],
+        &[],
+    ),
+    layer("wakers", &["io"], &[]),
+    layer("disk_health", &["shard", "wakers"], &[]),
+    layer("quota_usage", &["types"], &[]),
+    layer("signals", &["disk_health", "io", "quota_usage", "types", "wakers"], &[]),
+    layer(
+        "rpc",
+        &[
+            "io",
+            "coordinator",
+            "group",
+            "metadata",
+            "shard",
+            "signals",
+            "transaction",
+            "typed_call",
+            "types",
+        ],
+        &[],
+    ),
+    layer(
+        "log_dir_move",
+        &["io", "limits", "log", "metadata", "rpc", "shard", "storage", "types"],
+        &[],
+    ),
+    layer("prefault", &["io", "limits"], &[]),
+    layer(
+        "driver",
+        &[
+            "disk_health",
+            "io",
+            "log_dir_move",
+            "storage",
+            "limits",
+            "metadata",
+            "partition",
+            "prefault",
+            "rpc",
+            "shard",
+            "types",
+        ],
+        &[],
+    ),
+    layer(
+        "boot",
+        &[
+            "driver",
+            "group",
+            "io",
+            "storage",
+            "wal",
+            "limits",
+            "log",
+            "memory",
+            "metadata",
+            "partition",
+            "record",
+            "rpc",
+            "shard",
+            "signals",
+            "topic_config",
+            "transaction",
+            "types",
+        ],
+        &[],
+    ),
+];
+
+/// Modules of the engine without `async` and I/O. The table above already excludes imports of `io`
+/// and `job`.
+pub const PURE: &[&str] = &[
+    "transaction",
+    "typed_call",
+    "text",
+    "types",
+    "limits",
+    "memory",
+    "codec",
+    "topic_config",
+    "coordinator",
+    "record",
+    "log",
+    "wal",
+    "compaction",
+    "metadata",
+    "group",
+    "partition",
+    "shard",
+];
+
+/// The layers of the server. Messages of the wire protocol stay in the server. It uses the engine
+/// through calls, replies and their errors, and never imports a log, the write-ahead log or a job.
+pub const SERVER: &[Layer] = &[
+    layer("limits", &[], &["limits"]),
+    layer("memory_budget", &["limits"], &[]),
+    layer("repeated_warnings", &["limits"], &[]),
+    layer("event", &[], &[]),
+    layer("user_file", &[], &["text"]),
+    layer("protocol", &[], &["codec", "types"]),
+    layer("deprecated", &[], &[]),
+    layer("tls", &[], &[]),
+    layer("tls_stream", &["event", "limits", "memory_budget", "tls"], &["io"]),
+    layer("sasl", &["protocol", "tls"], &["metadata", "types"]),
+    layer(
+        "config",
+        &["deprecated", "limits", "sasl", "user_file", "tls"],
+        &["boot", "group", "limits", "metadata", "text", "topic_config", "transaction", "types"],
+    ),
+    // Speaks Kafka's protocol to other nodes.
+    layer(
+        "cluster",
+        &["config", "event", "limits", "protocol", "repeated_warnings", "sasl", "tls_stream"],
+        // `boot` for the hook that lets the broker join the cluster.
+        // `record` and `topic_config` only for tests, which start a follower.
+        // `group` for the types of groups that keep a broker from joining.
+        &[
+            "boot",
+            "codec",
+            "group",
+            "io",
+            "metadata",
+            "record",
+            "rpc",
+            "shard",
+            "topic_config",
+            "types",
+        ],
+    ),
+    layer("fetch_sessions", &["limits", "protocol"], &["codec", "types"]),
+    layer(
+        "fetch_reader",
+        &["limits", "memory_budget", "stages"],
+        &["io", "record", "rpc", "shard", "types"],
+    ),
+    layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
+    layer("stages", &["limits"], &["codec", "shard", "types"]),
+    // `config` only for tests.
+    layer("pacer", &["config"], &["types"]),
+    layer(
+        "fanout",
+        &["protocol"],
+        &["rpc", "group", "io", "metadata", "shard", "transaction", "typed_call", "types"],
+    ),
+    layer(
+        "api",
+        &[
+            "event",
+            "memory_budget",
+            "cluster",
+            "config",
+            "fanout",
+            "fetch_reader",
+            "fetch_sessions",
+            "limits",
+            "metrics",
+            "pacer",
+            "protocol",
+            "sasl",
+            "stages",
+        ],
+        &[
+            // Only for tests, which start a simulated broker.
+            "boot",
+            "rpc",
+            "codec",
+            "coordinator",
+            "group",
+            "io",
+            "limits",
+            "metadata",
+            "partition",
+            "record",
+            "shard",
+            "text",
+            "topic_config",
+            "transaction",
+            "typed_call",
+            "types",
+        ],
+    ),
+    layer(
+        "net",
+        &[
+            "api",
+            "memory_budget",
+            "config",
+            "event",
+            "limits",
+            "metrics",
+            "protocol",
+            "stages",
+            "tls",
+            "tls_stream",
+        ],
+        &["rpc", "codec", "io", "limits", "metadata", "types"],
+    ),
+    // HTTP on its own thread. It reads counters, and calls the shards for everything else.
+    layer(
+        "admin",
+        &[
+            "api",
+            "config",
+            "deprecated",
+            "limits",
+            "metrics",
+            "protocol",
+            "repeated_warnings",
+            "stages",
+            "tls",
+        ],
+        &["boot", "group", "io", "shard", "text", "metadata", "types"],
+    ),
+    // Generates documents from tables in the code.
+    layer(
+        "document",
+        &["api", "config", "deprecated", "protocol"],
+        &["codec", "metadata", "types"],
+    ),
+    layer("cli", &["config"], &[]),
+    layer("supervisor", &["config", "limits"], &["types"]),
+    layer(
+        "launch",
+        &[
+            "admin",
+            "api",
+            "memory_budget",
+            "cli",
+            "cluster",
+            "config",
+            "fetch_sessions",
+            "limits",
+            "metrics",
+            "net",
+            "protocol",
+            "repeated_warnings",
+            "sasl",
+            "supervisor",
+            "tls",
+            "tls_stream",
+        ],
+        &[
+            "boot",
+            "rpc",
+            // Only for tests, which send requests to a simulated broker.
+            "codec",
+            "partition",
+            "record",
+            "shard",
+            "group",
+            "io",
+            "limits",
+            "metadata",
+            "text",
+            "topic_config",
+            "types",
+        ],
+    ),
+];
+
+/// A crate that uses others, and what all of its modules may import.
+pub struct DependentCrate {
+    /// Folder of the crate.
+    pub crate_dir: &'static str,
+    /// Modules of the engine that it may import.
+    pub engine: &'static [&'static str],
+    /// Modules of the server that it may import.
+    pub server: &'static [&'static str],
+}
+
+/// Crates that depend on the engine or the server.
+pub const DEPENDENT_CRATES: &[DependentCrate] = &[
+    // The benchmark is a client. It knows the wire protocol and record batches, but nothing about
+    // the broker.
+    DependentCrate {
+        crate_dir: "bench",
+        engine: &["codec", "record", "text", "types"],
+        server: &["deprecated", "protocol", "sasl", "user_file"],
+    },
+    DependentCrate {
+        crate_dir: "tools/client",
+        // The macro is exported at the root of the crate.
+        engine: &["codec", "message", "record", "text"],
+        server: &["protocol", "sasl", "tls", "user_file"],
+    },
+    // The tools read the broker's files and simulate a whole broker.
+    DependentCrate {
+        crate_dir: "tools",
+        engine: &[
+            "boot",
+            "rpc",
+            "codec",
+            "group",
+            "io",
+            "storage",
+            "wal",
+            "limits",
+            "log",
+            // The file trait uses its buffers.
+            "memory",
+            "metadata",
+            "partition",
+            // The simulation must detect these faults.
+            "fault_injection",
+            "record",
+            "shard",
+            "text",
+            "topic_config",
+            "transaction",
+            "typed_call",
+            "types",
+        ],
+        // `cluster`, `config` and `launch` are for the simulator, which runs the server.
+        server: &["cluster", "config", "deprecated", "launch", "protocol", "user_file"],
+    },
+    // The fuzz targets cover every decoder of untrusted input.
+    DependentCrate {
+        crate_dir: "tools/fuzz",
+        engine: &[
+            "codec",
+            "compaction",
+            "group",
+            "io",
+            "storage",
+            "wal",
+            "limits",
+            "log",
+            "metadata",
+            "partition",
+            "record",
+            "shard",
+            "topic_config",
+            "transaction",
+            "types",
+        ],
+        // The macro is exported at the root of the crate.
+        server: &["for_each_request", "net", "protocol", "sasl", "tls"],
+    },
+];
+
+/// A single file that may import against the tables.
+pub struct Exception {
+    /// Path of the file.
+    pub file: &'static str,
+    /// Name of the imported module.
+    pub module: &'static str,
+    /// Why the import is acceptable, or what would remove it.
+    pub reason: &'static str,
+}
+
+/// Files that import against the tables. The test fails for exceptions that are no longer needed.
+pub const EXCEPTIONS: &[Exception] = &[];

@@ -1,0 +1,127 @@
+//! Finds items that only tests use. The compiler cannot: it assumes that other crates use public items.
+
+use std::collections::BTreeMap;
+
+use crate::tokens::Token;
+use crate::tree::{Source, SourceTree};
+
+/// Public items that only tests use, each with the reason.
+const EXCEPTIONS: &[(&str, &str)] = &[
+    ("IDS", "the tests compare all record types with Kafka's"),
+    ("SKIPPED_COMMITS_MAX", "it was released"),
+    ("is_same_state", "tests and fuzz targets compare images of different positions"),
+    ("markdown", "a test generates the reference pages"),
+    ("read_ahead_hits", "its effect cannot be observed otherwise"),
+    ("replay_record", "it was released; tests use it to replay single records"),
+];
+
+/// Keywords that begin an item with a name.
+const ITEMS: [&str; 7] = ["fn", "struct", "enum", "trait", "const", "static", "type"];
+
+/// Returns the public items that nothing outside of tests mentions.
+pub fn unused_items(tree: &SourceTree) -> Vec<String> {
+    let product: Vec<_> =
+        tree.sources.iter().filter(|source| !is_test(&source.path)).map(outside_tests).collect();
+    let mut mentions: BTreeMap<&str, usize> = BTreeMap::new();
+    for (_, tokens) in &product {
+        for (_, token) in tokens {
+            if let Token::Word(word) = token {
+                *mentions.entry(word).or_default() += 1;
+            }
+        }
+    }
+    let mut definitions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (path, tokens) in &product {
+        for (line, name) in public_items(tokens) {
+            definitions.entry(name).or_default().push(format!("{path}:{line}"));
+        }
+    }
+    let mut violations = Vec::new();
+    for (name, places) in &definitions {
+        let is_used = mentions.get(name).is_some_and(|count| *count > places.len());
+        let is_exception = EXCEPTIONS.iter().any(|(exception, _)| exception == name);
+        if is_used == is_exception {
+            violations.push(format!("{}: {name}", places.join(", ")));
+        }
+    }
+    violations
+}
+
+fn is_test(path: &str) -> bool {
+    let is_product = path.contains("/src/") && !path.contains("/tests/");
+    let is_tool_for_tests = [
+        "engine/src/io/sim/",
+        "server/src/api/simulated_broker.rs",
+        "server/src/cluster/test_node.rs",
+        "tools/fuzz/",
+        "tools/tidy/",
+    ]
+    .iter()
+    .any(|dir| path.starts_with(dir));
+    !is_product || is_tool_for_tests || path.ends_with("tests.rs")
+}
+
+/// The tokens of a file without items that are compiled only for tests.
+fn outside_tests(source: &Source) -> (&str, Vec<&(usize, Token)>) {
+    let only_for_tests = ["cfg", "(", "test", ")", "]"];
+    let mut kept = Vec::new();
+    let mut at = 0;
+    while let Some(token) = source.tokens.get(at) {
+        let is_test = source.tokens.len() >= at + only_for_tests.len()
+            && only_for_tests.iter().zip(&source.tokens[at..]).all(
+                |(text, (_, token))| match token {
+                    Token::Word(word) => word == text,
+                    Token::Punctuation(sign) => text.len() == 1 && text.starts_with(*sign),
+                    Token::StringLiteral(_) | Token::PathSeparator => false,
+                },
+            );
+        if is_test {
+            at = end_of_item(&source.tokens, at);
+        } else {
+            kept.push(token);
+            at += 1;
+        }
+    }
+    (&source.path, kept)
+}
+
+/// The index after the `;` or the closing brace of the item that begins at `from`.
+fn end_of_item(tokens: &[(usize, Token)], from: usize) -> usize {
+    let mut depth = 0;
+    for (at, (_, token)) in tokens.iter().enumerate().skip(from) {
+        match token {
+            Token::Punctuation('{') => depth += 1,
+            Token::Punctuation('}') if depth == 1 => return at + 1,
+            Token::Punctuation('}') => depth -= 1,
+            Token::Punctuation(';') if depth == 0 => return at + 1,
+            _ => {}
+        }
+    }
+    tokens.len()
+}
+
+/// Line and name of each item that begins with `pub`.
+fn public_items<'a>(tokens: &[&'a (usize, Token)]) -> Vec<(usize, &'a str)> {
+    let mut items = Vec::new();
+    for (at, (line, token)) in tokens.iter().enumerate() {
+        if !token.is("pub") {
+            continue;
+        }
+        // Between `pub` and the keyword there may be `(super)`, `async`, `const` and `unsafe`.
+        let next = tokens.iter().skip(at + 1).take(6).collect::<Vec<_>>();
+        let keyword = next.windows(2).find_map(|pair| match pair {
+            [(_, keyword), (_, Token::Word(name))]
+                if ITEMS.iter().any(|item| keyword.is(item)) && name != "fn" =>
+            {
+                Some(name.as_str())
+            }
+            _ => None,
+        });
+        let is_field = next.iter().any(|(_, token)| *token == Token::Punctuation(':'));
+        if let Some(name) = keyword.filter(|_| !is_field || next.iter().any(|(_, t)| t.is("const")))
+        {
+            items.push((*line, name));
+        }
+    }
+    items
+}

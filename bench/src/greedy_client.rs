@@ -5,13 +5,13 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use millrace::protocol::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasRequestEntry, AlterClientQuotasRequestOp,
-};
-use millrace::protocol::messages::describe_client_quotas::ClientQuotaEntity;
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, AlterClientQuotasRequestEntry, AlterClientQuotasRequestOp,
+};
+use millrace_protocol::messages::describe_client_quotas::ClientQuotaEntity;
 
 use crate::client::setup::{self, REQUEST_TIMEOUT, SetupError, Target, TopicSpec};
 use crate::clock::sleep;

@@ -32,8 +32,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
-use millrace::deprecated::command_line;
-use millrace::deprecated::table::BENCH;
+use millrace_formats::deprecated::command_line;
+use millrace_formats::deprecated::table::BENCH;
 
 use cli::{Cli, Command, workload_file};
 use exit_status::{CommandError, EXIT_FAILURE, EXIT_INCOMPLETE, EXIT_USAGE};

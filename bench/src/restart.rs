@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use millrace::protocol::messages::ProduceRequest;
-use millrace::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::error_code;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::record::builder::{BatchOptions, single_record};
+use millrace_formats::record::builder::{BatchOptions, single_record};
+use millrace_protocol::messages::ProduceRequest;
+use millrace_protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use serde::Serialize;
 
 use crate::cli::compare::CompareError;

@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millrace_engine::text::escape::escape;
+use millrace_formats::text::escape::escape;
 
 static IS_OUTPUT_RESERVED: AtomicBool = AtomicBool::new(false);
 

@@ -1,7 +1,7 @@
 //! The workload of a run, and its description in the result.
 
-use millrace::protocol::ApiKey;
 use millrace_client::transaction_requests::TransactionProtocol;
+use millrace_protocol::ApiKey;
 use serde::{Deserialize, Serialize};
 
 use crate::batch::compression::CompressionType;

@@ -5,7 +5,6 @@
 pub mod fault_injection;
 
 pub mod boot;
-pub mod codec;
 pub mod compaction;
 pub mod coordinator;
 mod disk_health;
@@ -20,15 +19,14 @@ pub mod metadata;
 pub mod partition;
 mod prefault;
 mod quota_usage;
-pub mod record;
 pub mod rpc;
 pub mod shard;
 mod signals;
 pub mod storage;
-pub mod text;
 pub mod topic_config;
 pub mod transaction;
 pub mod typed_call;
-pub mod types;
 mod wakers;
 pub mod wal;
+
+pub use millrace_formats::{codec, message, record, text, types};

@@ -115,6 +115,11 @@ pub enum TopicCompression {
     Zstd,
 }
 
+impl TopicCompression {
+    /// The valid names, in Kafka's order.
+    pub const NAMES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
+}
+
 /// The type of a field of [`TopicConfig`].
 trait Setting: Sized {
     fn from_value(value: &ConfigValue) -> Option<Self>;
@@ -138,33 +143,25 @@ macro_rules! plain_setting {
 }
 plain_setting! { bool => Boolean, i32 => Int, i64 => Long, f64 => Double, Vec<String> => List }
 
+/// Lists the variants in the order of the type's `NAMES`.
 macro_rules! named_setting {
-    ($type:ident { $($variant:ident = $name:literal),+ $(,)? }) => {
+    ($type:ident { $($variant:ident),+ }) => {
         impl Setting for $type {
             fn from_value(value: &ConfigValue) -> Option<Self> {
-                match value {
-                    ConfigValue::Text(text) => match text.as_str() {
-                        $($name => Some(Self::$variant),)+
-                        _ => None,
-                    },
-                    _ => None,
-                }
+                let ConfigValue::Text(text) = value else { return None };
+                let at = Self::NAMES.iter().position(|name| name == text)?;
+                [$(Self::$variant),+].get(at).copied()
             }
             fn to_value(&self) -> ConfigValue {
-                ConfigValue::Text(match self { $(Self::$variant => $name,)+ }.to_owned())
+                let mut named = [$(Self::$variant),+].into_iter().zip(Self::NAMES);
+                let name = named.find_map(|(variant, name)| (variant == *self).then_some(*name));
+                ConfigValue::Text(name.unwrap_or_default().to_owned())
             }
-        }
-        impl $type {
-            /// The valid names, in Kafka's order.
-            pub const NAMES: &[&str] = &[$($name),+];
         }
     };
 }
-named_setting! { TimestampType { CreateTime = "CreateTime", LogAppendTime = "LogAppendTime" } }
-named_setting! { TopicCompression {
-    Uncompressed = "uncompressed", Zstd = "zstd", Lz4 = "lz4", Snappy = "snappy", Gzip = "gzip",
-    Producer = "producer",
-} }
+named_setting! { TimestampType { CreateTime, LogAppendTime } }
+named_setting! { TopicCompression { Uncompressed, Zstd, Lz4, Snappy, Gzip, Producer } }
 
 impl Setting for Option<i32> {
     fn from_value(value: &ConfigValue) -> Option<Self> {

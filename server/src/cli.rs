@@ -27,7 +27,7 @@ docs/reference/settings.md describes all settings.";
 
 /// An event streaming broker for Kafka clients.
 #[derive(Debug, Clone, PartialEq, Eq, Parser)]
-#[command(name = "millrace", version, after_help = EXAMPLES, max_term_width = 100)]
+#[command(name = "millrace", version = millrace_version::TEXT, after_help = EXAMPLES, max_term_width = 100)]
 pub struct Cli {
     /// Configuration file with Kafka's settings. By default, the broker listens on 127.0.0.1:9092 and stores its
     /// data in ./millrace-data.

@@ -11,6 +11,7 @@ use millrace_engine::transaction::{TransactionCall, TransactionError};
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{ShardId, TopicId, TopicPartition};
 
+use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
 
 /// The shard that hosts the controller.
@@ -133,7 +134,7 @@ where
     C: TypedCall<GroupCall, Reply = Result<T, GroupError>>,
 {
     let reply = call_group(client, group_id, call).await;
-    reply.map_err(|error| ErrorCode::from(&error))?.map_err(|error| ErrorCode::from(&error))
+    reply.map_err(|error| error.error_code())?.map_err(|error| error.error_code())
 }
 
 /// Calls all group coordinators of this broker. Returns no replies if `__consumer_offsets` does not exist yet.
@@ -181,7 +182,7 @@ pub async fn call_transaction<E: Env, C: TypedCall<TransactionCall>>(
         return Err(ErrorCode::InvalidRequest);
     }
     let partition = transaction_partition(client, id).ok_or(ErrorCode::NotCoordinator)?;
-    client.call_transaction(partition, call).await.map_err(|error| ErrorCode::from(&error))
+    client.call_transaction(partition, call).await.map_err(|error| error.error_code())
 }
 
 /// Like [`call_transaction`], with the refusals of the coordinator as error codes too.
@@ -196,7 +197,7 @@ pub async fn try_call_transaction<E: Env, C, T>(
 where
     C: TypedCall<TransactionCall, Reply = Result<T, TransactionError>>,
 {
-    call_transaction(client, id, call).await?.map_err(|error| ErrorCode::from(&error))
+    call_transaction(client, id, call).await?.map_err(|error| error.error_code())
 }
 
 fn offsets_topic<E: Env>(client: &ShardClient<E>) -> Option<(TopicId, i32)> {

@@ -110,6 +110,8 @@ fn remedy(error: &io::Error) -> &'static str {
 }
 
 /// Runs the broker until a signal stops it.
+// Inlined, as is `serve`, so that only programs that call it compile the server for real I/O.
+#[inline]
 #[must_use]
 pub fn run(cli: &Cli) -> ExitCode {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
@@ -118,6 +120,9 @@ pub fn run(cli: &Cli) -> ExitCode {
     let log = log.fmt_fields(EscapedFields).with_env_filter(filter).with_writer(io::stderr);
     let repeated = RepeatedWarnings::default();
     log.with_ansi(io::stderr().is_terminal()).finish().with(repeated.clone()).init();
+    if !cli.print_config {
+        tracing::info!("millrace {} is starting", millrace_version::TEXT);
+    }
     let loaded = cli.load(&HostEnvironment::detect());
     let loaded = match loaded.and_then(|loaded| ResourceLimits::detect().fit(loaded)) {
         Ok(loaded) => loaded,
@@ -214,6 +219,7 @@ fn engine_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> L
     LaunchError::Engine(error.into())
 }
 
+#[inline]
 fn serve(
     cli: &Cli,
     config: Arc<BrokerConfig>,
@@ -347,7 +353,7 @@ fn announce(
     shards: ShardId,
 ) {
     let at: Vec<String> = addresses.iter().map(|(_, address)| address.to_string()).collect();
-    tracing::info!("millrace {} listening on {}", env!("CARGO_PKG_VERSION"), at.join(", "));
+    tracing::info!("millrace {} listening on {}", millrace_version::NUMBER, at.join(", "));
     let shown = |dir: &PathBuf| std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
     let dirs: Vec<_> = config.log_dirs.iter().map(|dir| shown(dir).display().to_string()).collect();
     tracing::info!("log directories: {}", dirs.join(", "));

@@ -23,6 +23,7 @@ def build(project: Project, programs: Programs, work: Path, *, fast: bool) -> Pa
     root = work / "debian"
     values = {
         "version": project.version.replace("-", "~"),
+        "commit": programs.commit(project.version),
         "architecture": ARCHITECTURES[programs.architecture],
         "maintainer": f"{os.environ.get('DEBFULLNAME', 'millrace')} <{os.environ.get('DEBEMAIL', 'millrace@packages.invalid')}>",
         "date": email.utils.formatdate(project.timestamp).replace("-0000", "+0000"),

@@ -35,6 +35,7 @@ def provide(tool: str) -> Path:
 @dataclass(frozen=True)
 class Project:
     version: str
+    commit: str
     target_directory: Path
     # The modification time of all packaged files, so that packages of the same commit do not differ by it.
     timestamp: int
@@ -45,7 +46,17 @@ class Project:
             raise BuildError("cargo is missing: install Rust (https://rustup.rs)")
         metadata = json.loads(run(["cargo", "metadata", "--no-deps", "--format-version", "1"]))
         version = next(package["version"] for package in metadata["packages"] if package["name"] == "millrace")
-        return Project(version, Path(metadata["target_directory"]), commit_time())
+        return Project(version, commit(), Path(metadata["target_directory"]), commit_time())
+
+
+def commit() -> str:
+    """The commit of the checkout, as server/version/build.rs finds it."""
+    try:
+        run(["git", "ls-files", "--error-unmatch", "Cargo.toml"])
+        found = run(["git", "rev-parse", "HEAD"])[:8]
+    except (BuildError, OSError):
+        found = "unknown"
+    return os.environ.get("MILLRACE_COMMIT") or found
 
 
 def commit_time() -> int:

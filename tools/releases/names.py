@@ -228,7 +228,7 @@ def check(programs: Programs) -> None:
         gone = [line for line in released if line not in programs.names and not programs.accepts_hidden(line)]
         errors += [f"{file.parent.name}: {error}" for error in [*gone, *programs.load(file.with_name("bench-files.tar.xz"))]]
     if errors or not count:
-        sys.exit("\n".join([*errors, "add what was renamed to server/src/deprecated/table.rs, and restore what was removed"]))
+        sys.exit("\n".join([*errors, "add what was renamed to engine/formats/src/deprecated/table.rs, and restore what was removed"]))
     print(f"{count} names")
 
 

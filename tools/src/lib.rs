@@ -13,7 +13,8 @@ pub mod metadata;
 mod quantity;
 pub mod repair;
 pub mod segment;
-#[cfg(any(test, feature = "simulate"))]
+#[cfg(feature = "simulate")]
+#[doc(hidden)]
 pub mod simulate;
 pub mod verify;
 pub mod wal;

@@ -42,7 +42,7 @@ const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, 
 /// them, and backs them up at any time. Only `repair --accept-loss` and `detach-wal` change existing files. Also has Kafka's everyday
 /// commands for running brokers.
 #[derive(Parser)]
-#[command(name = "millrace-tools", version, after_help = EXAMPLES)]
+#[command(name = "millrace-tools", version = millrace_version::TEXT, after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use millrace_engine::record::crc;
+use millrace_formats::record::crc;
 use serde::{Deserialize, Serialize};
 
 use self::flushed_writes::{FlushMethod, FlushedWrites, WritePattern};

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use millrace::deprecated::json::{Document, WithDeprecated};
+use millrace_formats::deprecated::json::{Document, WithDeprecated};
 
 use crate::baseline::flushed_writes::all_patterns;
 use crate::exit_status::{CommandError, EXIT_INCOMPLETE};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use millrace::deprecated::json::{Document, WithDeprecated};
+use millrace_formats::deprecated::json::{Document, WithDeprecated};
 use serde::Serialize;
 
 use super::load::LoadArgs;

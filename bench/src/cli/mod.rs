@@ -25,7 +25,7 @@ pub mod workload_file;
 
 /// Load generator and latency profiler for brokers that speak the Kafka protocol.
 #[derive(Debug, Parser)]
-#[command(name = "millrace-bench", version, about, propagate_version = true)]
+#[command(name = "millrace-bench", version = millrace_version::TEXT, about, propagate_version = true)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use millrace::deprecated::json::{Document, WithDeprecated};
 use millrace_client::request_error::RequestError;
+use millrace_formats::deprecated::json::{Document, WithDeprecated};
 
 use super::target::{
     RunningTarget, StartArgs, TargetSpec, parse_flush_policy, switch_to, target_pair,

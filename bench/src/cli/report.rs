@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use millrace::deprecated::json::{self, Document};
-use millrace::user_file::{self, FileFormat};
+use millrace_formats::deprecated::json::{self, Document};
+use millrace_formats::user_file::{self, FileFormat};
 
 use crate::compare::comparison::Comparison;
 use crate::report::html::{NamedRun, Page};

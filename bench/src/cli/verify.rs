@@ -7,12 +7,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use millrace::deprecated::json::{Document, WithDeprecated};
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::properties::SettingError;
 use millrace_client::request_error::RequestError;
 use millrace_client::workload::WorkloadError;
+use millrace_formats::deprecated::json::{Document, WithDeprecated};
 
 use super::target::{RunningTarget, TargetArgs};
 use crate::batch::compression::CompressionType;

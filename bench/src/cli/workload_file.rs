@@ -3,9 +3,9 @@
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use millrace::deprecated::table::BENCH;
-use millrace::deprecated::{self, Place, command_line};
-use millrace::user_file::{self, FileFormat};
+use millrace_formats::deprecated::table::BENCH;
+use millrace_formats::deprecated::{self, Place, command_line};
+use millrace_formats::user_file::{self, FileFormat};
 
 use super::openmessaging;
 use crate::{scenario, terminal};

@@ -6,13 +6,13 @@ use std::io::{self, IoSlice, Read, Write};
 use std::ops::Range;
 
 use bytes::Bytes;
-use millrace::protocol::frame::request_frame;
-use millrace::protocol::header::get_response_header;
-use millrace::protocol::messages::Request;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::sasl_session::SaslSession;
 use millrace_client::stream::Stream;
-use millrace_engine::codec::{Message, Reader};
+use millrace_formats::codec::{Message, Reader};
+use millrace_protocol::frame::request_frame;
+use millrace_protocol::header::get_response_header;
+use millrace_protocol::messages::Request;
 
 use super::outgoing_request::OutgoingRequest;
 use crate::sys::Poll;

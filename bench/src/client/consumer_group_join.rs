@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
-use millrace::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use millrace_client::clock::now;
 use millrace_client::consumer::heartbeat::{assignment, join_request};
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
+use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 
 use super::group_join::{JOIN_TIMEOUT, JoinedMember, connect_members};
 use super::setup::retry;

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use millrace::protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use millrace::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::consumer_protocol::{
     PROTOCOL_TYPE, RANGE_ASSIGNOR, encode_assignment, encode_subscription,
@@ -11,6 +9,8 @@ use millrace_client::consumer_protocol::{
 use millrace_client::error_code;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 use super::setup::{REQUEST_TIMEOUT, retry};
 use crate::wire;

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::io;
 
-use millrace::protocol::messages::Request;
-use millrace::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use millrace::protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
-use millrace::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use millrace_client::error_code;
 use millrace_client::offsets::commit_request;
 use millrace_client::partition::NamedPartition;
+use millrace_protocol::messages::Request;
+use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use millrace_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use millrace_protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::connection::Connection;
 use super::group_join::JoinedMember;

@@ -5,14 +5,14 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use millrace::protocol::messages::add_partitions_to_txn::AddPartitionsToTxnRequest;
-use millrace::protocol::messages::end_txn::EndTxnRequest;
-use millrace::protocol::{ApiKey, ErrorCode};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::error_code;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_client::transaction_requests::{TransactionProtocol, TransactionalProducerId};
+use millrace_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnRequest;
+use millrace_protocol::messages::end_txn::EndTxnRequest;
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::accumulator::{Drained, ProducerBatch, RecordAccumulator};
 use super::connection::Connection;

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use millrace::deprecated::json::{Document, WithDeprecated};
+use millrace_formats::deprecated::json::{Document, WithDeprecated};
 use serde::Serialize;
 
 use super::csv;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace::deprecated::json::{self, Document};
+use millrace_formats::deprecated::json::{self, Document};
 use serde::Deserialize;
 
 use super::http;

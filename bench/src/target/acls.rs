@@ -1,8 +1,8 @@
 //! The authorizer and the ACLs of brokers that start with `--acls`.
 
-use millrace::protocol::messages::create_acls::{CreateAclsRequest, CreateAclsRequestCreation};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_protocol::messages::create_acls::{CreateAclsRequest, CreateAclsRequestCreation};
 
 use crate::client::setup::REQUEST_TIMEOUT;
 use crate::wire;

@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use millrace::sasl::Mechanism;
-use millrace::sasl::scram::{ScramHash, random_text};
+use millrace_security::sasl::Mechanism;
+use millrace_security::sasl::scram::{ScramHash, random_text};
 
 use super::start_error::{StartError, io_error};
 

@@ -6,8 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use millrace::deprecated::json::{self, Document};
-use millrace::user_file::{self, FileFormat};
+use millrace_formats::deprecated::json::{self, Document};
+use millrace_formats::user_file::{self, FileFormat};
 use serde::{Deserialize, Serialize};
 
 use super::ranges::RangeSet;

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use millrace::protocol::messages::produce::{
-    ProduceRequest, ProduceRequestPartition, ProduceRequestTopic,
-};
 use millrace_client::error_code;
 use millrace_client::request_error::RequestError;
-use millrace_engine::codec::Records;
+use millrace_formats::codec::Records;
+use millrace_protocol::messages::produce::{
+    ProduceRequest, ProduceRequestPartition, ProduceRequestTopic,
+};
 
 use super::cluster::ClusterClient;
 use super::expected_state::ExpectedState;

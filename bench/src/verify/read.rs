@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchRequestTopic};
 use millrace_client::admin::OffsetSpec;
 use millrace_client::error_code;
 use millrace_client::request_error::RequestError;
+use millrace_protocol::messages::fetch::{FetchRequest, FetchRequestPartition, FetchRequestTopic};
 
 use super::cluster::ClusterClient;
 use super::expected_state::ExpectedState;

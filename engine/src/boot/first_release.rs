@@ -1,4 +1,4 @@
-//! The files of release 426322f that later releases name or format differently. The broker migrates them when it starts, and
+//! The files of release 0.1 that later releases name or format differently. The broker migrates them when it starts, and
 //! `millrace-tools` reads them as they are.
 
 use crate::log::offset_checkpoint::{LogOffsets, PartitionOffset, parse_offsets};
@@ -50,7 +50,7 @@ pub fn parse_first_release_offsets(
 /// Name of the downgrade guard, the file that keeps that release from starting on a log directory. Without it, the release would ignore
 /// the WAL files and lose their records.
 ///
-/// That release knows no directory format, but it refuses log start offsets that it cannot parse. Release dc4b4bf parses them and drops
+/// That release knows no directory format, but it refuses log start offsets that it cannot parse. Release 0.2 parses them and drops
 /// those of unknown topics. So the guard is a file of log start offsets, of a shard that no broker has.
 #[must_use]
 pub fn downgrade_guard_name() -> String {

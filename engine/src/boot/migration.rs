@@ -1,10 +1,10 @@
-//! Migrates a log directory of release 426322f to the current format, before recovery reads it.
+//! Migrates a log directory of release 0.1 to the current format, before recovery reads it.
 //!
 //! Each step replaces or removes a whole file, and the files that are left show what remains to be done. So a migration that a crash
 //! interrupts continues at the next start, and files that have other names, as in a backup made of hard links, keep their content.
 //!
 //! The order keeps earlier releases away from a directory that is partly migrated. The first release refuses it once it has the downgrade
-//! guard, and dc4b4bf as long as it has a journal file.
+//! guard, and 0.2 as long as it has a journal file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -67,7 +67,7 @@ pub(super) async fn migrate<E: Env>(
     was_clean: bool,
 ) -> Result<(), BootError> {
     let shown = log_dir.display();
-    tracing::info!(log_dir = %shown, was_clean, "migrating a log directory of release 426322f");
+    tracing::info!(log_dir = %shown, was_clean, "migrating a log directory of release 0.1");
     let files = || entries.iter().filter(|entry| !entry.is_dir);
     if has_outdated_wal_files(files().map(|entry| entry.name.as_str())) {
         quarantine_wal_files(env, log_dir, entries).await?;
@@ -97,7 +97,7 @@ pub(super) async fn migrate<E: Env>(
     env.sync_dir(log_dir).await.map_err(failed(log_dir))?;
     tracing::info!(log_dir = %shown, checkpoint_files_converted, journal_files_converted, files_removed,
         "migrated the log directory: journal files with records are WAL files now, and unneeded files are removed; \
-         release 426322f cannot start on it any more");
+         release 0.1 cannot start on it any more");
     Ok(())
 }
 
@@ -112,7 +112,7 @@ async fn quarantine_wal_files<E: Env>(
         let target = log_dir.join(format!("{}.stray", entry.name));
         env.rename(&entry.path, &target).await.map_err(failed(&entry.path))?;
         tracing::warn!(renamed = %target.display(),
-            "quarantined a WAL file that release 426322f has ignored: it can be removed");
+            "quarantined a WAL file that release 0.1 has ignored: it can be removed");
     }
     env.sync_dir(log_dir).await.map_err(failed(log_dir))
 }

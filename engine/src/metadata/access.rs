@@ -1,8 +1,9 @@
 //! The client quotas, access control entries, credentials and tokens of an image.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+pub use millrace_formats::scram::{SCRAM_ITERATIONS, ScramCredentials, ScramKey};
 
 use super::record;
 use crate::types::Uuid;
@@ -53,19 +54,13 @@ impl Quotas {
     }
 }
 
-/// The numbers of iterations that Kafka accepts in a SCRAM credential.
-pub const SCRAM_ITERATIONS: RangeInclusive<i32> = 4096..=16_384;
-
-/// The number of a SCRAM mechanism and a user name.
-pub type ScramKey = (i8, String);
-
 /// The data that authentication and authorization depend on.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct AccessControl {
     /// Access control entries by id.
     pub acls: BTreeMap<Uuid, Arc<record::AccessControlEntry>>,
     /// SCRAM credentials by mechanism and user.
-    pub credentials: BTreeMap<ScramKey, Arc<record::UserScramCredential>>,
+    pub credentials: ScramCredentials,
     /// Delegation tokens by id.
     pub tokens: BTreeMap<String, Arc<record::DelegationToken>>,
 }

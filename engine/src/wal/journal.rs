@@ -1,4 +1,4 @@
-//! Converts a journal file, the write-ahead log of release 426322f, to a WAL file.
+//! Converts a journal file, the write-ahead log of release 0.1, to a WAL file.
 //!
 //! The two formats have the same layout. A journal file has other magic numbers and versions, and padding where an item has its
 //! generation. The conversion therefore replaces the frames and keeps every other byte in its place. It does not judge entries: one that is

@@ -251,7 +251,7 @@ async fn read(
     }
 }
 
-/// Whether to try every position, which takes minutes (see docs/concepts/durability.md).
+/// Whether to try every position, which takes minutes (see docs/reference/failures.md).
 fn is_exhaustive() -> bool {
     std::env::var_os("MILLRACE_EVERY_POSITION").is_some()
 }

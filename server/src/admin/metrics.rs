@@ -51,9 +51,9 @@ pub(super) fn exposition(
 }
 
 fn put_broker(out: &mut Exposition, broker: &AdminState) {
-    let version = env!("CARGO_PKG_VERSION");
-    out.family(MetricType::Gauge, "millrace_build_info", "Always 1; the version is a label.")
-        .put(&[("version", &version)], 1);
+    let help = "Always 1; the version and the commit are labels.";
+    out.family(MetricType::Gauge, "millrace_build_info", help)
+        .put(&[("version", &millrace_version::NUMBER), ("commit", &millrace_version::COMMIT)], 1);
     let help = "Always 1; the I/O backend is a label.";
     let mut family = out.family(MetricType::Gauge, "millrace_io_backend_info", help);
     if let Some(backend) = broker.io_backend.get() {

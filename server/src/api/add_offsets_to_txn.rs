@@ -8,8 +8,8 @@ use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::transaction::call::AddPartitions;
 
 use super::authorization::{Operation, Resource};
-use super::error_mapping::fenced_before;
 use super::{Broker, RequestContext, auto_create};
+use crate::error_mapping::fenced_before;
 use crate::fanout::{coordinator_partition, try_call_transaction};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};

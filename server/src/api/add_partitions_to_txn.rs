@@ -12,8 +12,8 @@ use millrace_engine::metadata::controller::topic_name::is_internal;
 use millrace_engine::transaction::call::{AddPartitions, VerifyPartitions};
 
 use super::authorization::{Operation, Resource};
-use super::error_mapping::fenced_before;
 use super::{Broker, RequestContext};
+use crate::error_mapping::fenced_before;
 use crate::fanout::try_call_transaction;
 use crate::limits::CONCURRENT_TRANSACTION_CALLS_MAX;
 use crate::protocol::ErrorCode;

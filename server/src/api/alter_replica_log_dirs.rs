@@ -19,6 +19,7 @@ use millrace_engine::types::TopicPartition;
 use super::authorization::{Operation, Resource};
 use super::describe_log_dirs::absolute_path;
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirsResponsePartition, AlterReplicaLogDirsResponseTopic,
@@ -50,7 +51,7 @@ pub(super) async fn handle<E: Env>(
     let mut topics: BTreeMap<Str, Vec<_>> = BTreeMap::new();
     for (topic, partition_index, log_dir, started) in moves {
         let result = match started {
-            Ok(reply) => reply.await.map_err(ErrorCode::from),
+            Ok(reply) => reply.await.map_err(|error| error.error_code()),
             Err(error) => Err(error),
         };
         if result.is_ok() {

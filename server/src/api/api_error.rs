@@ -4,6 +4,7 @@ use millrace_engine::codec::Str;
 use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::shard::call::LogDirOffline;
 
+use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -42,12 +43,12 @@ impl From<&Result<(), ControllerError>> for ApiError {
 
 impl From<&ControllerError> for ApiError {
     fn from(error: &ControllerError) -> Self {
-        Self::with_message(error.into(), error.to_string())
+        Self::with_message(error.error_code(), error.to_string())
     }
 }
 
 impl From<LogDirOffline> for ApiError {
     fn from(error: LogDirOffline) -> Self {
-        Self::with_message((&error).into(), error.to_string())
+        Self::with_message(error.error_code(), error.to_string())
     }
 }

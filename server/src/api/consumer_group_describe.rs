@@ -15,6 +15,7 @@ use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::consumer_group_heartbeat::{check_enabled, group_error};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::consumer_group_describe::{
@@ -64,7 +65,7 @@ async fn describe<E: Env>(
     }
     let call = ConsumerDescribeCall { group_id: group_id.to_owned() };
     let reply = fanout::call_group(&broker.client, group_id, call).await;
-    let reply = reply.map_err(|error| ErrorCode::from(&error))?;
+    let reply = reply.map_err(|error| error.error_code())?;
     let group = reply.map_err(|error| group_error(group_id, &error))?;
     let image = broker.image();
     let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target]);

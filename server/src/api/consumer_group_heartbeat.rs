@@ -23,6 +23,7 @@ use millrace_engine::types::Uuid;
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::consumer_group_heartbeat::{
@@ -69,7 +70,7 @@ pub(super) fn group_error(group_id: &str, error: &GroupError) -> ApiError {
         GroupError::NotConsumerGroup => format!("Group {group_id} is not a consumer group."),
         error => format!("Group {group_id}: {error}."),
     };
-    ApiError::with_message(error.into(), message)
+    ApiError::with_message(error.error_code(), message)
 }
 
 async fn heartbeat<E: Env>(
@@ -102,7 +103,7 @@ async fn heartbeat<E: Env>(
     };
     let call = heartbeat_call(context, &request, member_id.clone(), assignor);
     let reply = fanout::call_group(&broker.client, group_id, call).await;
-    let reply = reply.map_err(|error| ErrorCode::from(&error))?;
+    let reply = reply.map_err(|error| error.error_code())?;
     let reply = reply.map_err(|error| group_error(group_id, &error))?;
     if !reply.patterns_to_resolve.is_empty() {
         resolve_patterns(broker, context, group_id, reply.patterns_to_resolve).await;

@@ -11,6 +11,7 @@ use millrace_engine::io::Env;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_groups::DeleteGroupsResponseGroup;
@@ -43,12 +44,12 @@ pub(super) async fn handle<E: Env>(
                     tracing::info!(group, requested_by = %context, "group deleted");
                 }
                 let results = results.into_iter();
-                errors.extend(
-                    results.map(|(id, result)| (id, ErrorCode::from_result(result.as_ref()))),
-                );
+                errors.extend(results.map(|(id, result)| {
+                    (id, ErrorCode::from_result(result.as_ref().map_err(ToErrorCode::error_code)))
+                }));
             }
             Err(error) => {
-                let error = ErrorCode::from(&error);
+                let error = error.error_code();
                 errors.extend(group_ids.into_iter().map(|group_id| (group_id, error)));
             }
         }

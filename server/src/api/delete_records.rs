@@ -12,6 +12,7 @@ use millrace_engine::types::TopicPartition;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_records::{
@@ -49,7 +50,7 @@ pub(super) async fn handle<E: Env>(
         let partitions = partitions.into_iter().map(|(partition_index, found)| {
             let low_watermark = found.and_then(|_| {
                 let result = results.next().expect("there is one result per valid partition");
-                result.map_err(|error| ErrorCode::from(&error))
+                result.map_err(|error| error.error_code())
             });
             DeleteRecordsResponsePartition {
                 partition_index,

@@ -11,6 +11,7 @@ use millrace_engine::io::Env;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_groups::{
@@ -53,7 +54,7 @@ async fn describe<E: Env>(
     broker.authorize(context, Operation::Describe, Resource::Group(group_id))?;
     let call = DescribeCall { group_id: group_id.to_owned() };
     let group = fanout::call_group(&broker.client, group_id, call).await;
-    Ok(response_group(context.version(), group.map_err(|error| ErrorCode::from(&error))?))
+    Ok(response_group(context.version(), group.map_err(|error| error.error_code())?))
 }
 
 fn response_group(version: i16, group: DescribedGroup) -> DescribeGroupsResponseGroup {

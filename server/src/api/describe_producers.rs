@@ -11,6 +11,7 @@ use millrace_engine::types::TopicPartition;
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_producers::{
@@ -44,7 +45,7 @@ pub(super) async fn handle<E: Env>(
         let partitions = partitions.into_iter().map(|(partition_index, found)| {
             let producers = found.and_then(|_| {
                 let result = results.next().expect("there is one result per valid partition");
-                result.map_err(|error| ApiError::from_code((&error).into()))
+                result.map_err(|error| ApiError::from_code(error.error_code()))
             });
             let (error, producers) = match producers {
                 Ok(producers) => (ApiError::NONE, producers),

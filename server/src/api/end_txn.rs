@@ -8,9 +8,9 @@ use millrace_engine::io::Env;
 use millrace_engine::transaction::call::EndTransaction;
 
 use super::authorization::{Operation, Resource};
-use super::error_mapping::fenced_before;
 use super::init_producer_id::call_with_producer_id;
 use super::{Broker, RequestContext};
+use crate::error_mapping::fenced_before;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndTxnRequest, EndTxnResponse};
 

@@ -24,6 +24,7 @@ use millrace_engine::types::{Nanos, TopicPartition};
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead};
 use crate::fetch_sessions::{
     FetchContext, FetchPartition, FetchedPartition, TopicKey, is_follower,
@@ -263,7 +264,7 @@ fn partition_response(
         Err(ReadError::Storage) if version <= 5 => {
             return partition_error(wanted.partition, ErrorCode::NotLeaderOrFollower);
         }
-        Err(error) => return partition_error(wanted.partition, ErrorCode::from(&error)),
+        Err(error) => return partition_error(wanted.partition, error.error_code()),
     };
     let aborted =
         |(producer_id, first_offset)| FetchResponseAbortedTransaction { producer_id, first_offset };

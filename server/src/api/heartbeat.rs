@@ -9,6 +9,7 @@ use millrace_engine::shard::call::CoordinatorError;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
@@ -38,8 +39,8 @@ async fn heartbeat<E: Env>(
         instance_id: request.group_instance_id.map(|id| id.to_string()),
     };
     match fanout::call_group(&broker.client, &request.group_id, call).await {
-        Ok(result) => result.map_err(|error| (&error).into()),
+        Ok(result) => result.map_err(|error| error.error_code()),
         Err(CoordinatorError::LoadInProgress) => Ok(()),
-        Err(error) => Err((&error).into()),
+        Err(error) => Err(error.error_code()),
     }
 }

@@ -15,9 +15,9 @@ use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::ProducerId;
 
 use super::authorization::{Operation, Resource};
-use super::error_mapping::fenced_before;
 use super::{Broker, RequestContext};
 use crate::cluster::forwarding::Controllers;
+use crate::error_mapping::{ToErrorCode, fenced_before};
 use crate::fanout::call_transaction;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
@@ -115,7 +115,7 @@ where
         let call = call(Some(next_producer_id(broker).await?));
         reply = call_transaction(&broker.client, transactional_id, call).await?;
     }
-    reply.map_err(|error| ErrorCode::from(&error))
+    reply.map_err(|error| error.error_code())
 }
 
 async fn next_producer_id<E: Env>(broker: &Broker<E>) -> Result<ProducerId, ErrorCode> {
@@ -157,7 +157,7 @@ async fn allocate<E: Env>(broker: &Broker<E>) -> Result<ProducerIdBlock, ErrorCo
             // Clients retry after this error.
             Err(ErrorCode::CoordinatorLoadInProgress)
         }
-        Err(error) => Err(ErrorCode::from(&error)),
+        Err(error) => Err(error.error_code()),
     }
 }
 

@@ -14,6 +14,7 @@ use millrace_engine::io::Env;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::join_group::JoinGroupResponseMember;
@@ -38,10 +39,10 @@ pub(super) async fn handle<E: Env>(
                 GroupError::GroupMaxSizeReached => Str::default(),
                 _ => request.member_id,
             };
-            let response = error_response(version, ErrorCode::from(&error));
+            let response = error_response(version, error.error_code());
             JoinGroupResponse { member_id, ..response }
         }
-        Err(error) => error_response(version, ErrorCode::from(&error)),
+        Err(error) => error_response(version, error.error_code()),
     }
 }
 

@@ -8,6 +8,7 @@ use millrace_engine::io::Env;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::leave_group::LeaveGroupResponseMember;
@@ -53,7 +54,9 @@ fn leaving_members(version: i16, request: &LeaveGroupRequest) -> Vec<MemberIdent
 }
 
 fn response(version: i16, results: Vec<LeaveResult>) -> LeaveGroupResponse {
-    let error = |left: &LeaveResult| ErrorCode::from_result(left.result.as_ref());
+    let error = |left: &LeaveResult| {
+        ErrorCode::from_result(left.result.as_ref().map_err(ToErrorCode::error_code))
+    };
     if version <= 2 {
         return error_response(results.first().map_or(ErrorCode::None, error));
     }

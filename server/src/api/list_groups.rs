@@ -10,6 +10,7 @@ use millrace_engine::shard::call::CoordinatorError;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::list_groups::ListGroupsResponseGroup;
@@ -28,7 +29,7 @@ pub(super) async fn handle<E: Env>(
         match reply {
             Ok(listed) => groups.extend(listed),
             Err(CoordinatorError::NotCoordinator) => {}
-            Err(error) => return error_response((&error).into()),
+            Err(error) => return error_response(error.error_code()),
         }
     }
     // Clients that may not describe the cluster see only the groups that they may describe.

@@ -17,6 +17,7 @@ use millrace_engine::types::{NodeId, TopicPartition};
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::list_offsets::{
@@ -119,7 +120,11 @@ pub(super) async fn handle<E: Env>(
     let results = Scatter::begin(&broker.client, items, ListOffsets).gather().await;
     for (lookup, result) in queries.iter().zip(results) {
         let (topic, partition) = lookup.place;
-        response.topics[topic].partitions[partition].set(lookup.answer(result), context.version());
+        set_result(
+            &mut response.topics[topic].partitions[partition],
+            lookup.answer(result),
+            context.version(),
+        );
     }
     response
 }
@@ -154,20 +159,22 @@ fn offset_query(
     Ok((query, spec.is_none()))
 }
 
-impl ListOffsetsResponsePartition {
-    fn set(&mut self, result: Result<OffsetAndTimestamp, ReadError>, version: i16) {
-        match result {
-            Ok(found) => {
-                self.timestamp = found.timestamp;
-                self.offset = found.offset;
-                self.leader_epoch = found.leader_epoch;
-            }
-            // Older clients retry after this error.
-            Err(ReadError::NotAvailable) if version < 5 => {
-                self.error_code = ErrorCode::LeaderNotAvailable.code();
-            }
-            Err(error) => self.error_code = ErrorCode::from(&error).code(),
+fn set_result(
+    response: &mut ListOffsetsResponsePartition,
+    result: Result<OffsetAndTimestamp, ReadError>,
+    version: i16,
+) {
+    match result {
+        Ok(found) => {
+            response.timestamp = found.timestamp;
+            response.offset = found.offset;
+            response.leader_epoch = found.leader_epoch;
         }
+        // Older clients retry after this error.
+        Err(ReadError::NotAvailable) if version < 5 => {
+            response.error_code = ErrorCode::LeaderNotAvailable.code();
+        }
+        Err(error) => response.error_code = error.error_code().code(),
     }
 }
 

@@ -15,6 +15,7 @@ use millrace_engine::types::TopicPartition;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::event::yield_now;
 use crate::limits::PATTERN_COST_PER_YIELD;
 use crate::protocol::ErrorCode;
@@ -70,7 +71,7 @@ async fn list<E: Env>(
         let partition = TopicPartition { topic_id: topic.id, partition };
         let found = match broker.client.call_transaction(partition, filter.clone()).await {
             Err(CoordinatorError::NotCoordinator) => continue,
-            found => found.map_err(|error| ErrorCode::from(&error))?,
+            found => found.map_err(|error| error.error_code())?,
         };
         for transaction in found {
             let id = &*transaction.transactional_id;

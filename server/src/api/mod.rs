@@ -12,7 +12,6 @@ mod api_error;
 pub mod authorization;
 mod auto_create;
 pub mod context;
-mod error_mapping;
 mod peer;
 mod quotas;
 mod sasl;

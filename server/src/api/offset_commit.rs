@@ -15,6 +15,7 @@ use millrace_engine::metadata::MetadataImage;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit::{
@@ -56,7 +57,7 @@ pub(super) async fn handle<E: Env>(
     let results = match fanout::call_group(&broker.client, &request.group_id, call).await {
         Ok(Ok(results)) => Ok(results),
         Ok(Err(error)) => Err(error_code(version, &error)),
-        Err(error) => Err(ErrorCode::from(&error)),
+        Err(error) => Err(error.error_code()),
     };
     apply_results(&mut response_topics, results, |error| error_code(version, error));
     response(response_topics)
@@ -154,7 +155,7 @@ pub(super) fn apply_results(
 fn error_code(version: i16, error: &GroupError) -> ErrorCode {
     match error {
         GroupError::GroupIdNotFound if version < 9 => ErrorCode::IllegalGeneration,
-        error => error.into(),
+        error => error.error_code(),
     }
 }
 
@@ -206,10 +207,10 @@ mod tests {
         let mut filled = topics();
         let error = Err(GroupError::OffsetMetadataTooLarge);
         let results = vec![result(vec![(0, Ok(())), (1, error)]), result(vec![(0, Ok(()))])];
-        apply_results(&mut filled, Ok(results), |error| error.into());
+        apply_results(&mut filled, Ok(results), ToErrorCode::error_code);
         assert_eq!(codes(&filled), [0, 3, 12, 0]);
         let mut filled = topics();
-        apply_results(&mut filled, Err(ErrorCode::NotCoordinator), |error| error.into());
+        apply_results(&mut filled, Err(ErrorCode::NotCoordinator), ToErrorCode::error_code);
         assert_eq!(codes(&filled), [16, 3, 16, 16]);
     }
 }

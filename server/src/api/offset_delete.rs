@@ -11,6 +11,7 @@ use millrace_engine::metadata::MetadataImage;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_delete::{
@@ -81,7 +82,9 @@ fn set_results(topics: &mut [OffsetDeleteResponseTopic], results: Vec<TopicResul
     let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     for partition in partitions.filter(|partition| partition.error_code == 0) {
         let error = match results.pop_front() {
-            Some((_, result)) => ErrorCode::from_result(result.as_ref()),
+            Some((_, result)) => {
+                ErrorCode::from_result(result.as_ref().map_err(ToErrorCode::error_code))
+            }
             None => ErrorCode::UnknownServerError,
         };
         partition.error_code = error.code();

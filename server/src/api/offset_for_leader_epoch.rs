@@ -9,6 +9,7 @@ use millrace_engine::types::TopicPartition;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_for_leader_epoch::{
@@ -59,19 +60,20 @@ pub(super) async fn handle<E: Env>(
     let items = queries.iter().map(|(_, partition, query)| (*partition, *query));
     let results = Scatter::begin(&broker.client, items, FindEpochEnds).gather().await;
     for (((topic, partition), ..), result) in queries.iter().zip(results) {
-        response.topics[*topic].partitions[*partition].set(result);
+        set_result(&mut response.topics[*topic].partitions[*partition], result);
     }
     response
 }
 
-impl OffsetForLeaderEpochResponsePartition {
-    fn set(&mut self, result: Result<EpochEnd, ReadError>) {
-        match result {
-            Ok(end) => {
-                self.leader_epoch = end.epoch;
-                self.end_offset = end.end_offset;
-            }
-            Err(error) => self.error_code = ErrorCode::from(&error).code(),
+fn set_result(
+    response: &mut OffsetForLeaderEpochResponsePartition,
+    result: Result<EpochEnd, ReadError>,
+) {
+    match result {
+        Ok(end) => {
+            response.leader_epoch = end.epoch;
+            response.end_offset = end.end_offset;
         }
+        Err(error) => response.error_code = error.error_code().code(),
     }
 }

@@ -24,8 +24,8 @@ use millrace_engine::types::{NodeId, TopicPartition, Uuid};
 pub use transactional::WaitingProduces;
 
 use super::authorization::{Operation, Resource};
-use super::error_mapping::record_errors;
 use super::{Broker, RequestContext, RequestError};
+use crate::error_mapping::{ToErrorCode, record_errors};
 use crate::event::Slot;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
@@ -273,7 +273,7 @@ fn append_error(index: i32, error: &AppendError) -> ProduceResponsePartition {
     ProduceResponsePartition {
         record_errors: record_errors(error).iter().map(record_error).collect(),
         error_message: Some(error.to_string().into()),
-        ..partition_error(index, ErrorCode::from(error), None)
+        ..partition_error(index, error.error_code(), None)
     }
 }
 

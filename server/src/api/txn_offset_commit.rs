@@ -15,6 +15,7 @@ use super::authorization::{Operation, Resource};
 use super::offset_commit::{apply_results, check_topics};
 use super::transactions::verification::{Transaction, TransactionProtocol, verify};
 use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit::{
@@ -85,7 +86,7 @@ async fn commit<E: Env>(
         topics,
     };
     let call = TxnOffsetCommitCall { commit, producer, verification };
-    let reply = client.call_group(log, call).await.map_err(|error| ErrorCode::from(&error))?;
+    let reply = client.call_group(log, call).await.map_err(|error| error.error_code())?;
     reply.map_err(|error| match error {
         TxnOffsetCommitError::InvalidProducerEpoch => ErrorCode::InvalidProducerEpoch,
         TxnOffsetCommitError::InvalidTxnState => ErrorCode::InvalidTxnState,
@@ -94,7 +95,7 @@ async fn commit<E: Env>(
 }
 
 fn error_code(version: i16, error: &GroupError) -> ErrorCode {
-    match ErrorCode::from(error) {
+    match error.error_code() {
         ErrorCode::GroupIdNotFound | ErrorCode::StaleMemberEpoch if version < TOPIC_ID_VERSION => {
             ErrorCode::IllegalGeneration
         }

@@ -9,7 +9,7 @@ use millrace_engine::metadata::controller::call::{FeatureUpdate, StoreFeature, U
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
-use crate::protocol::ErrorCode;
+use crate::error_mapping::ToErrorCode;
 use crate::protocol::messages::update_features::{
     UpdateFeaturesRequestFeatureUpdate, UpdateFeaturesResponseFeature,
 };
@@ -68,6 +68,6 @@ async fn update<E: Env>(
     };
     broker.client.call_controller(call).await?.map_err(|error| {
         let message = format!("No feature was updated, because one update is invalid: {error}");
-        ApiError::with_message(ErrorCode::from(&error), message)
+        ApiError::with_message(error.error_code(), message)
     })
 }

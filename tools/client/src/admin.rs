@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::create_topics::{
+use millrace_protocol::messages::create_topics::{
     CreateTopicsRequest, CreateTopicsRequestAssignment, CreateTopicsRequestConfig,
     CreateTopicsRequestTopic,
 };
-use millrace::protocol::messages::delete_topics::DeleteTopicsRequest;
-use millrace::protocol::messages::describe_configs::{
+use millrace_protocol::messages::delete_topics::DeleteTopicsRequest;
+use millrace_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsRequestResource, DescribeConfigsResponseConfig,
 };
-use millrace::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use millrace::protocol::messages::init_producer_id::InitProducerIdRequest;
-use millrace::protocol::messages::list_offsets::{
+use millrace_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
+use millrace_protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
 };
 

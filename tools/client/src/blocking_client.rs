@@ -5,12 +5,12 @@ use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace::protocol::ApiKey;
-use millrace::protocol::frame::{FrameError, frame_size, request_frame};
-use millrace::protocol::header::get_response_header;
-use millrace::protocol::messages::{ApiVersionsRequest, Request};
-use millrace::sasl::client::LoginError;
-use millrace_engine::codec::{Message, Reader};
+use millrace_formats::codec::{Message, Reader};
+use millrace_protocol::ApiKey;
+use millrace_protocol::frame::{FrameError, frame_size, request_frame};
+use millrace_protocol::header::get_response_header;
+use millrace_protocol::messages::{ApiVersionsRequest, Request};
+use millrace_security::sasl::client::LoginError;
 
 use crate::connection_settings::ConnectionSettings;
 use crate::request_error::{RequestError, check_error_code};

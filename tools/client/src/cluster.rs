@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use millrace::protocol::ErrorCode;
+use millrace_protocol::ErrorCode;
 
 use crate::blocking_client::{BlockingClient, INTERRUPT_GRACE};
 use crate::clock::{now, sleep};

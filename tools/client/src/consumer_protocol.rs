@@ -3,8 +3,8 @@
 //! The client writes version 0. Later versions append fields to it, so it reads them as version 0, too.
 
 use bytes::Bytes;
-use millrace_engine::codec::{DecodeError, Message, Reader, Str};
-use millrace_engine::message;
+use millrace_formats::codec::{DecodeError, Message, Reader, Str};
+use millrace_formats::message;
 
 use crate::partition::{NamedPartition, by_topic};
 

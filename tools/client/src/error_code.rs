@@ -1,6 +1,6 @@
 //! Kafka error codes: their names and how clients treat them.
 
-use millrace::protocol::ErrorCode;
+use millrace_protocol::ErrorCode;
 
 /// The offset is not in the log.
 pub const OFFSET_OUT_OF_RANGE: i16 = ErrorCode::OffsetOutOfRange.code();

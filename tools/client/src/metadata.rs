@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::metadata::{
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 

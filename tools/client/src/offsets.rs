@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::offset_commit::{
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use millrace::protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 
 use crate::admin::OffsetSpec;
 use crate::cluster::Cluster;

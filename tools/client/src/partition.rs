@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use millrace_engine::codec::Str;
+use millrace_formats::codec::Str;
 
 /// A partition of a topic that is identified by its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

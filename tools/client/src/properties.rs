@@ -7,8 +7,8 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use millrace::user_file::{self, FileFormat};
-use millrace_engine::text::properties;
+use millrace_formats::text::properties;
+use millrace_formats::user_file::{self, FileFormat};
 
 /// A setting is invalid or not supported, or its file cannot be read.
 #[derive(Debug, thiserror::Error)]

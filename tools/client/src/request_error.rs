@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use millrace::protocol::{ApiKey, ErrorCode};
-use millrace_engine::codec::{DecodeError, EncodeError, Str};
-use millrace_engine::text::escape::escape;
+use millrace_formats::codec::{DecodeError, EncodeError, Str};
+use millrace_formats::text::escape::escape;
+use millrace_protocol::{ApiKey, ErrorCode};
 
 /// Why a request to a broker failed.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +49,7 @@ impl RequestError {
 
     /// The error for a failure of TLS, if `error` is one.
     pub(crate) fn from_tls(address: &str, error: &io::Error) -> Option<Self> {
-        let reason = millrace::tls::explain(error.get_ref()?.downcast_ref()?);
+        let reason = millrace_security::tls::explain(error.get_ref()?.downcast_ref()?);
         Some(Self::Authentication { address: address.into(), reason })
     }
 

@@ -5,11 +5,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use millrace::protocol::frame::request_frame;
-use millrace::protocol::header::get_response_header;
-use millrace::protocol::messages::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
-use millrace::sasl::client::{Authentication, Login, LoginError, Next};
-use millrace_engine::codec::{Message, Reader};
+use millrace_formats::codec::{Message, Reader};
+use millrace_protocol::frame::request_frame;
+use millrace_protocol::header::get_response_header;
+use millrace_protocol::messages::{Request, SaslAuthenticateRequest, SaslHandshakeRequest};
+use millrace_security::sasl::client::{Authentication, Login, LoginError, Next};
 
 use crate::clock::now;
 

@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-use millrace::sasl::Mechanism;
-use millrace::sasl::client::Login;
-use millrace::sasl::jaas::{self, FILE_PROPERTY, LoginModule};
-use millrace::sasl::oauth;
-use millrace::tls::{self, TlsSettings};
-use millrace::user_file::{self, FileFormat};
+use millrace_formats::user_file::{self, FileFormat};
+use millrace_security::sasl::Mechanism;
+use millrace_security::sasl::client::Login;
+use millrace_security::sasl::jaas::{self, FILE_PROPERTY, LoginModule};
+use millrace_security::sasl::oauth;
+use millrace_security::tls::{self, TlsSettings};
 use rustls::ClientConfig;
 
 use crate::properties::{ClientProperties, SettingError};

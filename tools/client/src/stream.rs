@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use millrace::tls::server_name;
+use millrace_security::tls::server_name;
 use rustls::{ClientConfig, ClientConnection};
 
 /// The most encrypted bytes of one system call. By itself, rustls reads a few KiB at a time.

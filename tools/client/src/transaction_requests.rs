@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use millrace::protocol::ApiKey;
-use millrace::protocol::messages::ApiVersionsRequest;
-use millrace::protocol::messages::add_partitions_to_txn::{
+use millrace_protocol::ApiKey;
+use millrace_protocol::messages::ApiVersionsRequest;
+use millrace_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnRequestTopic,
 };
-use millrace::protocol::messages::end_txn::EndTxnRequest;
-use millrace::protocol::messages::init_producer_id::InitProducerIdRequest;
+use millrace_protocol::messages::end_txn::EndTxnRequest;
+use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
 
 use crate::blocking_client::BlockingClient;
 use crate::partition::{NamedPartition, by_topic};

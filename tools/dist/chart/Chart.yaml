@@ -2,8 +2,8 @@ apiVersion: v2
 name: millrace
 description: An event streaming broker for Kafka clients, as a single node or as brokers with Apache Kafka's controllers
 type: application
-version: 0.1.0
-appVersion: "0.1.0"
+version: 0.4.0
+appVersion: "0.4.0"
 # Brokers take their node id from the label apps.kubernetes.io/pod-index.
 kubeVersion: ">=1.28.0-0"
 keywords: [kafka, streaming]

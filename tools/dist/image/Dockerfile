@@ -1,8 +1,12 @@
 # In the root of the source tree: docker build -t millrace -f tools/dist/image/Dockerfile .
+# The git history is not copied. `--build-arg MILLRACE_COMMIT=...` names the commit.
+ARG MILLRACE_COMMIT=unknown
+
 FROM docker.io/library/rust:1.95.0-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends busybox python3
 WORKDIR /source
 COPY . .
+ARG MILLRACE_COMMIT
 RUN cargo build --release --locked -p millrace -p millrace-tools \
     && strip --strip-debug target/release/millrace target/release/millrace-tools \
     && tools/dist/image/rootfs.py --binaries target/release --output /rootfs.tar \
@@ -12,7 +16,10 @@ RUN cargo build --release --locked -p millrace -p millrace-tools \
 # The script `build` takes the configuration of its image from this stage, and expects one instruction per line.
 FROM scratch
 COPY --from=build /rootfs/ /
+ARG MILLRACE_COMMIT
 LABEL org.opencontainers.image.title=millrace
+LABEL org.opencontainers.image.version=0.4.0
+LABEL org.opencontainers.image.revision=$MILLRACE_COMMIT
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/opt/kafka/bin
 USER 1000:1000
 EXPOSE 9092

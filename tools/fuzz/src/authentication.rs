@@ -14,7 +14,7 @@ use millrace::sasl::scram::ScramHash;
 use millrace::sasl::scram::server::ScramVerifier;
 use millrace::sasl::server::{ServerContext, Step, Verifier};
 use millrace::tls::PrincipalRules;
-use millrace_engine::metadata::access::AccessControl;
+use millrace_engine::metadata::access::ScramCredentials;
 
 use crate::{Target, split_flags};
 
@@ -99,7 +99,7 @@ fn fuzz_sasl(input: &[u8]) {
         2 => (ScramVerifier::new(ScramHash::Sha512, "c").start(), None),
         _ => (token_verifier().start(), Some(SIGNATURE)),
     };
-    let context = ServerContext { access: &AccessControl::default(), now_ms: 0 };
+    let context = ServerContext { credentials: &ScramCredentials::default(), now_ms: 0 };
     let mut nonce = String::new();
     for message in messages.split(|byte| *byte == NEXT) {
         // No mutation guesses the nonce of the server, which the rest of SCRAM depends on.

@@ -55,7 +55,7 @@ def wait_for_log(broker, *patterns, seconds=5):
 @check("start: --version and --help", **ONLY)
 def version(context):
     out, _ = run([context.target.binary, "--version"])
-    expect(re.fullmatch(r"millrace \d+\.\d+\.\d+\S*\n", out), f"output of --version: {out!r}")
+    expect(re.fullmatch(r"millrace \d+\.\d+\.\d+\S* \(\S+\)\n", out), f"output of --version: {out!r}")
     out, _ = run([context.target.binary, "--help"])
     for word in ("SERVER_PROPERTIES", "--override", "9092", "millrace-data"):
         expect(word in out, f"--help does not mention {word}")

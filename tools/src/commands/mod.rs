@@ -61,7 +61,7 @@ pub fn run_if_selected(args: &[OsString]) -> Option<ExitCode> {
     let flags: Vec<_> =
         args[position + 1..].iter().map(|arg| with_two_dashes(command, arg)).collect();
     let program = program.mut_subcommand(&name, |command| {
-        command.bin_name(&shown).version(env!("CARGO_PKG_VERSION")).arg_required_else_help(true)
+        command.bin_name(&shown).version(millrace_version::TEXT).arg_required_else_help(true)
     });
     let line = [args[0].clone(), name.into()].into_iter().chain(flags);
     let parsed = program

@@ -22,7 +22,7 @@ mod batch;
 mod broker;
 mod clients;
 mod clock;
-mod cluster;
+pub mod cluster;
 mod command;
 mod committed_offsets;
 mod compaction;
@@ -35,7 +35,7 @@ mod idempotent_producers;
 mod incarnation;
 #[cfg(feature = "injected_faults")]
 mod injected_faults;
-mod io_faults;
+pub mod io_faults;
 mod ledger;
 mod model;
 mod moves;
@@ -43,10 +43,8 @@ mod parallel;
 mod produce;
 mod read;
 mod rng;
-mod shrink;
+pub mod shrink;
 mod soak;
-#[cfg(test)]
-mod tests;
 mod wal_dirs;
 
 use std::collections::BTreeSet;
@@ -62,36 +60,36 @@ use incarnation::RunStats;
 use shrink::Workload;
 
 #[derive(Debug, Clone, Copy)]
-struct RunConfig {
-    seed: u64,
-    incarnations: u64,
+pub struct RunConfig {
+    pub seed: u64,
+    pub incarnations: u64,
     /// Maximum number of power cuts at changes of the disk.
-    power_cuts_max: u64,
+    pub power_cuts_max: u64,
     /// Cuts the power of this fork only, to replay a failure.
-    only_fork: Option<u64>,
-    workload: Workload,
+    pub only_fork: Option<u64>,
+    pub workload: Workload,
     /// Logs events to standard error.
-    is_verbose: bool,
+    pub is_verbose: bool,
 }
 
 #[derive(Debug, Clone)]
-struct Outcome {
+pub struct Outcome {
     /// Hash over all events, to detect runs that are not deterministic.
-    trace_hash: u64,
+    pub trace_hash: u64,
     stats: RunStats,
     /// Power cuts at changes of the disk.
-    power_cuts: u64,
+    pub power_cuts: u64,
     /// Hashes of the distinct disk states after these power cuts.
-    disk_states: BTreeSet<u64>,
+    pub disk_states: BTreeSet<u64>,
     /// The fork that reproduces the failure.
-    replay_fork: u64,
+    pub replay_fork: u64,
     acked_batches: u64,
     simulated_ns: u64,
-    failure: Option<String>,
+    pub failure: Option<String>,
 }
 
 /// Runs a broker for all its incarnations.
-fn run(config: RunConfig) -> Outcome {
+pub fn run(config: RunConfig) -> Outcome {
     let RunConfig { seed, incarnations, is_verbose, .. } = config;
     let sim = Sim::new(seed);
     let explorer = (config.power_cuts_max > 0)
@@ -148,7 +146,7 @@ fn run_catching_panics(
 }
 
 impl RunConfig {
-    fn new(seed: u64, incarnations: u64, power_cuts_max: u64) -> Self {
+    pub fn new(seed: u64, incarnations: u64, power_cuts_max: u64) -> Self {
         Self {
             seed,
             incarnations,
@@ -165,7 +163,7 @@ impl RunConfig {
     }
 
     /// Formats the command-line arguments that reproduce the outcome.
-    fn replay_arguments(self, outcome: &Outcome) -> String {
+    pub fn replay_arguments(self, outcome: &Outcome) -> String {
         let Self { seed, incarnations, power_cuts_max, only_fork, workload, .. } =
             self.replay_config(outcome);
         let only_fork = only_fork

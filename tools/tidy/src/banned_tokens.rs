@@ -12,7 +12,14 @@ pub struct BannedTokens {
     pub instead: &'static str,
 }
 
-const BROKER: &[&str] = &["engine/src/", "server/src/"];
+/// The sources of the broker.
+pub const BROKER: &[&str] = &[
+    "engine/formats/src/",
+    "engine/src/",
+    "server/protocol/src/",
+    "server/security/src/",
+    "server/src/",
+];
 const IO: (&str, &str) = ("engine/src/io/", "the abstraction of the operating system");
 const STOP: (&str, &str) =
     ("engine/src/boot/shutdown.rs", "runs after the shards have stopped, with blocking I/O");
@@ -21,7 +28,7 @@ const LOCK: (&str, &str) =
 const CONFIG: (&str, &str) =
     ("server/src/config/", "the configuration is read before the shards start");
 const USER_FILE: (&str, &str) =
-    ("server/src/user_file.rs", "reads the configuration before the shards start");
+    ("engine/formats/src/user_file.rs", "reads the configuration before the shards start");
 const LAUNCH: (&str, &str) = (
     "server/src/launch/",
     "reads the allowed cores and waits for addresses before the shards start",
@@ -29,14 +36,16 @@ const LAUNCH: (&str, &str) = (
 const ADMIN: (&str, &str) = ("server/src/admin/mod.rs", "the admin port has its own thread");
 const PROCESS: (&str, &str) =
     ("server/src/admin/process.rs", "reads /proc on the admin port's thread, which may block");
-const STORES: (&str, &str) =
-    ("server/src/tls/", "reads key stores on helper threads, and in programs without shards");
+const STORES: (&str, &str) = (
+    "server/security/src/tls/",
+    "reads key stores on helper threads, and in programs without shards",
+);
 const TOKEN_CLIENT: (&str, &str) = (
-    "server/src/sasl/oauth/client.rs",
+    "server/security/src/sasl/oauth/client.rs",
     "gets and keeps tokens on helper threads, and in programs without shards",
 );
 const ENDPOINT: (&str, &str) =
-    ("server/src/sasl/oauth/endpoint.rs", "reads keys and tokens on helper threads");
+    ("server/security/src/sasl/oauth/endpoint.rs", "reads keys and tokens on helper threads");
 const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the bare device");
 
 const FILES: &str = "use io::Env for files";
@@ -102,9 +111,9 @@ pub const BANS: &[BannedTokens] = &[
         tokens: &["Mutex"],
         scope: BROKER,
         except: &[
-            ("server/src/tls/reloading.rs", "all threads use the same certificates"),
+            ("server/security/src/tls/reloading.rs", "all threads use the same certificates"),
             TOKEN_CLIENT,
-            ("server/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
+            ("server/security/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
         ],
         instead: LOCKS,
     },

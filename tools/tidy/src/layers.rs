@@ -19,16 +19,26 @@ const fn layer(
     Layer { module, same_crate, engine }
 }
 
-/// The layers of the engine, lowest first.
+/// The layers of `millrace-formats`, lowest first.
+pub const FORMAT_LAYERS: &[Layer] = &[
+    layer("types", &[], &[]),
+    layer("text", &[], &[]),
+    layer("deprecated", &[], &[]),
+    layer("user_file", &["text"], &[]),
+    layer("codec", &["types"], &[]),
+    layer("record", &["types"], &[]),
+    layer("scram", &["codec"], &[]),
+];
+
+/// The layers of `millrace-security`, lowest first.
+pub const SECURITY_LAYERS: &[Layer] = &[layer("tls", &[], &[]), layer("sasl", &["tls"], &[])];
+
+/// The layers of the engine, lowest first. The modules that it exports from `millrace-formats` count as its own.
 pub const ENGINE: &[Layer] = &[
     layer("fault_injection", &[], &[]),
     layer("typed_call", &[], &[]),
-    layer("types", &[], &[]),
     layer("limits", &[], &[]),
-    layer("text", &[], &[]),
     layer("memory", &["limits"], &[]),
-    layer("codec", &["types"], &[]),
-    layer("record", &["types"], &[]),
     layer("topic_config", &["record"], &[]),
     layer("coordinator", &["limits", "record", "types"], &[]),
     layer("log", &["limits", "memory", "record", "text", "types"], &[]),
@@ -177,14 +187,10 @@ pub const ENGINE: &[Layer] = &[
 pub const PURE: &[&str] = &[
     "transaction",
     "typed_call",
-    "text",
-    "types",
     "limits",
     "memory",
-    "codec",
     "topic_config",
     "coordinator",
-    "record",
     "log",
     "wal",
     "compaction",
@@ -201,12 +207,12 @@ pub const SERVER: &[Layer] = &[
     layer("memory_budget", &["limits"], &[]),
     layer("repeated_warnings", &["limits"], &[]),
     layer("event", &[], &[]),
-    layer("user_file", &[], &["text"]),
-    layer("protocol", &[], &["codec", "types"]),
-    layer("deprecated", &[], &[]),
-    layer("tls", &[], &[]),
+    layer(
+        "error_mapping",
+        &["protocol"],
+        &["group", "metadata", "partition", "record", "shard", "transaction"],
+    ),
     layer("tls_stream", &["event", "limits", "memory_budget", "tls"], &["io"]),
-    layer("sasl", &["protocol", "tls"], &["metadata", "types"]),
     layer(
         "config",
         &["deprecated", "limits", "sasl", "user_file", "tls"],
@@ -244,12 +250,13 @@ pub const SERVER: &[Layer] = &[
     layer("pacer", &["config"], &["types"]),
     layer(
         "fanout",
-        &["protocol"],
+        &["error_mapping", "protocol"],
         &["rpc", "group", "io", "metadata", "shard", "transaction", "typed_call", "types"],
     ),
     layer(
         "api",
         &[
+            "error_mapping",
             "event",
             "memory_budget",
             "cluster",
@@ -375,19 +382,6 @@ pub struct DependentCrate {
 
 /// Crates that depend on the engine or the server.
 pub const DEPENDENT_CRATES: &[DependentCrate] = &[
-    // The benchmark is a client. It knows the wire protocol and record batches, but nothing about
-    // the broker.
-    DependentCrate {
-        crate_dir: "bench",
-        engine: &["codec", "record", "text", "types"],
-        server: &["deprecated", "protocol", "sasl", "user_file"],
-    },
-    DependentCrate {
-        crate_dir: "tools/client",
-        // The macro is exported at the root of the crate.
-        engine: &["codec", "message", "record", "text"],
-        server: &["protocol", "sasl", "tls", "user_file"],
-    },
     // The tools read the broker's files and simulate a whole broker.
     DependentCrate {
         crate_dir: "tools",

@@ -20,7 +20,9 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use banned_tokens::BANS;
-use layers::{DEPENDENT_CRATES, ENGINE, EXCEPTIONS, Layer, PURE, SERVER};
+use layers::{
+    DEPENDENT_CRATES, ENGINE, EXCEPTIONS, FORMAT_LAYERS, Layer, PURE, SECURITY_LAYERS, SERVER,
+};
 use modules::modules;
 use tokens::Token;
 use tree::SourceTree;
@@ -32,13 +34,23 @@ const LONG_FILES: &[(&str, &str)] = &[];
 
 /// The crates: folder, crate name, and the crates that each may depend on.
 const CRATES: &[(&str, &str, &[&str])] = &[
-    ("engine", "millrace_engine", &[]),
-    ("server", "millrace", &["millrace-engine"]),
-    ("bench", "millrace_bench", &["millrace-engine", "millrace", "millrace-client"]),
-    ("tools", "millrace_tools", &["millrace-engine", "millrace", "millrace-client"]),
-    ("tools/client", "millrace_client", &["millrace-engine", "millrace"]),
+    ("engine/formats", "millrace_formats", &[]),
+    ("engine", "millrace_engine", &[FORMATS]),
+    ("server/protocol", "millrace_protocol", &[FORMATS]),
+    ("server/security", "millrace_security", &[FORMATS, PROTOCOL]),
+    ("server/version", "millrace_version", &[]),
+    ("server", "millrace", &[FORMATS, PROTOCOL, SECURITY, VERSION, "millrace-engine"]),
+    ("tools/client", "millrace_client", &[FORMATS, PROTOCOL, SECURITY]),
+    // The benchmark is a client, and knows nothing about the broker.
+    ("bench", "millrace_bench", &[FORMATS, PROTOCOL, SECURITY, VERSION, "millrace-client"]),
+    ("tools", "millrace_tools", &[VERSION, "millrace-engine", "millrace", "millrace-client"]),
     ("tools/fuzz", "millrace_fuzz", &["millrace-engine", "millrace"]),
+    ("tools/tidy", "millrace_tidy", &[]),
 ];
+const FORMATS: &str = "millrace-formats";
+const PROTOCOL: &str = "millrace-protocol";
+const SECURITY: &str = "millrace-security";
+const VERSION: &str = "millrace-version";
 
 static TREE: LazyLock<SourceTree> = LazyLock::new(SourceTree::read);
 
@@ -69,10 +81,7 @@ fn crates_depend_downwards() {
             }
         }
     }
-    assert_no_violations(
-        &violations,
-        "crates depend downwards: fuzz, bench and tools > client > server > engine",
-    );
+    assert_no_violations(&violations, "crates depend downwards (CRATES in tools/tidy/src/lib.rs)");
 }
 
 /// Only the command line may enable injected faults and small limits.
@@ -107,7 +116,9 @@ fn modules_import_downwards() {
     for source in &TREE.sources {
         let Some(module) = modules.get(&source.path) else { continue };
         let table: &[Layer] = match module.root.as_str() {
+            "engine/formats/src/lib.rs" => FORMAT_LAYERS,
             "engine/src/lib.rs" => ENGINE,
+            "server/security/src/lib.rs" => SECURITY_LAYERS,
             "server/src/lib.rs" => SERVER,
             _ => continue,
         };
@@ -202,7 +213,9 @@ fn pure_modules_are_not_async() {
     for source in &TREE.sources {
         let Some(module) = modules.get(&source.path) else { continue };
         let name = module.names.first().map(String::as_str).unwrap_or_default();
-        if module.root != "engine/src/lib.rs" || !PURE.contains(&name) {
+        let is_pure = module.root == "engine/formats/src/lib.rs"
+            || module.root == "engine/src/lib.rs" && PURE.contains(&name);
+        if !is_pure {
             continue;
         }
         for (line, token) in &source.tokens {
@@ -267,7 +280,9 @@ fn occurrences(tokens: &[(usize, Token)], words: &[&str]) -> Vec<(usize, String)
 #[test]
 fn wire_structs_stay_in_the_server() {
     let mut violations = Vec::new();
-    for source in TREE.sources.iter().filter(|s| s.path.starts_with("engine/src/")) {
+    for source in
+        TREE.sources.iter().filter(|s| s.path.starts_with("engine/") && s.path.contains("/src/"))
+    {
         for pair in source.tokens.windows(2) {
             let [(_, word), (line, Token::Word(name))] = pair else { continue };
             if word.is("struct") && (name.ends_with("Request") || name.ends_with("Response")) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::banned_tokens::BROKER;
 use crate::docs::prose_lines;
 use crate::tree::{File, SourceTree};
 
@@ -97,7 +98,7 @@ pub fn check_index(tree: &SourceTree) -> Vec<String> {
 /// Finds messages on the troubleshooting page that the broker does not have.
 pub fn check_quoted_messages(tree: &SourceTree) -> Vec<String> {
     let is_broker = |path: &str| {
-        (path.starts_with("engine/src/") || path.starts_with("server/src/"))
+        BROKER.iter().any(|folder| path.starts_with(folder))
             && !path.contains("tests")
             && !path.contains("document")
     };

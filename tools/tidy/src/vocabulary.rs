@@ -73,7 +73,7 @@ const TERMS: &[Retired] = &[
 /// Files in which the terms may appear, with the reason.
 const EXEMPT: &[(&str, &str)] = &[
     ("tools/tidy/src/vocabulary.rs", "lists the terms"),
-    ("server/src/deprecated/table.rs", "lists released names"),
+    ("engine/formats/src/deprecated/table.rs", "lists released names"),
     ("docs/reference/deprecated.md", "lists released names"),
     ("tools/releases/426322f/names.txt", "lists released names"),
     ("LICENSE", "is a legal text"),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use millrace::protocol::messages::DeleteGroupsRequest;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::{Cluster, ClusterSettings};
 use millrace_client::history::anomaly::{Anomaly, AnomalyKind};
@@ -13,6 +12,7 @@ use millrace_client::properties::ClientProperties;
 use millrace_client::request_error::RequestError;
 use millrace_client::transaction_requests::TransactionProtocol;
 use millrace_client::workload::TransactionWorkload;
+use millrace_protocol::messages::DeleteGroupsRequest;
 use serde::Serialize;
 
 use super::{ProtocolChoice, VerifyArgs, VerifyCommandError, exit_code, new_topic_name};

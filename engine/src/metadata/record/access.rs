@@ -1,7 +1,5 @@
 //! Records of access control entries, credentials and delegation tokens.
 
-use bytes::Bytes;
-
 use crate::codec::Str;
 use crate::message;
 use crate::types::{TimestampMs, Uuid};
@@ -27,17 +25,6 @@ message! {
     /// Removes an access control entry.
     pub struct RemoveAccessControlEntry(0..=0, flexible 0..) {
         id: Uuid,
-    }
-
-    /// Sets the SCRAM credential of a user.
-    pub struct UserScramCredential(0..=0, flexible 0..) {
-        name: Str,
-        /// 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
-        mechanism: i8,
-        salt: Bytes,
-        stored_key: Bytes,
-        server_key: Bytes,
-        iterations: i32,
     }
 
     /// Removes the SCRAM credential of a user.

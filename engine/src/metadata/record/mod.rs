@@ -16,12 +16,13 @@ mod tests;
 
 pub use access::{
     AccessControlEntry, DelegationToken, RemoveAccessControlEntry, RemoveDelegationToken,
-    RemoveUserScramCredential, UserScramCredential,
+    RemoveUserScramCredential,
 };
 pub use broker::{
     BrokerRegistrationChange, Endpoint, FeatureRange, FenceBroker, RegisterBroker,
     RegisterController, UnfenceBroker, UnregisterBroker, UnregisterController,
 };
+pub use millrace_formats::scram::UserScramCredential;
 pub use partition::{ClearElr, Partition, PartitionChange, RemoveTopic, Topic};
 pub use settings::{ClientQuota, Config, FeatureLevel, ProducerIds, QuotaEntityPart};
 pub use transaction::{AbortTransaction, BeginTransaction, EndTransaction, NoOp, ZkMigrationState};

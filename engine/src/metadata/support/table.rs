@@ -1,6 +1,6 @@
 //! The table of everything that Apache Kafka writes or lets operators configure, and what this broker does with it.
 //!
-//! `docs/reference/kafka-data.md` is generated from it. `server/tests/compatibility/kafka_data.rs` checks that it is complete.
+//! `docs/reference/kafka-data.md` is generated from it. `server/tests/server/compatibility/kafka_data.rs` checks that it is complete.
 
 use Handling::{Honoured, HonouredOrRefused, NoEffect, Refused, Reported};
 

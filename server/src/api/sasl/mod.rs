@@ -198,7 +198,7 @@ fn step<E: Env>(
         )));
     }
     let (env, image) = (broker.client.env(), broker.image());
-    let context = ServerContext { access: &image.access, now_ms: env.wall_ms() };
+    let context = ServerContext { credentials: &image.access.credentials, now_ms: env.wall_ms() };
     let (token, user, expires_ms) = match exchange.steps.step(token, &context)? {
         Step::Done { token, user, expires_ms } => (token, user, expires_ms),
         Step::Challenge(token) => {

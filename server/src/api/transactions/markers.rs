@@ -10,6 +10,7 @@ use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
 use millrace_engine::types::{NodeId, TopicPartition};
 
 use crate::api::Broker;
+use crate::error_mapping::ToErrorCode;
 use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 
@@ -40,7 +41,7 @@ pub fn write<E: Env>(
         let code = |replica: Option<_>| match replica.and_then(|_| results.next()) {
             None => ErrorCode::UnknownTopicOrPartition,
             Some(Ok(_)) => ErrorCode::None,
-            Some(Err(error)) => ErrorCode::from(&error),
+            Some(Err(error)) => error.error_code(),
         };
         replicas.into_iter().map(code).collect()
     }

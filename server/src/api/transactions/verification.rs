@@ -16,6 +16,7 @@ use super::by_topic;
 use crate::api::Broker;
 use crate::api::add_partitions_to_txn::add_partitions;
 use crate::cluster::request_queue::BatchedRequest;
+use crate::error_mapping::ToErrorCode;
 use crate::fanout::{self, Scatter};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::add_partitions_to_txn::{
@@ -108,7 +109,7 @@ async fn attempt<E: Env>(
     });
     let begun = Scatter::begin(&broker.client, queries, BeginVerification).gather().await;
     let mut results: Vec<_> =
-        begun.into_iter().map(|result| result.map_err(|error| ErrorCode::from(&error))).collect();
+        begun.into_iter().map(|result| result.map_err(|error| error.error_code())).collect();
     let image = broker.image();
     let (mut guarded, mut partitions) = (Vec::new(), Vec::new());
     for (result, (partition, _)) in results.iter_mut().zip(writes) {

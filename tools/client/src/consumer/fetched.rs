@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use millrace::protocol::messages::fetch::FetchResponseAbortedTransaction;
-use millrace_engine::record::batch::{BatchHeader, HeaderError, TimestampType};
-use millrace_engine::record::batches::RecordBatch;
-use millrace_engine::record::control::EndTransactionMarker;
-use millrace_engine::record::records::Record;
+use millrace_formats::record::batch::{BatchHeader, HeaderError, TimestampType};
+use millrace_formats::record::batches::RecordBatch;
+use millrace_formats::record::control::EndTransactionMarker;
+use millrace_formats::record::records::Record;
+use millrace_protocol::messages::fetch::FetchResponseAbortedTransaction;
 
 use super::ConsumerError;
 use crate::partition::NamedPartition;
@@ -126,8 +126,8 @@ impl FetchedRecords {
 
 #[cfg(test)]
 mod tests {
-    use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-    use millrace_engine::record::control::ControlRecord;
+    use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+    use millrace_formats::record::control::ControlRecord;
 
     use super::*;
 

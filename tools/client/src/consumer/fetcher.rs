@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use millrace::protocol::messages::fetch::{
+use millrace_protocol::messages::fetch::{
     FetchRequest, FetchRequestPartition, FetchRequestTopic, FetchResponse,
 };
 

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use millrace::protocol::messages::consumer_group_heartbeat::{
+use millrace_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRequestTopic,
     ConsumerGroupHeartbeatResponse,
 };

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 
 use super::heartbeat::{OwnedPartitions, assignment, join_request};
 use super::{ConsumerError, ConsumerSettings};

@@ -5,14 +5,14 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::heartbeat::HeartbeatRequest;
-use millrace::protocol::messages::join_group::{
+use millrace_formats::codec::{DecodeError, Str};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::heartbeat::HeartbeatRequest;
+use millrace_protocol::messages::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
 };
-use millrace::protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupRequestMember};
-use millrace::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
-use millrace_engine::codec::{DecodeError, Str};
+use millrace_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupRequestMember};
+use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 
 use super::{ConsumerError, ConsumerSettings};
 use crate::cluster::Cluster;

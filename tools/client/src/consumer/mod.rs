@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
-use millrace::protocol::ErrorCode;
+use millrace_protocol::ErrorCode;
 
 pub use self::fetched::{ConsumerRecord, FetchedRecords};
 use self::fetcher::{FetchOutcome, Fetcher};

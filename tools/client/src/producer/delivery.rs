@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use millrace::protocol::messages::produce::{
+use millrace_formats::record::batch::{BatchHeader, increment_sequence};
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_formats::record::compression::CompressionType;
+use millrace_formats::record::recompress::recompress;
+use millrace_protocol::messages::produce::{
     ProduceRequest, ProduceRequestPartition, ProduceRequestTopic, ProduceResponse,
 };
-use millrace::protocol::{ApiKey, ErrorCode};
-use millrace_engine::record::batch::{BatchHeader, increment_sequence};
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
-use millrace_engine::record::compression::CompressionType;
-use millrace_engine::record::recompress::recompress;
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::{OnFailure, ProducerRecord, ProducerSettings};
 use crate::blocking_client::BlockingClient;

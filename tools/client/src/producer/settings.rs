@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use millrace_engine::record::compression::CompressionType;
+use millrace_formats::record::compression::CompressionType;
 
 use crate::properties::{ClientProperties, SettingError};
 

@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
-use millrace::protocol::messages::txn_offset_commit::{
+use millrace_formats::record::batch::increment_sequence;
+use millrace_formats::record::builder::{BatchBuilder, BatchOptions};
+use millrace_protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
+use millrace_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use millrace::protocol::messages::{
+use millrace_protocol::messages::{
     AddOffsetsToTxnRequest, InitProducerIdRequest, ProduceRequest, Request, TxnOffsetCommitRequest,
 };
-use millrace::protocol::{ApiKey, ErrorCode};
-use millrace_engine::record::batch::increment_sequence;
-use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::router::{Destination, Router, can_retry, first_error};
 use super::transport::Transport;

@@ -1,10 +1,10 @@
 //! Reads of committed records and of stable offsets.
 
-use millrace::protocol::messages::FetchRequest;
-use millrace::protocol::messages::fetch::{
+use millrace_protocol::messages::FetchRequest;
+use millrace_protocol::messages::fetch::{
     FetchRequestPartition, FetchRequestTopic, FetchResponse, FetchResponsePartition,
 };
-use millrace::protocol::{ApiKey, ErrorCode};
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::router::{Destination, Router, first_error};
 use super::transport::Transport;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::{FindCoordinatorRequest, Request};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::{FindCoordinatorRequest, Request};
 
 use super::transport::Transport;
 use crate::blocking_client::{INTERRUPT_GRACE, version_limit};

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use millrace::protocol::messages::Request;
+use millrace_protocol::messages::Request;
 
 use crate::blocking_client::BlockingClient;
 use crate::clock;

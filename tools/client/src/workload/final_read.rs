@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
+use millrace_protocol::ErrorCode;
 
 use super::{TransactionWorkload, WorkloadError};
 use crate::history::{Completion, History, Operation, PartitionNumber, Step};

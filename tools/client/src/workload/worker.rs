@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace::protocol::ErrorCode;
+use millrace_protocol::ErrorCode;
 
 use super::{TransactionWorkload, WorkloadError, encode_value};
 use crate::history::{Completion, Operation, PartitionNumber, Step, Value};

@@ -1,0 +1,53 @@
+//! Runs workloads against the millrace broker of this workspace.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Once;
+
+use serde_json::Value;
+
+use crate::support::{TempDir, combined_output, read_result, run_to_completion};
+
+static BUILD: Once = Once::new();
+
+/// Builds the broker, because cargo builds only the programs of this package for its tests.
+pub fn build_broker() {
+    // `tools/test` has built it, and its other builds would keep this one waiting.
+    if std::env::var_os("MILLRACE_BROKER_IS_BUILT").is_some() {
+        return;
+    }
+    BUILD.call_once(|| {
+        let program = PathBuf::from(env!("CARGO_BIN_EXE_millrace-bench"));
+        let profile = program.parent().and_then(|dir| dir.file_name()).expect("a profile name");
+        let mut command = Command::new(env!("CARGO"));
+        command.args(["build", "--quiet", "--locked", "--package", "millrace"]);
+        if profile != "debug" {
+            command.arg("--profile").arg(profile);
+        }
+        assert!(command.status().expect("cargo starts").success(), "cannot build the broker");
+    });
+}
+
+/// Runs a workload against a new broker with two shards. Returns the result and the printed text.
+pub fn run_with_broker(name: &str, flags: &[&str]) -> (Value, String) {
+    build_broker();
+    // On the disk of the build directory, because the broker needs direct I/O.
+    let data =
+        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
+    let directory = TempDir::new(name);
+    let mut args = vec!["run", "--millrace", "--data-dir", data.to_str().expect("a UTF-8 path")];
+    for setting in [
+        "millrace.wal.bytes=16777216",
+        "millrace.shards=2",
+        // Consumer groups wait for this time before their first rebalance.
+        "group.initial.rebalance.delay.ms=0",
+    ] {
+        args.extend(["--millrace-override", setting]);
+    }
+    args.extend(["--out", directory.as_str()]);
+    args.extend(flags);
+    let output = run_to_completion(&args);
+    std::fs::remove_dir_all(&data).ok();
+    assert!(output.status.success(), "{}", combined_output(&output));
+    (read_result(&directory.0), combined_output(&output))
+}

@@ -1,0 +1,240 @@
+//! The client side: a token from a file, or from a token endpoint with the grant `client_credentials` (RFC 6749, 4.4).
+
+use std::str::FromStr;
+use std::sync::{Arc, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use millrace_formats::types::TimestampMs;
+use serde_json::Value;
+
+use super::endpoint::{Endpoint, TIMEOUT_MS};
+use super::token::{decode, time_ms};
+use super::{Lookup, SEPARATOR, check_class, is_field, is_token, module, setting};
+use crate::sasl::Secret;
+use crate::sasl::client::{ClientExchange, LoginError};
+use crate::sasl::jaas::LoginModule;
+
+const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
+const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
+
+/// The settings that a client honours.
+pub const SETTINGS: [&str; 12] = [
+    URL,
+    CLIENT_ID,
+    CLIENT_SECRET,
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.header.urlencode",
+    "sasl.login.connect.timeout.ms",
+    "sasl.login.read.timeout.ms",
+    "sasl.login.refresh.window.factor",
+    CLASSES[0].0,
+    CLASSES[1].0,
+    CLASSES[2].0,
+    CLASSES[3].0,
+];
+
+const CLASSES: [(&str, &[&str]); 4] = [
+    (
+        "sasl.login.callback.handler.class",
+        &["OAuthBearerLoginCallbackHandler", "secured.OAuthBearerLoginCallbackHandler"],
+    ),
+    ("sasl.login.class", &["internals.OAuthBearerRefreshingLogin"]),
+    ("sasl.client.callback.handler.class", &["internals.OAuthBearerSaslClientCallbackHandler"]),
+    (
+        "sasl.oauthbearer.jwt.retriever.class",
+        &["DefaultJwtRetriever", "ClientCredentialsJwtRetriever", "FileJwtRetriever"],
+    ),
+];
+
+/// With one of these, Kafka authenticates at the token endpoint with an assertion.
+const ASSERTIONS: [&str; 2] =
+    ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.claim.iss"];
+
+#[derive(Debug, PartialEq)]
+struct Request {
+    endpoint: Endpoint,
+    /// The `Authorization` header and the body, unless the token is in a file.
+    form: Option<(Secret, String)>,
+    timeout_ms: u64,
+    /// The part of its life after which a token is replaced.
+    window: f64,
+    /// The fields for the broker, each with its separator.
+    extensions: Secret,
+}
+
+#[derive(Debug, Clone)]
+struct Cached {
+    token: Secret,
+    renew_ms: TimestampMs,
+    expires_ms: TimestampMs,
+}
+
+#[expect(clippy::disallowed_types, reason = "only threads that may block use it")]
+type Cache = std::sync::Mutex<Option<Cached>>;
+
+/// How a client gets its tokens. Clones share the current one.
+#[derive(Debug, Clone)]
+pub struct TokenLogin(Arc<(Request, Cache)>);
+
+impl PartialEq for TokenLogin {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.0 == other.0.0
+    }
+}
+
+// The window is never NaN.
+impl Eq for TokenLogin {}
+
+fn number<T: FromStr>(get: Lookup<'_>, key: &str) -> Result<Option<T>, String> {
+    let parsed = setting(get, key).map(|text| text.parse()).transpose();
+    parsed.map_err(|_| format!("{key} must be a number that is not negative"))
+}
+
+fn form_encoded(text: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b' ' => "+".to_owned(),
+        _ if byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte) => char::from(byte).into(),
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
+/// As in Kafka, a setting takes precedence over the option of the JAAS module.
+fn form(get: Lookup<'_>, module: Option<&LoginModule>) -> Result<(Secret, String), String> {
+    let encodes = setting(get, "sasl.oauthbearer.header.urlencode")
+        .is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    let option = |name: &str| module?.option(name).map(str::to_owned);
+    let value = |key, name| {
+        let text = setting(get, key).or_else(|| setting(&option, name));
+        text.map(|text| if encodes { form_encoded(&text) } else { text })
+    };
+    let credentials = value(CLIENT_ID, "clientId").zip(value(CLIENT_SECRET, "clientSecret"));
+    let (id, secret) = credentials.ok_or(format!("{URL} needs {CLIENT_ID} and {CLIENT_SECRET}"))?;
+    let scope = value("sasl.oauthbearer.scope", "scope").map(|scope| format!("&scope={scope}"));
+    let authorization = format!("Basic {}", STANDARD.encode(format!("{id}:{secret}")));
+    Ok((
+        authorization.into(),
+        format!("grant_type=client_credentials{}", scope.unwrap_or_default()),
+    ))
+}
+
+fn extensions(module: Option<&LoginModule>) -> Result<String, String> {
+    let options = module.into_iter().flat_map(|module| &module.options);
+    options
+        .filter_map(|(name, value)| Some((name.strip_prefix("extension_")?, value.expose())))
+        .map(|(key, value)| match is_field(key, value) && key != "auth" {
+            true => Ok(format!("{key}={value}{SEPARATOR}")),
+            false => Err(format!("the JAAS option extension_{key} is not a valid extension")),
+        })
+        .collect()
+}
+
+impl TokenLogin {
+    /// Reads the settings, without I/O.
+    pub(in crate::sasl) fn new(modules: &[LoginModule], get: Lookup<'_>) -> Result<Self, String> {
+        CLASSES.iter().try_for_each(|(key, known)| check_class(get, key, known))?;
+        if let Some(key) = ASSERTIONS.iter().find(|key| setting(get, key).is_some()) {
+            return Err(format!("{key} is not supported: use {CLIENT_ID} and {CLIENT_SECRET}"));
+        }
+        let missing =
+            || format!("OAUTHBEARER needs {URL}, because millrace makes no unsecured tokens");
+        let (url, module) = (setting(get, URL).ok_or_else(missing)?, module(modules));
+        let endpoint = Endpoint::new(&url, module).map_err(|cause| format!("{URL}: {cause}"))?;
+        let form = matches!(endpoint, Endpoint::Http(..)).then(|| form(get, module)).transpose()?;
+        let limit =
+            |key| Ok::<_, String>(number::<u32>(get, key)?.map_or(TIMEOUT_MS / 2, u64::from));
+        let timeout_ms =
+            limit("sasl.login.connect.timeout.ms")? + limit("sasl.login.read.timeout.ms")?;
+        let window = number(get, "sasl.login.refresh.window.factor")?.unwrap_or(0.8);
+        if !(0.5..=1.0).contains(&window) {
+            return Err("sasl.login.refresh.window.factor must be from 0.5 to 1".to_owned());
+        }
+        let extensions = extensions(module)?.into();
+        let request = Request { endpoint, form, timeout_ms, window, extensions };
+        Ok(Self(Arc::new((request, Cache::default()))))
+    }
+
+    pub(in crate::sasl) fn start(&self) -> Box<dyn ClientExchange> {
+        Box::new(Exchange { login: self.clone(), stage: Stage::Start })
+    }
+
+    fn with_cache<T>(&self, access: impl FnOnce(&mut Option<Cached>) -> T) -> T {
+        access(&mut self.0.1.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// While the endpoint fails, a token is used until it expires.
+    fn token(&self) -> Result<Secret, String> {
+        #[expect(clippy::disallowed_methods, reason = "the identity provider has the real time")]
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now_ms = TimestampMs::try_from(now.as_millis()).unwrap_or(TimestampMs::MAX);
+        let cached = self.with_cache(|cache| cache.clone()).filter(|it| now_ms < it.expires_ms);
+        if let Some(fresh) = cached.as_ref().filter(|it| now_ms < it.renew_ms) {
+            return Ok(fresh.token.clone());
+        }
+        let request = &self.0.0;
+        let token = match request.fetch() {
+            Ok(token) => token,
+            Err(cause) => return cached.map(|it| it.token).ok_or(cause),
+        };
+        let claims = token.expose().split('.').nth(1).and_then(decode);
+        let expires_ms = claims.and_then(|claims| time_ms(&claims, "exp").ok());
+        // A file is read for each connection.
+        if let Some(expires_ms) = expires_ms.filter(|_| request.form.is_some()) {
+            let used_ms = (expires_ms.saturating_sub(now_ms) as f64 * request.window) as i64;
+            let renew_ms = now_ms.saturating_add(used_ms);
+            let cached = Cached { token: token.clone(), renew_ms, expires_ms };
+            self.with_cache(|cache| *cache = Some(cached));
+        }
+        Ok(token)
+    }
+}
+
+impl Request {
+    fn fetch(&self) -> Result<Secret, String> {
+        let form = self.form.as_ref().map(|(header, body)| (header.expose(), body.as_str()));
+        let document = self.endpoint.fetch(form, self.timeout_ms)?;
+        let response: Value = serde_json::from_slice(&document).unwrap_or_default();
+        let token = match form {
+            Some(_) => response["access_token"].as_str().or(response["id_token"].as_str()),
+            None => str::from_utf8(&document).ok(),
+        };
+        let token = token.map(str::trim).filter(|token| is_token(token));
+        token.map(Secret::from).ok_or_else(|| format!("what {URL} returns contains no token"))
+    }
+}
+
+struct Exchange {
+    login: TokenLogin,
+    stage: Stage,
+}
+
+enum Stage {
+    Start,
+    Sent,
+    Refused,
+}
+
+impl ClientExchange for Exchange {
+    fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, LoginError> {
+        match self.stage {
+            Stage::Start => {
+                self.stage = Stage::Sent;
+                let failed = |cause| LoginError(format!("cannot get a token: {cause}"));
+                let token = self.login.token().map_err(failed)?;
+                let (token, more) = (token.expose(), self.login.0.0.extensions.expose());
+                let fields = format!("auth=Bearer {token}{SEPARATOR}{more}");
+                Ok(Some(format!("n,,{SEPARATOR}{fields}{SEPARATOR}").into_bytes()))
+            }
+            Stage::Sent if challenge.is_empty() => Ok(None),
+            // The acknowledgement makes the broker answer with its error.
+            Stage::Sent => {
+                self.stage = Stage::Refused;
+                Ok(Some(vec![SEPARATOR as u8]))
+            }
+            Stage::Refused => Err(LoginError("the broker has refused the token".to_owned())),
+        }
+    }
+}

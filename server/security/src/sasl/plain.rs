@@ -1,0 +1,100 @@
+//! PLAIN (RFC 4616): the client sends its password, and the broker compares it with that in its JAAS configuration.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest::{SHA256, digest};
+
+use super::client::{ClientExchange, LoginError, Password};
+use super::jaas::LoginModule;
+use super::server::{Failure, ServerContext, ServerExchange, Step, Verifier, quoted};
+use super::{Mechanism, Secret};
+
+/// The passwords of users by name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlainUsers(Arc<BTreeMap<String, Secret>>);
+
+impl PlainUsers {
+    /// Collects the options `user_NAME`. The first module that names a user decides.
+    #[must_use]
+    pub fn new(modules: &[LoginModule]) -> Self {
+        let modules = modules.iter().rev().filter(|m| m.class == Mechanism::Plain.login_module());
+        let users = modules.flat_map(|module| &module.options).filter_map(|(key, password)| {
+            Some((key.strip_prefix("user_")?.to_owned(), password.clone()))
+        });
+        users.collect()
+    }
+
+    /// Whether there is no user.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Takes the same time whether the user exists or not, and however much of the password is right.
+    pub fn check(&self, user: &str, password: &str) -> Result<(), String> {
+        let expected = self.0.get(user);
+        let hash = |text: &str| digest(&SHA256, text.as_bytes());
+        let (ours, theirs) = (hash(expected.map_or("", Secret::expose)), hash(password));
+        match (verify_slices_are_equal(ours.as_ref(), theirs.as_ref()), expected) {
+            (Ok(()), Some(_)) => Ok(()),
+            (_, Some(_)) => Err(format!("wrong password of user {}", quoted(user))),
+            (_, None) => Err(format!("unknown user {}", quoted(user))),
+        }
+    }
+}
+
+impl FromIterator<(String, Secret)> for PlainUsers {
+    fn from_iter<I: IntoIterator<Item = (String, Secret)>>(users: I) -> Self {
+        Self(Arc::new(users.into_iter().collect()))
+    }
+}
+
+impl Verifier for PlainUsers {
+    fn start(&self) -> Box<dyn ServerExchange> {
+        Box::new(self.clone())
+    }
+}
+
+impl ServerExchange for PlainUsers {
+    fn step(&mut self, token: &[u8], _context: &ServerContext<'_>) -> Result<Step, Failure> {
+        let text = String::from_utf8_lossy(token);
+        let parts: Vec<&str> = text.splitn(4, '\0').collect();
+        let [identity, user, password] = parts[..] else {
+            let count = parts.len();
+            let message = format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}");
+            return Err(Failure::told(message));
+        };
+        if user.is_empty() {
+            return Err(Failure::told("Authentication failed: username not specified"));
+        }
+        if password.is_empty() {
+            return Err(Failure::told("Authentication failed: password not specified"));
+        }
+        self.check(user, password).map_err(|cause| Failure {
+            message: Some("Authentication failed: Invalid username or password".to_owned()),
+            cause,
+        })?;
+        if !identity.is_empty() && identity != user {
+            return Err(Failure::other_identity());
+        }
+        Ok(Step::Done { token: Vec::new(), user: user.to_owned(), expires_ms: None })
+    }
+}
+
+/// Sends the password, which completes the exchange.
+pub(super) struct PlainClient(Option<Password>);
+
+impl PlainClient {
+    pub(super) const fn new(password: Password) -> Self {
+        Self(Some(password))
+    }
+}
+
+impl ClientExchange for PlainClient {
+    fn step(&mut self, _challenge: &[u8]) -> Result<Option<Vec<u8>>, LoginError> {
+        let token = |Password { user, password }| format!("\0{user}\0{}", password.expose());
+        Ok(self.0.take().map(token).map(String::into_bytes))
+    }
+}

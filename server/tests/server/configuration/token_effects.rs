@@ -1,0 +1,51 @@
+//! The rows of the table in `effects.rs` for the settings of OAUTHBEARER.
+
+const OAUTH: &str = "server/tests/server/connections/oauth.rs";
+
+/// A test that changes a setting and observes the effect: its file, and the name of its function.
+pub type Test = (&'static str, &'static str);
+
+pub const TOKENS: &[(&[&str], &[Test])] = &[
+    (
+        &[
+            "sasl.oauthbearer.allow.unverified.issuer",
+            "sasl.oauthbearer.clock.skew.seconds",
+            "sasl.oauthbearer.expected.audience",
+            "sasl.oauthbearer.expected.issuer",
+            "sasl.oauthbearer.sub.claim.name",
+        ],
+        &[(OAUTH, "claims_are_checked_like_in_kafka")],
+    ),
+    (
+        &[
+            "sasl.oauthbearer.jwks.endpoint.url",
+            "sasl.oauthbearer.jwt.validator.class",
+            "sasl.server.callback.handler.class",
+        ],
+        &[(OAUTH, "settings_that_skip_a_check_stop_the_start")],
+    ),
+    (
+        &[
+            "sasl.oauthbearer.allow.unverified.audience",
+            "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+            "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
+            "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
+            "sasl.oauthbearer.scope.claim.name",
+        ],
+        &[(OAUTH, "settings_choose_the_claims_and_when_keys_are_fetched")],
+    ),
+    (
+        &[
+            "sasl.login.callback.handler.class",
+            "sasl.login.connect.timeout.ms",
+            "sasl.login.read.timeout.ms",
+            "sasl.login.refresh.window.factor",
+            "sasl.oauthbearer.client.credentials.client.id",
+            "sasl.oauthbearer.client.credentials.client.secret",
+            "sasl.oauthbearer.jwt.retriever.class",
+            "sasl.oauthbearer.scope",
+            "sasl.oauthbearer.token.endpoint.url",
+        ],
+        &[(OAUTH, "settings_shape_the_requests_for_tokens")],
+    ),
+];

@@ -1,0 +1,117 @@
+//! Simulations with fixed seeds for the test suite.
+
+use millrace_tools::simulate::shrink::{Feature, Workload};
+use millrace_tools::simulate::{RunConfig, cluster, io_faults, run};
+
+const INCARNATIONS: u64 = 6;
+
+fn run_config(seed: u64, incarnations: u64) -> RunConfig {
+    RunConfig::new(seed, incarnations, 0)
+}
+
+/// Runs a seed twice. Both runs must pass and be identical.
+fn check_run_is_deterministic(config: RunConfig) {
+    let outcome = run(config);
+    let replay = config.replay_arguments(&outcome);
+    if let Some(failure) = outcome.failure {
+        panic!("seed {}: {failure}\nreplay: {replay}", config.seed);
+    }
+    let again = run(config);
+    assert_eq!(outcome.trace_hash, again.trace_hash, "two runs differ: {replay}");
+}
+
+#[test]
+fn acknowledged_records_survive_crashes() {
+    for seed in 1..=6 {
+        check_run_is_deterministic(run_config(seed, INCARNATIONS));
+    }
+}
+
+#[test]
+fn acknowledged_records_survive_power_cuts_at_any_disk_change() {
+    let config = RunConfig::new(7, INCARNATIONS, 60);
+    let outcome = run(config);
+    assert_eq!((&outcome.failure, outcome.power_cuts), (&None, 60));
+    let again = run(config);
+    assert_eq!((outcome.trace_hash, outcome.replay_fork), (again.trace_hash, again.replay_fork));
+    assert_eq!(outcome.disk_states, again.disk_states);
+}
+
+/// Many forks have the same disk state before the first reply. They count as one power cut.
+#[test]
+fn repeated_disk_states_are_not_counted_as_power_cuts() {
+    let outcome = run(RunConfig::new(4, 1, 40));
+    let forks = outcome.replay_fork;
+    assert!(outcome.power_cuts < forks, "{} of {forks} forks", outcome.power_cuts);
+    assert!(outcome.disk_states.len() as u64 <= outcome.power_cuts);
+    // Most disk states must be distinct, or the test covers too little.
+    assert!(outcome.disk_states.len() as u64 * 2 > outcome.power_cuts);
+}
+
+#[test]
+fn acknowledged_records_survive_failed_and_short_writes() {
+    let points = io_faults::io_fault_points(2);
+    let every = points.len() / 12;
+    assert!(every > 0);
+    for point in points.into_iter().step_by(every) {
+        assert_eq!(
+            io_faults::run_with_io_fault(point, false).failure,
+            None,
+            "{}",
+            io_faults::replay_arguments(point)
+        );
+    }
+}
+
+/// With a single topic, a stop may have to write a thousand segments. That takes long but is not a
+/// failure.
+#[test]
+fn workload_without_administration_passes() {
+    for seed in [2, 5] {
+        let workload = Workload::default().without(Feature::Administration);
+        check_run_is_deterministic(RunConfig { workload, ..run_config(seed, 3) });
+    }
+}
+
+#[test]
+fn formerly_failing_seeds_pass() {
+    let lines = include_str!("../sim-seeds.txt").lines();
+    let seeds = lines.filter(|line| !line.starts_with('#') && !line.is_empty());
+    let mut checked = 0;
+    for line in seeds {
+        let mut words = line.splitn(3, ' ');
+        let mut number = || words.next().and_then(|word| word.parse().ok());
+        let (Some(seed), Some(incarnations)) = (number(), number()) else {
+            panic!("expected seed, incarnations and description: {line:?}");
+        };
+        assert!(
+            words.next().is_some_and(|description| !description.is_empty()),
+            "no description: {line:?}"
+        );
+        // The runs that failed had no WAL directories.
+        let workload = Workload::default().without(Feature::WalDirs);
+        check_run_is_deterministic(RunConfig { workload, ..run_config(seed, incarnations) });
+        checked += 1;
+    }
+    assert!(checked > 0);
+}
+
+#[test]
+fn replicas_are_identical_after_failures_of_a_cluster() {
+    for seed in 1..=2 {
+        let [outcome, again] = [0, 1].map(|_| cluster::run(seed, false));
+        assert_eq!(outcome.failure, None, "replay: {}", cluster::replay_arguments(seed));
+        assert_eq!(outcome.trace_hash, again.trace_hash, "two runs of seed {seed} differ");
+    }
+}
+
+#[test]
+fn eligible_leader_replica_is_elected_with_all_acknowledged_records() {
+    let seed = cluster::scenarios::Scenario::EligibleLeader as u64;
+    assert_eq!(cluster::run(seed, false).failure, None, "{}", cluster::replay_arguments(seed));
+}
+
+#[test]
+fn different_seeds_give_different_runs() {
+    assert_ne!(run(run_config(99, 3)).trace_hash, run(run_config(100, 3)).trace_hash);
+}

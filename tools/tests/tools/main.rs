@@ -1,0 +1,15 @@
+//! Tests of the commands on generated log directories, and of the documented file formats.
+
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
+
+mod backup;
+mod compare;
+mod formats;
+mod kafka_logs;
+mod no_injected_faults;
+mod releases;
+mod repair;
+mod test_log_dir;
+mod transactions;
+mod verify_and_inspect;
+mod wal_dirs;

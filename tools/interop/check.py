@@ -2,6 +2,7 @@
 
 import multiprocessing
 import os
+import resource
 import signal
 import time
 import traceback
@@ -32,6 +33,8 @@ class Check:
 
 
 CHECKS = []
+# For everything random that decides what a check does. `tools/test` sets it.
+SEED = int(os.environ.get("MILLRACE_SEED", "1"))
 
 
 def check(name, **options):
@@ -93,6 +96,8 @@ class Result:
     error: str | None
     seconds: float
     notes: list
+    # Of the check and the processes that it has waited for.
+    processor_seconds: float = 0
 
 
 def _child(one, context, pipe):
@@ -107,7 +112,8 @@ def _child(one, context, pipe):
         error = str(failure)
     except BaseException:
         error = traceback.format_exc(limit=-6)
-    pipe.send((error, context.notes))
+    usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+    pipe.send((error, context.notes, sum(usage.ru_utime + usage.ru_stime for usage in usages)))
     pipe.close()
     # Do not wait for threads that client libraries have left behind.
     os._exit(0)
@@ -121,17 +127,17 @@ def run(one, context, jobs=1):
     child.start()
     sending.close()
     seconds = one.seconds * jobs
-    error, notes = f"not finished within {seconds} s", []
+    error, notes, processor_seconds = f"not finished within {seconds} s", [], 0
     try:
         if receiving.poll(seconds):
-            error, notes = receiving.recv()
+            error, notes, processor_seconds = receiving.recv()
     except EOFError:
         child.join(5)
         error = f"the process of the check exited with {child.exitcode}"
     finally:
         _kill_group(child.pid)
         child.join()
-    return Result(one.name, error, time.monotonic() - began, notes)
+    return Result(one.name, error, time.monotonic() - began, notes, processor_seconds)
 
 
 def _kill_group(group):

@@ -114,10 +114,11 @@ def results(commands: Iterator[Command]) -> Iterator[bool]:
 
 def main() -> int:
     languages = {path: language(path) for path in new_files()}
-    outcomes = list(results(dependencies()))
+    outcomes: list[bool] = []
     for name, linter in LINTERS.items():
         if files := [path for path, found in languages.items() if found == name]:
             outcomes += results(linter(files))
+    outcomes += results(dependencies())
     provision.say(f"{outcomes.count(True)} passed, {outcomes.count(False)} failed")
     return 0 if all(outcomes) else 1
 

@@ -273,11 +273,9 @@ def compiler():
 
 
 def rdkafka():
-    """The Rust application. `tools/test` builds it with everything else."""
+    """The Rust application, which `tools/test` builds with the other programs."""
     if not RDKAFKA_BINARY.exists():
-        compiler()
-        run(["cargo", "build", "--locked", "--profile", "checked", "-p", "millrace-bench", "--features", "librdkafka",
-             "--bin", RDKAFKA_BINARY.name], cwd=ROOT)
+        run([ROOT / "tools" / "test", "--only", "programs"], timeout=3600)
 
 
 def chromium():
@@ -379,4 +377,8 @@ def provide(names):
 
 
 if __name__ == "__main__":
-    sys.exit(1 if any(provide(sys.argv[1:] or list(PARTS))) else 0)
+    if sys.argv[1:] == ["--for-the-gate"]:
+        # `run.py` repeats what fails, and reports it. It also provides what only long checks need.
+        provide(set(PARTS) - {"rdkafka", "go"})
+    else:
+        sys.exit(1 if any(provide(sys.argv[1:] or list(PARTS))) else 0)

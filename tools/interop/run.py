@@ -59,7 +59,7 @@ class Run:
         self.results.append(result)
         verdict = "ok  " if result.error is None else "FAIL"
         notes = f"  [{'; '.join(result.notes)}]" if result.notes else ""
-        say(f"{verdict} {result.name} ({result.seconds:.1f} s){notes}")
+        say(f"{verdict} {result.name} ({result.seconds:.1f} s, processor {result.processor_seconds:.1f} s){notes}")
         if result.error is not None:
             say("     " + result.error.strip().replace("\n", "\n     "))
 

@@ -4,14 +4,11 @@ They happen in random order. `INTEROP_CLUSTER_ROUNDS` sets their number. By defa
 """
 
 import json
-import os
 import random
 import shutil
-import subprocess
 import time
 
-import provision
-from check import FRESH, Failed, check, expect
+from check import FRESH, SEED, Failed, check, expect
 from client import tools
 from cluster import Cluster
 from loop_disk import LoopDisk
@@ -206,14 +203,6 @@ class Failures:
         expect(self.happened == set(kinds), f"failures that did not happen: {[kind.__name__ for kind in set(kinds) - self.happened]}")
 
 
-def default_seed():
-    """Each commit tests another order of the failures, and always the same one."""
-    if ROUNDS or not (provision.ROOT / ".git").exists():
-        return time.time_ns() % 1_000_000
-    commit = subprocess.run(["git", "rev-parse", "HEAD"], cwd=provision.ROOT, capture_output=True, text=True, check=False).stdout
-    return int(commit[:5] or "0", 16)
-
-
 def fail_and_compare(context, cluster, disk, seed):
     """Lets failures happen under load, and then verifies the records and compares the replicas."""
     load = Load(context, seed)
@@ -229,8 +218,6 @@ def fail_and_compare(context, cluster, disk, seed):
 @check("cluster: nodes, disks and links fail under load; no acknowledged record is lost, and all replicas are identical",
        needs=(*NEEDS, "loop", "network"), stage=FRESH, seconds=600 + 60 * ROUNDS, quick=False)
 def failures(context):
-    seed = int(os.environ.get("MILLRACE_SEED", default_seed()))
-    context.note(f"MILLRACE_SEED={seed}")
     cluster = context.broker = Cluster(context.work, context.target.name, overrides=SETTINGS, network=Network())
     with LoopDisk(context.work, "ext4", 1024 + 25 * ROUNDS) as disk:
         cluster.brokers[1].data = disk.path / "data"
@@ -238,7 +225,7 @@ def failures(context):
         cluster.brokers[3].overrides["millrace.durability"] = "written"
         try:
             with cluster:
-                fail_and_compare(context, cluster, disk, seed)
+                fail_and_compare(context, cluster, disk, SEED)
         except BaseException:
             shutil.copytree(cluster.brokers[1].data, context.work / "broker-1")
             raise

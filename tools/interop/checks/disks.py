@@ -5,7 +5,7 @@ import random
 import time
 from contextlib import ExitStack
 
-from check import FRESH, check, expect
+from check import FRESH, SEED, check, expect
 from loop_disk import LoopDisk, run
 from target import TEST_SETTINGS
 from . import confluent, sigkill
@@ -342,15 +342,13 @@ def stalled(context):
 
 
 def power_failures(context, kind, count=POWER_FAILURES):
-    seed = int(os.environ.get("MILLRACE_SEED", time.time_ns() % 1_000_000))
-    context.note(f"MILLRACE_SEED={seed}")
-    rng, expected, acked = random.Random(seed), ExpectedState(sigkill.PARTITIONS), []
+    rng, expected, acked = random.Random(SEED), ExpectedState(sigkill.PARTITIONS), []
     with LoopDisk(context.work, kind, 512) as disk:
         broker = context.broker = context.fresh({**TEST_SETTINGS, "log.segment.bytes": "1048576"})
         broker.data = disk.path / "data"
         with broker:
             confluent.create(context, sigkill.TOPIC, sigkill.PARTITIONS)
-            producer = sigkill.Producer(broker.bootstrap, expected, seed)
+            producer = sigkill.Producer(broker.bootstrap, expected, SEED)
             producer.start()
             for cycle in range(count):
                 before = expected.count()

@@ -14,6 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import builds
 import check as checks
 import cluster
 import kafka_node
@@ -156,8 +157,8 @@ class Programs:
         if own[0] == "run":
             if feature == "simulate":
                 # Only `tools/test` builds it.
-                if steps.SIMULATOR.exists():
-                    run([steps.SIMULATOR, *passed, "--help"])
+                if builds.SIMULATOR.exists():
+                    run([builds.SIMULATOR, *passed, "--help"])
             else:
                 self.accept_ours(directory, chosen["--bin"], passed)
 

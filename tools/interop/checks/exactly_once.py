@@ -1,12 +1,11 @@
 """Exactly-once applications give the exact result although they and the broker are killed."""
 
-import os
 import random
 import signal
 import time
 
 import provision
-from check import FRESH, check
+from check import FRESH, SEED, check
 
 from target import TEST_SETTINGS
 
@@ -22,9 +21,7 @@ class Killer:
     """Kills processes at random times, so that any phase of a transaction may be hit."""
 
     def __init__(self, context):
-        seed = int(os.environ.get("MILLRACE_SEED", random.randrange(1_000_000)))
-        context.note(f"MILLRACE_SEED={seed}")
-        self.context, self.random = context, random.Random(seed)
+        self.context, self.random = context, random.Random(SEED)
 
     def restart_broker(self):
         time.sleep(self.random.uniform(0, 0.2))

@@ -2,7 +2,6 @@
 
 import contextlib
 import fcntl
-import os
 import random
 import re
 import time
@@ -11,7 +10,7 @@ from pathlib import Path
 
 import kafka_node
 import restricted
-from check import FRESH, check, expect
+from check import FRESH, SEED, check, expect
 from client import run
 from loop_disk import LoopDisk
 
@@ -84,15 +83,13 @@ def forced_and_denied(context):
 @check("I/O backend, SIGKILL: epoll and buffered files lose no record, 4 times", needs=("venv",), seconds=120, quick=False, **ONLY)
 def few_kills(context):
     """Changes the backend with each start, so that each one recovers what another one wrote."""
-    seed = int(os.environ.get("MILLRACE_SEED", time.time_ns() % 1_000_000))
-    context.note(f"MILLRACE_SEED={seed}")
-    rng, expected = random.Random(seed), ExpectedState(sigkill.PARTITIONS)
+    rng, expected = random.Random(SEED), ExpectedState(sigkill.PARTITIONS)
     broker = context.broker = context.fresh({**TEST_SETTINGS, "log.segment.bytes": "1048576"})
     direct, buffered = restricted.prefix(), restricted.prefix(files="buffered")
     broker.prefix = direct
     with broker:
         confluent.create(context, sigkill.TOPIC, sigkill.PARTITIONS)
-        producer = sigkill.Producer(broker.bootstrap, expected, seed)
+        producer = sigkill.Producer(broker.bootstrap, expected, SEED)
         producer.start()
         for successor in (buffered, buffered, [], direct):
             sigkill.run_until(broker, expected, 1, time.monotonic() + rng.uniform(0.1, 0.4))

@@ -13,6 +13,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
+import builds
 import provision
 from check import FRESH, check, expect
 from client import run
@@ -27,7 +28,7 @@ PROGRAMS = ("millrace", "millrace-bench", "millrace-tools")
 HOST = platform.machine()
 HOURS = 3600
 # `tools/test` trades speed of the programs for that of their build.
-USER_ENVIRONMENT = {name: value for name, value in os.environ.items() if name not in ("RUSTC_WRAPPER", "CFLAGS")}
+USER_ENVIRONMENT = builds.user_environment()
 
 
 def package_programs_under_test(context, *kinds):
@@ -71,7 +72,7 @@ def expect_record(bootstrap):
 def expect_working_prefix(context, prefix, launcher=()):
     for name in PROGRAMS:
         version, _ = run([*launcher, prefix / "bin" / name, "--version"])
-        expect(version.startswith(f"{name} "), f"{name} --version prints {version}")
+        expect(version.startswith(f"{name} ") and "(unknown)" not in version, f"{name} --version prints {version}")
     with installed_broker(context, prefix, launcher) as broker:
         produce(broker.bootstrap)
         expect_record(broker.bootstrap)

@@ -8,7 +8,7 @@ import random
 import threading
 import time
 
-from check import FRESH, check, expect
+from check import FRESH, SEED, check, expect
 from target import LISTENING, TEST_SETTINGS
 from . import confluent
 from .files import dump_segments
@@ -200,14 +200,12 @@ def kill_and_start(broker, expected, rng, cycles):
 @check("SIGKILL: 100 times, half of them during startup, with three idempotent producers and a consumer group; no record "
        "is lost or duplicated", needs=("venv", "jars"), stage=FRESH, seconds=420 + 5 * EXTRA_CYCLES, quick=False)
 def kills(context):
-    seed = int(os.environ.get("MILLRACE_SEED", time.time_ns() % 1_000_000))
-    context.note(f"MILLRACE_SEED={seed}")
-    rng, expected = random.Random(seed), ExpectedState(PARTITIONS)
+    rng, expected = random.Random(SEED), ExpectedState(PARTITIONS)
     broker = context.broker = context.fresh({**TEST_SETTINGS, "log.segment.bytes": "1048576"})
     with broker:
         confluent.create(context, TOPIC, PARTITIONS)
         confluent.create(context, "java", PARTITIONS)
-        producer, reader = Producer(broker.bootstrap, expected, seed), Reader(context, expected)
+        producer, reader = Producer(broker.bootstrap, expected, SEED), Reader(context, expected)
         java, verifier = JavaProducer(context, "java", PARTITIONS), Verifier(context, "verify", PARTITIONS)
         producer.start()
         reader.start()

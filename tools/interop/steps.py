@@ -32,6 +32,12 @@ SIMULATE = [str(builds.SIMULATOR), "simulate"]
 # The seed of the client checks and of property tests, unless the variable MILLRACE_SEED or `--long` chooses another.
 SEED = 1
 
+
+def simulations(power_cuts, io_faults):
+    return [[*SIMULATE, "--power-cuts", str(power_cuts), "--incarnations", "2", "--steps", "200"],
+            [*SIMULATE, "--io-faults", str(io_faults)], [*SIMULATE, "--clusters", "24"], [*SIMULATE, "--inject-all"]]
+
+
 STEPS = {
     "fmt": [["cargo", "fmt", "--all", "--check"]],
     # Without the features of the workspace, it needs no download.
@@ -44,20 +50,7 @@ STEPS = {
     "unit": [[*TESTS, "--no-fail-fast"]],
     "clients": [[sys.executable, str(HERE / "run.py"), "--binary", str(builds.PROGRAMS / "millrace")]],
     "simulator": [builds.simulator_tests(SMALL_WITH_FAULTS, "--no-fail-fast")],
-    "simulate": [
-        [*SIMULATE, "--power-cuts", "5000", "--incarnations", "2", "--steps", "200"],
-        [*SIMULATE, "--io-faults", "250"],
-        [*SIMULATE, "--clusters", "24"],
-        [*SIMULATE, "--inject-all"],
-    ],
-}
-# What `--long` adds to the steps.
-LONG = {
-    "clippy": [builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)],
-    "simulate": [
-        [*SIMULATE, "--power-cuts", "20000", "--incarnations", "2", "--steps", "200"],
-        [*SIMULATE, "--io-faults", "1000"],
-    ],
+    "simulate": simulations(power_cuts=5000, io_faults=250),
 }
 # What a step needs to have run before it.
 NEEDS = {"unit": "build", "clients": "programs", "simulate": "simulator"}
@@ -87,10 +80,15 @@ def commit():
     return found.stdout.strip() or "0"
 
 
-def simulations_of_commit():
-    """Simulations with seeds that no other commit has. Each prints the command that repeats it."""
+def long_steps():
+    """The steps that `--long` changes."""
+    # Each of these simulations prints the command that repeats it.
     seeds = ["--seed-from", commit()]
-    return [[*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]]
+    return {
+        "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)],
+        "simulate": [*simulations(power_cuts=20000, io_faults=1000),
+                     [*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]],
+    }
 
 
 def plan(arguments):
@@ -108,15 +106,11 @@ def plan(arguments):
         chosen |= {NEEDS[name] for name in chosen if name in NEEDS}
     if "build" in chosen:
         chosen.discard("programs")
-    steps = []
+    steps, table = [], STEPS | (long_steps() if arguments.long else {})
     for name in (name for name in STEPS if name in chosen):
-        commands = [list(command) for command in STEPS[name]]
+        commands = [list(command) for command in table[name]]
         if name == "clients":
             commands[0] += extra
-        if arguments.long:
-            commands += LONG.get(name, [])
-        if name == "simulate" and arguments.long:
-            commands += simulations_of_commit()
         step = Step(name, commands)
         if not arguments.only:
             step.is_beside, step.niceness = name in DOWNLOADS + SIMULATIONS, 15 * (name in SIMULATIONS)

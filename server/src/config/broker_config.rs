@@ -22,6 +22,7 @@ use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
 use super::{HostEnvironment, Notice, Problem};
 use super::{consumer_groups, log_cleaner};
+use crate::limits::LISTEN_BACKLOG;
 
 /// The broker's configuration: `server.properties`, and the dynamic values at some time.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,11 +90,11 @@ pub struct BrokerConfig {
 pub struct NetworkConfig {
     /// `socket.request.max.bytes`.
     pub request_bytes_max: usize,
-    /// `socket.send.buffer.bytes`; `None` uses the operating system's default.
+    /// `socket.send.buffer.bytes` if it is set; `None` uses the operating system's default.
     pub send_buffer_bytes: Option<u32>,
-    /// `socket.receive.buffer.bytes`; `None` uses the operating system's default.
+    /// `socket.receive.buffer.bytes` if it is set; `None` uses the operating system's default.
     pub receive_buffer_bytes: Option<u32>,
-    /// `socket.listen.backlog.size`.
+    /// `socket.listen.backlog.size` if it is set, and otherwise more than in Kafka.
     pub backlog: u32,
     /// `connections.max.idle.ms`; `None` keeps idle connections forever.
     pub idle_ms_max: Option<u64>,
@@ -288,7 +289,9 @@ impl BrokerConfig {
         let cordoned = cordoned_log_dirs(&settings, &log_dirs, problems);
 
         let s = &settings;
-        let small_limit = |name| s.limit(name).map(|_| s.count_u32(name));
+        // Kafka's defaults would slow down fetches, and make clients retry if many connect at once.
+        let if_set =
+            |name| s.limit(name).filter(|_| s.is_explicit(name)).map(|_| s.count_u32(name));
         Some(Self {
             node_id: i32::try_from(s.count("node.id")).unwrap_or(i32::MAX),
             rack: s.text("broker.rack").filter(|rack| !rack.is_empty()).map(str::to_owned),
@@ -303,9 +306,9 @@ impl BrokerConfig {
             network: NetworkConfig {
                 request_bytes_max: usize::try_from(s.count("socket.request.max.bytes"))
                     .unwrap_or(usize::MAX),
-                send_buffer_bytes: small_limit("socket.send.buffer.bytes"),
-                receive_buffer_bytes: small_limit("socket.receive.buffer.bytes"),
-                backlog: s.count_u32("socket.listen.backlog.size"),
+                send_buffer_bytes: if_set("socket.send.buffer.bytes"),
+                receive_buffer_bytes: if_set("socket.receive.buffer.bytes"),
+                backlog: if_set("socket.listen.backlog.size").unwrap_or(LISTEN_BACKLOG),
                 idle_ms_max: s.limit("connections.max.idle.ms"),
                 handshake_timeout_ms: s.count("millrace.handshake.timeout.ms"),
                 connections_max: s.count_u32("max.connections"),

@@ -7,7 +7,8 @@ use crate::deprecated::{Commands, Place};
 const INTRODUCTION: &str = "\
 # Deprecated names
 
-<!-- Generated from engine/formats/src/deprecated/table.rs: UPDATE_DOCS=1 tools/test unit server documentation -->
+<!-- Generated from engine/formats/src/deprecated/table.rs. After changing the table, run
+     `UPDATE_DOCS=1 tools/test unit server documentation` -->
 
 These names of release 0.1 work like their replacements. A program warns once about each deprecated command, flag, key, setting
 or route that it is given. Flags also work as keys of workload files. Metrics and JSON fields are written under both names, and

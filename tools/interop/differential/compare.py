@@ -1,4 +1,4 @@
-"""Finds the differences between two sets of answers, and matches them with the table of differences in the manual."""
+"""Finds the differences between two sets of answers, and matches them with the table in accepted.md."""
 
 import json
 import lzma
@@ -8,15 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import provision
-
 from .schemas import Message
 
 Answers = dict[str, Message]
 
 RECORDED = Path(__file__).with_name("kafka-4.3.1.json.xz")
-MANUAL = provision.ROOT / "docs/reference/apis.md"
-SECTION = "## Differences in responses"
+ACCEPTED = Path(__file__).with_name("accepted.md")
 ABSENT = "(absent)"
 
 
@@ -30,7 +27,7 @@ class Difference(NamedTuple):
 
 
 class Accepted(NamedTuple):
-    """A row of the manual's table. Each column has alternative patterns, in which `*` matches any text."""
+    """A row of the table. Each column has alternative patterns, in which `*` matches any text."""
 
     apis: tuple[str, ...]
     cases: tuple[str, ...]
@@ -71,8 +68,7 @@ def differences(kafka: Answers, other: Answers) -> list[Difference]:
 
 
 def accepted() -> list[Accepted]:
-    section = MANUAL.read_text().partition(SECTION)[2].partition("\n## ")[0]
-    rows = [line.split("|")[1:4] for line in section.splitlines() if line.startswith("| `")]
+    rows = [line.split("|")[1:4] for line in ACCEPTED.read_text().splitlines() if line.startswith("| `")]
     return [Accepted(*(tuple(re.findall("`([^`]+)`", cell)) for cell in row)) for row in rows]
 
 
@@ -86,8 +82,8 @@ def describe(found: list[Difference]) -> list[str]:
 
 
 def unexplained(kafka: Answers, millrace: Answers) -> list[str]:
-    """Describes the differences that the manual does not list, and the rows of the manual that match no difference."""
+    """Describes the differences that the table does not list, and its rows that match no difference."""
     found, rows = differences(kafka, millrace), accepted()
     unlisted = [each for each in found if not any(row.covers(each) for row in rows)]
     outdated = [row for row in rows if not any(row.covers(each) for each in found)]
-    return describe(unlisted) + [f"{MANUAL.name} lists a difference that does not occur: {row}" for row in outdated]
+    return describe(unlisted) + [f"{ACCEPTED.name} lists a difference that does not occur: {row}" for row in outdated]

@@ -2,20 +2,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// Waits for the first of two futures to complete and drops the other one. If both are ready, `first` wins.
-pub async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
-    let (mut first, mut second) = (pin!(first), pin!(second));
-    poll_fn(|cx| match first.as_mut().poll(cx) {
-        Poll::Pending => second.as_mut().poll(cx),
-        ready => ready,
-    })
-    .await
-}
+/// Waits for the first of two futures to complete. If both are ready, the first one wins. The `race` of futures-lite chooses at
+/// random instead, which a simulation could not repeat.
+pub use futures_lite::future::or as race;
+pub use futures_lite::future::yield_now;
 
 /// Like [`race`], for long-running futures: polls only those that have been woken. If one wakes a later one, that runs in the same poll
 /// of the task. The result must not move to another task.
@@ -66,19 +61,6 @@ impl<const N: usize> Wake for RaceWaker<N> {
             self.state.task.wake_by_ref();
         }
     }
-}
-
-/// Lets other tasks run once.
-pub async fn yield_now() {
-    let mut has_yielded = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 /// An event that one task raises and one other task waits for. Waiting resets it.
@@ -144,6 +126,8 @@ impl<T> Slot<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
     use super::*;
 
     struct TaskWaker(AtomicBool);

@@ -1,16 +1,12 @@
 //! Compression of record batches. Decompression is bounded, so malformed data from a broker cannot exhaust memory.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 
+use millrace_formats::record::compression as codecs;
 use serde::{Deserialize, Serialize};
 
 /// A batch that decompresses to more than this is rejected.
 const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
-/// Header of the xerial framing, which Java clients use around snappy blocks.
-const XERIAL_MAGIC: [u8; 16] =
-    [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1];
-/// Block size of the Java clients.
-const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 
 /// How the records of a batch are compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
@@ -57,77 +53,32 @@ impl CompressionType {
     }
 
     pub fn compress(self, records: &[u8]) -> io::Result<Vec<u8>> {
-        match self {
-            Self::None => Ok(records.to_vec()),
-            Self::Gzip => {
-                let level = flate2::Compression::default();
-                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-                encoder.write_all(records)?;
-                encoder.finish()
-            }
-            Self::Snappy => {
-                let mut out = XERIAL_MAGIC.to_vec();
-                let mut encoder = snap::raw::Encoder::new();
-                for block in records.chunks(XERIAL_BLOCK_BYTES) {
-                    let compressed = encoder.compress_vec(block).map_err(io::Error::other)?;
-                    out.extend_from_slice(&(compressed.len() as u32).to_be_bytes());
-                    out.extend_from_slice(&compressed);
-                }
-                Ok(out)
-            }
-            Self::Lz4 => {
-                let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
-                encoder.write_all(records)?;
-                encoder.finish().map_err(io::Error::other)
-            }
-            Self::Zstd => zstd::bulk::compress(records, 3),
+        if self != Self::Lz4 {
+            return codecs::compress(self.codec(), None, records).map_err(io::Error::other);
         }
+        // The broker's LZ4 encoder produces other bytes, which would make results incomparable between releases.
+        let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+        encoder.write_all(records)?;
+        encoder.finish().map_err(io::Error::other)
     }
 
     pub fn decompress(self, compressed: &[u8]) -> io::Result<Vec<u8>> {
+        if self == Self::None {
+            return Ok(compressed.to_vec());
+        }
+        codecs::decompress(self.codec(), compressed, DECOMPRESSED_BYTES_MAX)
+            .map_err(io::Error::other)
+    }
+
+    fn codec(self) -> codecs::CompressionType {
         match self {
-            Self::None => Ok(compressed.to_vec()),
-            Self::Gzip => read_bounded(flate2::read::MultiGzDecoder::new(compressed)),
-            Self::Snappy => decompress_snappy(compressed),
-            Self::Lz4 => read_bounded(lz4_flex::frame::FrameDecoder::new(compressed)),
-            Self::Zstd => read_bounded(zstd::stream::read::Decoder::new(compressed)?),
+            Self::None => codecs::CompressionType::None,
+            Self::Gzip => codecs::CompressionType::Gzip,
+            Self::Snappy => codecs::CompressionType::Snappy,
+            Self::Lz4 => codecs::CompressionType::Lz4,
+            Self::Zstd => codecs::CompressionType::Zstd,
         }
     }
-}
-
-fn read_bounded(reader: impl Read) -> io::Result<Vec<u8>> {
-    let mut out = Vec::new();
-    reader.take(DECOMPRESSED_BYTES_MAX + 1).read_to_end(&mut out)?;
-    if out.len() as u64 > DECOMPRESSED_BYTES_MAX {
-        return Err(io::Error::other("the batch exceeds the maximum decompressed size"));
-    }
-    Ok(out)
-}
-
-fn decompress_snappy(compressed: &[u8]) -> io::Result<Vec<u8>> {
-    let decompress_block = |block: &[u8]| {
-        let length = snap::raw::decompress_len(block).map_err(io::Error::other)?;
-        if length as u64 > DECOMPRESSED_BYTES_MAX {
-            return Err(io::Error::other("a snappy block exceeds the maximum decompressed size"));
-        }
-        snap::raw::Decoder::new().decompress_vec(block).map_err(io::Error::other)
-    };
-    // The last eight bytes of the header are version numbers, which readers ignore.
-    if !compressed.starts_with(&XERIAL_MAGIC[..8]) {
-        return decompress_block(compressed);
-    }
-    let mut rest = compressed.get(XERIAL_MAGIC.len()..).unwrap_or_default();
-    let mut out = Vec::new();
-    while let Some((length, after)) = rest.split_first_chunk::<4>() {
-        let length = u32::from_be_bytes(*length) as usize;
-        let block = after.get(..length).ok_or(io::ErrorKind::UnexpectedEof)?;
-        out.extend(decompress_block(block)?);
-        rest = &after[length..];
-        if out.len() as u64 > DECOMPRESSED_BYTES_MAX {
-            return Err(io::Error::other("the batch exceeds the maximum decompressed size"));
-        }
-    }
-    Ok(out)
 }
 
 #[cfg(test)]
@@ -135,6 +86,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// The size of the snappy blocks of the Java clients.
+    const XERIAL_BLOCK_BYTES: usize = 32 << 10;
     const ALL: [CompressionType; 5] = [
         CompressionType::None,
         CompressionType::Gzip,

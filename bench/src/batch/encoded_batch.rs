@@ -6,8 +6,9 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use millrace_formats::record::crc::CrcShift;
+
 use super::compression::CompressionType;
-use super::crc::CrcShift;
 use super::header::BatchHeader;
 use super::record;
 use super::stamp::{STAMP_BYTES, Stamp};

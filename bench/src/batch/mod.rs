@@ -6,7 +6,6 @@
 pub mod batch_cache;
 pub mod batch_iter;
 pub mod compression;
-pub mod crc;
 pub mod encoded_batch;
 pub mod header;
 pub mod key;
@@ -18,7 +17,6 @@ pub mod size;
 pub mod stamp;
 pub mod template;
 pub mod value_pool;
-pub mod varint;
 
 pub const HEADER_BYTES: usize = 61;
 pub const CRC_OFFSET: usize = 17;

@@ -1,5 +1,7 @@
 //! Content of record values: JSON events, random bytes or zeros, reproducible from a seed.
 
+use millrace_formats::splitmix::SplitMix64;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Payload {
     /// JSON events, which compress about as well as real ones
@@ -10,22 +12,18 @@ pub enum Payload {
     Zero,
 }
 
-/// A seeded pseudorandom number generator (splitmix64).
+/// A seeded pseudorandom number generator.
 #[derive(Clone, Debug)]
-pub struct Prng(u64);
+pub struct Prng(SplitMix64);
 
 impl Prng {
     pub fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::new(seed))
     }
 
     /// The next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     /// A number below `bound`, or 0 if `bound` is 0.

@@ -1,35 +1,35 @@
 //! Encodes and decodes the records inside a batch.
 
-use super::varint::{put_signed, signed, signed_len};
+use millrace_formats::record::varint::{put_varint, take_varlong, varlong_bytes};
 
 pub fn encode_record(offset_delta: i32, key: Option<&[u8]>, value: &[u8], out: &mut Vec<u8>) {
-    put_signed(out, body_len(offset_delta, key.map(<[u8]>::len), value.len()) as i32);
+    put_varint(out, body_len(offset_delta, key.map(<[u8]>::len), value.len()) as i32);
     out.push(0); // attributes
-    put_signed(out, 0); // timestamp delta
-    put_signed(out, offset_delta);
+    put_varint(out, 0); // timestamp delta
+    put_varint(out, offset_delta);
     match key {
         Some(key) => {
-            put_signed(out, key.len() as i32);
+            put_varint(out, key.len() as i32);
             out.extend_from_slice(key);
         }
-        None => put_signed(out, -1),
+        None => put_varint(out, -1),
     }
-    put_signed(out, value.len() as i32);
+    put_varint(out, value.len() as i32);
     out.extend_from_slice(value);
-    put_signed(out, 0); // no headers
+    put_varint(out, 0); // no headers
 }
 
 /// Size of a record including its length prefix.
 pub fn encoded_len(offset_delta: i32, key: Option<usize>, value: usize) -> usize {
     let body = body_len(offset_delta, key, value);
-    signed_len(body as i32) + body
+    varlong_bytes(body as i64) + body
 }
 
 /// Size of a record without its length prefix.
 fn body_len(offset_delta: i32, key: Option<usize>, value: usize) -> usize {
     // Attributes, timestamp delta and header count take one byte each, and so does the length of a null key.
-    let key = key.map_or(1, |key| signed_len(key as i32) + key);
-    3 + signed_len(offset_delta) + key + signed_len(value as i32) + value
+    let key = key.map_or(1, |key| varlong_bytes(key as i64) + key);
+    3 + varlong_bytes(offset_delta.into()) + key + varlong_bytes(value as i64) + value
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,13 +41,12 @@ pub struct Record<'a> {
 
 /// Iterates over decompressed records. Ends early at a malformed record.
 pub struct RecordIter<'a> {
-    bytes: &'a [u8],
-    position: usize,
+    rest: &'a [u8],
 }
 
 impl<'a> RecordIter<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, position: 0 }
+        Self { rest: bytes }
     }
 }
 
@@ -55,24 +54,20 @@ impl<'a> Iterator for RecordIter<'a> {
     type Item = Record<'a>;
 
     fn next(&mut self) -> Option<Record<'a>> {
-        let length = usize::try_from(signed(self.bytes, &mut self.position)?).ok()?;
-        let body = self.bytes.get(self.position..self.position.checked_add(length)?)?;
-        self.position += length;
-        let at = &mut 1; // skips the attributes
-        signed(body, at)?; // timestamp delta
-        let offset_delta = signed(body, at)?;
-        let key = read_nullable_bytes(body, at)?;
-        let value = read_nullable_bytes(body, at)?;
+        let length = usize::try_from(take_varlong(&mut self.rest)?).ok()?;
+        let mut body = self.rest.split_off(..length)?.get(1..)?; // skips the attributes
+        take_varlong(&mut body)?; // timestamp delta
+        let offset_delta = take_varlong(&mut body)?;
+        let key = take_nullable_bytes(&mut body)?;
+        let value = take_nullable_bytes(&mut body)?;
         Some(Record { offset_delta, key, value })
     }
 }
 
 #[expect(clippy::option_option, reason = "malformed, null and present are different results")]
-fn read_nullable_bytes<'a>(body: &'a [u8], at: &mut usize) -> Option<Option<&'a [u8]>> {
-    let Ok(length) = usize::try_from(signed(body, at)?) else { return Some(None) };
-    let bytes = body.get(*at..at.checked_add(length)?)?;
-    *at += length;
-    Some(Some(bytes))
+fn take_nullable_bytes<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    let Ok(length) = usize::try_from(take_varlong(rest)?) else { return Some(None) };
+    rest.split_off(..length).map(Some)
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@
 use std::cell::OnceCell;
 use std::rc::Rc;
 
+use millrace_formats::record::crc::CrcShift;
+
 use super::HEADER_BYTES;
-use super::crc::CrcShift;
 use super::encoded_batch::{EncodedBatch, EncodedRecords};
 use super::payload::{self, Prng};
 use super::record;

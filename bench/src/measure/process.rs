@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use millrace_formats::proc_file::{named_field, stat_field};
+
 /// `USER_HZ`, the unit of the CPU times in `/proc`.
 const TICKS_PER_S: u64 = 100;
 
@@ -58,7 +60,7 @@ impl ProcessSample {
 
 /// User and system time of a process, with a resolution of 10 ms.
 fn cpu_us(pid: u32) -> Option<u64> {
-    let [user, system] = stat_fields(pid, [11, 12])?;
+    let [user, system] = stat_fields(pid, [14, 15])?;
     Some((user + system) * (1_000_000 / TICKS_PER_S))
 }
 
@@ -72,27 +74,21 @@ pub fn cpu_us_of_all(pids: &[u32]) -> Option<u64> {
 pub fn children(pid: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter(|child| stat_fields(*child, [1]) == Some([u64::from(pid)])).collect()
+    pids.filter(|child| stat_fields(*child, [4]) == Some([u64::from(pid)])).collect()
 }
 
-/// Numbers from `/proc/PID/stat`, without the first two fields.
-fn stat_fields<const N: usize>(pid: u32, indexes: [usize; N]) -> Option<[u64; N]> {
+/// Fields of `/proc/PID/stat` by their numbers in proc(5).
+fn stat_fields<const N: usize>(pid: u32, numbers: [usize; N]) -> Option<[u64; N]> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The command name may contain spaces and parentheses. The fields start after its closing parenthesis.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    let mut numbers = [0; N];
-    for (number, index) in numbers.iter_mut().zip(indexes) {
-        *number = fields.get(index)?.parse().ok()?;
+    let mut values = [0; N];
+    for (value, number) in values.iter_mut().zip(numbers) {
+        *value = stat_field(&stat, number)?;
     }
-    Some(numbers)
+    Some(values)
 }
 
 fn parse_field(text: &str, name: &str) -> u64 {
-    text.lines()
-        .find_map(|line| line.strip_prefix(name))
-        .and_then(|rest| rest.split_ascii_whitespace().next())
-        .and_then(|number| number.parse().ok())
-        .unwrap_or(0)
+    named_field(text, name).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -1,69 +1,89 @@
-//! A minimal HTTP client for the admin port.
+//! Requests to the admin port.
 
-use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
+
+use ureq::Agent;
 
 /// For connecting and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
-/// Returns the body of `http://address/path`, or a description of the error.
+/// Returns the body of `http://address/path` if the status is 200, or a description of the error.
 pub fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
     let url = format!("http://{address}{path}");
-    let failed = |error: std::io::Error| format!("{url}: {error}");
-    let found = address.to_socket_addrs().map_err(failed)?.next();
-    let found = found.ok_or_else(|| format!("{url}: cannot be resolved"))?;
-    let mut stream = TcpStream::connect_timeout(&found, TIMEOUT).map_err(failed)?;
-    stream.set_read_timeout(Some(TIMEOUT)).map_err(failed)?;
-    stream.set_write_timeout(Some(TIMEOUT)).map_err(failed)?;
-    // With HTTP/1.0 the response is not chunked and ends when the connection is closed.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
-    stream.write_all(request.as_bytes()).map_err(failed)?;
-    let mut response = Vec::new();
-    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).map_err(failed)?;
-    parse_response(&response).map_err(|problem| format!("{url}: {problem}"))
-}
-
-/// Returns the body if the status is 200.
-fn parse_response(response: &[u8]) -> Result<Vec<u8>, String> {
-    const END: &[u8] = b"\r\n\r\n";
-    // An alert record of TLS.
-    if response.starts_with(&[21, 3]) {
-        return Err("the port uses TLS, so the times of the stages cannot be read".into());
-    }
-    let at = response.windows(END.len()).position(|window| window == END);
-    let (head, body) =
-        at.map(|at| response.split_at(at + END.len())).ok_or("not an HTTP response")?;
-    let head = String::from_utf8_lossy(head);
-    let mut words = head.lines().next().unwrap_or_default().splitn(3, ' ');
-    match (words.next(), words.next()) {
-        (Some(version), Some("200")) if version.starts_with("HTTP/1.") => Ok(body.to_vec()),
-        (Some(version), Some(status)) if version.starts_with("HTTP/1.") => {
-            let text = String::from_utf8_lossy(body);
-            Err(format!("{status} {}", text.trim().chars().take(200).collect::<String>()))
+    let failed = |error| match error {
+        ureq::Error::Protocol(_) => format!(
+            "{url}: not an HTTP response (if the port uses TLS, the times of the stages cannot be read)"
+        ),
+        ureq::Error::Io(error) => format!("{url}: {error}"),
+        error => format!("{url}: {error}"),
+    };
+    let config = Agent::config_builder()
+        .timeout_connect(Some(TIMEOUT))
+        .timeout_per_read(Some(TIMEOUT))
+        .timeout_per_write(Some(TIMEOUT))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .proxy(None)
+        .build();
+    let mut response = config.new_agent().get(&url).call().map_err(failed)?;
+    let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
+    let body = body.map_err(failed)?;
+    match response.status().as_u16() {
+        200 => Ok(body),
+        status => {
+            let text: String = String::from_utf8_lossy(&body).trim().chars().take(200).collect();
+            Err(format!("{url}: {status} {text}"))
         }
-        _ => Err("not an HTTP response".into()),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
     use super::*;
 
+    /// Calls a server that sends `response`. An error is returned without its URL.
+    fn get_from_server(response: &[u8]) -> Result<Vec<u8>, String> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let result = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let (mut stream, _) = listener.accept().unwrap();
+                let mut request = BufReader::new(&stream).lines().map(Result::unwrap);
+                assert!(request.any(|line| line.is_empty()));
+                stream.write_all(response).unwrap();
+            });
+            get(&address, "/path")
+        });
+        let url = format!("http://{address}/path: ");
+        result.map_err(|error| error.strip_prefix(&url).unwrap().to_owned())
+    }
+
     #[test]
-    fn responses_are_parsed() {
-        assert_eq!(
-            parse_response(b"HTTP/1.0 200 OK\r\nA: b\r\n\r\n{}\r\n\r\n"),
-            Ok(b"{}\r\n\r\n".to_vec())
-        );
-        let refused = parse_response(b"HTTP/1.1 503 Busy\r\n\r\nshard 1 does not respond\n");
+    fn only_status_200_yields_the_body() {
+        let body = get_from_server(b"HTTP/1.0 200 OK\r\nA: b\r\n\r\n{}\r\n\r\n");
+        assert_eq!(body, Ok(b"{}\r\n\r\n".to_vec()));
+        let refused = get_from_server(b"HTTP/1.1 503 Busy\r\n\r\nshard 1 does not respond\n");
         assert_eq!(refused, Err("503 shard 1 does not respond".into()));
-        let login = parse_response(b"HTTP/1.0 401 Unauthorized\r\n\r\nthis needs a password\n");
+        let login = get_from_server(b"HTTP/1.0 401 Unauthorized\r\n\r\nthis needs a password\n");
         assert_eq!(login, Err("401 this needs a password".into()));
-        assert!(parse_response(b"\x15\x03\x03\0\x02\x02\x32").unwrap_err().contains("uses TLS"));
-        for garbage in [&b""[..], b"\0\0\0\x10", b"HTTP/1.0 200 OK\r\n", b"KAFKA 200\r\n\r\n"] {
-            assert_eq!(parse_response(garbage), Err("not an HTTP response".into()));
+    }
+
+    #[test]
+    fn other_protocols_and_truncated_responses_are_errors() {
+        let tls_alert = b"\x15\x03\x03\0\x02\x02\x32";
+        for other in [&tls_alert[..], b"\0\0\0\x10", b"KAFKA 200\r\n\r\n"] {
+            let error = get_from_server(other).unwrap_err();
+            assert!(
+                error.contains("not an HTTP response") && error.contains("uses TLS"),
+                "{error}"
+            );
+        }
+        for truncated in [&b""[..], b"HTTP/1.0 200 OK\r\n"] {
+            assert!(get_from_server(truncated).is_err());
         }
     }
 }

@@ -1,8 +1,10 @@
 //! A level-triggered epoll set.
-#![expect(unsafe_code, reason = "epoll has no safe interface in std")]
+#![expect(unsafe_code, reason = "rustix rounds the timeout of epoll up to milliseconds")]
 
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 
 use super::syscall::check;
 
@@ -22,29 +24,18 @@ pub struct Poll {
 impl Poll {
     /// `capacity` is the maximum number of events per `wait`.
     pub fn new(capacity: usize) -> io::Result<Self> {
-        // SAFETY: takes no pointers; the result is checked before use.
-        let raw = check(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })?;
-        // SAFETY: `raw` was just returned by the kernel and has no other owner.
-        let epoll = unsafe { OwnedFd::from_raw_fd(raw) };
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         Ok(Self { epoll, events: vec![libc::epoll_event { events: 0, u64: 0 }; capacity.max(1)] })
     }
 
     /// Watches `socket` for reading, and with `write` also for writing.
-    pub fn add(&self, socket: &impl AsRawFd, token: u64, write: bool) -> io::Result<()> {
-        self.control(libc::EPOLL_CTL_ADD, socket.as_raw_fd(), token, write)
+    pub fn add(&self, socket: &impl AsFd, token: u64, write: bool) -> io::Result<()> {
+        Ok(epoll::add(&self.epoll, socket, EventData::new_u64(token), interest(write))?)
     }
 
     /// Changes whether `socket` is watched for writing.
-    pub fn modify(&self, socket: &impl AsRawFd, token: u64, write: bool) -> io::Result<()> {
-        self.control(libc::EPOLL_CTL_MOD, socket.as_raw_fd(), token, write)
-    }
-
-    fn control(&self, operation: i32, fd: RawFd, token: u64, write: bool) -> io::Result<()> {
-        let interest = if write { libc::EPOLLIN | libc::EPOLLOUT } else { libc::EPOLLIN };
-        let mut event = libc::epoll_event { events: interest as u32, u64: token };
-        // SAFETY: `event` lives for the call, which copies it; both descriptors are open.
-        check(unsafe { libc::epoll_ctl(self.epoll.as_raw_fd(), operation, fd, &raw mut event) })?;
-        Ok(())
+    pub fn modify(&self, socket: &impl AsFd, token: u64, write: bool) -> io::Result<()> {
+        Ok(epoll::modify(&self.epoll, socket, EventData::new_u64(token), interest(write))?)
     }
 
     /// Waits for at most `timeout_ns` and appends the events to `ready`. Zero polls without waiting. A signal ends the
@@ -55,6 +46,7 @@ impl Poll {
             tv_nsec: (timeout_ns % 1_000_000_000) as i64,
         };
         let capacity = i32::try_from(self.events.len()).unwrap_or(i32::MAX);
+        // The feature of rustix that selects this system call would also apply to the broker, which runs on older kernels.
         // glibc has a function for this system call only since 2.35, and the packages need no more than 2.28.
         // SAFETY: `events` holds `capacity` entries and `timeout` lives for the call; no signal mask is given.
         let count = unsafe {
@@ -82,4 +74,8 @@ impl Poll {
         }
         Ok(())
     }
+}
+
+fn interest(write: bool) -> EventFlags {
+    if write { EventFlags::IN | EventFlags::OUT } else { EventFlags::IN }
 }

@@ -3,7 +3,6 @@
 //! Together with `baseline::direct_io` these are the only modules of this crate with `unsafe` code.
 
 mod affinity;
-mod disk;
 mod epoll;
 mod signal;
 mod syscall;
@@ -11,8 +10,8 @@ mod timer;
 mod usage;
 
 pub use affinity::{CpuSet, pin_to_core, set_thread_affinity, thread_affinity};
-pub use disk::sync_disks;
 pub use epoll::{Poll, PollEvent};
+pub use rustix::fs::sync as sync_disks;
 pub use signal::{Signal, install_signal_handlers, is_interrupted, send_signal};
 pub use timer::minimize_timer_slack;
 pub use usage::{Rusage, children_usage, process_usage, thread_usage};

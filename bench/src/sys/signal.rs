@@ -1,9 +1,11 @@
 //! Handles SIGINT and SIGTERM, and sends signals to brokers.
-#![expect(unsafe_code, reason = "signals have no safe interface in std")]
+#![expect(unsafe_code, reason = "signal handlers have no safe interface in std or rustix")]
 
 use std::io;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::process::{self, Pid};
 
 use super::syscall::check;
 use crate::clock::Clock;
@@ -53,13 +55,12 @@ pub enum Signal {
 
 pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     let number = match signal {
-        Signal::Terminate => libc::SIGTERM,
-        Signal::Kill => libc::SIGKILL,
-        Signal::Stop => libc::SIGSTOP,
-        Signal::Continue => libc::SIGCONT,
+        Signal::Terminate => process::Signal::TERM,
+        Signal::Kill => process::Signal::KILL,
+        Signal::Stop => process::Signal::STOP,
+        Signal::Continue => process::Signal::CONT,
     };
     let pid = i32::try_from(pid).map_err(io::Error::other)?;
-    // SAFETY: takes no pointers.
-    check(unsafe { libc::kill(pid, number) })?;
-    Ok(())
+    let pid = Pid::from_raw(pid).ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(process::kill_process(pid, number)?)
 }

@@ -1,13 +1,9 @@
 //! The precision of timers.
-#![expect(unsafe_code, reason = "prctl has no safe interface in std")]
 
 use std::io;
-
-use super::syscall::check;
+use std::num::NonZeroU64;
 
 /// Makes the timers of the calling thread as precise as possible. The default slack is 50 µs.
 pub fn minimize_timer_slack() -> io::Result<()> {
-    // SAFETY: takes no pointers.
-    check(unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1) })?;
-    Ok(())
+    Ok(rustix::thread::set_current_timer_slack(Some(NonZeroU64::MIN))?)
 }

@@ -1,5 +1,5 @@
 //! CPU time, context switches and memory of this process and its children.
-#![expect(unsafe_code, reason = "getrusage has no safe interface in std")]
+#![expect(unsafe_code, reason = "getrusage has no safe interface in std or rustix")]
 
 use std::io;
 

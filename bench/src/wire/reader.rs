@@ -1,6 +1,9 @@
 //! Decodes protocol fields of a response in place.
 
-use crate::batch::varint;
+use millrace_formats::record::varint::take_unsigned;
+
+/// The longest varint of 64 bits.
+const VARINT_BYTES_MAX: u32 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed response at byte {0}")]
@@ -60,9 +63,8 @@ impl<'a> Reader<'a> {
     /// A length prefix. In the classic encoding it has 16 bits for strings and 32 bits for everything else. `None` is
     /// null.
     fn length(&mut self, string: bool) -> Result<Option<usize>, Malformed> {
-        let at = self.position;
         let length = if self.flexible {
-            varint::unsigned(self.bytes, &mut self.position).ok_or(Malformed(at))? as i64 - 1
+            self.varint()? as i64 - 1
         } else if string {
             i64::from(self.i16()?)
         } else {
@@ -113,7 +115,9 @@ impl<'a> Reader<'a> {
     }
 
     fn varint(&mut self) -> Result<u64, Malformed> {
-        let at = self.position;
-        varint::unsigned(self.bytes, &mut self.position).ok_or(Malformed(at))
+        let mut rest = self.bytes.get(self.position..).unwrap_or_default();
+        let value = take_unsigned(&mut rest, VARINT_BYTES_MAX).ok_or(Malformed(self.position))?;
+        self.position = self.bytes.len() - rest.len();
+        Ok(value)
     }
 }

@@ -1,7 +1,8 @@
 //! Encodes protocol fields, in the classic or the flexible (KIP-482) encoding.
 
+use millrace_formats::record::varint::put_unsigned;
+
 use super::client_id;
-use crate::batch::varint::put_unsigned;
 
 pub struct Writer<'a> {
     out: &'a mut Vec<u8>,
@@ -50,7 +51,7 @@ impl<'a> Writer<'a> {
 
     pub fn string(&mut self, value: &str) {
         if self.flexible {
-            put_unsigned(self.out, value.len() as u32 + 1);
+            put_unsigned(self.out, value.len() as u64 + 1);
         } else {
             self.i16(value.len() as i16);
         }
@@ -64,7 +65,7 @@ impl<'a> Writer<'a> {
     /// The elements must follow.
     pub fn array_len(&mut self, length: usize) {
         if self.flexible {
-            put_unsigned(self.out, length as u32 + 1);
+            put_unsigned(self.out, length as u64 + 1);
         } else {
             self.i32(length as i32);
         }

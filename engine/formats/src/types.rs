@@ -4,6 +4,10 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use base64::display::Base64Display;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{Engine, alphabet};
+
 /// The position of a record in its partition, counted from 0.
 pub type Offset = i64;
 /// The number of leader changes of a partition (KIP-101). `-1` means unknown.
@@ -61,7 +65,9 @@ pub struct Uuid(pub u128);
 /// The id of a topic (KIP-516). Unlike names, ids are never reused.
 pub type TopicId = Uuid;
 
-const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Only two bits of the last character of an id count. Kafka ignores the others, too.
+static BASE64_URL: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 impl Uuid {
     /// All zeros, which means no id.
@@ -100,13 +106,7 @@ impl Uuid {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // 128 bits are 21 sextets and two more bits, which form the last character.
-        for i in 0..22_u32 {
-            let sextet = if i < 21 { (self.0 >> (122 - 6 * i)) & 63 } else { (self.0 << 4) & 63 };
-            let index = usize::try_from(sextet).unwrap_or_default();
-            write!(f, "{}", char::from(BASE64_URL[index]))?;
-        }
-        Ok(())
+        fmt::Display::fmt(&Base64Display::new(&self.to_bytes(), &BASE64_URL), f)
     }
 }
 
@@ -125,20 +125,11 @@ impl FromStr for Uuid {
     type Err = UuidError;
 
     fn from_str(text: &str) -> Result<Self, UuidError> {
-        if text.len() != 22 {
-            return Err(UuidError);
+        let mut bytes = [0; 16];
+        match BASE64_URL.decode_slice(text, &mut bytes) {
+            Ok(16) => Ok(Self::from_bytes(bytes)),
+            _ => Err(UuidError),
         }
-        let mut value = 0_u128;
-        for (i, byte) in text.bytes().enumerate() {
-            let sextet = BASE64_URL.iter().position(|&b| b == byte).ok_or(UuidError)? as u128;
-            if i < 21 {
-                value = (value << 6) | sextet;
-            } else {
-                // Only two bits of the last character count. Kafka ignores the others, too.
-                value = (value << 2) | (sextet >> 4);
-            }
-        }
-        Ok(Self(value))
     }
 }
 
@@ -201,7 +192,8 @@ mod tests {
             assert_eq!(text.parse::<Uuid>(), Ok(id));
         }
         assert_eq!("AAAAAAAAAAAAAAAAAAAAAB".parse::<Uuid>(), Ok(Uuid::ZERO));
-        for bad in ["", "AAAAAAAAAAAAAAAAAAAAA+", "AAAA"] {
+        let long = ["AAAAAAAAAAAAAAAAAAAAAAA", "AAAAAAAAAAAAAAAAAAAAAA=="];
+        for bad in ["", "AAAAAAAAAAAAAAAAAAAAA+", "AAAA"].into_iter().chain(long) {
             assert_eq!(bad.parse::<Uuid>(), Err(UuidError), "{bad}");
         }
     }

@@ -118,9 +118,7 @@ pub fn check_io_uring_support() -> Result<(), StartError> {
     if kernel_version(release).is_some_and(|version| version < KERNEL_MIN) {
         return Err(StartError::KernelTooOld { found: release.to_owned() });
     }
-    let memlock =
-        sys::memlock_bytes_max().map_err(|source| StartError::System { shard: 0, source })?;
-    if let Some(found) = memlock.filter(|&found| found < MEMLOCK_BYTES_MIN) {
+    if let Some(found) = sys::memlock_bytes_max().filter(|&found| found < MEMLOCK_BYTES_MIN) {
         return Err(StartError::MemlockTooLow { found, needed: MEMLOCK_BYTES_MIN });
     }
     probe(Backend::IoUring).map_err(|source| StartError::from_ring_setup(0, source))

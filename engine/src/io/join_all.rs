@@ -1,4 +1,6 @@
 //! Runs several futures concurrently within one task.
+//!
+//! The futures are always polled in the order given. The `join_all` of futures-util does so only for up to 30 futures.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;

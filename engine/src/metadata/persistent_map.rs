@@ -4,6 +4,9 @@
 //! It is a B+ tree whose nodes are shared by reference count. A clone copies one pointer, and a
 //! change copies only the nodes between the root and one leaf, so the cost of both hardly depends
 //! on the number of entries.
+//!
+//! Every produce and fetch request looks up its topics here. The ordered map of `rpds` is a binary
+//! tree with separately allocated nodes and entries, so a lookup follows many more pointers.
 
 use std::borrow::Borrow;
 use std::fmt;

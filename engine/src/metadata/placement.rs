@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_formats::splitmix;
+
 use super::image::MetadataImage;
 use super::topics::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, PartitionImage, Topics};
 use crate::types::{NodeId, ShardId, TopicId, TopicPartition, Uuid};
@@ -158,10 +160,7 @@ pub fn shard_of(at: TopicPartition, shards: u16) -> ShardId {
 
 /// Hashes both halves of an id with the finalizer of SplitMix64.
 const fn hash_topic_id(id: TopicId) -> u64 {
-    let mut z = (id.0 >> 64) as u64 ^ (id.0 as u64).rotate_left(32);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
+    splitmix::mix((id.0 >> 64) as u64 ^ (id.0 as u64).rotate_left(32))
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 //! set of voters (KIP-595). In version 1 the voters are in the log, which requires `kraft.version`
 //! 1 (KIP-853). New nodes have version 0.
 
+use serde_json::Value;
+
 use crate::record::control::VoterKey;
 use crate::types::{LeaderEpoch, NodeId};
 
@@ -18,7 +20,7 @@ pub struct QuorumState {
     pub voted_id: NodeId,
 }
 
-/// The file is malformed. The value is the name of the missing or invalid field.
+/// The file is malformed. The value is the name of the missing or invalid field, or `JSON`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("quorum-state: missing or invalid {0}")]
 pub struct QuorumStateError(pub &'static str);
@@ -51,9 +53,13 @@ impl QuorumState {
     /// Parses the file.
     ///
     /// # Errors
-    /// [`QuorumStateError`] if a number is missing or the version is unknown.
+    /// [`QuorumStateError`] if the text is not JSON, a number is missing or the version is unknown.
     pub fn parse(text: &str) -> Result<Self, QuorumStateError> {
-        let number = |name| integer(text, name).ok_or(QuorumStateError(name));
+        let json: Value = text.parse().map_err(|_| QuorumStateError("JSON"))?;
+        let number = |name: &'static str| {
+            let number = json.get(name).and_then(Value::as_i64);
+            number.and_then(|number| i32::try_from(number).ok()).ok_or(QuorumStateError(name))
+        };
         if !(0..=1).contains(&number("data_version")?) {
             return Err(QuorumStateError("data_version"));
         }
@@ -63,16 +69,6 @@ impl QuorumState {
             voted_id: number("votedId")?,
         })
     }
-}
-
-/// Finds the integer value of a field. Searching the text is enough, because each name occurs only
-/// once and the only strings in the file are base64 ids.
-fn integer(text: &str, name: &str) -> Option<i32> {
-    let quoted = format!("\"{name}\"");
-    let (_, after) = text.split_once(&quoted)?;
-    let after = after.trim_start().strip_prefix(':')?.trim_start();
-    let end = after.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(after.len());
-    after.get(..end)?.parse().ok()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use millrace_formats::proc_file::{named_field, stat_field};
 use rustix::param::clock_ticks_per_second;
 
 /// Statistics of a process. Fields are `None` if the kernel does not provide them.
@@ -31,29 +32,18 @@ impl ProcessStats {
     }
 
     fn parse(stat: &str, status: &str, machine: &str, ticks_per_s: u64) -> Self {
-        // The command name can contain spaces and parentheses, so the fields start after the last parenthesis.
-        let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-        let fields: Vec<u64> =
-            fields.split_ascii_whitespace().skip(1).map_while(parse_number).collect();
-        let seconds = |at: usize| Some(*fields.get(at)? as f64 / ticks_per_s.max(1) as f64);
-        let field = |text: &str, name: &str| {
-            let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-            parse_number(line.split_ascii_whitespace().next()?)
-        };
+        let seconds = |number| Some(stat_field(stat, number)? as f64 / ticks_per_s.max(1) as f64);
         Self {
             // Fields of proc(5): utime (14), stime (15) and starttime (22).
-            cpu_s: seconds(10).zip(seconds(11)).map(|(user, system)| user + system),
-            start_s: seconds(18).zip(field(machine, "btime ")).map(|(s, boot)| s + boot as f64),
-            resident_bytes: field(status, "VmRSS:").map(|kib| kib * 1024),
-            threads: field(status, "Threads:"),
+            cpu_s: seconds(14).zip(seconds(15)).map(|(user, system)| user + system),
+            start_s: seconds(22)
+                .zip(named_field(machine, "btime "))
+                .map(|(s, boot)| s + boot as f64),
+            resident_bytes: named_field(status, "VmRSS:").map(|kib| kib * 1024),
+            threads: named_field(status, "Threads:"),
             open_fds: None,
         }
     }
-}
-
-/// Parses a number. Negative numbers, which no used field has, become 0.
-fn parse_number(text: &str) -> Option<u64> {
-    text.parse::<i128>().ok().map(|value| u64::try_from(value).unwrap_or(0))
 }
 
 #[cfg(test)]

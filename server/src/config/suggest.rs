@@ -16,30 +16,10 @@ pub(super) fn nearest_within<'a>(
     let limit = (name.len() / 3).clamp(1, mistakes_max);
     known
         .filter(|known| known.len().abs_diff(name.len()) <= limit)
-        .map(|known| (distance(name.as_bytes(), known.as_bytes()), known))
+        .map(|known| (strsim::osa_distance(&name, known), known))
         .filter(|(distance, _)| *distance <= limit)
         .min()
         .map(|(_, known)| known)
-}
-
-/// The Damerau-Levenshtein distance: the number of insertions, deletions, replacements and swaps of neighbouring characters.
-fn distance(left: &[u8], right: &[u8]) -> usize {
-    let mut before: Vec<usize> = Vec::new();
-    let mut above: Vec<usize> = (0..=right.len()).collect();
-    for (i, &a) in left.iter().enumerate() {
-        let mut row = Vec::with_capacity(above.len());
-        row.push(i + 1);
-        for (j, &b) in right.iter().enumerate() {
-            let mut cost = (above[j] + usize::from(a != b)).min(above[j + 1] + 1).min(row[j] + 1);
-            if i > 0 && j > 0 && a == right[j - 1] && left[i - 1] == b {
-                cost = cost.min(before[j - 1] + 1);
-            }
-            row.push(cost);
-        }
-        before = above;
-        above = row;
-    }
-    above.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -61,7 +41,7 @@ mod tests {
         ] {
             assert_eq!(nearest(name, known.into_iter()), expected, "{name}");
         }
-        assert_eq!(distance(b"abc", b"acb"), 1);
-        assert_eq!(distance(b"", b"abc"), 3);
+        let swapped = nearest_within("num.partitoins", known.into_iter(), 1);
+        assert_eq!(swapped, Some("num.partitions"), "a swap of neighbours is one mistake");
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::NewTopic;
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
+use millrace_engine::record::varint::take_varlong;
 use millrace_engine::shard::call::{
     Acks, Append, AppendItem, AppendOrigin, ReadError, TruncateLog,
 };
@@ -229,10 +230,10 @@ fn parse_batches(mut bytes: &[u8], log: &mut KeyedLog) -> Result<(), &'static st
 /// Returns the offset delta, the key and the number of a write.
 fn parse_record(body: &[u8]) -> Option<(i64, Key, Version)> {
     let mut rest = body.get(1..)?;
-    let (_timestamp_delta, offset_delta) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
+    let (_timestamp_delta, offset_delta) = (take_varlong(&mut rest)?, take_varlong(&mut rest)?);
     let key = u64::from_be_bytes(take_bytes(&mut rest)?.try_into().ok()?);
     let value = take_bytes(&mut rest);
-    let (headers, name) = (take_varint(&mut rest)?, take_bytes(&mut rest)?);
+    let (headers, name) = (take_varlong(&mut rest)?, take_bytes(&mut rest)?);
     let version = u64::from_be_bytes(take_bytes(&mut rest)?.try_into().ok()?);
     let is_unchanged =
         headers == 1 && name == b"v" && rest.is_empty() && value == value_of(version).as_deref();
@@ -241,21 +242,8 @@ fn parse_record(body: &[u8]) -> Option<(i64, Key, Version)> {
 
 /// Takes bytes with their length in front. None if they are null or truncated.
 fn take_bytes<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = usize::try_from(take_varint(from)?).ok()?;
+    let length = usize::try_from(take_varlong(from)?).ok()?;
     let (taken, rest) = from.split_at_checked(length)?;
     *from = rest;
     Some(taken)
-}
-
-fn take_varint(from: &mut &[u8]) -> Option<i64> {
-    let (mut value, mut shift) = (0_u64, 0);
-    loop {
-        let (byte, rest) = from.split_first()?;
-        *from = rest;
-        value |= u64::from(byte & 0x7f).checked_shl(shift)?;
-        shift += 7;
-        if byte & 0x80 == 0 {
-            return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
-        }
-    }
 }

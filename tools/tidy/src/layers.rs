@@ -24,8 +24,10 @@ pub const FORMAT_LAYERS: &[Layer] = &[
     layer("types", &[], &[]),
     layer("text", &[], &[]),
     layer("deprecated", &[], &[]),
+    layer("proc_file", &[], &[]),
+    layer("splitmix", &[], &[]),
     layer("user_file", &["text"], &[]),
-    layer("codec", &["types"], &[]),
+    layer("codec", &["splitmix", "types"], &[]),
     layer("record", &["types"], &[]),
     layer("scram", &["codec"], &[]),
 ];

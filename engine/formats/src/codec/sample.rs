@@ -1,13 +1,14 @@
 //! Random values of all field types, for tests and as seeds for fuzzing.
 
 use super::{Records, Str};
+use crate::splitmix::SplitMix64;
 use crate::types::Uuid;
 use bytes::Bytes;
 
 /// Generates random values. The same seed gives the same values.
 #[derive(Debug, Clone)]
 pub struct Sampler {
-    state: u64,
+    random: SplitMix64,
     depth: u32,
 }
 
@@ -15,16 +16,12 @@ impl Sampler {
     /// Creates a generator from a seed.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
-        Self { state: seed, depth: 0 }
+        Self { random: SplitMix64::new(seed), depth: 0 }
     }
 
-    /// Returns 64 random bits (SplitMix64).
+    /// Returns 64 random bits.
     pub const fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.next_u64()
     }
 
     /// Returns true with a probability of 1 in `n`.

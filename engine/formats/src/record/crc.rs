@@ -51,15 +51,34 @@ pub fn append(crc: u32, bytes: &[u8]) -> u32 {
 /// `next`.
 #[must_use]
 pub fn combine(crc: u32, next: u32, len: usize) -> u32 {
-    let (mut shift, mut rest, mut power) = (ONE, len, 3);
-    while rest > 0 {
-        if rest & 1 == 1 {
-            shift = multiply(POWERS[power % POWERS.len()], shift);
+    CrcShift::for_len(len).combine(crc, next)
+}
+
+/// The factor by which a CRC is multiplied when a given number of bytes is appended. It saves most of the work of [`combine`] if
+/// the same length is appended many times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CrcShift(u32);
+
+impl CrcShift {
+    /// Computes the factor for `len` appended bytes.
+    #[must_use]
+    pub fn for_len(len: usize) -> Self {
+        let (mut shift, mut rest, mut power) = (ONE, len, 3);
+        while rest > 0 {
+            if rest & 1 == 1 {
+                shift = multiply(POWERS[power % POWERS.len()], shift);
+            }
+            rest >>= 1;
+            power += 1;
         }
-        rest >>= 1;
-        power += 1;
+        Self(shift)
     }
-    multiply(shift, crc) ^ next
+
+    /// Returns the CRC-32C of a byte string with the CRC `crc` followed by bytes of this length with the CRC `next`.
+    #[must_use]
+    pub const fn combine(self, crc: u32, next: u32) -> u32 {
+        multiply(self.0, crc) ^ next
+    }
 }
 
 #[cfg(test)]

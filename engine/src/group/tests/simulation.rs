@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use millrace_formats::splitmix::SplitMix64;
 use proptest::prelude::*;
 
 use super::harness::*;
@@ -16,20 +17,15 @@ use crate::group::call::*;
 use crate::group::{GroupCall, GroupConfig, GroupReply};
 use crate::types::Nanos;
 
-/// The SplitMix64 generator.
-pub(super) struct Rng(pub(super) u64);
+pub(super) struct Rng(SplitMix64);
 
 impl Rng {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+    pub(super) fn new(seed: u64) -> Self {
+        Self(SplitMix64::new(seed))
     }
 
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        self.0.next_u64() % bound
     }
 
     pub(super) fn one_in(&mut self, n: u64) -> bool {
@@ -76,7 +72,7 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        let mut rng = Rng(seed);
+        let mut rng = Rng::new(seed);
         let config = GroupConfig {
             initial_rebalance_delay_ms: rng.below(3) * 1_500,
             members_max: if rng.one_in(4) { 3 } else { 1_000 },

@@ -6,9 +6,11 @@ use std::future::Future;
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rustix::io::ioctl_fionread;
+use socket2::{SockAddr, SockRef};
 
 use super::core::Ring;
 use super::descriptor::Descriptor;
@@ -16,11 +18,11 @@ use super::op::Payload;
 use super::operation::{Close, SocketOperation};
 use super::receive::{ReceiveHalf, ReceivedBytes};
 use super::send::SendHalf;
-use super::sys::{self, RawSockAddr};
+use super::sys;
 use crate::io::clock::monotonic;
 use crate::types::Nanos;
 
-impl Payload for Box<RawSockAddr> {}
+impl Payload for Box<SockAddr> {}
 
 struct Connection {
     socket: Rc<Descriptor<TcpStream>>,
@@ -54,9 +56,9 @@ impl Stream {
     /// # Errors
     /// The error of `socket(2)` or `connect(2)`.
     pub async fn connect(ring: &Ring, address: SocketAddr) -> io::Result<Self> {
-        let raw = Box::new(RawSockAddr::new(address));
-        let socket = Descriptor::new(TcpStream::from(raw.socket()?), ring, Close::Soon);
-        let operation = SocketOperation::Connect { address: raw.as_ptr(), len: raw.len() };
+        let raw = Box::new(SockAddr::from(address));
+        let socket = Descriptor::new(TcpStream::from(sys::tcp_socket(address)?), ring, Close::Soon);
+        let operation = SocketOperation::Connect { address: raw.as_ptr().cast(), len: raw.len() };
         // SAFETY: the address is in a box that the operation owns.
         let op = unsafe { ring.start(socket.clone(), operation, raw) };
         op.await.0.unit()?;
@@ -97,7 +99,7 @@ impl Stream {
     /// # Errors
     /// The error of `setsockopt(2)`.
     pub fn set_send_buffer_bytes(&self, bytes: i32) -> io::Result<()> {
-        sys::set_option(self.socket(), libc::SOL_SOCKET, libc::SO_SNDBUF, bytes)
+        SockRef::from(self.socket()).set_send_buffer_size(bytes.cast_unsigned() as usize)
     }
 
     /// Sets the size of the socket's receive buffer in bytes (`SO_RCVBUF`). The kernel doubles the value.
@@ -105,7 +107,7 @@ impl Stream {
     /// # Errors
     /// The error of `setsockopt(2)`.
     pub fn set_receive_buffer_bytes(&self, bytes: i32) -> io::Result<()> {
-        sys::set_option(self.socket(), libc::SOL_SOCKET, libc::SO_RCVBUF, bytes)
+        SockRef::from(self.socket()).set_recv_buffer_size(bytes.cast_unsigned() as usize)
     }
 
     /// Number of sent bytes that the peer's kernel has acknowledged so far (`tcpi_bytes_acked`). It stops
@@ -152,8 +154,7 @@ impl Stream {
     /// # Errors
     /// The error of `shutdown(2)`; `NotConnected` if the peer has already closed the connection.
     pub fn abort(&self) -> io::Result<()> {
-        let linger = libc::linger { l_onoff: 1, l_linger: 0 };
-        sys::set_option(self.socket(), libc::SOL_SOCKET, libc::SO_LINGER, linger)?;
+        SockRef::from(self.socket()).set_linger(Some(Duration::ZERO))?;
         self.shutdown(Shutdown::Both)
     }
 

@@ -1,5 +1,7 @@
 //! A pseudorandom number generator: xoshiro256** (Blackman and Vigna), seeded by splitmix64.
 
+use millrace_formats::splitmix::SplitMix64;
+
 /// A deterministic generator: the same seed gives the same numbers on every machine.
 #[derive(Debug, Clone)]
 pub struct Prng([u64; 4]);
@@ -8,15 +10,8 @@ impl Prng {
     /// Creates a generator. Any seed is good, including 0.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let mut state = seed;
-        let mut next = || {
-            state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mut z = state;
-            z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-            z ^ (z >> 31)
-        };
-        Self([next(), next(), next(), next()])
+        let mut seeds = SplitMix64::new(seed);
+        Self(std::array::from_fn(|_| seeds.next_u64()))
     }
 
     /// Returns 64 random bits.

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_formats::splitmix::SplitMix64;
 
 use crate::coordinator::to_batch;
 use crate::metadata::MetadataImage;
@@ -44,30 +45,14 @@ pub struct ControllerHost {
     uncommitted: VecDeque<MetadataUpdate>,
     /// The offset up to which all shards know the log.
     published: Offset,
-    random: SplitMix,
+    /// Gives topics their ids.
+    random: SplitMix64,
     snapshots: SnapshotSchedule,
 }
 
 impl std::fmt::Debug for ControllerHost {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ControllerHost").field("pending", &self.pending).finish_non_exhaustive()
-    }
-}
-
-/// The SplitMix64 generator, which gives topics their ids.
-#[derive(Debug)]
-struct SplitMix(u64);
-
-impl SplitMix {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn next_u128(&mut self) -> u128 {
-        u128::from(self.next()) << 64 | u128::from(self.next())
     }
 }
 
@@ -83,7 +68,7 @@ impl ControllerHost {
             pending: VecDeque::new(),
             uncommitted: VecDeque::new(),
             published,
-            random: SplitMix(seed),
+            random: SplitMix64::new(seed),
             snapshots,
         }
     }

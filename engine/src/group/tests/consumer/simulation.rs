@@ -37,7 +37,7 @@ impl Simulation {
             config.timing.assignment_interval_ms = if seed.is_multiple_of(2) { 0 } else { 1_000 };
         });
         host.grow_topic("audit", AUDIT, 3);
-        let mut simulation = Self { host, rng: Rng(seed), clients: Vec::new(), next_id: 0 };
+        let mut simulation = Self { host, rng: Rng::new(seed), clients: Vec::new(), next_id: 0 };
         simulation.clients = (0..6).map(|index| simulation.start_client(index)).collect();
         simulation
     }

@@ -7,6 +7,7 @@ mod log_dir_location;
 mod log_fields;
 mod open_files;
 mod ready_lines;
+mod released;
 #[cfg(test)]
 mod settings_tests;
 mod shard_server;
@@ -30,10 +31,12 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+#[cfg_attr(doc, doc(hidden))]
 pub use self::listeners::Addresses;
 use self::listeners::reserve_addresses;
 use self::log_fields::EscapedFields;
 use self::open_files::{Descriptors, TooFewDescriptors};
+#[cfg_attr(doc, doc(hidden))]
 pub use self::shard_server::ServerTemplate;
 use self::termination::TerminationSignals;
 use crate::admin::{AdminError, AdminListener, AdminState, RunningBroker};

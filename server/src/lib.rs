@@ -1,11 +1,18 @@
 //! The server of the millrace broker: configuration, connections, and Kafka's protocol. It translates requests into calls to the
 //! engine's shards, and their replies into responses.
+//!
+//! [`cli`], [`config`], [`launch`] and [`protocol`] are for users.
+//! Later releases keep their paths and signatures (`docs/reference/rust-api.md`).
+//! The hidden modules are internal, and may change in any release.
 
 mod admin;
+#[cfg_attr(doc, doc(hidden))]
 pub mod api;
 pub mod cli;
+#[cfg_attr(doc, doc(hidden))]
 pub mod cluster;
 pub mod config;
+#[cfg_attr(doc, doc(hidden))]
 pub mod document;
 mod error_mapping;
 mod event;
@@ -13,9 +20,11 @@ mod fanout;
 mod fetch_reader;
 mod fetch_sessions;
 pub mod launch;
+#[cfg_attr(doc, doc(hidden))]
 pub mod limits;
 mod memory_budget;
 mod metrics;
+#[cfg_attr(doc, doc(hidden))]
 pub mod net;
 mod pacer;
 mod repeated_warnings;
@@ -23,7 +32,9 @@ mod stages;
 mod supervisor;
 mod tls_stream;
 
+#[cfg_attr(doc, doc(hidden))]
 pub use millrace_formats::{deprecated, user_file};
 pub use millrace_protocol as protocol;
 pub use millrace_protocol::for_each_request;
+#[cfg_attr(doc, doc(hidden))]
 pub use millrace_security::{sasl, tls};

@@ -3,19 +3,31 @@
 //! [`inspect`], [`verify`] and [`compare`] only read. [`repair`] changes files only if the loss is accepted. All
 //! of them parse files with the engine's own code, so they interpret a directory exactly as the
 //! broker does.
+//!
+//! This library is internal, and may change in any release (`docs/reference/rust-api.md`). Use the program.
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod backup;
 mod chunks;
+#[cfg_attr(doc, doc(hidden))]
 pub mod compare;
+#[cfg_attr(doc, doc(hidden))]
 pub mod directory;
+#[cfg_attr(doc, doc(hidden))]
 pub mod inspect;
+#[cfg_attr(doc, doc(hidden))]
 pub mod metadata;
 mod quantity;
+#[cfg_attr(doc, doc(hidden))]
 pub mod repair;
+#[cfg_attr(doc, doc(hidden))]
 pub mod segment;
 #[cfg(feature = "simulate")]
 #[doc(hidden)]
 pub mod simulate;
+#[cfg_attr(doc, doc(hidden))]
 pub mod verify;
+#[cfg_attr(doc, doc(hidden))]
 pub mod wal;
+#[cfg_attr(doc, doc(hidden))]
 pub mod wal_dir;

@@ -27,6 +27,7 @@ const FIRST_RELEASE: &str = "426322f";
 const RECOVERY_CHANGES_PER_CRASH: u32 = 32;
 const DATA: &str = "/data";
 const LOG_DIRS: [&str; 2] = ["/data/first", "/data/second"];
+const WAL_DIRS: [&str; 2] = ["/data/wal/first", "/data/wal/second"];
 
 fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/releases")
@@ -104,7 +105,7 @@ async fn describe(client: SimClient) -> BTreeSet<String> {
             values.iter().map(|(name, value)| format!("config {} {name}={value}", resource.name)),
         );
     }
-    for topic in image.topics.iter() {
+    for topic in image.topics.iter().filter(|topic| &*topic.name != "__transaction_state") {
         let is_compacted = lines.contains(&format!("config {} cleanup.policy=compact", topic.name));
         for index in topic.partitions.iter().map(|partition| partition.index) {
             let id = TopicPartition { topic_id: topic.id, partition: index };
@@ -135,7 +136,12 @@ async fn describe(client: SimClient) -> BTreeSet<String> {
 
 #[track_caller]
 fn assert_serves(sim: &Sim, shards: u16, served: &BTreeSet<String>, when: &str) {
-    let started = start_with_settings(sim, settings(shards), describe);
+    assert_serves_with(sim, settings(shards), served, when);
+}
+
+#[track_caller]
+fn assert_serves_with(sim: &Sim, settings: EngineSettings, served: &BTreeSet<String>, when: &str) {
+    let started = start_with_settings(sim, settings, describe);
     assert_eq!(started.map(|(lines, ..)| lines).as_ref(), Ok(served), "{when}");
     sim.kill();
 }
@@ -231,13 +237,17 @@ fn migration_continues_after_any_write_or_flush_has_failed() {
 fn every_release_opens_on_a_full_disk() {
     let folders = fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path());
     let folders: Vec<_> = folders.filter(|folder| folder.join("served.txt").exists()).collect();
-    assert!(folders.len() >= 2);
+    assert!(folders.len() >= 3);
     for (folder, state) in folders.iter().flat_map(|it| [(it, "clean"), (it, "killed")]) {
         let release = folder.file_name().unwrap().to_str().unwrap();
         let (sim, served) = unpack(release, state);
-        let used = files(&sim, DATA).into_iter().map(|path| read_file(&sim, path).len() as u64);
+        let files = files(&sim, DATA);
+        let wal_dirs = WAL_DIRS.iter().filter(|dir| files.iter().any(|path| path.starts_with(dir)));
+        let settings =
+            EngineSettings { wal_dirs: wal_dirs.map(PathBuf::from).collect(), ..settings(2) };
+        let used = files.into_iter().map(|path| read_file(&sim, path).len() as u64);
         sim.set_disk_capacity(Some(used.sum()));
-        assert_serves(&sim, 2, &served, &format!("{release}, {state}"));
+        assert_serves_with(&sim, settings, &served, &format!("{release}, {state}"));
     }
 }
 

@@ -1,4 +1,6 @@
 //! Kafka's wire protocol: frames, headers, API versions, error codes and messages.
+//!
+//! All modules are for users. Later releases keep their paths and signatures (`docs/reference/rust-api.md`).
 
 pub mod api_key;
 pub mod error_code;

@@ -1,4 +1,8 @@
 //! TLS and SASL without sockets, for the millrace broker and its client.
+//!
+//! This crate is internal, and may change in any release (`docs/reference/rust-api.md`).
 
+#[cfg_attr(doc, doc(hidden))]
 pub mod sasl;
+#[cfg_attr(doc, doc(hidden))]
 pub mod tls;

@@ -5,6 +5,9 @@ use super::settings::Settings;
 use super::{Notice, Problem};
 use crate::sasl::plain::PlainUsers;
 
+#[doc(hidden)]
+pub use super::released::admin::*;
+
 /// Name of the setting for the address.
 pub const ADMIN_LISTENER: &str = "millrace.admin.listener";
 

@@ -24,6 +24,9 @@ use super::{HostEnvironment, Notice, Problem};
 use super::{consumer_groups, log_cleaner};
 use crate::limits::LISTEN_BACKLOG;
 
+#[doc(hidden)]
+pub use super::released::broker_config::*;
+
 /// The broker's configuration: `server.properties`, and the dynamic values at some time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BrokerConfig {

@@ -13,6 +13,9 @@ use Validator::{
     OneOf, OneOfIgnoreCase, UpTo,
 };
 
+#[doc(hidden)]
+pub use super::released::definitions::*;
+
 /// The importance of a setting, as in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Importance {

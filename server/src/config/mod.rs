@@ -16,20 +16,27 @@ pub mod cluster;
 mod consumer_groups;
 pub mod container;
 pub mod definitions;
+#[cfg_attr(doc, doc(hidden))]
 pub mod describe;
 mod directories;
+#[cfg_attr(doc, doc(hidden))]
 pub mod document;
+#[cfg_attr(doc, doc(hidden))]
 pub mod dynamic;
 mod file;
 mod group_settings;
+#[cfg_attr(doc, doc(hidden))]
 pub mod initial_users;
 mod jaas_source;
 pub mod listeners;
+#[cfg_attr(doc, doc(hidden))]
 pub mod log_cleaner;
 pub(crate) mod overrides;
 mod protection;
 mod providers;
+#[cfg_attr(doc, doc(hidden))]
 pub mod quotas;
+mod released;
 pub mod resource_limits;
 pub mod sasl;
 pub mod settings;
@@ -42,6 +49,9 @@ pub use broker_config::BrokerConfig;
 pub use millrace_engine::text::properties;
 
 use crate::user_file::{self, FileFormat};
+
+#[doc(hidden)]
+pub use released::root::*;
 
 /// The severity of a notice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

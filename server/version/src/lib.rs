@@ -1,4 +1,6 @@
 //! The version and the commit of the millrace programs.
+//!
+//! This crate is internal, and may change in any release (`docs/reference/rust-api.md`).
 
 /// The number of the release.
 pub const NUMBER: &str = env!("CARGO_PKG_VERSION");

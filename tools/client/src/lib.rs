@@ -3,6 +3,8 @@
 //! A [`BlockingClient`](blocking_client::BlockingClient) is a connection to one broker. A [`Cluster`](cluster::Cluster) finds
 //! the right broker for a request and retries it. The [`producer`] and the [`consumer`] are built on that.
 //! The [`workload`] runs [`transactions`] and records their [`history`], which is then checked.
+//!
+//! All modules are for users. Later releases keep their paths and signatures (`docs/reference/rust-api.md`).
 
 pub mod admin;
 pub mod blocking_client;

@@ -13,6 +13,7 @@ from .releases import (
     FIRST_RELEASE,
     FIRST_WITH_CLUSTERS,
     OURS,
+    RELEASES,
     continue_and_kill,
     expect_served,
     program_of,
@@ -26,7 +27,7 @@ SETTING = "millrace.wal.dirs"
 def killed_with_wal_dirs(context: Context) -> tuple[Broker, Path, list[str]]:
     """Adds the setting to the log directories of a crashed release, appends, and kills the broker. Returns it, the parent of its
     directories, and what it has served."""
-    directory, served = unpack(context, FIRST_RELEASE, "killed")
+    directory, served = unpack(context, RELEASES / FIRST_RELEASE, "killed")
     wal_dirs = [directory / f"wal-of-{name}" for name in LOG_DIRS]
     for each in wal_dirs:
         each.mkdir()
@@ -73,7 +74,7 @@ def wrong_directories(context: Context) -> None:
         expect_served(broker, served, "without WAL directories")
 
 
-@check("WAL directories: earlier releases refuse the log directories until they are detached", seconds=2 * BUILD_SECONDS, long=True,
+@check("WAL directories: 426322f and dc4b4bf refuse the log directories until they are detached", seconds=2 * BUILD_SECONDS, long=True,
        **OURS)
 def earlier_releases(context: Context) -> None:
     broker, directory, served = killed_with_wal_dirs(context)

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use millrace_engine::limits::BLOCK_BYTES;
+use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::wal::format::{Superblock, write_superblock};
 use millrace_tools::compare::compare;
 use millrace_tools::inspect::{Detail, inspect};
@@ -26,6 +27,15 @@ fn unpack(release: &Path, state: &str) -> (TestLogDir, [PathBuf; 2]) {
     let tar = Command::new("tar").arg("-xf").arg(archive).current_dir(&folder.path).status();
     assert!(tar.unwrap().success());
     let log_dirs = ["first", "second"].map(|name| folder.path.join(name));
+    // The tools look for a WAL directory where the broker last had it.
+    for dir in &log_dirs {
+        let path = dir.join(META_PROPERTIES);
+        let mut meta = MetaProperties::from_bytes(&fs::read(&path).unwrap()).unwrap();
+        if let Some(link) = &mut meta.wal {
+            link.path = folder.path.join("wal").join(dir.file_name().unwrap());
+            fs::write(path, meta.to_text()).unwrap();
+        }
+    }
     (folder, log_dirs)
 }
 
@@ -48,7 +58,7 @@ fn output<T>(command: impl FnOnce(&mut Vec<u8>) -> std::io::Result<T>) -> (T, St
 fn directories_of_every_release_are_intact_and_stay_unchanged() {
     let folders = fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path());
     let folders: Vec<_> = folders.filter(|folder| folder.join("served.txt").exists()).collect();
-    assert!(folders.len() >= 2);
+    assert!(folders.len() >= 3);
     for (release, state) in folders.iter().flat_map(|it| [(it, "clean"), (it, "killed")]) {
         let (folder, log_dirs) = unpack(release, state);
         let (before, mut report) = (contents(&folder.path), String::new());

@@ -46,6 +46,11 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("tools", "millrace_tools", &[VERSION, "millrace-engine", "millrace", "millrace-client"]),
     ("tools/fuzz", "millrace_fuzz", &["millrace-engine", "millrace"]),
     ("tools/tidy", "millrace_tidy", &[]),
+    (
+        "tools/releases/api",
+        "millrace_released_api",
+        &[FORMATS, PROTOCOL, "millrace-engine", "millrace", "millrace-client"],
+    ),
 ];
 const FORMATS: &str = "millrace-formats";
 const PROTOCOL: &str = "millrace-protocol";

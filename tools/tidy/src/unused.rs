@@ -1,6 +1,6 @@
 //! Finds items that only tests use. The compiler cannot: it assumes that other crates use public items.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::tokens::Token;
 use crate::tree::{Source, SourceTree};
@@ -13,6 +13,16 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("markdown", "a test generates the reference pages"),
     ("read_ahead_hits", "its effect cannot be observed otherwise"),
     ("replay_record", "it was released; tests use it to replay single records"),
+];
+
+/// The code for users (docs/reference/rust-api.md). Its released items stay even if the project no longer needs them.
+const FOR_USERS: [&str; 6] = [
+    "engine/formats/",
+    "server/protocol/",
+    "server/src/cli",
+    "server/src/config/",
+    "server/src/launch",
+    "tools/client/",
 ];
 
 /// Keywords that begin an item with a name.
@@ -36,15 +46,23 @@ pub fn unused_items(tree: &SourceTree) -> Vec<String> {
             definitions.entry(name).or_default().push(format!("{path}:{line}"));
         }
     }
-    let mut violations = Vec::new();
+    let (released, mut violations) = (released_names(tree), Vec::new());
     for (name, places) in &definitions {
         let is_used = mentions.get(name).is_some_and(|count| *count > places.len());
         let is_exception = EXCEPTIONS.iter().any(|(exception, _)| exception == name);
-        if is_used == is_exception {
+        let is_for_users = |place: &String| FOR_USERS.iter().any(|start| place.starts_with(start));
+        let is_released = released.contains(name) && places.iter().all(is_for_users);
+        if is_used == is_exception && (is_exception || !is_released) {
             violations.push(format!("{}: {name}", places.join(", ")));
         }
     }
     violations
+}
+
+/// The names of the items and members that releases have recorded.
+fn released_names(tree: &SourceTree) -> BTreeSet<&str> {
+    let lines = tree.files_ending_with("/rust-api.txt").flat_map(|file| file.text.lines());
+    lines.filter_map(|line| line.split_whitespace().next()?.rsplit("::").next()).collect()
 }
 
 fn is_test(path: &str) -> bool {

@@ -76,6 +76,11 @@ const EXEMPT: &[(&str, &str)] = &[
     ("engine/formats/src/deprecated/table.rs", "lists released names"),
     ("docs/reference/deprecated.md", "lists released names"),
     ("tools/releases/426322f/names.txt", "lists released names"),
+    ("tools/releases/426322f/rust-api.txt", "lists released names"),
+    ("tools/releases/9c65348/names.txt", "lists released names"),
+    ("tools/releases/api/exceptions.txt", "lists released names"),
+    ("engine/formats/src/record/released.rs", "keeps released names"),
+    ("server/src/config/released.rs", "keeps released names"),
     ("LICENSE", "is a legal text"),
     ("docs/quickstart/package-lock.json", "is generated"),
 ];

@@ -7,6 +7,7 @@
 
 mod reader;
 mod records;
+mod released;
 mod sample;
 mod schema;
 mod text;
@@ -23,3 +24,6 @@ pub use schema::{Message, any_tag, is_error_code, tags_ascend};
 pub use text::{Str, decode_lossy};
 pub use wire::{FieldContext, Nullable, Wire, get_presence, put_presence, put_tagged};
 pub use writer::{EncodeError, Frame, Writer, ZERO_COPY_BYTES_MIN};
+
+#[doc(hidden)]
+pub use released::*;

@@ -10,6 +10,9 @@ use super::layout::{
 use super::{crc, legacy};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
+#[doc(hidden)]
+pub use super::released::batch::*;
+
 /// The source of the timestamps of records (KIP-32, `message.timestamp.type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TimestampType {

@@ -9,6 +9,9 @@ use super::layout::{
 use super::varint::{put_varint, put_varlong, varlong_bytes};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 
+#[doc(hidden)]
+pub use super::released::builder::*;
+
 /// The header fields that do not depend on the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchOptions {

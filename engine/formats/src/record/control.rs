@@ -11,6 +11,9 @@ use super::records::{Record, Records, decompress_records};
 use super::varint::{put_unsigned, take_unsigned};
 use crate::types::{NodeId, ProducerEpoch, ProducerId, TimestampMs, Uuid};
 
+#[doc(hidden)]
+pub use super::released::control::*;
+
 /// The size limit of the decompressed records of a control batch, in bytes.
 const CONTROL_BYTES_MAX: u64 = 1024 * 1024;
 

@@ -21,6 +21,9 @@
 //!
 //! All numbers are big-endian. The format has not changed since Kafka 0.11 (KIP-98).
 
+#[doc(hidden)]
+pub use super::released::layout::*;
+
 /// The size of a batch header in bytes.
 pub const HEADER_BYTES: usize = 61;
 /// The size in bytes of the fields that the batch length does not include: the base offset and the

@@ -13,10 +13,14 @@ pub mod legacy;
 pub mod recompress;
 mod record_validator;
 pub mod records;
+mod released;
 pub mod retain;
 pub mod stream;
 pub mod validate;
 pub mod varint;
+
+#[doc(hidden)]
+pub use released::{codec, walk};
 
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,9 @@ use super::compression::{self, CompressionType, DecompressError};
 use super::layout::HEADER_BYTES;
 use super::varint::{take_varint, take_varlong};
 
+#[doc(hidden)]
+pub use super::released::records::*;
+
 /// A record, which refers to the bytes of its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {

@@ -4,6 +4,9 @@ use super::compression::{DecompressError, Decompressor};
 use super::records::{Record, RecordError, take_record};
 use super::varint::take_varint;
 
+#[doc(hidden)]
+pub use super::released::stream::*;
+
 /// The number of bytes that are decompressed at a time.
 const BUFFER_BYTES: usize = 16 * 1024;
 

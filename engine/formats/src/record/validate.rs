@@ -10,6 +10,9 @@ use super::records::{RecordError, Records};
 use super::stream::{RecordStream, StreamError};
 use crate::types::TimestampMs;
 
+#[doc(hidden)]
+pub use super::released::validate::*;
+
 /// The rules for a batch, which depend on the topic, the broker and the version of the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProduceRules {

@@ -3,7 +3,9 @@
 import json
 import os
 import subprocess
+import sys
 from pathlib import Path
+from typing import Any
 
 from provision import HERE, ROOT
 
@@ -42,14 +44,21 @@ def cargo(command: str, *arguments: str, features: str = "") -> list[str]:
     return ["cargo", command, "--locked", "--profile", "checked", "--features", f"{LIBRDKAFKA},{features}".rstrip(","), *arguments]
 
 
-def programs(*packages: str) -> list[str]:
-    """Builds the programs of these packages. With `--examples`, dependencies have the features that they have in tests."""
-    return cargo("build", *(f"--package={name}" for name in packages), "--bins", "--examples")
+def selected(*packages: str) -> list[str]:
+    """Cargo accepts the feature `librdkafka` only if the load generator is selected, too. It has no library, so `--lib` leaves it out."""
+    return [f"--package={name}" for name in sorted({*packages, "millrace-bench"})]
+
+
+def programs(*names: str) -> list[str]:
+    """Builds these programs. With `--examples`, dependencies have the features that they have in tests."""
+    return cargo("build", *selected("millrace", "millrace-tools"), *(f"--bin={name}" for name in names), "--examples")
 
 
 def simulator_tests(features: str, *arguments: str) -> list[str]:
     """Tests the simulator, and builds its program."""
-    return cargo("test", "--target-dir", str(SIMULATOR_TARGET), "--package", "millrace-tools", "--lib", "--test", "simulator",
+    # Most code of a simulated broker is generic, and is compiled as a part of the tools.
+    optimized = [f"--config=profile.checked.package.millrace-tools.{setting}" for setting in ("opt-level=1", "codegen-units=16")]
+    return cargo("test", *optimized, "--target-dir", str(SIMULATOR_TARGET), *selected("millrace-tools"), "--lib", "--test=simulator",
                  *arguments, features=features)
 
 
@@ -57,16 +66,22 @@ def clippy(*targets: str, features: str) -> list[str]:
     return cargo("clippy", "--workspace", "--keep-going", *targets, "--", "-D", "warnings", features=features)
 
 
-def crates() -> dict[str, str]:
+def crates() -> dict[str, dict[str, Any]]:
     """The packages of the workspace by the name of their folder."""
     found = subprocess.run(["cargo", "metadata", "--no-deps", "--format-version", "1"], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-    return {Path(package["manifest_path"]).parent.name: package["name"] for package in json.loads(found.stdout)["packages"]}
+    return {Path(package["manifest_path"]).parent.name: package for package in json.loads(found.stdout)["packages"]}
 
 
 def tests_of(crate: str, arguments: list[str]) -> list[list[str]]:
     """Tests one crate. `arguments` are filters and flags of `cargo test`."""
     if crate == "simulator":
         return [simulator_tests(SMALL_WITH_FAULTS, *arguments)]
-    targets = [] if {"--lib", "--test", "--bins"} & set(arguments) else ["--tests"]
-    tests = cargo("test", "--package", crates()[crate], *targets, "--no-fail-fast", *arguments)
+    package = crates()[crate]
+    tested = [target for target in package["targets"] if target["test"] and not target.get("required-features")]
+    targets = ["--lib" if target["kind"] == ["lib"] else f"--{target['kind'][0]}={target['name']}" for target in tested]
+    if any(argument.split("=")[0] in ("--lib", "--test", "--bin") for argument in arguments):
+        targets = []
+    elif not targets:
+        sys.exit(f"tools/test: the crate {crate} has no tests")
+    tests = cargo("test", *selected(package["name"]), *targets, "--no-fail-fast", *arguments)
     return [programs("millrace"), tests] if crate == "bench" else [tests]

@@ -46,7 +46,7 @@ STEPS = {
     "provision": [[sys.executable, str(HERE / "provision.py"), "--for-the-gate"]],
     "clippy": [builds.clippy("--all-targets", features=builds.SIMULATE)],
     "build": [[*TESTS, "--no-run"]],
-    "programs": [builds.programs("millrace", "millrace-tools", "millrace-bench")],
+    "programs": [builds.programs("millrace", "millrace-tools", "millrace-bench", "rdkafka_application")],
     "unit": [[*TESTS, "--no-fail-fast"]],
     "clients": [[sys.executable, str(HERE / "run.py"), "--binary", str(builds.PROGRAMS / "millrace")]],
     "simulator": [builds.simulator_tests(SMALL_WITH_FAULTS, "--no-fail-fast")],
@@ -149,6 +149,7 @@ def main():
     os.environ.update(builds.ENVIRONMENT)
     seed = os.environ.setdefault("MILLRACE_SEED", str(int(commit()[:5], 16) if arguments.long else SEED))
     os.environ.setdefault("PROPTEST_RNG_SEED", seed)
+    os.environ.setdefault("MILLRACE_FUZZ_ROUNDS", "5" if arguments.long else "1")
     try:
         if arguments.target == "millrace":
             provision.compiler()

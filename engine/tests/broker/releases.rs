@@ -15,6 +15,9 @@ use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_engine::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use millrace_engine::log::text_file::with_checksum;
+use millrace_engine::metadata::broker_config::{
+    BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings,
+};
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::shard::call::ReadError;
 use millrace_engine::topic_config::TopicConfig;
@@ -41,6 +44,33 @@ fn settings(shards: u16) -> EngineSettings {
         memory_bytes: 8 << 20,
         wal_bytes: 16 << 20,
         ..EngineSettings::single_node(1, PathBuf::new(), topic_defaults)
+    }
+}
+
+/// Lets a broker start with the ACLs of a release.
+#[derive(Debug)]
+struct WithAuthorizer(Arc<dyn DynamicBrokerConfig>);
+
+impl DynamicBrokerConfig for WithAuthorizer {
+    fn validate(
+        &self,
+        changes: &ConfigUpdates,
+        is_default: bool,
+        overrides: &BrokerOverrides,
+    ) -> Result<(), String> {
+        self.0.validate(changes, is_default, overrides)
+    }
+
+    fn list_default(&self, name: &str) -> Option<String> {
+        self.0.list_default(name)
+    }
+
+    fn settings(&self, overrides: &BrokerOverrides) -> DynamicSettings {
+        self.0.settings(overrides)
+    }
+
+    fn has_authorizer(&self) -> bool {
+        true
     }
 }
 
@@ -243,8 +273,9 @@ fn every_release_opens_on_a_full_disk() {
         let (sim, served) = unpack(release, state);
         let files = files(&sim, DATA);
         let wal_dirs = WAL_DIRS.iter().filter(|dir| files.iter().any(|path| path.starts_with(dir)));
-        let settings =
-            EngineSettings { wal_dirs: wal_dirs.map(PathBuf::from).collect(), ..settings(2) };
+        let mut settings = settings(2);
+        settings.wal_dirs = wal_dirs.map(PathBuf::from).collect();
+        settings.broker_config = Arc::new(WithAuthorizer(settings.broker_config));
         let used = files.into_iter().map(|path| read_file(&sim, path).len() as u64);
         sim.set_disk_capacity(Some(used.sum()));
         assert_serves_with(&sim, settings, &served, &format!("{release}, {state}"));

@@ -38,7 +38,7 @@ pub async fn keep_recorded<E: Env>(
                     in_use,
                     setting = topic.setting(),
                     "__consumer_offsets has grown: groups stay in their partitions, but a Kafka broker \
-                    that restarts uses all partitions and loses their offsets (see docs/reference/apis.md)"
+                    that restarts uses all partitions and loses their offsets (see docs/concepts/differences.md)"
                 );
             }
             if seen.recorded.is_none() {

@@ -22,7 +22,7 @@ use crate::config::broker_config::NetworkConfig;
 use crate::config::listeners::Listener;
 use crate::config::quotas::listener_connections_max;
 use crate::event::yield_now;
-use crate::limits::{ACCEPT_PAUSE_MS, LISTEN_BACKLOG};
+use crate::limits::ACCEPT_PAUSE_MS;
 use crate::memory_budget::MemoryBudget;
 
 /// Counts the connections of all shards, in total, per listener and per IP address, and enforces their limits.
@@ -205,17 +205,10 @@ impl<E: Env> Acceptor<E> {
     /// The error of the operating system if the address cannot be bound.
     pub async fn listen(self: &Rc<Self>, name: &str, address: SocketAddr) -> io::Result<()> {
         let env = self.broker.client.env();
-        let listener = env.listen(address, self.backlog()).await?;
+        let listener = env.listen(address, self.broker.config.network.backlog).await?;
         let (acceptor, name) = (Rc::clone(self), Rc::from(name));
         env.spawn(async move { acceptor.accept(&listener, &name).await });
         Ok(())
-    }
-
-    /// Kafka's default of 50 is too small for many clients that connect at once: they would have to retry.
-    fn backlog(&self) -> u32 {
-        let config = &self.broker.config;
-        let is_explicit = config.settings.is_explicit("socket.listen.backlog.size");
-        if is_explicit { config.network.backlog } else { LISTEN_BACKLOG }
     }
 
     async fn accept(self: Rc<Self>, listener: &E::Listener, name: &Rc<str>) {
@@ -373,15 +366,8 @@ fn socket_options(config: &BrokerConfig) -> SocketOptions {
 
 /// The configured sizes of the send and the receive buffer.
 fn socket_buffers(config: &BrokerConfig) -> (Option<i32>, Option<i32>) {
-    let size = |key: &str, bytes: Option<u32>| {
-        let bytes = bytes.filter(|_| config.settings.is_explicit(key));
-        bytes.map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX))
-    };
-    let network = &config.network;
-    (
-        size("socket.send.buffer.bytes", network.send_buffer_bytes),
-        size("socket.receive.buffer.bytes", network.receive_buffer_bytes),
-    )
+    let size = |bytes: Option<u32>| bytes.map(|bytes| i32::try_from(bytes).unwrap_or(i32::MAX));
+    (size(config.network.send_buffer_bytes), size(config.network.receive_buffer_bytes))
 }
 
 /// Whether accepting failed for lack of file descriptors or memory, so that it can succeed later.

@@ -1,5 +1,5 @@
 //! Tests every version of the administration APIs against a broker process. The expected responses are those of Apache
-//! Kafka 4.3.1, except for the differences listed in `docs/reference/apis.md`.
+//! Kafka 4.3.1, except for the differences listed in `docs/concepts/differences.md`.
 
 #![expect(clippy::unwrap_used, reason = "a test fails if a response is not as expected")]
 

@@ -1,7 +1,7 @@
-//! Runs every fuzz target for a few seconds with its valid inputs, the corpus, and random mutations
+//! Runs every fuzz target with its valid inputs, the corpus, and a fixed number of random mutations
 //! of both. `tools/fuzz/run` fuzzes for longer, with coverage guidance.
 
-#![expect(clippy::disallowed_methods, reason = "the test is limited in real time")]
+#![expect(clippy::disallowed_methods, reason = "each input is limited in real time")]
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -9,13 +9,13 @@ use std::{fs, panic};
 
 use millrace_fuzz::{Mutator, TARGETS, Target};
 
-/// Run time of each target. Two run at the same time.
-const RUN_TIME: Duration = Duration::from_secs(4);
 /// Time limit for a single input. Decoders need far less, even without optimisation.
 const INPUT_MAX: Duration = Duration::from_secs(5);
-/// Minimum number of inputs for a meaningful run.
-const INPUTS_MIN: u64 = 100;
-const SEED: u64 = 20_261_125;
+
+/// A number that `tools/test` sets, and changes with `--long`.
+fn variable(name: &str) -> u64 {
+    std::env::var(name).map_or(1, |text| text.parse().expect("the variable is a number"))
+}
 
 fn corpus(name: &str) -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
@@ -39,7 +39,7 @@ fn check_input(target: &Target, input: &[u8]) {
     }
 }
 
-fn run(target: &Target) {
+fn run(target: &Target, mutations: u64) {
     let mut inputs = (target.seeds)();
     for input in &inputs {
         check_input(target, input);
@@ -48,23 +48,20 @@ fn run(target: &Target) {
         check_input(target, &input);
         inputs.push(input);
     }
-    let mut mutator = Mutator::new(SEED, inputs);
-    let (began, mut count) = (Instant::now(), 0);
-    while began.elapsed() < RUN_TIME {
+    let mut mutator = Mutator::new(variable("MILLRACE_SEED"), inputs);
+    for _ in 0..mutations * variable("MILLRACE_FUZZ_ROUNDS") {
         check_input(target, &mutator.next_input());
-        count += 1;
     }
-    eprintln!("{}: {count} inputs", target.name);
-    assert!(count >= INPUTS_MIN, "{}: only {count} inputs", target.name);
 }
 
-/// Defines a test for each target, so that they run in parallel and failures name the target.
+/// Defines a test for each target, so that they run in parallel and failures name the target. Each number of mutations takes
+/// about a second.
 macro_rules! fuzz_tests {
-    ($($test:ident $name:literal)*) => {
+    ($($test:ident $name:literal $mutations:literal)*) => {
         $(
             #[test]
             fn $test() {
-                run(Target::by_name($name).expect("the target exists"));
+                run(Target::by_name($name).expect("the target exists"), $mutations);
             }
         )*
 
@@ -77,20 +74,20 @@ macro_rules! fuzz_tests {
 }
 
 fuzz_tests! {
-    frames "frames"
-    requests "requests"
-    answers "answers"
-    sasl "sasl"
-    tokens "tokens"
-    certificates "certificates"
-    batches "batches"
-    codecs "codecs"
-    segment "segment"
-    index "index"
-    journal "journal"
-    producer_snapshot "producer-snapshot"
-    checkpoints "checkpoints"
-    metadata "metadata"
-    groups "groups"
-    partition "partition"
+    frames "frames" 2_000
+    requests "requests" 2_000
+    answers "answers" 2_000
+    sasl "sasl" 2_000
+    tokens "tokens" 2_000
+    certificates "certificates" 2_000
+    batches "batches" 2_000
+    codecs "codecs" 2_000
+    segment "segment" 2_000
+    index "index" 2_000
+    journal "journal" 2_000
+    producer_snapshot "producer-snapshot" 2_000
+    checkpoints "checkpoints" 2_000
+    metadata "metadata" 2_000
+    groups "groups" 2_000
+    partition "partition" 200
 }

@@ -162,8 +162,8 @@ def debian(context):
 
 
 def cargo_package(context, *flags, seconds):
-    run(["cargo", "package", "--manifest-path", ROOT / "Cargo.toml", "--workspace", "--allow-dirty", "--target-dir", context.work, *flags],
-        seconds=seconds, env=USER_ENVIRONMENT)
+    run(["cargo", "package", "--manifest-path", ROOT / "Cargo.toml", "--workspace", "--exclude", "millrace-released-api", "--allow-dirty",
+         "--target-dir", context.work, *flags], seconds=seconds, env=USER_ENVIRONMENT)
     return list((context.work / "package").glob("*.crate"))
 
 

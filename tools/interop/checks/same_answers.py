@@ -1,4 +1,4 @@
-"""Brokers of millrace answer as those of Apache Kafka do, or the manual says why not."""
+"""Brokers of millrace answer as those of Apache Kafka do, or `differential/accepted.md` says why not."""
 
 import os
 

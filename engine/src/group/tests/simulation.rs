@@ -219,7 +219,7 @@ impl Simulation {
             protocols: protocols.collect(),
             require_known_member_id: self.rng.one_in(2),
             supports_skip_assignment: self.rng.one_in(2),
-            random: (u128::from(self.rng.next()) << 64) | u128::from(self.rng.next()),
+            random: self.rng.0.next_u128(),
             ..dynamic_member(&client.name)
         };
         client.state = ClientState::Joining(self.host.send(GroupCall::Join(call)));
@@ -241,7 +241,7 @@ impl Simulation {
         client.generation = joined.generation;
         let leads = joined.leader == joined.member_id;
         assert!(!joined.skip_assignment || leads);
-        let assignment = Bytes::from(self.rng.next().to_string());
+        let assignment = Bytes::from(self.rng.0.next_u64().to_string());
         let members = joined.members.iter().filter(|_| leads && !joined.skip_assignment);
         let call = SyncCall {
             group_id: client.group_id.clone(),

@@ -35,6 +35,8 @@ class Check:
 CHECKS = []
 # For everything random that decides what a check does. `tools/test` sets it.
 SEED = int(os.environ.get("MILLRACE_SEED", "1"))
+# Whether checks of the gate take their long form. `tools/test --long` sets it.
+IS_LONG = "INTEROP_LONG" in os.environ
 
 
 def check(name, **options):

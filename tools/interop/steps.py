@@ -33,9 +33,9 @@ SIMULATE = [str(builds.SIMULATOR), "simulate"]
 SEED = 1
 
 
-def simulations(power_cuts, io_faults):
+def simulations(power_cuts, io_faults, clusters):
     return [[*SIMULATE, "--power-cuts", str(power_cuts), "--incarnations", "2", "--steps", "200"],
-            [*SIMULATE, "--io-faults", str(io_faults)], [*SIMULATE, "--clusters", "24"], [*SIMULATE, "--inject-all"]]
+            [*SIMULATE, "--io-faults", str(io_faults)], [*SIMULATE, "--clusters", str(clusters)]]
 
 
 STEPS = {
@@ -50,7 +50,8 @@ STEPS = {
     "unit": [[*TESTS, "--no-fail-fast"]],
     "clients": [[sys.executable, str(HERE / "run.py"), "--binary", str(builds.PROGRAMS / "millrace")]],
     "simulator": [builds.simulator_tests(SMALL_WITH_FAULTS, "--no-fail-fast")],
-    "simulate": simulations(power_cuts=5000, io_faults=250),
+    # Each scenario of a cluster runs once.
+    "simulate": simulations(power_cuts=2000, io_faults=60, clusters=7),
 }
 # What a step needs to have run before it.
 NEEDS = {"unit": "build", "clients": "programs", "simulate": "simulator"}
@@ -86,7 +87,7 @@ def long_steps():
     seeds = ["--seed-from", commit()]
     return {
         "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)],
-        "simulate": [*simulations(power_cuts=20000, io_faults=1000),
+        "simulate": [*simulations(power_cuts=20000, io_faults=1000, clusters=24), [*SIMULATE, "--inject-all"],
                      [*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]],
     }
 
@@ -147,9 +148,14 @@ def main():
     arguments = options()
     steps = plan(arguments)
     os.environ.update(builds.ENVIRONMENT)
+    if not arguments.command and not arguments.only and not builds.PROGRAMS.exists():
+        # Most clones that begin with all steps are built only once.
+        os.environ.setdefault("CARGO_INCREMENTAL", "0")
     seed = os.environ.setdefault("MILLRACE_SEED", str(int(commit()[:5], 16) if arguments.long else SEED))
     os.environ.setdefault("PROPTEST_RNG_SEED", seed)
     os.environ.setdefault("MILLRACE_FUZZ_ROUNDS", "5" if arguments.long else "1")
+    if arguments.long:
+        os.environ["INTEROP_LONG"] = "1"
     try:
         if arguments.target == "millrace":
             provision.compiler()

@@ -75,7 +75,7 @@ def values(context):
     text, _ = helm(context.work, "template", "demo", CHART, IMAGE, *(f"--set-json={key}={json.dumps(it)}" for key, it in options.items()))
     for wanted, count in (("scheme: HTTPS}", 3), ("scheme: https", 2), ("serverName: brokers", 1)):
         expect(text.count(wanted) == count, f"an admin port with TLS needs {wanted} {count} times:\n{text}")
-    version = run([context.target.binary, "--version"])[0].split()[-1]
+    version = run([context.target.binary, "--version"])[0].split()[1]
     expect(f'image: "millrace:{version}"' in text, f"the appVersion of the chart is not {version}")
 
 

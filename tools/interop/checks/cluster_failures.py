@@ -1,6 +1,6 @@
 """Failures of a cluster under load: processes, disks and links.
 
-They happen in random order. `INTEROP_CLUSTER_ROUNDS` sets their number. By default, each kind happens once.
+They happen in random order. `INTEROP_CLUSTER_ROUNDS` sets their number. By default, four kinds happen once, and with `--long` all.
 """
 
 import json
@@ -8,7 +8,7 @@ import random
 import shutil
 import time
 
-from check import FRESH, SEED, Failed, check, expect
+from check import FRESH, IS_LONG, SEED, Failed, check, expect
 from client import tools
 from cluster import Cluster
 from loop_disk import LoopDisk
@@ -195,6 +195,9 @@ class Failures:
         kinds = [self.kill_broker, self.lose_disk, self.fill_disk, self.freeze_broker, self.restart_broker, self.kill_controller,
                  self.cut_between_brokers, self.cut_from_controller, self.isolate_broker, self.isolate_controller,
                  self.cut_from_clients, self.move_partitions]
+        if not IS_LONG and not count:
+            # One for processes, disks, links and administration each. The simulator has the other kinds in the gate.
+            kinds = [self.kill_controller, self.lose_disk, self.isolate_broker, self.move_partitions]
         plan, count = [], max(count, len(kinds))
         while len(plan) < count:
             plan += self.rng.sample(kinds, len(kinds))

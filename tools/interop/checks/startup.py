@@ -141,7 +141,7 @@ def address(context):
             context, "--override", f"listeners=PLAINTEXT://127.0.0.1:{port}", "--override", "num.partition=3",
             "--override", f"log.dirs={context.work / 'data'}",
             wanted=[rf"127\.0\.0\.1:{port}", r"in use", r"WARN.*num\.partition\b"])
-        expect("ERROR" in out.splitlines()[0], f"the first line is not the error:\n{out}")
+        expect("ERROR" in out.splitlines()[1], f"the line after the version is not the error:\n{out}")
 
 
 @check("start: invalid settings are errors that name key and value", **ONLY)

@@ -71,9 +71,7 @@ impl Cluster {
             return self.context.fail("the cluster does not become ready without failures");
         }
         let Some(target) = self.context.rng.choose(targets) else { return };
-        for client in self.machines.iter().filter_map(Machine::client) {
-            targets.iter().for_each(|to| append_late(&self.context, client.clone(), *to));
-        }
+        self.append_everywhere(targets);
         self.wait(WARM_UP_MS / 3);
         match scenario {
             Scenario::Isolation => self.isolate_broker(targets),
@@ -91,6 +89,13 @@ impl Cluster {
                 })
             }
         };
+    }
+
+    /// Hands every broker a batch for every partition. Only the leaders may take them.
+    fn append_everywhere(&self, targets: &[Target]) {
+        for client in self.machines.iter().filter_map(Machine::client) {
+            targets.iter().for_each(|to| append_late(&self.context, client.clone(), *to));
+        }
     }
 
     /// The leader of a partition, and the machine of one of its followers.
@@ -141,6 +146,8 @@ impl Cluster {
         let isolated = *self.context.rng.choose(&self.brokers)?;
         self.note(FailureKind::Isolation, || format!("broker {isolated}"));
         self.fail_links_to_brokers(isolated);
+        // As in Kafka, a follower that has every record stays in sync, and some producers pause for longer than the isolation.
+        self.append_everywhere(targets);
         self.wait(ISOLATION_MS);
         for target in targets {
             let partition =

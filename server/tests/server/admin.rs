@@ -1,7 +1,5 @@
 //! The admin port of a running broker, over HTTP.
 
-#![expect(clippy::unwrap_used, reason = "a test fails if a message cannot be encoded or decoded")]
-
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;

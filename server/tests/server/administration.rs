@@ -1,8 +1,6 @@
 //! Tests every version of the administration APIs against a broker process. The expected responses are those of Apache
 //! Kafka 4.3.1, except for the differences listed in `docs/concepts/differences.md`.
 
-#![expect(clippy::unwrap_used, reason = "a test fails if a response is not as expected")]
-
 use crate::broker::{Broker, Client, pause};
 use millrace::protocol::messages::alter_client_quotas::AlterClientQuotasRequestEntry;
 use millrace::protocol::messages::alter_configs::{

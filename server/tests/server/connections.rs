@@ -1,7 +1,5 @@
 //! Who may connect to a broker process: limits at start-up and changed while it runs, tokens, and the login of the admin port.
 
-#![expect(clippy::unwrap_used, reason = "a test fails if a response is not as expected")]
-
 mod oauth;
 mod provider;
 mod quotas;

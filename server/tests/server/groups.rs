@@ -1,7 +1,5 @@
 //! Tests every version of the group APIs against a broker process. The expected responses are those of Apache Kafka 4.3.1.
 
-#![expect(clippy::unwrap_used, reason = "a test fails if a response is not as expected")]
-
 use crate::broker::{Broker, Client, pause};
 use bytes::Bytes;
 use millrace::protocol::ErrorCode;

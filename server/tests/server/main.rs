@@ -1,5 +1,7 @@
 //! Tests of the server from outside: its configuration, its documents, and a broker process.
 
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
+
 mod admin;
 mod administration;
 mod broker;

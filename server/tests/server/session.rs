@@ -1,8 +1,6 @@
 //! Tests a broker process with clients that violate the protocol. Such a client receives Kafka's error, or the broker
 //! closes the connection and logs the reason. Other clients are not affected.
 
-#![expect(clippy::unwrap_used, reason = "a test fails if a message cannot be encoded or decoded")]
-
 use crate::broker::{Broker, pause};
 use bytes::Bytes;
 use millrace::protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsRequestTopic};

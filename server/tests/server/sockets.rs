@@ -4,8 +4,6 @@
 //!
 //! `MILLRACE_SOCKETS_SECONDS` sets the duration and `MILLRACE_SOCKETS_SEED` the seed; `tools/fuzz/run` uses both.
 
-#![expect(clippy::unwrap_used, reason = "a test fails if a message cannot be encoded or decoded")]
-
 use std::io::{Read, Write};
 use std::net::Shutdown;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -11,7 +11,10 @@ fn main() {
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     let given = env::var(VARIABLE).ok().filter(|commit| !commit.is_empty());
     let found = || packaged().or_else(checked_out)?.get(..COMMIT_DIGITS).map(str::to_owned);
-    let commit = given.or_else(found).unwrap_or_else(|| "unknown".to_owned());
+    let commit = given.or_else(found).unwrap_or_else(|| {
+        println!("cargo::warning=git does not know the commit of these sources: set {VARIABLE} to name it");
+        "unknown".to_owned()
+    });
     // It appears unquoted in log lines, metrics and packages.
     if !commit.chars().all(|c| c.is_ascii_alphanumeric() || "-._+".contains(c)) {
         println!("cargo::error={VARIABLE} is {commit:?}: use only letters, digits and -._+");

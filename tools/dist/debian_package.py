@@ -9,7 +9,7 @@ from pathlib import Path
 from string import Template
 
 import documents
-from programs import Programs, link_kafka_commands
+from programs import Programs, commit_of, link_kafka_commands
 from project import HERE, ROOT, BuildError, Project, run
 
 SOURCES = HERE / "debian"
@@ -23,7 +23,7 @@ def build(project: Project, programs: Programs, work: Path, *, fast: bool) -> Pa
     root = work / "debian"
     values = {
         "version": project.version.replace("-", "~"),
-        "commit": programs.commit(project.version),
+        "commit": commit_of(programs.directory, project.version),
         "architecture": ARCHITECTURES[programs.architecture],
         "maintainer": f"{os.environ.get('DEBFULLNAME', 'millrace')} <{os.environ.get('DEBEMAIL', 'millrace@packages.invalid')}>",
         "date": email.utils.formatdate(project.timestamp).replace("-0000", "+0000"),

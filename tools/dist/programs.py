@@ -49,13 +49,6 @@ class Programs:
         return Programs(directory, architecture, max(versions, key=version_order),
                         frozenset(name for name in libraries if not GLIBC_LIBRARY.fullmatch(name)))
 
-    def commit(self, version: str) -> str:
-        """The commit that `--version` prints. Programs for another architecture cannot be asked."""
-        found = re.search(re.escape(version).encode() + rb" \(([\w.+-]+)\)", (self.directory / NAMES[0]).read_bytes())
-        if not found:
-            raise BuildError(f"the programs do not have the version of this checkout, {version} (build them again)")
-        return found[1].decode()
-
     def verify_portable(self) -> None:
         if version_order(self.glibc) > version_order(GLIBC_MAX):
             raise BuildError(f"the programs for {self.architecture} need glibc {self.glibc}, but must run with {GLIBC_MAX}")
@@ -74,6 +67,14 @@ def link_kafka_commands(prefix: Path) -> None:
     directory.mkdir(parents=True)
     for name in (HERE / "kafka-commands").read_text().split():
         (directory / name).symlink_to("../../../bin/millrace-tools")
+
+
+def commit_of(directory: Path, version: str) -> str:
+    """The commit that `--version` prints. Programs for another architecture cannot be asked."""
+    found = re.search(re.escape(version).encode() + rb" \(([\w.+-]+)\)", (directory / NAMES[0]).read_bytes())
+    if not found:
+        raise BuildError(f"the programs do not have the version of this checkout, {version} (build them again)")
+    return found[1].decode()
 
 
 def architecture_of(program: Path) -> str:

@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 import documents
-from programs import Programs, link_kafka_commands
+from programs import Programs, commit_of, link_kafka_commands
 from project import ROOT, Project, run
 
 
@@ -15,7 +15,7 @@ def build(project: Project, programs: Programs, work: Path, *, fast: bool) -> Pa
     manual = prefix / "share" / "doc" / "millrace"
     documents.install(manual, programs.architecture)
     shutil.copyfile(ROOT / "LICENSE", manual / "LICENSE")
-    (manual / "VERSION").write_text(f"millrace {project.version} ({programs.commit(project.version)})\n")
+    (manual / "VERSION").write_text(f"millrace {project.version} ({commit_of(programs.directory, project.version)})\n")
     archive = work / f"{prefix.name}-linux-{programs.architecture}.tar.gz"
     run(["tar", "--create", "--file", archive, f"--use-compress-program=gzip -n -{1 if fast else 9}", "--sort=name",
          f"--mtime=@{project.timestamp}", "--owner=0", "--group=0", "--numeric-owner", "--directory", work, prefix.name])

@@ -87,6 +87,8 @@ def long_steps():
     seeds = ["--seed-from", commit()]
     return {
         "clippy": [*STEPS["clippy"], builds.clippy("--lib", "--bins", features=SMALL_WITH_FAULTS)],
+        # First with the limits of a release. The second build replaces the program.
+        "simulator": [builds.simulator_tests(builds.SIMULATE, "--no-fail-fast"), *STEPS["simulator"]],
         "simulate": [*simulations(power_cuts=20000, io_faults=1000, clusters=24), [*SIMULATE, "--inject-all"],
                      [*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]],
     }
@@ -157,7 +159,7 @@ def main():
     if arguments.long:
         os.environ["INTEROP_LONG"] = "1"
     try:
-        if arguments.target == "millrace":
+        if any(builds.LIBRDKAFKA in word for step in steps for command in step.commands for word in command):
             provision.compiler()
         run(steps)
     except provision.Missing as error:

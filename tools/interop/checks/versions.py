@@ -46,7 +46,7 @@ def programs(context):
 @check("version: the packages, the image and the chart name the version and the commit", needs=("helm", "overlay"), seconds=240, **ONLY)
 def packages(context):
     commit = commit_of(context.target.binary)
-    os.environ["MILLRACE_COMMIT"] = commit
+    os.environ["MILLRACE_COMMIT"] = "not-that-of-the-programs"
     output = package_programs_under_test(context, "tarball", "deb", "image", "chart")
     text = member(only_file(output, f"millrace-{VERSION}-linux-*.tar.gz"), "/VERSION$")
     expect(text == f"millrace {VERSION} ({commit})\n", f"the tarball has {text}")

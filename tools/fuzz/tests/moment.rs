@@ -74,20 +74,20 @@ macro_rules! fuzz_tests {
 }
 
 fuzz_tests! {
-    frames "frames" 2_000
-    requests "requests" 2_000
-    answers "answers" 2_000
-    sasl "sasl" 2_000
-    tokens "tokens" 2_000
-    certificates "certificates" 2_000
-    batches "batches" 2_000
-    codecs "codecs" 2_000
-    segment "segment" 2_000
-    index "index" 2_000
-    journal "journal" 2_000
-    producer_snapshot "producer-snapshot" 2_000
-    checkpoints "checkpoints" 2_000
-    metadata "metadata" 2_000
-    groups "groups" 2_000
-    partition "partition" 200
+    frames "frames" 15_000
+    requests "requests" 15_000
+    answers "answers" 15_000
+    sasl "sasl" 15_000
+    tokens "tokens" 15_000
+    certificates "certificates" 15_000
+    batches "batches" 15_000
+    codecs "codecs" 15_000
+    segment "segment" 15_000
+    index "index" 15_000
+    journal "journal" 15_000
+    producer_snapshot "producer-snapshot" 15_000
+    checkpoints "checkpoints" 15_000
+    metadata "metadata" 15_000
+    groups "groups" 15_000
+    partition "partition" 1_000
 }

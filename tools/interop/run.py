@@ -31,8 +31,8 @@ def options():
                         help="run only checks whose name matches (can be repeated)")
     parser.add_argument("--quick", action="store_true", help="skip the slower checks")
     parser.add_argument("--long", action="store_true", help="also run the checks that take minutes")
-    parser.add_argument("--jobs", type=int, default=3, metavar="N",
-                        help="run N checks at once (default: 3, because many checks mostly wait)")
+    parser.add_argument("--jobs", type=int, default=2, metavar="N",
+                        help="run N checks at once (default: 2, because many checks mostly wait)")
     parser.add_argument("--list", action="store_true", help="list the checks and exit")
     parser.add_argument("--keep", action="store_true", help="keep data directories and logs")
     return parser.parse_args()

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import target as targets
-from check import FRESH, check, expect
+from check import FRESH, IS_LONG, check, expect
 from client import run, tools
 from cluster import Cluster
 from . import confluent
@@ -41,9 +41,10 @@ class Load:
             confluent.create(context, topic, PARTITIONS, replicas=REPLICAS)
         # The records must fit on the disk, also on a fast machine and in a long run.
         # Only Java pipelines its requests: librdkafka can duplicate a batch if the leader changes between two, also with Kafka.
-        self.producer = Producer(context.bootstrap, self.expected, seed, TOPIC, pause=0.02 if ROUNDS else 0.01, in_flight=1)
+        pause = 0.02 if ROUNDS else 0.01 if IS_LONG else 0.05
+        self.producer = Producer(context.bootstrap, self.expected, seed, TOPIC, pause=pause, in_flight=1)
         self.reader = Reader(context, self.expected, TOPIC)
-        self.java = JavaProducer(context, "java", PARTITIONS)
+        self.java = JavaProducer(context, "java", PARTITIONS, rate=500 if IS_LONG or ROUNDS else 100)
         self.producer.start()
         self.reader.start()
         self.java.wait_for_all_partitions()
@@ -100,7 +101,8 @@ class Keys(threading.Thread):
             self.number += 1
             self.client.produce("compacted", str(self.number), key=str(self.number % self.COUNT), callback=(
                 lambda error, _: self.failed.append(str(error)) if error else None))
-            self.client.poll(0.005)
+            self.client.poll(0)
+            self.done.wait(0.005 if IS_LONG else 0.02)
 
     def finish(self):
         """Expects the newest value of each key."""

@@ -55,12 +55,12 @@ class Process:
 class JavaProducer:
     """Kafka's VerifiableProducer. It sends numbers and prints partition and offset of each acknowledged one."""
 
-    def __init__(self, context, topic, partitions):
+    def __init__(self, context, topic, partitions, rate=500):
         self.context, self.topic, self.partitions = context, topic, partitions
         file = context.work / "java.properties"
         file.write_text(PRODUCER_CONFIG)
         line = kafka_node.java(VERIFIABLE, "--bootstrap-server", context.bootstrap, "--topic", topic, "--acks", "-1",
-                               "--throughput", "500", "--command-config", file, options=SMALL_JVM)
+                               "--throughput", rate, "--command-config", file, options=SMALL_JVM)
         self.client = Process(context, "java", line)
 
     def wait_for_all_partitions(self):

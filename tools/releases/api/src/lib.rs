@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 
-/// Stands for an argument of a constructor.
+/// A placeholder for an argument of a constructor.
 fn any<T>() -> T {
     unreachable!("the checks are never run")
 }

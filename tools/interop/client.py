@@ -49,7 +49,7 @@ def tools(commands, seconds=110):
     """Runs several of Kafka's tools in one JVM. A command is a main class with its arguments. Returns the exit code and the
     output of each, without stack traces."""
     lines = "".join("\t".join(map(str, command)) + "\n" for command in commands)
-    out, _ = run(kafka_node.java(kafka_node.HERE / "KafkaTools.java", options=SMALL_JVM), stdin=lines, seconds=seconds)
+    out, _ = run(kafka_node.java("KafkaTools", options=SMALL_JVM), stdin=lines, seconds=seconds)
     results, text = [], ""
     for line in out.splitlines():
         if line.startswith("\0"):

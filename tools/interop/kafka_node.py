@@ -25,10 +25,11 @@ CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 
 def java(*arguments, options=(), jars=provision.JARS):
     """Returns the command line for a Java main class of Kafka."""
-    if provision.CLASS_ARCHIVE.exists() and jars == provision.JARS:
+    archive = provision.BROKER_ARCHIVE if arguments[:1] == ("kafka.Kafka",) else provision.TOOLS_ARCHIVE
+    if archive.exists() and jars == provision.JARS:
         # Without these log messages, another JVM ignores the archive silently.
-        options = [f"-XX:SharedArchiveFile={provision.CLASS_ARCHIVE}", "-Xlog:disable", *options]
-    return ["java", *options, "-cp", f"{jars}/*", *map(str, arguments)]
+        options = [f"-XX:SharedArchiveFile={archive}", "-Xlog:disable", *options]
+    return ["java", *options, "-cp", f"{jars}/*:{provision.TOOLS_JAR}", *map(str, arguments)]
 
 
 def properties(data, port, controller_port, overrides):

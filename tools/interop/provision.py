@@ -18,7 +18,8 @@ JARS = CACHE / f"kafka-{KAFKA_VERSION}"
 CONTROLLER_VERSION = os.environ.get("INTEROP_CONTROLLERS", KAFKA_VERSION)
 CONTROLLER_JARS = CACHE / f"kafka-{CONTROLLER_VERSION}"
 CLASSES = CACHE / "kafka-classes"
-CLASS_ARCHIVE = CLASSES / "kafka.jsa"
+BROKER_ARCHIVE, TOOLS_ARCHIVE = CLASSES / "broker.jsa", CLASSES / "tools.jsa"
+TOOLS_JAR = CLASSES / "KafkaTools.jar"
 APPLICATION_SOURCES = HERE / "applications"
 APPLICATIONS = CACHE / "applications"
 VENV = CACHE / "venv"
@@ -126,28 +127,22 @@ def jars():
 
     for directory, version in {JARS: KAFKA_VERSION, CONTROLLER_JARS: CONTROLLER_VERSION}.items():
         once(directory, digest(HERE / "pom.xml"), lambda: build(directory, version))
-    once(CLASSES, digest(HERE / "pom.xml") + run(["java", "--version"]), archive_classes)
+    once(CLASSES, digest(HERE / "pom.xml", HERE / "KafkaTools.java", HERE / "class_archives.py") + run(["java", "--version"]), classes)
 
 
-def archive_classes():
-    """Archives the classes of Kafka in the format of the JVM (class data sharing). That halves the time to start its tools."""
-    import kafka_node  # It imports this module.
-    CLASS_ARCHIVE.unlink(missing_ok=True)
-    port = kafka_node.free_port()
+def classes() -> None:
+    """Compiles `KafkaTools`, and archives the classes that Kafka loads."""
+    import class_archives  # It imports this module.
+    for old in CLASSES.iterdir():
+        old.unlink()
+    with tempfile.TemporaryDirectory() as compiled:
+        run(["javac", "-proc:none", "-cp", f"{JARS}/*", "-d", compiled, HERE / "KafkaTools.java"])
+        run(["jar", "--create", "--file", TOOLS_JAR, "-C", compiled, "."])
     try:
-        with tempfile.TemporaryDirectory() as work:
-            file = kafka_node.prepare(Path(work) / "data", port, kafka_node.free_port(), {})
-            options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-XX:ArchiveClassesAtExit={CLASS_ARCHIVE}"]
-            process = subprocess.Popen(kafka_node.java("kafka.Kafka", file, options=options), stdin=subprocess.DEVNULL,
-                                       stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-            try:
-                kafka_node.wait_for_port(port, process)
-                process.terminate()
-                process.wait(60)
-            finally:
-                process.kill()
-                process.wait()
+        class_archives.create()
     except (RuntimeError, subprocess.SubprocessError) as error:
+        for archive in (BROKER_ARCHIVE, TOOLS_ARCHIVE):
+            archive.unlink(missing_ok=True)
         say(f"Kafka's tools will start slowly, because their classes could not be archived: {error}")
 
 

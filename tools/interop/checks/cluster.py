@@ -188,14 +188,17 @@ def replace_brokers(context, brokers, load, kind):
 @check("cluster: the brokers of a running Apache Kafka cluster are replaced by millrace one by one, and back; clients only "
        "reconnect", needs=NEEDS, stage=FRESH, seconds=900 if ROUNDS else 420, quick=False)
 def migration(context):
-    with Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS) as cluster:
-        context.broker = cluster
+    cluster = context.broker = Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS)
+    brokers = list(cluster.brokers.values())
+    # Apache Kafka takes long to start, so the gate begins when only one of its brokers is left.
+    left = brokers if IS_LONG or ROUNDS else brokers[:1]
+    for broker in brokers[len(left):]:
+        broker.kind = context.target.name
+    with cluster:
         keys, load = Keys(context), Load(context, 1)
         keys.start()
         load.expect_progress("start")
-        brokers = list(cluster.brokers.values())
-        # Apache Kafka takes long to start, so short runs go back with one broker only.
-        for kind, chosen in ((context.target.name, brokers), ("kafka", brokers if ROUNDS else brokers[:1])):
+        for kind, chosen in ((context.target.name, left), ("kafka", brokers if ROUNDS else brokers[:1])):
             slowest = replace_brokers(context, chosen, load, kind)
             context.note(f"to {kind}: at most {slowest:.1f} s without acknowledgements in a partition")
         load.finish()

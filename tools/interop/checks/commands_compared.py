@@ -129,7 +129,7 @@ def run_ours(context, bootstrap, lines):
 def run_kafkas(context, bootstrap, lines):
     commands = "".join("\t".join([CLASSES[name], "--bootstrap-server", bootstrap, *arguments]) + "\n"
                        for name, *arguments in map(shlex.split, lines))
-    java = kafka_node.java(kafka_node.HERE / "KafkaTools.java", options=[*SMALL_JVM, "-Dstdout.only=true"])
+    java = kafka_node.java("KafkaTools", options=[*SMALL_JVM, "-Dstdout.only=true"])
     out, _ = run(["env", "-C", context.work, *java], stdin=commands, seconds=300)
     return [(int(code), text) for text, code in re.findall(r"(.*?)\0(\d+)\n", out, re.DOTALL)]
 

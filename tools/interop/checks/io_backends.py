@@ -158,7 +158,7 @@ for mode in ("direct", "buffered"):
     declare(mode, "power failure, ext4: 2 times", lambda context: disks.power_failures(context, "ext4", 2), 120, long=False)
     declare(mode, "full disk, ext4: once", lambda context: disks.fill_and_free(context, "ext4", 256, 1), 120,
             long=mode == "buffered")
-    declare(mode, "SIGKILL: 100 times", sigkill.kills, 420 + 5 * sigkill.EXTRA_CYCLES, needs=("venv", "jars"))
+    declare(mode, "SIGKILL: many times", sigkill.kills, 420 + 5 * sigkill.EXTRA_CYCLES, needs=("venv", "jars"))
     declare(mode, "stalled disk", disks.stalled, 90)
     for kind, power, full in (("ext4", disks.power_ext4, disks.full_ext4), ("xfs", disks.power_xfs, disks.full_xfs),
                               ("btrfs", disks.power_btrfs, disks.full_btrfs)):

@@ -1,6 +1,6 @@
 """Restarts and SIGKILL: acknowledged records are recovered exactly once and in order.
 
-`INTEROP_KILLS` sets the number of kills under load (default 50).
+`INTEROP_KILLS` sets the number of kills under load (default 15, and 50 with `--long`).
 """
 
 import os
@@ -8,7 +8,7 @@ import random
 import threading
 import time
 
-from check import FRESH, SEED, check, expect
+from check import FRESH, IS_LONG, SEED, check, expect
 from target import LISTENING, TEST_SETTINGS
 from . import confluent
 from .files import dump_segments
@@ -19,7 +19,7 @@ TOPIC = "sigkill"
 PARTITIONS = 4
 GROUP = "sigkill-readers"
 # Apache Kafka takes seconds to start, and there the run only validates the check itself.
-CYCLES = {"millrace": 50, "kafka": 8}
+CYCLES = {"millrace": 50 if IS_LONG else 15, "kafka": 8}
 EXTRA_CYCLES = max(int(os.environ.get("INTEROP_KILLS", "0")) - CYCLES["millrace"], 0)
 RECONNECT = {"log_level": 2, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200,
            "socket.timeout.ms": 10_000}
@@ -197,7 +197,7 @@ def kill_and_start(broker, expected, rng, cycles):
     return longest, acked, startup_kills
 
 
-@check("SIGKILL: 100 times, half of them during startup, with three idempotent producers and a consumer group; no record "
+@check("SIGKILL: many times, half of them during startup, with three idempotent producers and a consumer group; no record "
        "is lost or duplicated", needs=("venv", "jars"), stage=FRESH, seconds=420 + 5 * EXTRA_CYCLES, quick=False)
 def kills(context):
     rng, expected = random.Random(SEED), ExpectedState(PARTITIONS)

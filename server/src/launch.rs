@@ -125,6 +125,11 @@ pub fn run(cli: &Cli) -> ExitCode {
     log.with_ansi(io::stderr().is_terminal()).finish().with(repeated.clone()).init();
     if !cli.print_config {
         tracing::info!("millrace {} is starting", millrace_version::TEXT);
+        if millrace_version::IS_DEVELOPMENT_BUILD {
+            tracing::warn!(
+                "this build is not optimized: build with --release for measurements and production"
+            );
+        }
     }
     let loaded = cli.load(&HostEnvironment::detect());
     let loaded = match loaded.and_then(|loaded| ResourceLimits::detect().fit(loaded)) {

@@ -1,4 +1,5 @@
 //! Finds the commit that is built: in the variable `MILLRACE_COMMIT`, in the record of `cargo package`, or in the git history.
+//! Also finds out whether this is a build for development.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +9,10 @@ const VARIABLE: &str = "MILLRACE_COMMIT";
 const COMMIT_DIGITS: usize = 8;
 
 fn main() {
+    println!("cargo::rustc-check-cfg=cfg(development)");
+    if is_development() {
+        println!("cargo::rustc-cfg=development");
+    }
     println!("cargo::rerun-if-env-changed={VARIABLE}");
     let given = env::var(VARIABLE).ok().filter(|commit| !commit.is_empty());
     let found = || packaged().or_else(checked_out)?.get(..COMMIT_DIGITS).map(str::to_owned);
@@ -21,6 +26,12 @@ fn main() {
         return;
     }
     println!("cargo::rustc-env={VARIABLE}={commit}");
+}
+
+/// Cargo reveals the name of a custom profile only in the path of its output.
+fn is_development() -> bool {
+    let is_for_tests = env::var("OUT_DIR").is_ok_and(|path| path.contains("/checked/build/"));
+    !is_for_tests && env::var("OPT_LEVEL").is_ok_and(|level| level == "0")
 }
 
 fn packaged() -> Option<String> {

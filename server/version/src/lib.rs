@@ -8,3 +8,5 @@ pub const NUMBER: &str = env!("CARGO_PKG_VERSION");
 pub const COMMIT: &str = env!("MILLRACE_COMMIT");
 /// Both, as `--version` shows them.
 pub const TEXT: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("MILLRACE_COMMIT"), ")");
+/// Whether the programs were built without optimization, other than in the profile `checked` of the tests.
+pub const IS_DEVELOPMENT_BUILD: bool = cfg!(development);

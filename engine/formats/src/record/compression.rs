@@ -1,11 +1,16 @@
 //! The compression codecs of record batches. Decompression has a size limit.
+//!
+//! A stored batch may have been accepted by Kafka or an earlier release, so it is read leniently. A produced batch is read strictly:
+//! Java, librdkafka and franz-go must all be able to read it, because a consumer stops at a batch that it cannot.
 
 mod gzip;
+mod lz4_frame;
 mod zstandard;
 
 use std::io::{self, Read, Write};
 
-use gzip::GzipReader;
+use gzip::{GzipReader, StrictGzipReader};
+use lz4_frame::StrictLz4Reader;
 use zstandard::ZstdReader;
 
 /// The compression codec of a batch.
@@ -87,12 +92,15 @@ pub struct Decompressor<'a> {
     source: Source<'a>,
     left: u64,
     limit: u64,
+    is_strict: bool,
 }
 
 enum Source<'a> {
     Plain(&'a [u8]),
     Gzip(GzipReader<'a>),
+    StrictGzip(StrictGzipReader<'a>),
     Snappy(SnappyReader<'a>),
+    StrictLz4(Box<StrictLz4Reader<'a>>),
     Lz4(Box<lz4_flex::frame::FrameDecoder<&'a [u8]>>),
     Zstd(ZstdReader<'a>),
 }
@@ -114,7 +122,31 @@ impl<'a> Decompressor<'a> {
             CompressionType::Lz4 => Source::Lz4(Box::new(lz4_decoder(compressed)?)),
             CompressionType::Zstd => Source::Zstd(ZstdReader::new(compressed)),
         };
-        Ok(Self { source, left: limit, limit })
+        Ok(Self { source, left: limit, limit, is_strict: false })
+    }
+
+    /// Like [`Self::new`], for a produced batch. Some faults show only at the end, so the caller has to read everything.
+    pub(super) fn strict(
+        codec: CompressionType,
+        compressed: &'a [u8],
+        limit: u64,
+    ) -> Result<Self, DecompressError> {
+        let source = match codec {
+            CompressionType::None => Some(Source::Plain(compressed)),
+            CompressionType::Gzip => StrictGzipReader::new(compressed).map(Source::StrictGzip),
+            CompressionType::Snappy => {
+                Some(Source::Snappy(SnappyReader::strict(compressed, limit)?))
+            }
+            CompressionType::Lz4 => StrictLz4Reader::new(lz4_decoder(compressed)?)
+                .map(|reader| Source::StrictLz4(Box::new(reader))),
+            CompressionType::Zstd => ZstdReader::strict(compressed).map(Source::Zstd),
+        };
+        let source = source.ok_or(DecompressError::Malformed)?;
+        Ok(Self { source, left: limit, limit, is_strict: true })
+    }
+
+    pub(super) const fn is_strict(&self) -> bool {
+        self.is_strict
     }
 
     /// Reads decompressed bytes into `out` and returns their number, which is 0 at the end.
@@ -125,7 +157,9 @@ impl<'a> Decompressor<'a> {
         let count = match &mut self.source {
             Source::Plain(rest) => read_some(rest, out),
             Source::Gzip(reader) => read_some(reader, out),
+            Source::StrictGzip(reader) => read_some(reader, out),
             Source::Snappy(reader) => reader.read(out),
+            Source::StrictLz4(reader) => read_some(reader.as_mut(), out),
             Source::Lz4(decoder) => read_some(decoder.as_mut(), out),
             Source::Zstd(reader) => read_some(reader, out),
         }?;
@@ -244,6 +278,8 @@ fn lz4_decoder(compressed: &[u8]) -> Result<lz4_flex::frame::FrameDecoder<&[u8]>
 struct SnappyReader<'a> {
     rest: &'a [u8],
     framed: bool,
+    /// Whether the data may consist of several streams with a header each, which only Java reads.
+    allows_streams: bool,
     block: Vec<u8>,
     read: usize,
     block_max: u64,
@@ -258,7 +294,16 @@ impl<'a> SnappyReader<'a> {
             compressed
         };
         let block_max = limit.min(SNAPPY_BLOCK_BYTES_MAX);
-        Ok(Self { rest, framed, block: Vec::new(), read: 0, block_max })
+        Ok(Self { rest, framed, allows_streams: true, block: Vec::new(), read: 0, block_max })
+    }
+
+    fn strict(compressed: &'a [u8], limit: u64) -> Result<Self, DecompressError> {
+        // Java requires a positive version of the framing.
+        let version = compressed.strip_prefix(&XERIAL_MAGIC).and_then(<[u8]>::first_chunk);
+        if version.is_some_and(|version| i32::from_be_bytes(*version) < 1) {
+            return Err(DecompressError::Malformed);
+        }
+        Ok(Self { allows_streams: false, ..Self::new(compressed, limit)? })
     }
 
     fn read(&mut self, out: &mut [u8]) -> Result<usize, DecompressError> {
@@ -286,8 +331,7 @@ impl<'a> SnappyReader<'a> {
     }
 
     fn next_block(&mut self) -> Result<Option<&'a [u8]>, DecompressError> {
-        // The data may consist of several streams with a header each.
-        while self.framed && self.rest.starts_with(&XERIAL_MAGIC) {
+        while self.framed && self.allows_streams && self.rest.starts_with(&XERIAL_MAGIC) {
             self.rest = self.rest.get(XERIAL_HEADER_BYTES..).ok_or(DecompressError::Malformed)?;
         }
         if self.rest.is_empty() {

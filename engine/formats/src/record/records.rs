@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::batch::BatchHeader;
 use super::compression::{self, CompressionType, DecompressError};
 use super::layout::HEADER_BYTES;
-use super::varint::{take_varint, take_varlong};
+use super::varint::{take_record_varint, take_record_varlong, take_varint};
 
 #[doc(hidden)]
 pub use super::released::records::*;
@@ -61,6 +61,7 @@ pub struct Records<'a> {
     rest: &'a [u8],
     left: i32,
     failed: bool,
+    is_strict: bool,
 }
 
 impl<'a> Records<'a> {
@@ -68,7 +69,12 @@ impl<'a> Records<'a> {
     /// in the header.
     #[must_use]
     pub const fn new(bytes: &'a [u8], count: i32) -> Self {
-        Self { rest: bytes, left: count, failed: false }
+        Self { rest: bytes, left: count, failed: false, is_strict: false }
+    }
+
+    /// Like [`Self::new`], for a produced batch. It refuses the lengths and varints that only Java reads.
+    pub(super) const fn strict(bytes: &'a [u8], count: i32) -> Self {
+        Self { is_strict: true, ..Self::new(bytes, count) }
     }
 
     /// The size in bytes that the next record claims to have, or 0.
@@ -96,7 +102,7 @@ impl<'a> Iterator for Records<'a> {
         let record = if self.rest.is_empty() {
             Err(RecordError::MissingRecords)
         } else {
-            take_record(&mut self.rest)
+            take_record(&mut self.rest, self.is_strict)
         };
         self.failed = record.is_err();
         Some(record)
@@ -121,33 +127,38 @@ impl<'a> Headers<'a> {
         let mut rest = self.bytes;
         // The headers were validated together with the record, so this cannot fail.
         (0..self.count).map_while(move |_| {
-            let key = take_bytes(&mut rest).ok().flatten()?;
-            Some((key, take_bytes(&mut rest).ok()?))
+            let key = take_bytes(&mut rest, false).ok().flatten()?;
+            Some((key, take_bytes(&mut rest, false).ok()?))
         })
     }
 }
 
 /// Removes the first record from `rest`.
 #[inline(always)]
-pub(super) fn take_record<'a>(rest: &mut &'a [u8]) -> Result<Record<'a>, RecordError> {
-    let length = take_varint(rest).ok_or(RecordError::InvalidVarint)?;
+pub(super) fn take_record<'a>(
+    rest: &mut &'a [u8],
+    is_strict: bool,
+) -> Result<Record<'a>, RecordError> {
+    let length = take_record_varint(rest, is_strict).ok_or(RecordError::InvalidVarint)?;
     let length = usize::try_from(length).map_err(|_| RecordError::Length)?;
     let (mut body, after) = rest.split_at_checked(length).ok_or(RecordError::Length)?;
     *rest = after;
     let (_attributes, fields) = body.split_first().ok_or(RecordError::Length)?;
     body = fields;
-    let timestamp_delta = take_varlong(&mut body).ok_or(RecordError::InvalidVarint)?;
-    let offset_delta = take_varint(&mut body).ok_or(RecordError::InvalidVarint)?;
-    let key = take_bytes(&mut body)?;
-    let value = take_bytes(&mut body)?;
-    let count = take_varint(&mut body).ok_or(RecordError::InvalidVarint)?;
+    let timestamp_delta =
+        take_record_varlong(&mut body, is_strict).ok_or(RecordError::InvalidVarint)?;
+    let offset_delta =
+        take_record_varint(&mut body, is_strict).ok_or(RecordError::InvalidVarint)?;
+    let key = take_bytes(&mut body, is_strict)?;
+    let value = take_bytes(&mut body, is_strict)?;
+    let count = take_record_varint(&mut body, is_strict).ok_or(RecordError::InvalidVarint)?;
     if usize::try_from(count).map_or(true, |c| c > body.len()) {
         return Err(RecordError::HeaderCount(count));
     }
     let headers = Headers { bytes: body, count };
     for _ in 0..count {
-        take_bytes(&mut body)?.ok_or(RecordError::Length)?;
-        take_bytes(&mut body)?;
+        take_bytes(&mut body, is_strict)?.ok_or(RecordError::Length)?;
+        take_bytes(&mut body, is_strict)?;
     }
     if !body.is_empty() {
         return Err(RecordError::TrailingBytes);
@@ -155,14 +166,24 @@ pub(super) fn take_record<'a>(rest: &mut &'a [u8]) -> Result<Record<'a>, RecordE
     Ok(Record { timestamp_delta, offset_delta, key, value, headers })
 }
 
-/// Removes a byte string with its length from the start of `rest`. As in Kafka, any negative length is null.
+/// Removes a byte string with its length from the start of `rest`.
 #[inline(always)]
-fn take_bytes<'a>(rest: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordError> {
-    let length = take_varint(rest).ok_or(RecordError::InvalidVarint)?;
-    let Ok(length) = usize::try_from(length) else { return Ok(None) };
+fn take_bytes<'a>(rest: &mut &'a [u8], is_strict: bool) -> Result<Option<&'a [u8]>, RecordError> {
+    let length = take_record_varint(rest, is_strict).ok_or(RecordError::InvalidVarint)?;
+    let Some(length) = length_or_null(length, is_strict)? else { return Ok(None) };
     let (taken, after) = rest.split_at_checked(length).ok_or(RecordError::Length)?;
     *rest = after;
     Ok(Some(taken))
+}
+
+/// Interprets the length of a byte string. For Java any negative length is null, but for librdkafka only -1.
+#[inline(always)]
+pub(super) fn length_or_null(length: i32, is_strict: bool) -> Result<Option<usize>, RecordError> {
+    match usize::try_from(length) {
+        Ok(length) => Ok(Some(length)),
+        Err(_) if length == -1 || !is_strict => Ok(None),
+        Err(_) => Err(RecordError::Length),
+    }
 }
 
 /// Returns the uncompressed records of `batch`, whose header is `header`, for [`Records::new`]. At

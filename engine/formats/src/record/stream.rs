@@ -1,8 +1,8 @@
 //! Reads the records of a compressed batch as a stream, which needs little memory.
 
 use super::compression::{DecompressError, Decompressor};
-use super::records::{Record, RecordError, take_record};
-use super::varint::take_varint;
+use super::records::{Record, RecordError, length_or_null, take_record};
+use super::varint::{take_record_varint, take_record_varlong, take_varint};
 
 #[doc(hidden)]
 pub use super::released::stream::*;
@@ -78,7 +78,8 @@ impl<'a> RecordStream<'a> {
     fn take_buffered_record(&mut self) -> Option<PartialRecord> {
         let mut rest = self.buffer.get(self.read..self.filled)?;
         let length = u64::try_from(take_varint(&mut { rest })?).ok()?;
-        let Record { timestamp_delta, offset_delta, key, .. } = take_record(&mut rest).ok()?;
+        let Record { timestamp_delta, offset_delta, key, .. } =
+            take_record(&mut rest, self.source.is_strict()).ok()?;
         self.read = self.filled - rest.len();
         Some(PartialRecord { timestamp_delta, offset_delta, has_key: key.is_some(), length })
     }
@@ -112,7 +113,8 @@ impl<'a> RecordStream<'a> {
     /// Skips a byte string with its length, which must not exceed `end`. Returns false if it is
     /// null.
     fn skip_bytes(&mut self, end: u64) -> Result<bool, StreamError> {
-        let Ok(mut left) = u64::try_from(self.varint()?) else { return Ok(false) };
+        let length = length_or_null(self.varint()?, self.source.is_strict())?;
+        let Some(mut left) = length.map(|length| length as u64) else { return Ok(false) };
         if self.position().saturating_add(left) > end {
             return Err(RecordError::Length.into());
         }
@@ -128,25 +130,27 @@ impl<'a> RecordStream<'a> {
     }
 
     fn varint(&mut self) -> Result<i32, StreamError> {
-        let raw = self.unsigned(5)? as u32;
-        Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
+        let bytes = self.varint_bytes::<5>()?;
+        let value = take_record_varint(&mut &bytes[..], self.source.is_strict());
+        Ok(value.ok_or(RecordError::InvalidVarint)?)
     }
 
     fn varlong(&mut self) -> Result<i64, StreamError> {
-        let raw = self.unsigned(10)?;
-        Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
+        let bytes = self.varint_bytes::<10>()?;
+        let value = take_record_varlong(&mut &bytes[..], self.source.is_strict());
+        Ok(value.ok_or(RecordError::InvalidVarint)?)
     }
 
-    fn unsigned(&mut self, bytes_max: u32) -> Result<u64, StreamError> {
-        let mut value = 0;
-        for i in 0..bytes_max {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7f) << (7 * i);
-            if byte < 0x80 {
-                return Ok(value);
+    /// Takes the bytes of a varint, but at most `N`.
+    fn varint_bytes<const N: usize>(&mut self) -> Result<[u8; N], StreamError> {
+        let mut bytes = [0; N];
+        for byte in &mut bytes {
+            *byte = self.byte()?;
+            if *byte < 0x80 {
+                break;
             }
         }
-        Err(RecordError::InvalidVarint.into())
+        Ok(bytes)
     }
 
     fn byte(&mut self) -> Result<u8, StreamError> {

@@ -1,6 +1,7 @@
 //! Record batches compared with those of an independent codec, the `kafka-protocol` crate.
 
 mod compression;
+mod consumers;
 mod control;
 mod convert;
 mod records;

@@ -334,7 +334,7 @@ fn check_uncompressed(
     check: &mut RecordValidator<'_>,
 ) -> Result<(), BatchValidationError> {
     let records = bytes.get(HEADER_BYTES..).unwrap_or_default();
-    for record in Records::new(records, header.record_count) {
+    for record in Records::strict(records, header.record_count) {
         let record = record.map_err(|error| check.invalid_record(error))?;
         check.check_record(record.timestamp_delta, record.key.is_some());
     }
@@ -349,8 +349,8 @@ fn check_compressed(
 ) -> Result<(), BatchValidationError> {
     let codec = header.compression_type().ok_or_else(|| unsupported(header))?;
     let compressed = bytes.get(HEADER_BYTES..).unwrap_or_default();
-    let stream =
-        Decompressor::new(codec, compressed, rules.decompressed_bytes_max).map_err(codec_error)?;
+    let stream = Decompressor::strict(codec, compressed, rules.decompressed_bytes_max)
+        .map_err(codec_error)?;
     let mut stream = RecordStream::new(stream, header.record_count);
     loop {
         match stream.next_record() {

@@ -30,20 +30,38 @@ pub const fn varlong_bytes(value: i64) -> usize {
 /// it is truncated or too long. As in Kafka, bits beyond the 32nd are ignored.
 #[inline(always)]
 pub fn take_varint(rest: &mut &[u8]) -> Option<i32> {
-    let raw = take_unsigned(rest, 5)? as u32;
+    take_record_varint(rest, false)
+}
+
+/// Like [`take_varint`]. With `is_strict` it refuses further bits, which librdkafka does not ignore and franz-go refuses.
+#[inline(always)]
+pub(super) fn take_record_varint(rest: &mut &[u8], is_strict: bool) -> Option<i32> {
+    let raw = take_limited(rest, 5, if is_strict { 0x0f } else { 0x7f })? as u32;
     Some((raw >> 1) as i32 ^ -((raw & 1) as i32))
 }
 
 /// Removes a zigzag-encoded varint of at most 10 bytes from the start of `rest`.
 #[inline(always)]
 pub fn take_varlong(rest: &mut &[u8]) -> Option<i64> {
-    let raw = take_unsigned(rest, 10)?;
+    take_record_varlong(rest, false)
+}
+
+/// Like [`take_varlong`]. With `is_strict` it refuses bits beyond the 64th.
+#[inline(always)]
+pub(super) fn take_record_varlong(rest: &mut &[u8], is_strict: bool) -> Option<i64> {
+    let raw = take_limited(rest, 10, if is_strict { 0x01 } else { 0x7f })?;
     Some((raw >> 1) as i64 ^ -((raw & 1) as i64))
 }
 
 /// Removes an unsigned varint of at most `bytes_max` bytes from the start of `rest`.
 #[inline(always)]
 pub fn take_unsigned(rest: &mut &[u8], bytes_max: u32) -> Option<u64> {
+    take_limited(rest, bytes_max, 0x7f)
+}
+
+/// `last_max` is the largest value of the last byte of a varint with `bytes_max` bytes.
+#[inline(always)]
+fn take_limited(rest: &mut &[u8], bytes_max: u32, last_max: u8) -> Option<u64> {
     let (&first, mut left) = rest.split_first()?;
     let mut value = u64::from(first & 0x7f);
     let mut byte = first;
@@ -57,6 +75,9 @@ pub fn take_unsigned(rest: &mut &[u8], bytes_max: u32) -> Option<u64> {
         byte = next;
         value |= u64::from(byte & 0x7f) << (7 * count);
         count += 1;
+        if count == bytes_max && byte > last_max {
+            return None;
+        }
     }
     *rest = left;
     Some(value)

@@ -1,8 +1,10 @@
-//! Decompresses gzip. libdeflate is much faster than a streaming decoder, but needs room for the whole output.
+//! Decompresses gzip. libdeflate is much faster than a streaming decoder, but needs room for the whole output. It also accepts Huffman
+//! codes that zlib refuses, so produced batches are read with a port of zlib.
 
-use std::io::{self, Cursor, Read};
+use std::io::{self, Cursor, ErrorKind, Read};
 
 use flate2::bufread::GzDecoder;
+use zlib_rs::{Inflate, InflateFlush, Status};
 
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The magic and the only compression method, with which every member starts.
@@ -11,6 +13,50 @@ const MEMBER_START: [u8; 3] = [MAGIC[0], MAGIC[1], 8];
 const WHOLE_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The maximum compression ratio of DEFLATE.
 const GROWTH_MAX: usize = 1032;
+/// Makes zlib expect a gzip header and the largest window.
+const GZIP_WINDOW_BITS: u8 = 16 + 15;
+/// The longest file name or comment that Go accepts in a header, in bytes.
+const HEADER_TEXT_BYTES_MAX: usize = 511;
+
+/// Reads a single member that nothing follows. librdkafka ignores further members, and Go refuses other bytes.
+pub(super) struct StrictGzipReader<'a> {
+    inflate: Box<Inflate>,
+    rest: &'a [u8],
+    is_finished: bool,
+}
+
+impl<'a> StrictGzipReader<'a> {
+    /// Returns `None` if the header is invalid.
+    pub(super) fn new(compressed: &'a [u8]) -> Option<Self> {
+        let flags = *compressed.strip_prefix(&MEMBER_START)?.first()?;
+        if flags != 0 {
+            let decoder = GzDecoder::new(compressed);
+            let header = decoder.header()?;
+            let mut texts = header.filename().into_iter().chain(header.comment());
+            if texts.any(|text| text.len() > HEADER_TEXT_BYTES_MAX) {
+                return None;
+            }
+        }
+        let inflate = Box::new(Inflate::new(true, GZIP_WINDOW_BITS));
+        Some(Self { inflate, rest: compressed, is_finished: false })
+    }
+}
+
+impl Read for StrictGzipReader<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        if self.is_finished || out.is_empty() {
+            return Ok(0);
+        }
+        let (taken, written) = (self.inflate.total_in(), self.inflate.total_out());
+        let status = self.inflate.decompress(self.rest, out, InflateFlush::NoFlush);
+        self.is_finished = status.map_err(|_| ErrorKind::InvalidData)? == Status::StreamEnd;
+        self.rest = self.rest.get((self.inflate.total_in() - taken) as usize..).unwrap_or_default();
+        let count = (self.inflate.total_out() - written) as usize;
+        // zlib returns without output only at the end of the member or of its input.
+        let is_valid = if self.is_finished { self.rest.is_empty() } else { count > 0 };
+        if is_valid { Ok(count) } else { Err(ErrorKind::InvalidData.into()) }
+    }
+}
 
 /// Reads from consecutive gzip members. Like Java, it ignores anything else after the last one.
 pub(super) enum GzipReader<'a> {

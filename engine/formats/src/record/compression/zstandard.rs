@@ -11,6 +11,9 @@ const WINDOW_LOG_MAX: u32 = 27;
 const KEPT_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// The flag of a frame header whose window is its whole content (RFC 8878, 3.1.1.1.1).
 const SINGLE_SEGMENT: u8 = 1 << 5;
+const FRAME_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+const RLE_BLOCK: usize = 1;
+const COMPRESSED_BLOCK: usize = 2;
 
 thread_local! {
     static IDLE_CONTEXT: Cell<Option<Context>> = const { Cell::new(None) };
@@ -48,12 +51,57 @@ pub(super) struct ZstdReader<'a> {
     context: Option<Context>,
     input: InBuffer<'a>,
     is_at_frame_end: bool,
+    is_strict: bool,
+    /// The number of bytes that the current frame has yet to yield, if that is checked.
+    content_left: Option<u64>,
 }
 
 impl<'a> ZstdReader<'a> {
     pub(super) fn new(compressed: &'a [u8]) -> Self {
         let context = Context::for_frame(IDLE_CONTEXT.take(), compressed);
-        Self { context, input: InBuffer::around(compressed), is_at_frame_end: false }
+        Self {
+            context,
+            input: InBuffer::around(compressed),
+            is_at_frame_end: false,
+            is_strict: false,
+            content_left: None,
+        }
+    }
+
+    /// librdkafka decompresses a batch at once, and libzstd checks more then than in a stream: it refuses compressed blocks without
+    /// content, and compares the size of the content with the header also if the last block is empty.
+    pub(super) fn strict(compressed: &'a [u8]) -> Option<Self> {
+        let mut reader = Self::new(compressed);
+        reader.is_strict = true;
+        reader.check_frame(compressed)?;
+        Some(reader)
+    }
+
+    /// Returns `None` if consumers would refuse the structure of the frame at the start of `frame`.
+    fn check_frame(&mut self, frame: &[u8]) -> Option<()> {
+        self.content_left = None;
+        let Some(header) = frame.strip_prefix(&FRAME_MAGIC).filter(|_| self.is_strict) else {
+            return Some(());
+        };
+        self.content_left = zstd_safe::get_frame_content_size(frame).ok()?;
+        let (&flags, fields) = header.split_first()?;
+        let is_single_segment = flags & SINGLE_SEGMENT != 0;
+        let dictionary_bytes = [0, 1, 2, 4][usize::from(flags & 3)];
+        let size_bytes = [usize::from(is_single_segment), 2, 4, 8][usize::from(flags >> 6)];
+        let mut blocks =
+            fields.get(usize::from(!is_single_segment) + dictionary_bytes + size_bytes..)?;
+        loop {
+            let (&[low, middle, high], rest) = blocks.split_first_chunk::<3>()?;
+            let block = u32::from_le_bytes([low, middle, high, 0]) as usize;
+            let (is_last, kind, size) = (block & 1 != 0, (block >> 1) & 3, block >> 3);
+            if kind == COMPRESSED_BLOCK && size == 0 {
+                return None;
+            }
+            if is_last {
+                return Some(());
+            }
+            blocks = rest.get(if kind == RLE_BLOCK { 1 } else { size }..)?;
+        }
     }
 }
 
@@ -67,11 +115,17 @@ impl Read for ZstdReader<'_> {
             }
             if self.is_at_frame_end {
                 let frame = &self.input.src[self.input.pos()..];
+                self.check_frame(frame).ok_or(ErrorKind::InvalidData)?;
                 self.context = Context::for_frame(self.context.take(), frame);
             }
             let context = self.context.as_mut().ok_or(ErrorKind::OutOfMemory)?;
             let wanted = context.decoder.decompress_stream(&mut output, &mut self.input);
             self.is_at_frame_end = wanted.map_err(|_| ErrorKind::InvalidData)? == 0;
+            if let Some(left) = &mut self.content_left {
+                let rest = left.checked_sub(output.pos() as u64);
+                let rest = rest.filter(|&rest| rest == 0 || !self.is_at_frame_end);
+                *left = rest.ok_or(ErrorKind::InvalidData)?;
+            }
             if is_exhausted && !self.is_at_frame_end && output.pos() == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }

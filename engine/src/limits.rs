@@ -195,8 +195,8 @@ pub const TRANSACTION_WAITING_CALLS_MAX: usize = 1_000;
 /// Calls do not wait for the markers of a transaction whose outcome is older than this. Milliseconds.
 pub const MARKER_LATE_MS: i64 = 1_000;
 
-/// Memory of one transaction coordinator. New transactional ids are refused from half of it on, which is about 150,000 ids. Bytes.
-pub const TRANSACTION_STATE_BYTES_MAX: usize = 64 << 20;
+/// Default memory for the transactional ids of one coordinator, which is enough for about 150,000. Bytes.
+pub const TRANSACTION_STATE_BYTES_DEFAULT: usize = 32 << 20;
 
 /// The first pause before markers are sent again. It doubles with each attempt. Milliseconds.
 pub const MARKER_RETRY_MS_MIN: u64 = 10;
@@ -259,6 +259,10 @@ pub const METADATA_RESERVED_BYTES: u64 = bound(1024 * 1024, 64 * 1024);
 /// If a write of a coordinator takes longer than this many milliseconds, the disk counts as stalled, and no
 /// session expires until the write has completed.
 pub const STALLED_WRITE_MS: u64 = 1_000;
+
+/// A stall moves a deadline of a group to at most this many milliseconds after its end. It is librdkafka's longest pause before it
+/// connects again.
+pub const STALL_GRACE_MS: u64 = 10_000;
 
 /// Smallest distance between two entries of an offset index in bytes. Smaller values of
 /// `index.interval.bytes` have no effect.

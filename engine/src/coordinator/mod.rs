@@ -175,9 +175,9 @@ pub trait Coordinator {
     ) {
     }
 
-    /// Appends take a normal time again after the disk had stalled. [`Coordinator::tick`] was not called during the
-    /// stall, so deadlines that clients could not meet because of it should start again.
-    fn on_stall_ended(&mut self, clock: Clock, actions: &mut Vec<Action<Self::Reply>>);
+    /// An append has been committed after a stall of `stall_ms`. [`Coordinator::tick`] was not called for the deadlines that passed
+    /// meanwhile, and those that clients could not meet should move. Stalls can follow each other forever, so the delay needs a bound.
+    fn on_stall_ended(&mut self, clock: Clock, stall_ms: u64);
 
     /// When [`Coordinator::tick`] must be called next, or [`Nanos::NEVER`].
     fn next_deadline(&self) -> Nanos;

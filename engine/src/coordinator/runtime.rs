@@ -77,6 +77,8 @@ struct Hosted<C: Coordinator> {
     loading: Option<Loading<C::Call>>,
     /// Appends that are not committed yet, oldest first.
     appends: VecDeque<PendingAppend<C::Reply>>,
+    /// When the coordinator was last told that a stall has ended.
+    stall_ended: Nanos,
     is_disk_full: bool,
     /// Whether fewer replicas of the log are in sync than appends need.
     lacks_replicas: bool,
@@ -97,14 +99,14 @@ struct PendingAppend<R> {
 }
 
 impl<C: Coordinator> Hosted<C> {
-    fn is_stalled(&self, now: Nanos) -> bool {
-        self.appends.front().is_some_and(|append| now.ms_since(append.since) >= STALLED_WRITE_MS)
-    }
-
-    /// Whether deadlines apply. They do not while the disk is stalled: members that are alive could not prove it.
-    /// It is different if writes are refused at once.
+    /// Whether the next deadline applies. If it passes while an append is stalled, it waits for that append, because members that are
+    /// alive could not prove it. It does not wait for later appends, or if writes are refused at once.
     fn is_ticking(&self, now: Nanos) -> bool {
-        self.loading.is_none() && (self.refusal().is_some() || !self.is_stalled(now))
+        let holds_deadline = |append: &PendingAppend<C::Reply>| {
+            append.since < self.deadline && now.ms_since(append.since) >= STALLED_WRITE_MS
+        };
+        self.loading.is_none()
+            && (self.refusal().is_some() || !self.appends.front().is_some_and(holds_deadline))
     }
 
     /// Why calls that only store something are refused.
@@ -154,6 +156,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             deadline: Nanos::NEVER,
             loading,
             appends: VecDeque::new(),
+            stall_ended: Nanos::default(),
             is_disk_full: false,
             lacks_replicas: false,
         };
@@ -348,12 +351,15 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         operations: &mut Vec<Operation<C::Reply>>,
     ) {
         let Some(hosted) = self.hosted.get_mut(&partition) else { return };
-        let was_stalled = hosted.is_stalled(clock.monotonic);
         let append = hosted.appends.pop_front();
-        let mut actions = Vec::new();
-        if was_stalled && !hosted.is_stalled(clock.monotonic) {
-            hosted.coordinator.on_stall_ended(clock, &mut actions);
+        let now = clock.monotonic;
+        let waited_ms = append.as_ref().map_or(0, |append| now.ms_since(append.since));
+        // Appends that are committed together count as one stall, and the first of them has waited the longest.
+        if waited_ms.min(now.ms_since(hosted.stall_ended)) >= STALLED_WRITE_MS {
+            hosted.stall_ended = now;
+            hosted.coordinator.on_stall_ended(clock, waited_ms);
         }
+        let mut actions = Vec::new();
         hosted.coordinator.on_committed(clock, &mut actions);
         let replies = append.into_iter().flat_map(|append| append.replies);
         operations.extend(replies.map(|(token, reply)| Operation::Reply(token, Ok(reply))));

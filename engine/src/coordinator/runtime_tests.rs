@@ -42,7 +42,7 @@ struct TestCoordinator {
     retry: BTreeSet<ProducerId>,
     waiting: Vec<(Nanos, Token)>,
     deadline: Option<Nanos>,
-    stalls_ended: usize,
+    stalls_ms: Vec<u64>,
     /// Producer id of each replayed batch, and the marker of each control batch.
     replayed: Vec<(ProducerId, Option<EndTransactionMarker>)>,
 }
@@ -163,8 +163,8 @@ impl Coordinator for TestCoordinator {
         }
     }
 
-    fn on_stall_ended(&mut self, _clock: Clock, _actions: &mut Vec<Action<usize>>) {
-        self.stalls_ended += 1;
+    fn on_stall_ended(&mut self, _clock: Clock, stall_ms: u64) {
+        self.stalls_ms.push(stall_ms);
     }
 
     fn next_deadline(&self) -> Nanos {
@@ -390,12 +390,36 @@ fn deadlines_do_not_pass_while_the_disk_is_stalled() {
     assert_eq!(host.take_replies(), []);
     assert_eq!(host.runtime.next_deadline(host.clock.monotonic), Nanos::NEVER);
     host.commit_append();
-    assert_eq!(host.inspect(|c| c.stalls_ended), [1]);
+    assert_eq!(host.inspect(|c| c.stalls_ms.clone()), [[STALLED_WRITE_MS + 10]]);
     host.advance(0);
     assert_eq!(host.take_replies(), [(1, Ok(1)), (2, Ok(0))]);
     host.commit_transaction(3, 8, &[0]);
     host.commit_append();
-    assert_eq!(host.inspect(|c| c.stalls_ended), [1], "a quick append is no stall");
+    assert_eq!(
+        host.inspect(|c| c.stalls_ms.clone()),
+        [[STALLED_WRITE_MS + 10]],
+        "a quick append is no stall"
+    );
+}
+
+#[test]
+fn deadlines_pass_while_every_append_is_slow() {
+    let mut host = Host::loaded();
+    host.call(0, TestCall::Wait(STALLED_WRITE_MS + 10));
+    for producer_id in [7_i64, 8] {
+        host.commit_transaction(producer_id.unsigned_abs(), producer_id, &[0]);
+    }
+    host.advance(2 * STALLED_WRITE_MS);
+    host.commit_transaction(9, 9, &[0]);
+    host.advance(2 * STALLED_WRITE_MS);
+    assert_eq!(host.take_replies(), []);
+    host.commit_append();
+    host.commit_append();
+    assert_eq!(host.inspect(|c| c.stalls_ms.clone()), [[4 * STALLED_WRITE_MS]]);
+    // The last append is stalled too, but it began after the deadline.
+    assert!(host.runtime.next_deadline(host.clock.monotonic) <= host.clock.monotonic);
+    host.advance(0);
+    assert_eq!(host.take_replies(), [(7, Ok(1)), (8, Ok(1)), (0, Ok(0))]);
 }
 
 #[test]

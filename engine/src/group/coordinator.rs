@@ -198,9 +198,9 @@ impl Coordinator for GroupCoordinator {
         }
     }
 
-    fn on_stall_ended(&mut self, clock: Clock, actions: &mut Vec<Action<GroupReply>>) {
-        // Heartbeats may have been queued behind calls that waited for the disk.
-        self.renew_sessions(clock, actions);
+    fn on_stall_ended(&mut self, clock: Clock, stall_ms: u64) {
+        // Heartbeats and joins may have been queued behind calls that waited for the disk.
+        self.timers.postpone(clock.monotonic, stall_ms);
     }
 
     fn next_deadline(&self) -> Nanos {
@@ -347,9 +347,9 @@ impl GroupCoordinator {
             self.groups.entry(group_id.clone()).or_insert_with(new);
         }
         self.foreign.protect(&mut self.groups);
-        self.renew_sessions(clock, actions);
         let (groups, _, mut ctx) = self.split_context(clock, actions);
         for group in groups.values_mut() {
+            group.renew_sessions(&mut ctx);
             if let Group::Classic(group) = group
                 && group.size() > ctx.config.members_max
             {
@@ -357,11 +357,6 @@ impl GroupCoordinator {
             }
         }
         self.schedule_expiration(clock.monotonic);
-    }
-
-    fn renew_sessions(&mut self, clock: Clock, actions: &mut Vec<Action<GroupReply>>) {
-        let (groups, _, mut ctx) = self.split_context(clock, actions);
-        groups.values().for_each(|group| group.renew_sessions(&mut ctx));
     }
 
     /// Deletes the offsets that were committed for deleted topics. A zero id matches every topic of that name.

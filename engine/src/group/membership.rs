@@ -27,6 +27,7 @@ pub(super) fn join(
     }
     let (group_id, wall_ms) = (GroupId::from(call.group_id.as_str()), ctx.clock.wall_ms);
     let new = || Group::simple(group_id.clone(), wall_ms);
+    let is_new = groups.get(&group_id).is_none_or(is_empty_consumer_group);
     let group = groups.entry(group_id.clone()).or_insert_with(new);
     if is_empty_consumer_group(group) {
         ctx.append(std::mem::replace(group, new()).tombstones(wall_ms), OnCommit::default());
@@ -51,7 +52,9 @@ pub(super) fn join(
             }
         },
     }
-    remove_if_unused(groups, offsets, &call.group_id);
+    if is_new {
+        remove_if_unused(groups, offsets, &call.group_id);
+    }
 }
 
 fn is_empty_consumer_group(group: &Group) -> bool {
@@ -117,8 +120,12 @@ pub(super) fn leave(
 ) {
     let consumer = match find_group(groups, &call.group_id) {
         Ok(Group::Classic(group)) => {
+            let had_members = !group.is_idle();
             group.leave(&call, token, ctx);
-            return remove_if_unused(groups, offsets, &call.group_id);
+            if had_members {
+                remove_if_unused(groups, offsets, &call.group_id);
+            }
+            return;
         }
         Ok(Group::Consumer(group)) => Some(&*group),
         Err(GroupError::UnknownMemberId) => None,

@@ -15,8 +15,7 @@ use crate::coordinator::{
     Action, Coordinator, CoordinatorRecord, Markers, ProducerIdAndEpoch, SendError, Token,
 };
 use crate::limits::{
-    MARKER_LATE_MS, MARKER_RETRY_MS_MAX, MARKER_RETRY_MS_MIN, TRANSACTION_STATE_BYTES_MAX,
-    TRANSACTION_WAITING_CALLS_MAX,
+    MARKER_LATE_MS, MARKER_RETRY_MS_MAX, MARKER_RETRY_MS_MIN, TRANSACTION_WAITING_CALLS_MAX,
 };
 use crate::metadata::MetadataImage;
 use crate::metadata::delta::MetadataDelta;
@@ -151,7 +150,7 @@ impl Coordinator for TransactionCoordinator {
         self.retries.insert((clock.monotonic.plus_ms(pause_ms), id, next_pause_ms));
     }
 
-    fn on_stall_ended(&mut self, clock: Clock, _actions: &mut Actions) {
+    fn on_stall_ended(&mut self, clock: Clock, _stall_ms: u64) {
         // Producers whose EndTxn was queued behind the stall get a chance before their transactions are aborted. They get only one,
         // because a disk that stalls often would keep abandoned transactions open forever.
         if self.timeout_check != Nanos::NEVER && !self.is_timeout_check_postponed {
@@ -316,8 +315,7 @@ impl TransactionCoordinator {
         let next = if let Ok(current) = self.find(id) {
             current.init(call, self.level, now_ms)?
         } else {
-            // The other half of the memory is for the partitions of known ids.
-            self.check_memory(TRANSACTION_STATE_BYTES_MAX / 2)?;
+            self.check_memory(self.store.id_bytes(), "transactional ids")?;
             Transaction::first(call, now_ms)?
         };
         let (producer, is_aborting) = (next.producer, next.state.is_ending());
@@ -333,7 +331,8 @@ impl TransactionCoordinator {
     ) -> Result<(), TransactionError> {
         let id = &call.transactional_id;
         let Some(next) = self.find(id)?.add_partitions(call, now_ms)? else { return Ok(()) };
-        self.check_memory(TRANSACTION_STATE_BYTES_MAX)?;
+        // Ids do not count here, because the log can have any number of them.
+        self.check_memory(self.store.partition_bytes(), "partitions of open transactions")?;
         let encoded = record::encode(id, Some(&next), self.level, now_ms);
         if HEADER_BYTES + record::stored_bytes(&encoded) > self.batch_bytes_max {
             return Err(TransactionError::TooLarge);
@@ -369,16 +368,16 @@ impl TransactionCoordinator {
         self.store.iter().filter(|(_, transaction)| passes(transaction)).map(listed).collect()
     }
 
-    fn check_memory(&mut self, bytes_max: usize) -> Result<(), TransactionError> {
-        if self.store.bytes() < bytes_max {
+    fn check_memory(&mut self, bytes: usize, what: &str) -> Result<(), TransactionError> {
+        if bytes < self.config.memory_bytes_max {
             return Ok(());
         }
         if !std::mem::replace(&mut self.has_reported_full, true) {
             tracing::error!(
                 partition = self.partition.partition,
                 ids = self.store.stats().ids,
-                "the transaction coordinator has too many transactional ids and refuses new ones (let \
-                producers reuse their ids, or lower transactional.id.expiration.ms)"
+                "the transaction coordinator has too many {what} and refuses new ones (raise millrace.memory.bytes, \
+                let producers reuse their ids, or lower transactional.id.expiration.ms)"
             );
         }
         Err(TransactionError::Full)

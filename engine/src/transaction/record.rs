@@ -37,6 +37,8 @@ crate::message! {
         previous_producer_id: i64 [1.., tag 0] = -1,
         next_producer_id: i64 [1.., tag 1] = -1,
         client_transaction_version: i16 [1.., tag 2],
+        /// Only millrace has this tag, which is far from those of Kafka. Kafka skips it.
+        last_producer_epoch: i16 [1.., tag 20_000] = -1,
     }
 
     /// The partitions of one topic in a transaction.
@@ -87,7 +89,7 @@ fn from_value(value: &TransactionLogValue) -> Option<Transaction> {
     let last_epoch = match value.producer_epoch {
         0 if has_raised_epoch => LAST_CLIENT_EPOCH,
         epoch @ 1.. if has_raised_epoch => epoch - 1,
-        _ => -1,
+        _ => value.last_producer_epoch,
     };
     let mut transaction = Transaction {
         producer: ProducerIdAndEpoch { id: value.producer_id, epoch: value.producer_epoch },
@@ -109,7 +111,8 @@ fn from_value(value: &TransactionLogValue) -> Option<Transaction> {
 }
 
 /// The record of a transactional id, or its tombstone. `level` is that of `transaction.version`.
-pub(super) fn encode(
+#[must_use]
+pub fn encode(
     id: &str,
     transaction: Option<&Transaction>,
     level: i16,
@@ -145,6 +148,10 @@ fn to_value(transaction: &Transaction, version: i16) -> TransactionLogValue {
         value.previous_producer_id = transaction.previous_producer_id;
         value.next_producer_id = transaction.next_producer_id;
         value.client_transaction_version = transaction.transaction_version;
+        // A producer that has missed its new epoch repeats the request, possibly to the next coordinator.
+        if transaction.state == TransactionState::Empty {
+            value.last_producer_epoch = transaction.last_epoch;
+        }
     }
     value
 }

@@ -10,7 +10,7 @@ use crate::types::{ProducerEpoch, ProducerId, TimestampMs};
 pub(super) const LAST_CLIENT_EPOCH: ProducerEpoch = ProducerEpoch::MAX - 1;
 
 /// The first version of the protocol in which each transaction has its own epoch (KIP-890).
-pub(super) const EPOCH_PER_TRANSACTION: i16 = 2;
+pub const EPOCH_PER_TRANSACTION: i16 = 2;
 
 /// The state of a transactional id. The numbers are those in its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,12 +54,14 @@ impl TransactionState {
     }
 
     /// Whether the outcome is decided, but some markers may be missing.
-    pub(super) const fn is_ending(self) -> bool {
+    #[must_use]
+    pub const fn is_ending(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
     /// Whether partitions may have records that wait for a marker.
-    pub(super) const fn is_open(self) -> bool {
+    #[must_use]
+    pub const fn is_open(self) -> bool {
         matches!(self, Self::Ongoing) || self.is_ending()
     }
 }
@@ -73,7 +75,7 @@ pub struct Transaction {
     pub previous_producer_id: ProducerId,
     /// The producer id from the end of this transaction on, which has used up the epochs; otherwise -1.
     pub next_producer_id: ProducerId,
-    /// The epoch before the current one if its producer may still ask for the current one, otherwise -1. It is not stored.
+    /// The epoch before the current one if its producer may still ask for the current one, otherwise -1.
     pub last_epoch: ProducerEpoch,
     /// How long a transaction may stay open.
     pub timeout_ms: i32,
@@ -90,7 +92,9 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn contains(&self, (topic, partition): &NamedPartition) -> bool {
+    /// Whether a partition needs a marker.
+    #[must_use]
+    pub fn contains(&self, (topic, partition): &NamedPartition) -> bool {
         self.partitions.get(topic).is_some_and(|partitions| partitions.contains(partition))
     }
 
@@ -101,7 +105,8 @@ impl Transaction {
     }
 
     /// The partitions, sorted.
-    pub(super) fn named_partitions(&self) -> Vec<NamedPartition> {
+    #[must_use]
+    pub fn named_partitions(&self) -> Vec<NamedPartition> {
         let topics = self.partitions.iter();
         topics
             .flat_map(|(topic, all)| all.iter().map(|index| (Arc::clone(topic), *index)))
@@ -109,7 +114,8 @@ impl Transaction {
     }
 
     /// The producer after the end of this transaction.
-    pub(super) const fn next_producer(&self) -> ProducerIdAndEpoch {
+    #[must_use]
+    pub const fn next_producer(&self) -> ProducerIdAndEpoch {
         if self.transaction_version >= EPOCH_PER_TRANSACTION && self.next_producer_id >= 0 {
             ProducerIdAndEpoch { id: self.next_producer_id, epoch: 0 }
         } else {

@@ -41,14 +41,18 @@ pub(super) struct TransactionStore {
     by_id: BTreeMap<Arc<str>, Stored>,
     /// The open transactions by their start.
     open: BTreeSet<(TimestampMs, Arc<str>)>,
-    bytes: usize,
+    id_bytes: usize,
+    partition_bytes: usize,
 }
 
 /// An estimate of the memory that a transactional id needs, including the unused parts of tree nodes.
-fn bytes_of(id: &str, transaction: &Transaction) -> usize {
-    let topics = transaction.partitions.iter();
-    let partitions = topics.map(|(topic, all)| 512 + topic.len() + 12 * all.len());
-    192 + id.len() + partitions.sum::<usize>()
+const fn bytes_of_id(id: &str) -> usize {
+    192 + id.len()
+}
+
+/// The same for the partitions of a transaction.
+fn bytes_of_partitions(transaction: &Transaction) -> usize {
+    transaction.partitions.iter().map(|(topic, all)| 512 + topic.len() + 12 * all.len()).sum()
 }
 
 impl TransactionStore {
@@ -65,13 +69,18 @@ impl TransactionStore {
         self.open.iter().filter_map(|(_, id)| Some((id, &self.get(id)?.transaction)))
     }
 
-    pub(super) const fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) const fn id_bytes(&self) -> usize {
+        self.id_bytes
+    }
+
+    pub(super) const fn partition_bytes(&self) -> usize {
+        self.partition_bytes
     }
 
     pub(super) fn set(&mut self, id: &Arc<str>, transaction: Transaction, appends: u64) {
         self.remove(id);
-        self.bytes += bytes_of(id, &transaction);
+        self.id_bytes += bytes_of_id(id);
+        self.partition_bytes += bytes_of_partitions(&transaction);
         if transaction.state.is_open() {
             self.open.insert((transaction.start_ms, Arc::clone(id)));
         }
@@ -80,7 +89,8 @@ impl TransactionStore {
 
     pub(super) fn remove(&mut self, id: &str) {
         if let Some((id, Stored { transaction, .. })) = self.by_id.remove_entry(id) {
-            self.bytes -= bytes_of(&id, &transaction);
+            self.id_bytes -= bytes_of_id(&id);
+            self.partition_bytes -= bytes_of_partitions(&transaction);
             self.open.remove(&(transaction.start_ms, id));
         }
     }

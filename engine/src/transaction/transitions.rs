@@ -178,7 +178,10 @@ impl Transaction {
             && epoch == LAST_CLIENT_EPOCH
             && self.producer.epoch == 0;
         if has_new_epoch || has_new_id {
-            if !has_ended_epoch {
+            // A producer repeats only its own request, so the coordinator has aborted what it wants to commit. Applications start a new
+            // producer after this error, but end after an invalid state.
+            let was_aborted = call.commit && self.state == TransactionState::CompleteAbort;
+            if !has_ended_epoch || was_aborted {
                 return Err(TransactionError::ProducerFenced);
             }
             self.check_outcome(call.commit)?;

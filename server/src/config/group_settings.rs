@@ -144,7 +144,8 @@ fn check_bounds(name: &str, number: i64, broker: &Settings) -> Result<(), String
 
 fn check_text(name: &str, text: &str, value: &ConfigValue) -> Result<(), String> {
     let is_offset_reset = |text: &str| {
-        !text.ends_with(['T', 't'])
+        // The pattern lets a duration end with the T that must precede a time.
+        !(text.contains(':') && text.ends_with(['T', 't']))
             && NamePattern::compile(OFFSET_RESETS).is_ok_and(|pattern| pattern.matches(text))
     };
     match (name, value) {

@@ -95,7 +95,7 @@ kafka_apis! {
     64 UnregisterBroker 0 0 "the running broker cannot unregister itself";
     65 DescribeTransactions 0 0 "an id that is named twice is described once";
     66 ListTransactions 0 2 "";
-    68 ConsumerGroupHeartbeat 0 1 "the heartbeat interval is shorter during a rebalance";
+    68 ConsumerGroupHeartbeat 0 1 "";
     69 ConsumerGroupDescribe 0 1 "a group that is named twice is described once";
     71 GetTelemetrySubscriptions 0 0 TELEMETRY;
     72 PushTelemetry 0 0 TELEMETRY;

@@ -211,6 +211,9 @@ mod tests {
         let default = settings("");
         let small = settings("millrace.memory.bytes=268435456");
         assert_eq!(small.memory_bytes, default.memory_bytes / 2);
+        let large = settings("millrace.memory.bytes=2147483648");
+        let id_bytes = [&small, &default, &large].map(|it| it.transaction.memory_bytes_max);
+        assert_eq!(id_bytes, [32 << 20, 32 << 20, 128 << 20]);
         assert_eq!(settings("millrace.read.cache.bytes=4096").read_cache_bytes, 4096);
         // Requests get what the engine does not.
         let requests = "socket.request.max.bytes=1048576\nqueued.max.request.bytes=1048576";

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::call::STATIC_LEAVE_EPOCH;
 use super::counts::{Counts, Step};
 use super::member::{CurrentAssignment, Member, MemberState, Profile};
 use super::record::{ConsumerRecord, GroupEpoch, ResolvedPattern, TargetEpoch};
@@ -56,8 +55,8 @@ pub(super) struct Index {
     pub(super) classic_protocols: Counts<String>,
     /// A partition has two owners only during replay, when compaction has removed the record in which the first gave it up.
     pub(super) owners: Counts<TopicPartition>,
-    /// The epochs of the members that are stable or away.
-    settled_epochs: Counts<i32>,
+    /// The epochs of the members that are stable.
+    stable_epochs: Counts<i32>,
 }
 
 impl Index {
@@ -88,8 +87,8 @@ impl Index {
 
     fn count_current(&mut self, step: Step, current: &CurrentAssignment) {
         self.owners.step(step, current.owned());
-        let is_settled = current.state == MemberState::Stable || current.is_away();
-        self.settled_epochs.step(step, is_settled.then_some(&current.epoch));
+        let is_stable = current.state == MemberState::Stable;
+        self.stable_epochs.step(step, is_stable.then_some(&current.epoch));
     }
 }
 
@@ -116,18 +115,11 @@ impl ConsumerGroup {
             GroupState::Empty
         } else if self.epoch() > self.target_epoch.epoch {
             GroupState::Assigning
-        } else if self.index.settled_epochs.get(&self.target_epoch.epoch) < self.size() {
+        } else if self.index.stable_epochs.get(&self.target_epoch.epoch) < self.size() {
             GroupState::Reconciling
         } else {
             GroupState::Stable
         }
-    }
-
-    /// Whether partitions are about to move between the members that are present.
-    pub(super) fn is_rebalancing(&self) -> bool {
-        let settled = |epoch| self.index.settled_epochs.get(&epoch);
-        self.epoch() > self.target_epoch.epoch
-            || settled(self.target_epoch.epoch) + settled(STATIC_LEAVE_EPOCH) < self.size()
     }
 
     pub(in crate::group) fn is_subscribed(&self, topic: &str) -> bool {

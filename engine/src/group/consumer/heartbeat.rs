@@ -14,10 +14,6 @@ use crate::group::assignor::Assignment;
 use crate::group::context::Context;
 use crate::group::{GroupError, GroupReply, MemberId, NAME_BYTES_MAX};
 
-/// By how much heartbeats become more frequent during a rebalance. A partition moves in two steps, each of which waits for a
-/// heartbeat: its owner learns that it must give it up, and the next owner learns that it is free.
-const REBALANCE_HEARTBEAT_FACTOR: i32 = 10;
-
 /// A call that has passed all checks.
 #[derive(Debug)]
 pub(in crate::group) struct Admission {
@@ -43,10 +39,12 @@ impl ConsumerGroup {
             Some(member)
         } else if let Some((id, member)) = self.static_member(instance_id) {
             // A member of the classic protocol does not announce that it leaves.
-            if member.profile.classic.is_none() && !member.current.is_away() {
+            if member.profile.classic.is_some() || member.current.is_away() {
+                replaced = Some(id.clone());
+            } else if **id != *call.member_id {
+                // Only the owner itself may join again, which it does after it has missed a reply or was fenced.
                 return Err(GroupError::UnreleasedInstanceId);
             }
-            replaced = Some(id.clone());
             Some(member)
         } else {
             self.members.get(call.member_id.as_str())
@@ -102,10 +100,8 @@ impl ConsumerGroup {
         let is_complete = call.rebalance_timeout_ms.is_some()
             && (call.topics.is_some() || call.pattern.is_some())
             && call.owned.is_some();
-        let mut heartbeat_interval_ms = ctx.consumer_timing(&self.id).heartbeat_interval_ms;
-        if !is_joining && self.is_rebalancing() {
-            heartbeat_interval_ms = (heartbeat_interval_ms / REBALANCE_HEARTBEAT_FACTOR).max(1);
-        }
+        // The interval is no shorter during a rebalance, because librdkafka also uses it as the timeout of its heartbeats.
+        let heartbeat_interval_ms = ctx.consumer_timing(&self.id).heartbeat_interval_ms;
         let patterns_to_resolve = self.start_resolving(ctx);
         let current = &self.members[&member_id].current;
         let reply = ConsumerHeartbeatReply {

@@ -113,3 +113,19 @@ fn tombstones_are_split_into_batches() {
     assert!(host.take(delete).is_some());
     assert_eq!(host.offsets(), []);
 }
+
+#[test]
+fn refused_calls_do_not_remove_a_group_that_has_lost_its_offsets() {
+    let mut host = Harness::new();
+    host.commit(commit("", -1, 1)).unwrap();
+    let (clock, mut actions) = (host.clock(), Vec::new());
+    let deleted = Vec::from_iter(host.coordinator.topics());
+    host.coordinator.on_topics_deleted(clock, &deleted, &mut actions);
+    host.execute(actions);
+    let stranger = JoinCall { member_id: "x".into(), ..dynamic_member("a") };
+    assert_eq!(host.join(stranger), Err(GroupError::UnknownMemberId));
+    assert_eq!(host.leave(&[("x", None)]), [Err(GroupError::UnknownMemberId)]);
+    assert!(host.offsets().is_empty() && host.describe().exists);
+    host.advance(600_000);
+    assert!(!host.describe().exists);
+}

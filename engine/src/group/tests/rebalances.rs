@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::harness::*;
+use crate::coordinator::Coordinator;
 use crate::group::call::*;
 use crate::group::{GroupCall, GroupConfig, GroupReply};
 
@@ -243,4 +244,19 @@ fn the_assignment_of_a_deleted_group_does_not_release_that_of_its_successor() {
         host.commit_one();
     }
     assert!(matches!(host.take(waiting), Some(GroupReply::Sync(Ok(_)))));
+}
+
+#[test]
+fn stall_postpones_the_end_of_the_join_phase() {
+    let mut host = Harness::new();
+    let (leader, follower) = host.stable_two();
+    let timeout_ms = u64::try_from(dynamic_member("a").rebalance_timeout_ms).unwrap();
+    let first = host.send(GroupCall::Join(JoinCall { member_id: leader, ..dynamic_member("a") }));
+    // The other member's join is queued behind a commit that takes longer than the rebalance timeout.
+    host.now_ms += timeout_ms + 1;
+    let clock = host.clock();
+    host.coordinator.on_stall_ended(clock, timeout_ms + 1);
+    host.advance(100);
+    host.join(JoinCall { member_id: follower, ..dynamic_member("b") }).unwrap();
+    assert_eq!(joined(host.take(first).unwrap()).unwrap().members.len(), 2);
 }

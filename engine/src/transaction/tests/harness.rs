@@ -56,6 +56,7 @@ pub struct Host {
     pub runtime: Runtime,
     pub clock: Clock,
     pub level: i16,
+    pub config: TransactionConfig,
     pub leader_epoch: LeaderEpoch,
     /// The log, of which the last `uncommitted` batches may still be lost.
     pub log: Vec<Bytes>,
@@ -138,7 +139,7 @@ impl Host {
         self.sends.clear();
         self.own_appends = 0;
         self.leader_epoch += 1;
-        self.runtime.load(HOME, TransactionCoordinator::new(TransactionConfig::default(), HOME));
+        self.runtime.load(HOME, TransactionCoordinator::new(self.config, HOME));
         self.runtime.replay(HOME, &self.log.concat());
         let image = self.image();
         self.update(|runtime, clock, operations| {

@@ -2,7 +2,7 @@
 
 use super::harness::{HOME, Host, ID, TIMEOUT_MS, add, end, init, partitions, producer};
 use crate::coordinator::{Coordinator, ProducerIdAndEpoch};
-use crate::limits::{MARKER_LATE_MS, MARKER_RETRY_MS_MIN, TRANSACTION_STATE_BYTES_MAX};
+use crate::limits::{MARKER_LATE_MS, MARKER_RETRY_MS_MIN};
 use crate::metadata::delta::MetadataDelta;
 use crate::transaction::TransactionError::{
     ConcurrentTransactions, Full, InvalidProducerIdMapping, InvalidState, InvalidTimeout,
@@ -61,7 +61,7 @@ fn end_of_an_epoch_follows_the_table_of_kafka() {
     for (state, expected) in [
         (Empty, [Err(ProducerFenced), Ok(6), Err(ProducerFenced), Err(InvalidState)]),
         (Ongoing, [Err(ProducerFenced), Ok(6), Err(ProducerFenced), Ok(6)]),
-        (CompleteAbort, [Ok(5), Ok(6), Err(InvalidState), Err(InvalidState)]),
+        (CompleteAbort, [Ok(5), Ok(6), Err(ProducerFenced), Err(InvalidState)]),
         (CompleteCommit, [Err(InvalidState), Ok(6), Ok(5), Err(InvalidState)]),
     ] {
         for ((epoch, commit), expected) in calls.into_iter().zip(expected) {
@@ -106,11 +106,27 @@ fn last_epoch_is_followed_by_a_new_producer_id() {
         host.advance(10_000);
         host.settle();
         assert_eq!(host.call(add(producer(7, i16::MAX), &[0])), Err(ProducerFenced));
+        assert_eq!(host.call(end(LAST, true, 2)), Err(ProducerFenced));
         for _ in 0..2 {
             let reply =
                 if is_abort { host.call(end(LAST, false, 2)) } else { host.call(init(Some(LAST))) };
             assert_eq!(reply, Ok(next));
         }
+    }
+}
+
+#[test]
+fn next_coordinator_repeats_a_new_epoch_only_for_the_producer_that_asked_for_it() {
+    for (old, next) in [(FIRST, producer(7, 1)), (LAST, producer(8, 0))] {
+        let mut host = Host::at_epoch(1, old.epoch);
+        assert_eq!(host.call(init(Some(old))), Ok(next));
+        host.reload();
+        assert_eq!(host.call(init(Some(old))), Ok(next));
+
+        let mut host = Host::at_epoch(1, old.epoch);
+        assert_eq!(host.call(InitProducer { new_producer_id: Some(8), ..init(None) }), Ok(next));
+        host.reload();
+        assert_eq!(host.call(init(Some(old))), Err(ProducerFenced));
     }
 }
 
@@ -144,7 +160,7 @@ fn producer_returns_after_a_timeout_only_in_version_2() {
                 host.reload();
             }
             assert_eq!(host.describe().unwrap().state, CompleteAbort);
-            assert!(host.call(end(FIRST, true, level)).is_err());
+            assert_eq!(host.call(end(FIRST, true, level)), Err(ProducerFenced));
             assert_eq!(host.call(init(Some(FIRST))), expected);
         }
     }
@@ -270,17 +286,34 @@ fn bad_calls_are_refused_and_change_nothing() {
 #[test]
 fn new_ids_are_refused_until_expiry_frees_memory() {
     let mut host = Host::at_epoch(2, 0);
+    host.config.memory_bytes_max = 1 << 20;
+    host.reload();
     let new =
-        |n: usize| InitProducer { transactional_id: format!("{n:30000}").into(), ..init(None) };
+        |n: usize| InitProducer { transactional_id: format!("{n:3000}").into(), ..init(None) };
     let accepted = (0..).take_while(|n| host.call(new(*n)).is_ok()).count();
-    assert!((1_000..TRANSACTION_STATE_BYTES_MAX / 2 / 30_000).contains(&accepted));
+    assert!((300..(1 << 20) / 3_000).contains(&accepted));
     assert_eq!(host.call(new(accepted)), Err(Full));
     assert_eq!(host.call(add(FIRST, &[0])), Ok(()));
     host.log.clear();
-    host.runtime.coordinator_mut(HOME).unwrap().set_batch_bytes_max(1 << 20);
+    host.runtime.coordinator_mut(HOME).unwrap().set_batch_bytes_max(1 << 15);
     host.advance(WEEK_MS);
-    assert!(host.log.len() > 30 && host.log.iter().all(|batch| batch.len() <= 1 << 20));
+    assert!(host.log.len() > 30 && host.log.iter().all(|batch| batch.len() <= 1 << 15));
     assert!(host.call(new(accepted)).is_ok());
+}
+
+#[test]
+fn known_ids_run_transactions_however_many_ids_the_log_has() {
+    let mut host = Host::at_epoch(2, 0);
+    let long =
+        |text: &str| InitProducer { transactional_id: text.repeat(9_000).into(), ..init(None) };
+    host.call(long("a")).unwrap();
+    host.config.memory_bytes_max = 1_000;
+    host.reload();
+    assert_eq!(host.call(long("b")), Err(Full));
+    assert_eq!(host.call(add(FIRST, &Vec::from_iter(0..100))), Ok(()));
+    assert_eq!(host.call(add(FIRST, &[100])), Err(Full), "partitions have a limit of their own");
+    assert_eq!(host.call(end(FIRST, true, 0)), Ok(FIRST));
+    assert_eq!(host.call(add(FIRST, &[100])), Ok(()));
 }
 
 #[test]

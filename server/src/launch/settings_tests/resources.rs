@@ -104,6 +104,7 @@ fn group_settings_are_validated_against_those_of_the_broker() {
             ("consumer.assignment.interval.ms=soon", "Not a number of type INT"),
             ("share.partition.max.record.locks=4001", "must be in the range 100 to 4000"),
             ("share.auto.offset.reset=by_duration:PT", "must be either"),
+            ("share.auto.offset.reset=by_duration:P1Dt", "must be either"),
             ("streams.num.standby.replicas=3", "less than or equal to 2"),
             ("streams.rack.aware.assignment.tags=a, a", "duplicate"),
             ("errors.deadletterqueue.topic.name=__dead", "must not start with"),
@@ -113,9 +114,12 @@ fn group_settings_are_validated_against_those_of_the_broker() {
             assert!(error == ErrorCode::InvalidConfig && message.contains(problem), "{message}");
         }
         assert!(client.configured(GROUPS).await.is_empty());
-        for setting in
-            ["consumer.session.timeout.ms=5001", "share.auto.offset.reset=by_duration:P1DT2.5S"]
-        {
+        for setting in [
+            "consumer.session.timeout.ms=5001",
+            "share.auto.offset.reset=earliest",
+            "share.auto.offset.reset=latest",
+            "share.auto.offset.reset=by_duration:P1DT2.5S",
+        ] {
             assert_eq!(client.change(GROUPS, GROUP, SET, setting).await.0, ErrorCode::None);
             assert_eq!(client.change(GROUPS, "", SET, setting).await.0, ErrorCode::InvalidRequest);
         }

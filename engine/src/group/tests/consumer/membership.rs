@@ -16,7 +16,7 @@ fn a_partition_moves_only_after_its_owner_has_given_it_up() {
     assert_eq!(host.poll(&mut b).heartbeat_interval_ms, 5_000);
     assert_eq!((b.epoch(), b.count(), host.group().state), (3, 0, GroupState::Reconciling));
     let revoked = host.beat(a.call()).unwrap();
-    assert_eq!((revoked.member_epoch, revoked.heartbeat_interval_ms), (2, 500));
+    assert_eq!((revoked.member_epoch, revoked.heartbeat_interval_ms), (2, 5_000));
     // Neither silence about the partitions nor the old list confirms the revocation.
     let silent = host.beat(ConsumerHeartbeatCall { owned: None, ..a.call() }).unwrap();
     assert_eq!((silent.member_epoch, silent.assignment), (2, None));
@@ -118,7 +118,7 @@ fn a_static_member_returns_without_a_rebalance() {
     let (mut a, mut b) = (Consumer::with_instance("a", "i"), Consumer::new("b"));
     let repeated = (a.call(), b.call());
     host.settle([&mut a, &mut b]);
-    assert_eq!(host.beat(repeated.0), Err(GroupError::UnreleasedInstanceId));
+    assert_eq!(host.beat(repeated.0).unwrap().assignment, Some(a.owned.clone()));
     assert_eq!(host.beat(repeated.1).unwrap().assignment, Some(b.owned.clone()));
     assert_eq!(host.beat(Consumer::new("c").call()), Err(GroupError::GroupMaxSizeReached));
     let mut next = Consumer::with_instance("next", "i");
@@ -136,6 +136,21 @@ fn a_static_member_returns_without_a_rebalance() {
     host.advance(5_000);
     host.settle([&mut b]);
     assert_eq!(b.count(), 6);
+}
+
+#[test]
+fn a_fenced_static_member_joins_again_and_releases_what_it_had_to_revoke() {
+    let mut host = Host::new();
+    let (mut a, mut b) = (Consumer::with_instance("a", "i"), Consumer::new("b"));
+    let join = a.call();
+    host.settle([&mut a]);
+    host.poll(&mut b);
+    host.beat(a.call()).unwrap();
+    assert_eq!(host.beat(a.call_in(9)), Err(GroupError::FencedMemberEpoch));
+    a.accept(&host.beat(join).unwrap());
+    host.poll(&mut b);
+    assert_eq!((a.epoch(), a.count(), b.count()), (3, 3, 3));
+    assert_eq!(host.group().state, GroupState::Stable);
 }
 
 #[test]

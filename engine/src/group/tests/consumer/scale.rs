@@ -62,20 +62,21 @@ impl Fleet {
 }
 
 #[test]
-fn a_large_group_is_assigned_within_one_heartbeat_interval_and_moves_few_partitions() {
+fn a_large_group_is_assigned_within_three_heartbeat_intervals_and_moves_few_partitions() {
     for gap_ms in [5, 10, 100] {
         let mut fleet = Fleet::new();
         for _ in 0..MEMBERS {
             fleet.run(gap_ms);
             fleet.add();
         }
-        fleet.run(HEARTBEAT_INTERVAL_MS);
+        // Heartbeats start the computation of the target, revoke partitions, and assign them.
+        fleet.run(3 * HEARTBEAT_INTERVAL_MS);
         fleet.assert_balanced();
 
         fleet.run(HEARTBEAT_INTERVAL_MS);
         fleet.revoked = 0;
         fleet.add();
-        fleet.run(HEARTBEAT_INTERVAL_MS + HEARTBEAT_INTERVAL_MS / 5);
+        fleet.run(2 * HEARTBEAT_INTERVAL_MS + HEARTBEAT_INTERVAL_MS / 5);
         fleet.assert_balanced();
         assert_eq!(fleet.revoked, PARTITIONS / (MEMBERS + 1));
     }
@@ -97,6 +98,6 @@ fn a_crash_between_the_batches_of_a_large_target_is_harmless() {
     host.auto_commit = true;
     host.reload();
     fleet.due = (0..MEMBERS).map(|index| (host.now_ms, index)).collect();
-    fleet.run(HEARTBEAT_INTERVAL_MS);
+    fleet.run(2 * HEARTBEAT_INTERVAL_MS);
     fleet.assert_balanced();
 }

@@ -20,8 +20,8 @@ pub const LARGE_FRAME_START_BYTES: u32 = 512;
 /// How much is received at a time from a client that is not authenticated. Larger frames and TLS handshakes need a reservation. Bytes.
 pub const HANDSHAKE_RECEIVE_BYTES: u32 = 8 * 1024;
 
-/// The memory of a shard for the large frames of all clients that are not authenticated, and that for the large TLS handshakes of
-/// each listener. Bytes.
+/// The memory of a listener on a shard for the large frames of clients that are not authenticated, and that for large TLS
+/// handshakes. Bytes.
 pub const HANDSHAKE_MEMORY_BYTES: usize = 4 << 20;
 
 /// The time between two re-authentications of a connection, as in Kafka. Milliseconds.
@@ -91,6 +91,12 @@ pub const ACK_POLL_INTERVAL_MS: u64 = 20;
 /// How long to stop accepting connections when the process has no file descriptors left. Milliseconds.
 pub const ACCEPT_PAUSE_MS: u64 = 100;
 
+/// Part of the descriptors for connections that only the listener between brokers may use, if there are other listeners.
+pub const BROKER_DESCRIPTORS_DIVISOR: u32 = 8;
+
+/// The most descriptors that this part has.
+pub const BROKER_DESCRIPTORS_MAX: u32 = 1024;
+
 /// Maximum number of connections that wait to be accepted, unless `socket.listen.backlog.size` is set. The kernel may lower it
 /// (`net.core.somaxconn`).
 pub const LISTEN_BACKLOG: u32 = 4096;
@@ -123,8 +129,14 @@ pub const SLOW_REQUESTS_REPORTED_MAX: usize = 2_048;
 /// The longest duration that histograms can distinguish. Nanoseconds.
 pub const STAGE_NS_MAX: u64 = 120_000_000_000;
 
-/// Maximum number of concurrent connections to the admin port. Others wait.
+/// Maximum number of concurrent connections to the admin port. Further ones replace the oldest.
 pub const ADMIN_CONNECTIONS_MAX: usize = 32;
+
+/// How many of them are never replaced, because their clients may read the metrics. The rest is left for probes.
+pub const ADMIN_PROTECTED_CONNECTIONS_MAX: usize = ADMIN_CONNECTIONS_MAX / 2;
+
+/// How long a new connection to the admin port is safe from being replaced. Milliseconds.
+pub const ADMIN_GRACE_MS: u64 = 250;
 
 /// Maximum size of the request line and headers of a request to the admin port. Bytes.
 pub const ADMIN_HEADER_BYTES_MAX: usize = 8 * 1024;

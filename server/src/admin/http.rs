@@ -1,5 +1,6 @@
 //! The HTTP server of the admin port: connections, routes and responses.
 
+mod connections;
 mod login;
 
 use std::convert::Infallible;
@@ -21,10 +22,11 @@ use hyper_util::service::TowerToHyperService;
 use millrace_engine::text::escape::escape_utf16;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use self::connections::{Connections, Protection};
 use super::cluster_view::ClusterView;
 use super::health::Health;
 use super::metrics::exposition;
@@ -36,8 +38,7 @@ use crate::deprecated::json::{Document, WithDeprecated};
 use crate::deprecated::table::HEALTH_ROUTE;
 use crate::deprecated::{self, Place};
 use crate::limits::{
-    ACCEPT_PAUSE_MS, ADMIN_CONNECTION_TIMEOUT_MS, ADMIN_CONNECTIONS_MAX, ADMIN_HEADER_BYTES_MAX,
-    ADMIN_HEADER_TIMEOUT_MS,
+    ACCEPT_PAUSE_MS, ADMIN_CONNECTION_TIMEOUT_MS, ADMIN_HEADER_BYTES_MAX, ADMIN_HEADER_TIMEOUT_MS,
 };
 use crate::tls::Reloading;
 
@@ -62,6 +63,7 @@ pub(super) async fn serve(
         .route("/metrics", get(metrics))
         .route("/v1/stages", get(stages))
         .fallback(not_found)
+        .layer(from_fn(connections::protect))
         .layer(from_fn_with_state(Arc::clone(&broker), login::require_login));
     if !is_public {
         router = router.layer(from_fn(allow_local_only));
@@ -80,28 +82,24 @@ pub(super) async fn serve(
     Ok(())
 }
 
-/// Accepts connections, at most [`ADMIN_CONNECTIONS_MAX`] at a time.
 async fn accept(
     listener: &TcpListener,
     router: &Router,
     tls: Option<Arc<Reloading>>,
 ) -> Infallible {
-    let permits = Arc::new(Semaphore::new(ADMIN_CONNECTIONS_MAX));
+    let mut connections = Connections::new();
     loop {
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
-            unreachable!("the semaphore is never closed");
-        };
         match listener.accept().await {
             Ok((stream, peer)) => {
-                let router = router.clone().layer(Extension(peer));
-                let tls = tls.clone();
-                drop(tokio::spawn(async move {
+                let (router, tls) = (router.clone().layer(Extension(peer)), tls.clone());
+                let serve = |protection: Protection| async move {
+                    let router = router.layer(Extension(protection));
                     match tls {
                         Some(tls) => serve_tls(stream, peer, &tls, router).await,
                         None => serve_connection(stream, router).await,
                     }
-                    drop(permit);
-                }));
+                };
+                connections.add(serve).await;
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection to the admin port");

@@ -1,6 +1,8 @@
 //! The configuration of a container, with the conventions of the image `apache/kafka`: a mounted file, `KAFKA_*` variables and
 //! `CLUSTER_ID`.
 
+mod unknown;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -25,6 +27,8 @@ const APACHE_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
+/// A setting of clients, which Apache's examples give to brokers too.
+const CLIENT_PROTOCOL: &str = "security.protocol";
 
 /// Variables that are not settings, without `KAFKA_`.
 const JVM_VARIABLES: [&str; 7] = [
@@ -99,6 +103,8 @@ impl Container {
         let text = path.map(read_file).transpose()?.unwrap_or_default();
         let name = path.map(|path| path.display().to_string());
 
+        variables.check_unknown(&[&text, &overrides.join("\n")])?;
+
         let overridden = overrides.iter().filter_map(|text| text.split_once('='));
         let overridden: BTreeMap<&str, &str> =
             overridden.map(|(key, value)| (key.trim_ascii(), value)).collect();
@@ -118,6 +124,7 @@ impl Container {
             settings.push(format!("{CLUSTER_ID}={APACHE_CLUSTER_ID}"));
             result = load_text(name.as_deref(), &text, &settings, environment);
         }
+        let result = result.and_then(|loaded| variables.check_protocol(loaded));
         variables.attribute(result)
     }
 
@@ -226,7 +233,10 @@ impl Variables {
             None if value.is_empty() => return,
             None => CLUSTER_ID.to_owned(),
             Some("VERSION") => return,
-            Some("OPTS") if jaas::file_name(value).is_some() => return,
+            Some(_) if unknown::is_service_link(name, value) => return,
+            Some(rest) if JVM_VARIABLES.contains(&rest) && jaas::file_name(value).is_some() => {
+                return;
+            }
             Some(rest) if JVM_VARIABLES.contains(&rest) => {
                 let message = "this variable has no effect: millrace does not run on a JVM";
                 return self.notices.push(Notice::info(name, message));
@@ -254,6 +264,56 @@ impl Variables {
             Err(_) => {
                 self.refuse(name, "the value has a malformed \\u escape: double the backslash")
             }
+        }
+    }
+
+    /// Refuses the variables that name no setting, unless ignoring them is harmless. `texts` are the other sources of settings.
+    fn check_unknown(&self, texts: &[&str]) -> Result<(), ConfigErrors> {
+        let is_for_provider = |name: &str| {
+            let reference = format!(":{name}}}");
+            let mut values = self.by_setting.values();
+            texts.iter().any(|text| text.contains(&reference))
+                || values.any(|it| it.value.contains(&reference))
+        };
+        let problem = |(key, variable): (&String, &Variable)| {
+            let Variable { name, value } = variable;
+            if value.is_empty() || key == CLIENT_PROTOCOL || is_for_provider(name) {
+                return None;
+            }
+            let Some(rest) = name.strip_prefix("KAFKA_CFG_") else {
+                return unknown::refusal(key).map(|message| Problem::new(name, "", message));
+            };
+            // A file that serves both images sets everything twice.
+            let is_repeated =
+                self.by_setting.get(&setting_name(rest)).is_some_and(|it| it.value == *value);
+            let message = format!(
+                "millrace does not read the variables of Bitnami's image: rename it to KAFKA_{rest}, and check that \
+                 KAFKA_LOG_DIRS names the directory with the data"
+            );
+            (!is_repeated).then(|| Problem::new(name, "", message))
+        };
+        let problems: Vec<_> = self.by_setting.iter().filter_map(problem).collect();
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(ConfigErrors { problems, notices: Vec::new() })
+        }
+    }
+
+    /// Refuses [`CLIENT_PROTOCOL`] if it promises a protection that no listener has.
+    fn check_protocol(&self, loaded: LoadedConfig) -> Result<LoadedConfig, ConfigErrors> {
+        let Some(variable) = self.by_setting.get(CLIENT_PROTOCOL) else { return Ok(loaded) };
+        let wanted = variable.value.to_uppercase();
+        let is_met = loaded.config.listeners.iter().any(|listener| {
+            (listener.protocol.has_tls() || !wanted.contains("SSL"))
+                && (listener.protocol.has_sasl() || !wanted.contains("SASL"))
+        });
+        let message = "this variable names no setting, and no listener has this protocol: choose it in \
+                       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP, or remove the variable";
+        if is_met {
+            Ok(loaded)
+        } else {
+            Err(ConfigErrors::of_file(&variable.name, message.to_owned()))
         }
     }
 

@@ -132,10 +132,13 @@ fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<ConfigSynonym>)
     }
 }
 
-/// A limit or a TLS setting of a listener has the definition of the setting without the prefix.
+/// A setting that can change for a listener has the definition of the setting without the prefix.
 fn base_name(name: &str) -> &str {
-    let is_own =
-        |base: &&str| tls::is_tls_setting(base) || super::quotas::LISTENER_LIMITS.contains(base);
+    let is_own = |base: &&str| {
+        tls::is_tls_setting(base)
+            || super::quotas::LISTENER_LIMITS.contains(base)
+            || dynamic::without_effect(base).is_some()
+    };
     listener_setting(name).filter(is_own).unwrap_or(name)
 }
 

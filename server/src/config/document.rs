@@ -65,7 +65,7 @@ kafka-configs --bootstrap-server localhost:9092 --describe --entity-type brokers
 
 The column *change* in the tables below says where a setting can be changed: *cluster-wide* (for one broker or for all),
 *per-broker* (for one broker only), *per-listener* (for one broker, with the [prefix of a listener](#listeners)), or *restart* (only in
-`server.properties`). The broker refuses to change settings of features that are not implemented.
+`server.properties`). [Settings without effect](#settings-without-effect) can be changed wherever Kafka allows that, unless the new value would prevent a start.
 
 ## Configuration providers
 

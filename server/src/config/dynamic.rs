@@ -183,6 +183,13 @@ pub(super) fn find(name: &str) -> Option<&'static Definition> {
     definitions::find(name).or_else(throttles)
 }
 
+/// Why a setting that Kafka can change at runtime, also for one listener, has no effect here.
+pub(super) fn without_effect(name: &str) -> Option<&'static str> {
+    let definition = find(listener_setting(name).unwrap_or(name))?;
+    let (Status::Ignored(why) | Status::Unsupported(why)) = definition.status else { return None };
+    (update_mode(definition.name) != UpdateMode::ReadOnly).then_some(why)
+}
+
 /// Parses a dynamic value. Like Kafka, accepts unknown settings, which have no value here.
 ///
 /// # Errors
@@ -195,11 +202,14 @@ pub(super) fn parse(
     let unsupported = |why: &str| {
         Err(format!("Cannot update {name} dynamically: {why}. Use server.properties, and restart."))
     };
-    if sasl::is_sasl_setting(name) && !is_default {
+    let has_effect = without_effect(name).is_none();
+    if sasl::is_sasl_setting(name) && has_effect && !is_default {
         return unsupported("SASL is configured at start-up");
     }
     let own = listener_setting(name).filter(|base| {
-        LISTENER_LIMITS.contains(base) || (tls::is_tls_setting(base) && find(base).is_some())
+        !has_effect
+            || LISTENER_LIMITS.contains(base)
+            || (tls::is_tls_setting(base) && find(base).is_some())
     });
     if own.is_none() && tls::needs_prefix(name) && find(name).is_some() {
         return Err(format!(
@@ -231,7 +241,7 @@ pub(super) fn parse(
     }
     let value = definition.parse(text).map_err(|error| error.to_string())?;
     match definition.status {
-        Status::Unsupported(why) | Status::Refused(why) if value != definition.default_value() => {
+        Status::Refused(why) if value != definition.default_value() => {
             Err(format!("Cannot update {name} dynamically: {why}."))
         }
         _ => Ok(Some(value)),
@@ -264,6 +274,8 @@ impl DynamicBrokerConfig for ServerProperties {
         for (name, text) in values() {
             if parse(name, text, is_default)?.is_none() {
                 tracing::warn!(name, "unknown broker setting: it has no effect");
+            } else if let Some(why) = without_effect(name) {
+                tracing::info!(name, "this broker setting has no effect: {why}");
             }
         }
         let changed = self.0.with_overrides(overrides).map_err(|problems| {

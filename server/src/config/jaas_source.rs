@@ -7,19 +7,20 @@ use super::Problem;
 use super::settings::{Settings, listener_prefix};
 use crate::sasl::Mechanism;
 use crate::sasl::jaas::{self, FILE_PROPERTY, LoginModule, Sections};
+use crate::tls::JavaOptions;
 use crate::user_file::{self, FileFormat};
 
 pub(super) const JAAS_CONFIG: &str = "sasl.jaas.config";
-pub(super) const JAVA_OPTIONS: &str = "KAFKA_OPTS";
+const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 const SECTION: &str = "KafkaServer";
 
-/// The file that `KAFKA_OPTS` names. It is read once, and only if a listener or a connection needs it.
+/// The file that the options for Java name. It is read once, and only if a listener or a connection needs it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct JaasFile(Arc<OnceLock<Result<Sections, Problem>>>);
 
 impl JaasFile {
     fn sections(&self) -> Result<&Sections, Problem> {
-        let read = || read_file(&std::env::var(JAVA_OPTIONS).unwrap_or_default());
+        let read = || read_file(&JavaOptions::detect().text());
         self.0.get_or_init(read).as_ref().map_err(Problem::clone)
     }
 }
@@ -27,9 +28,8 @@ impl JaasFile {
 fn read_file(options: &str) -> Result<Sections, Problem> {
     let Some(path) = &jaas::file_name(options) else { return Ok(Sections::new()) };
     let problem = |message| Problem::new(&format!("-D{FILE_PROPERTY}"), path, message);
-    let text = user_file::read(Path::new(path), FileFormat::Properties).map_err(|error| {
-        problem(format!("cannot read the JAAS file of {JAVA_OPTIONS}: {error}"))
-    })?;
+    let text = user_file::read(Path::new(path), FileFormat::Properties)
+        .map_err(|error| problem(format!("cannot read the JAAS file: {error}")))?;
     jaas::parse_file(&text, &|name| jaas::system_property(options, name))
         .map_err(|error| problem(error.to_string()))
 }

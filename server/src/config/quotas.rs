@@ -1,5 +1,6 @@
 //! The settings of client quotas.
 
+use super::BrokerConfig;
 use super::settings::{Settings, listener_prefix};
 
 const CONNECTION_RATE: &str = "max.connection.creation.rate";
@@ -47,6 +48,13 @@ pub fn listener_connection_rate(settings: &Settings, listener: &str) -> Option<u
 #[must_use]
 pub fn listener_connections_max(settings: &Settings, listener: &str) -> Option<u32> {
     listener_limit(settings, listener, CONNECTIONS)
+}
+
+/// The listener between brokers, if clients have another one. As in Kafka, the broker's limits of connections do not apply to it.
+#[must_use]
+pub fn protected_listener(config: &BrokerConfig) -> Option<&str> {
+    let cluster = config.cluster.as_ref().filter(|_| config.listeners.len() > 1)?;
+    Some(&cluster.inter_broker_listener)
 }
 
 fn listener_limit(settings: &Settings, listener: &str, name: &str) -> Option<u32> {

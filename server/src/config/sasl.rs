@@ -265,7 +265,9 @@ impl SaslConfig {
     ) -> Option<String> {
         let mut values = overrides.broker.iter().filter(|_| !self.listeners.is_empty());
         let (name, _) = values.find(|(name, text)| {
-            is_sasl_setting(name) && settings.configured(name) != Some(text.as_str())
+            is_sasl_setting(name)
+                && super::dynamic::without_effect(name).is_none()
+                && settings.configured(name) != Some(text.as_str())
         })?;
         Some(format!(
             "the dynamic configuration has {name}, but millrace takes SASL from server.properties: set the same value \

@@ -10,13 +10,11 @@ use millrace_engine::metadata::broker_config::BrokerOverrides;
 
 use super::admin::{ADMIN_TLS, TLS_NAME};
 use super::cluster::ClusterConfig;
-use super::jaas_source::JAVA_OPTIONS;
 use super::listeners::{Listener, SecurityProtocol};
 use super::settings::{Settings, listener_prefix, listener_setting};
 use super::suggest::nearest;
 use super::{BrokerConfig, Notice, Problem, definitions, dynamic};
-use crate::sasl::jaas::system_property;
-use crate::tls::{PrincipalRules, Reloading, Role, SETTINGS, TlsError, TlsSettings};
+use crate::tls::{JavaOptions, PrincipalRules, Reloading, Role, SETTINGS, TlsError, TlsSettings};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 pub(super) const PRINCIPAL_BUILDER: &str = "principal.builder.class";
@@ -105,7 +103,11 @@ fn applies_to(key: &str, listener: &str) -> bool {
 
 /// Why the broker must not run with these dynamic values, which a Kafka broker has accepted.
 pub(super) fn refusal(config: &BrokerConfig, overrides: &BrokerOverrides) -> Option<String> {
-    let is_used = |key: &str| config.tls.contexts.keys().any(|listener| applies_to(key, listener));
+    // Listeners without TLS have principals too.
+    let is_used = |key: &str| {
+        key.ends_with(PRINCIPAL_BUILDER)
+            || config.tls.contexts.keys().any(|listener| applies_to(key, listener))
+    };
     let mut used = overrides.broker.iter().filter(|(key, _)| is_used(key)).peekable();
     used.peek()?;
     let cause =
@@ -145,26 +147,6 @@ pub(super) fn read(
     }
     reader.check_unused();
     reader.config
-}
-
-/// Refuses the options with which Java accepts fewer certificates of peers than millrace would.
-fn check_java_options(options: &str, get: &dyn Fn(&str) -> Option<String>) -> Result<(), TlsError> {
-    const LOCATION: &str = "ssl.truststore.location";
-    const STORE: &str = "javax.net.ssl.trustStore";
-    const REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
-    let is_set = |key| get(key).is_some_and(|text| !text.trim_ascii().is_empty());
-    let has_store = is_set(LOCATION) || is_set("ssl.truststore.certificates");
-    let message = if !has_store && system_property(options, STORE).is_some() {
-        format!(
-            "millrace does not read -D{STORE} of {JAVA_OPTIONS}: name the store in this setting"
-        )
-    } else if system_property(options, REVOCATION).is_some_and(|it| it.eq_ignore_ascii_case("true"))
-    {
-        format!("millrace does not check revocations: remove -D{REVOCATION} from {JAVA_OPTIONS}")
-    } else {
-        return Ok(());
-    };
-    Err(TlsError { setting: LOCATION, message })
 }
 
 struct Reader<'a> {
@@ -218,9 +200,9 @@ impl Reader<'_> {
         for TlsError { setting, message } in settings.unavailable() {
             self.notices.push(Notice::warning(setting, format!("listener {name}: {message}")));
         }
-        if role != Role::Server || get(CLIENT_AUTH).is_some_and(|mode| mode != "none") {
-            check_java_options(&std::env::var(JAVA_OPTIONS).unwrap_or_default(), &get)?;
-        }
+        let verifies_peers =
+            role != Role::Server || get(CLIENT_AUTH).is_some_and(|mode| mode != "none");
+        JavaOptions::detect().check(&get, verifies_peers)?;
         if role != Role::Client {
             settings.require_key()?;
         }
@@ -288,24 +270,6 @@ impl Reader<'_> {
                                listener, in lower case";
                 self.notices.push(Notice::warning(key, message));
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn java_options_that_narrow_the_trust_are_refused() {
-        for (options, has_store, is_valid) in [
-            ("-Djavax.net.ssl.trustStore=/ca.jks", false, false),
-            ("-Djavax.net.ssl.trustStore=/ca.jks", true, true),
-            ("-Xmx1g -Dcom.sun.net.ssl.checkRevocation=true", true, false),
-            ("-Dcom.sun.net.ssl.checkRevocation=false", false, true),
-        ] {
-            let result = check_java_options(options, &|_| has_store.then(|| "/ca.pem".to_owned()));
-            assert_eq!(result.is_ok(), is_valid, "{options} {result:?}");
         }
     }
 }

@@ -562,11 +562,11 @@ fn invalid_dynamic_settings_are_refused_with_a_reason() {
             ("1", "ssl.keystore.location", "/x", "using the listener prefix"),
             (
                 "1",
-                "listener.name.a.num.network.threads",
+                "listener.name.a.message.max.bytes",
                 "3",
                 "a single listener cannot have this setting",
             ),
-            ("1", "metric.reporters", "a.B", "metrics are available at"),
+            ("1", "sasl.enabled.mechanisms", "PLAIN", "SASL is configured at start-up"),
             ("1", "log.cleaner.min.compaction.lag.ms", "10", "(10) > max.compaction.lag.ms (9)"),
             ("2", "log.retention.ms", "3", "Unexpected broker id, expected 1, but received 2"),
         ] {

@@ -55,9 +55,7 @@ impl ServerTemplate {
         let (startup_result, reports) = channel();
         let shards = config.millrace.shards;
         let template = Self {
-            quotas: Arc::new(
-                ConnectionQuotas::new(descriptors_max).with_listeners(&config.listeners),
-            ),
+            quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
             addresses: Arc::new(addresses),
             admin_queue: Arc::new(AdminQueue::new(shards)),

@@ -22,8 +22,8 @@ use super::session::{NextStep, Session};
 use crate::api::{self, Broker, Peer};
 use crate::event::{Event, race, race_woken};
 use crate::limits::{
-    ACK_POLL_INTERVAL_MS, MEMORY_WAIT_MS, SEND_BYTES, STALL_CHECK_INTERVAL_MS,
-    STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
+    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, MEMORY_WAIT_MS, SEND_BYTES,
+    STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
 };
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::metrics::AuthenticationResult;
@@ -162,7 +162,10 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 if self.broker.client.is_stopping() {
                     return Err(CloseReason::BrokerStopping);
                 }
-                let bytes = frame.len();
+                // Produce requests hold their memory until followers have fetched, so fetches and heartbeats must not wait
+                // for it. A connection has at most one of those.
+                let is_exempt = !is_pipelined && frame.len() < DIRECT_RECEIVE_BYTES;
+                let bytes = if is_exempt { 0 } else { frame.len() };
                 self.reserve(frame_memory, bytes).await?;
                 frame_memory.transfer(&mut self.request_memory.borrow_mut(), bytes);
                 frame_memory.release(usize::MAX);

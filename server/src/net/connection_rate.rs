@@ -13,7 +13,7 @@ use millrace_engine::metadata::quota_kind::{IP, QuotaKind};
 
 use super::listener::resolve_host;
 use crate::api::{Broker, Rate};
-use crate::config::quotas::{QuotaWindows, listener_connection_rate};
+use crate::config::quotas::{QuotaWindows, listener_connection_rate, protected_listener};
 
 const KIND: QuotaKind = QuotaKind::Connection;
 /// How many refused connections of a listener a shard keeps open to slow their clients down.
@@ -84,8 +84,7 @@ impl<'a, E: Env> ConnectionRates<'a, E> {
     /// Counts a connection for the listener and the broker. Returns how long it has to wait.
     fn record(&self) -> u64 {
         let config = self.broker.current_config();
-        let is_for_brokers = config.listeners.len() > 1
-            && config.cluster.as_ref().is_some_and(|it| it.inter_broker_listener == self.listener);
+        let is_for_brokers = protected_listener(&config) == Some(self.listener);
         let of_broker = (!is_for_brokers).then_some(config.network.connection_rate_max);
         let of_listener = listener_connection_rate(&config.settings, self.listener);
         let record = |owner: Option<&str>, limit: Option<u32>| {

@@ -20,11 +20,11 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         race(self.receive_handshake(), timeout).await
     }
 
-    /// One frame at a time, because each changes what the next one may be. Memory follows the bytes that have arrived, not the size
-    /// that the client announces.
+    /// One frame at a time, because each changes what the next one may be. A large frame reserves all of its memory at once,
+    /// so that no connection waits while it holds some.
     async fn receive_handshake(&self) -> Result<(), CloseReason> {
         let bytes_max = self.broker.sasl.frame_bytes_max(&self.peer);
-        let mut memory = self.broker.sasl.memory.reservation();
+        let mut memory = self.broker.sasl.memory(&self.peer.listener).reservation();
         loop {
             self.await_responses().await;
             if self.peer.is_authenticated() {
@@ -40,9 +40,10 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             let buffered = self.session.borrow().received_bytes();
             if buffered < HANDSHAKE_RECEIVE_BYTES as usize {
                 memory.release(usize::MAX);
-            } else {
+            } else if memory.bytes() == 0 {
+                let frame_bytes = self.session.borrow().announced_bytes();
                 // The buffer doubles when it grows.
-                memory.reserve((2 * buffered).saturating_sub(memory.bytes())).await;
+                memory.reserve(2 * frame_bytes).await;
             }
             let received = self.stream.recv_up_to(HANDSHAKE_RECEIVE_BYTES).await?;
             self.record_received(received.len())?;

@@ -19,10 +19,9 @@ use super::tls::TlsListener;
 use crate::api::{Broker, Peer, Principal};
 use crate::config::BrokerConfig;
 use crate::config::broker_config::NetworkConfig;
-use crate::config::listeners::Listener;
-use crate::config::quotas::listener_connections_max;
+use crate::config::quotas::{listener_connections_max, protected_listener};
 use crate::event::yield_now;
-use crate::limits::ACCEPT_PAUSE_MS;
+use crate::limits::{ACCEPT_PAUSE_MS, BROKER_DESCRIPTORS_DIVISOR, BROKER_DESCRIPTORS_MAX};
 use crate::memory_budget::MemoryBudget;
 
 /// Counts the connections of all shards, in total, per listener and per IP address, and enforces their limits.
@@ -34,6 +33,8 @@ pub struct ConnectionQuotas {
     per_ip: Vec<AtomicU32>,
     /// The number of file descriptors available for connections, which also limits their total number.
     descriptors_max: u32,
+    /// The listener that clients cannot lock other brokers out of.
+    protected_listener: Option<String>,
 }
 
 /// The limits of connections, which can change while the broker runs.
@@ -82,26 +83,42 @@ impl ConnectionQuotas {
     #[must_use]
     pub fn new(descriptors_max: u32) -> Self {
         let per_ip = (0..IP_BUCKETS).map(|_| AtomicU32::new(0)).collect();
-        Self { total: AtomicU32::new(0), per_listener: BTreeMap::new(), per_ip, descriptors_max }
+        Self {
+            total: AtomicU32::new(0),
+            per_listener: BTreeMap::new(),
+            per_ip,
+            descriptors_max,
+            protected_listener: None,
+        }
     }
 
-    /// Also counts the connections of each of these listeners.
+    /// Also counts the connections of each listener, and protects the one between brokers.
     #[must_use]
-    pub fn with_listeners(self, listeners: &[Listener]) -> Self {
-        let per_listener = listeners.iter().map(|it| (it.name.clone(), Arc::default())).collect();
-        Self { per_listener, ..self }
+    pub fn with_listeners(self, config: &BrokerConfig) -> Self {
+        let per_listener =
+            config.listeners.iter().map(|it| (it.name.clone(), Arc::default())).collect();
+        let protected_listener = protected_listener(config).map(str::to_owned);
+        Self { per_listener, protected_listener, ..self }
     }
 
     fn is_listener_full(&self, listener: &str, max: u32) -> bool {
         self.per_listener.get(listener).is_some_and(|open| open.load(Ordering::Relaxed) >= max)
     }
 
-    fn total_max(&self, limits: &ConnectionLimits) -> u32 {
-        limits.total.min(self.descriptors_max)
+    /// The number of connections on all listeners at which this one accepts no more.
+    fn total_max(&self, limits: &ConnectionLimits, listener: &str) -> u32 {
+        let reserve = match &self.protected_listener {
+            Some(protected) if protected == listener => return self.descriptors_max,
+            Some(_) => {
+                BROKER_DESCRIPTORS_MAX.min(self.descriptors_max / BROKER_DESCRIPTORS_DIVISOR)
+            }
+            None => 0,
+        };
+        limits.total.min(self.descriptors_max - reserve)
     }
 
-    fn is_full(&self, limits: &ConnectionLimits) -> bool {
-        self.total.load(Ordering::Relaxed) >= self.total_max(limits)
+    fn is_full(&self, limits: &ConnectionLimits, listener: &str) -> bool {
+        self.total.load(Ordering::Relaxed) >= self.total_max(limits, listener)
     }
 
     fn bucket(&self, address: IpAddr) -> Option<&AtomicU32> {
@@ -118,9 +135,10 @@ impl ConnectionQuotas {
     fn acquire(
         self: &Arc<Self>,
         limits: &ConnectionLimits,
+        listener: &str,
         address: Option<IpAddr>,
     ) -> Result<ConnectionPermit, TooManyConnections> {
-        if !try_increment(&self.total, self.total_max(limits)) {
+        if !try_increment(&self.total, self.total_max(limits, listener)) {
             return Err(TooManyConnections::Total);
         }
         if let Some(address) = address
@@ -254,12 +272,16 @@ impl<E: Env> Acceptor<E> {
             let limits = self.current_limits().await;
             let own_max = self.listener_max(listener);
             let is_listener_full = self.quotas.is_listener_full(listener, own_max);
-            if !is_listener_full && !self.quotas.is_full(&limits) {
+            if !is_listener_full && !self.quotas.is_full(&limits, listener) {
                 return limits;
             }
             if !std::mem::replace(is_paused, true) {
                 tracing::warn!(
-                    open = if is_listener_full { own_max } else { self.quotas.total_max(&limits) },
+                    open = if is_listener_full {
+                        own_max
+                    } else {
+                        self.quotas.total_max(&limits, listener)
+                    },
                     listener,
                     "connection limit reached; new connections will wait (raise max.connections or the limit of \
                      open files)"
@@ -303,7 +325,7 @@ impl<E: Env> Acceptor<E> {
         limits: &ConnectionLimits,
     ) {
         let address = stream.peer_addr();
-        let permit = self.quotas.acquire(limits, address.map(|address| address.ip()));
+        let permit = self.quotas.acquire(limits, listener, address.map(|address| address.ip()));
         let permit =
             match permit.and_then(|it| it.on_listener(listener, self.listener_max(listener))) {
                 Ok(permit) => permit,
@@ -402,7 +424,7 @@ mod tests {
     fn connections_are_limited_in_total_and_per_ip_address() {
         let (a, b) = ("10.0.0.1".parse().ok(), "10.0.0.2".parse().ok());
         let quotas = Arc::new(ConnectionQuotas::new(u32::MAX));
-        let acquire = |limits: &ConnectionLimits, address| quotas.acquire(limits, address);
+        let acquire = |limits: &ConnectionLimits, address| quotas.acquire(limits, "A", address);
         let old = limits(
             "max.connections=3\nmax.connections.per.ip=1\n\
              max.connections.per.ip.overrides=10.0.0.2:2\n",
@@ -412,13 +434,32 @@ mod tests {
         let second = acquire(&old, b).expect("below the limits");
         let _third = acquire(&old, b).expect("below the limits");
         assert_eq!(acquire(&old, None).err(), Some(TooManyConnections::Total));
-        assert!(quotas.is_full(&old));
+        assert!(quotas.is_full(&old, "A"));
         // New limits apply to the connections that exist.
         let new = limits("max.connections.per.ip=2");
-        assert!(!quotas.is_full(&new));
+        assert!(!quotas.is_full(&new, "A"));
         let _fourth = acquire(&new, a).expect("below the new limit");
         assert_eq!(acquire(&new, b).err(), Some(TooManyConnections::PerIp));
         drop((first, second));
         assert!(acquire(&new, b).is_ok());
+    }
+
+    #[test]
+    fn clients_cannot_lock_other_brokers_out_of_their_own_listener() {
+        let cluster = "process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers=c:1\n\
+                       listener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT\n";
+        let two = "listeners=PLAINTEXT://127.0.0.1:1,B://127.0.0.1:2\n";
+        for (listeners, limit, expected) in
+            [(two, 5, [5, 11]), (two, 100, [14, 2]), ("", 5, [5, 0])]
+        {
+            let config = config(&format!("{cluster}{listeners}max.connections={limit}"));
+            let limits = ConnectionLimits::resolve(&config.network);
+            let quotas = Arc::new(ConnectionQuotas::new(16).with_listeners(&config));
+            let permits = ["B", "PLAINTEXT"].map(|listener| {
+                let acquire = || quotas.acquire(&limits, listener, None).ok();
+                std::iter::from_fn(acquire).collect::<Vec<_>>()
+            });
+            assert_eq!(permits.each_ref().map(Vec::len), expected);
+        }
     }
 }

@@ -190,6 +190,13 @@ impl Session {
         self.received.len()
     }
 
+    /// The size of the frame that is being received, with its prefix, or 0 if that is incomplete or invalid. Bytes.
+    #[must_use]
+    pub fn announced_bytes(&self) -> usize {
+        let size = self.received.first_chunk().and_then(|prefix| self.size_of(*prefix).ok());
+        size.map_or(0, |size| SIZE_BYTES + size)
+    }
+
     /// Takes the next frame of a client that is not authenticated, if it is complete.
     ///
     /// # Errors

@@ -406,7 +406,6 @@ fn idle_connections_do_not_block_the_port_forever() {
     let address = address(&broker);
     let mut idle: Vec<TcpStream> = (0..ADMIN_CONNECTIONS_MAX).map(|_| connect(&address)).collect();
     idle[0].write_all(b"GET /livez HTTP/1.1\r\nHost: loc").unwrap();
-    // All connections are in use until the first idle one times out.
     assert_eq!(get(&address, "/livez").status, 200);
 }
 

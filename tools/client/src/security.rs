@@ -10,7 +10,7 @@ use millrace_security::sasl::Mechanism;
 use millrace_security::sasl::client::Login;
 use millrace_security::sasl::jaas::{self, FILE_PROPERTY, LoginModule};
 use millrace_security::sasl::oauth;
-use millrace_security::tls::{self, TlsSettings};
+use millrace_security::tls::{self, JavaOptions, TlsSettings};
 use rustls::ClientConfig;
 
 use crate::properties::{ClientProperties, SettingError};
@@ -56,7 +56,10 @@ impl Security {
         }
         let (has_tls, has_sasl) = protocol.unwrap_or_default();
         let get = |name: &str| settings.get(name).cloned();
-        let tls = has_tls.then(|| TlsSettings::read(&get)?.load()?.client_config());
+        let tls = has_tls.then(|| {
+            JavaOptions::detect().check(&get, true)?;
+            TlsSettings::read(&get)?.load()?.client_config()
+        });
         Ok(Self {
             tls: tls.transpose().map_err(|error| SettingError(error.to_string()))?,
             login: has_sasl.then(|| login(&get)).transpose()?,

@@ -6,6 +6,7 @@
 mod certificate;
 mod explain;
 mod formats;
+mod java_options;
 mod principal;
 mod reloading;
 mod settings;
@@ -24,6 +25,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 
 pub use self::explain::explain;
+pub use self::java_options::JavaOptions;
 pub use self::principal::PrincipalRules;
 pub use self::reloading::{Expiry, Reloading, Role};
 pub use self::settings::{SETTINGS, TlsSettings};

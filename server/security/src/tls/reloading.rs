@@ -45,6 +45,8 @@ struct State {
     loaded: Option<Arc<Loaded>>,
     /// Why the latest files or settings are not in use.
     failure: Option<TlsError>,
+    /// The settings at start-up. As in Kafka, their checks of peers stay until the next start.
+    opened_with: Option<TlsSettings>,
 }
 
 #[expect(clippy::disallowed_types, reason = "held to copy a pointer, once per handshake")]
@@ -122,6 +124,7 @@ impl Reloading {
     /// # Errors
     /// If the stores cannot be used.
     pub fn open(&self, settings: &TlsSettings) -> Result<(), TlsError> {
+        self.with_state(|state| state.opened_with = Some(settings.clone()));
         let Some(loaded) = self.load_if_changed(settings)? else { return Ok(()) };
         if let Err(error) = check_dates(&loaded.stores) {
             tracing::error!(listener = self.name, "clients will refuse to connect: {error}");
@@ -161,7 +164,10 @@ impl Reloading {
     }
 
     fn replacement(&self, settings: &TlsSettings) -> Result<Option<Loaded>, TlsError> {
-        let Some(new) = self.load_if_changed(settings)? else { return Ok(None) };
+        let settings = self.with_state(|state| {
+            settings.with_checks_of(state.opened_with.as_ref().unwrap_or(settings))
+        });
+        let Some(new) = self.load_if_changed(&settings)? else { return Ok(None) };
         if let Some(old) = self.loaded() {
             check_replacement(&old.stores, &new.stores)?;
         }

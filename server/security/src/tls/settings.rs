@@ -36,7 +36,7 @@ pub const SETTINGS: &[&str] = &[
 
 pub(super) const CIPHER_SUITES: &str = "ssl.cipher.suites";
 const CLIENT_AUTH: &str = "ssl.client.auth";
-const PROTOCOLS: &str = "ssl.enabled.protocols";
+pub(super) const PROTOCOLS: &str = "ssl.enabled.protocols";
 const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
 pub(super) const KEY_PASSWORD: &str = "ssl.key.password";
 pub(super) const CHAIN: &str = "ssl.keystore.certificate.chain";
@@ -75,8 +75,8 @@ const JAVA_CHOICES: &[(&str, &[&str])] = &[
     (TRUST_STORE.kind, &["JKS", "PKCS12", "PEM"]),
 ];
 
-/// `ssl.client.auth`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// `ssl.client.auth`, from the weakest to the strictest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ClientAuth {
     None,
     Requested,
@@ -239,6 +239,15 @@ impl TlsSettings {
     pub fn require_key(&self) -> Result<(), TlsError> {
         let message = format!("a TLS listener needs a key: set this, or {KEY} and {CHAIN}");
         self.keys.as_ref().map(drop).ok_or_else(|| TlsError::new(KEY_STORE.location, message))
+    }
+
+    /// These settings, but with at least the checks of peers that `other` has.
+    pub(super) fn with_checks_of(&self, other: &Self) -> Self {
+        Self {
+            client_auth: self.client_auth.max(other.client_auth),
+            verifies_host_name: self.verifies_host_name || other.verifies_host_name,
+            ..self.clone()
+        }
     }
 
     /// The enabled cipher suites of the enabled versions.

@@ -26,14 +26,14 @@ use crate::sasl::server::{Failure, ServerContext, ServerExchange, Step, Verifier
 /// The SASL listeners of one shard.
 pub struct Authenticator {
     listeners: BTreeMap<String, Listener>,
-    /// The memory for large frames of clients that are not authenticated. They never use that of requests.
-    pub memory: MemoryBudget,
 }
 
 struct Listener {
     config: SaslListener,
     /// In the order of the mechanisms.
     verifiers: Vec<Rc<dyn Verifier>>,
+    /// Each listener has its own, so that clients do not delay the logins of other brokers.
+    memory: MemoryBudget,
 }
 
 impl Authenticator {
@@ -41,14 +41,19 @@ impl Authenticator {
         let listener = |config: &SaslListener| {
             let verifier = |of: &MechanismConfig| verifiers::verifier(env, &of.users, cluster_id);
             let verifiers = config.mechanisms.iter().map(verifier).collect();
-            Listener { config: config.clone(), verifiers }
+            let bytes = HANDSHAKE_MEMORY_BYTES.max(config.frame_bytes_max.saturating_mul(4));
+            Listener { config: config.clone(), verifiers, memory: MemoryBudget::new(bytes) }
         };
         let listeners = config.listeners.iter();
-        let largest = config.listeners.values().map(|it| it.frame_bytes_max).max().unwrap_or(0);
         Self {
             listeners: listeners.map(|(name, config)| (name.clone(), listener(config))).collect(),
-            memory: MemoryBudget::new(HANDSHAKE_MEMORY_BYTES.max(largest.saturating_mul(4))),
         }
+    }
+
+    /// The memory for large frames of a listener's clients while they authenticate. They never use that of requests.
+    #[must_use]
+    pub fn memory(&self, listener: &str) -> MemoryBudget {
+        self.listeners.get(listener).map_or_else(|| MemoryBudget::new(0), |it| it.memory.clone())
     }
 
     /// The largest frame that a client may send while it authenticates. Bytes.

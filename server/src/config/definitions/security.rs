@@ -24,11 +24,11 @@ definitions! {
     "ssl.cipher.suites" List "" [Any] Medium supported
         "Enabled cipher suites by Java's names, in the order of preference. Empty means all: AES-GCM and ChaCha20-Poly1305, with ECDHE in TLS 1.2.";
     "ssl.client.auth" String "none" [OneOf(&["required", "requested", "none"])] Medium supported
-        "Whether clients have to authenticate with a certificate. A `SASL_SSL` listener uses it only with its own prefix.";
+        "Whether clients have to authenticate with a certificate. A `SASL_SSL` listener uses it only with its own prefix. A weaker value than at start-up applies only after a restart.";
     "ssl.enabled.protocols" List "TLSv1.2,TLSv1.3" [Any] Medium supported
         "Enabled TLS versions. Those before 1.2 stay off.";
     "ssl.endpoint.identification.algorithm" String "https" [Any] Low supported
-        "`https` verifies the host names in the certificates of other nodes. Empty turns that off.";
+        "`https` verifies the host names in the certificates of other nodes. Empty turns that off, from the next start on.";
     "ssl.engine.factory.class" Class null [Any] Low unsupported CLASSES
         "Java class that creates TLS engines.";
     "ssl.key.password" Password null [Any] Medium supported

@@ -261,7 +261,7 @@ fn handshakes_are_limited_in_time_and_memory() {
             wires[wires.len() - 1].send(400_000_u32.to_be_bytes().to_vec()).await;
         }
         client.sleep_ms(100).await;
-        let handshake_memory = &client.broker.sasl.memory;
+        let handshake_memory = client.broker.sasl.memory("SASL_PLAINTEXT");
         assert_eq!(handshake_memory.used(), 0);
         for wire in wires.drain(..10) {
             client.broker.client.env().spawn(async move {
@@ -415,5 +415,67 @@ fn users_of_kafka_storage_format_are_created_at_the_first_start() {
     sim.run(format).unwrap();
     run(&sim, LISTENER, |client| async move {
         assert_eq!(client.users().await, ["admin 1 4096", "alice 2 4096"]);
+    });
+}
+
+#[test]
+fn settings_without_effect_can_be_changed_at_run_time() {
+    with_listener("", |client| async move {
+        for (name, value) in [
+            ("sasl.kerberos.min.time.before.relogin", "1"),
+            ("listener.name.sasl_plaintext.sasl.login.refresh.buffer.seconds", "1"),
+            ("listener.name.sasl_plaintext.num.network.threads", "1"),
+            ("metric.reporters", "a.B"),
+            ("remote.fetch.max.wait.ms", "1"),
+        ] {
+            assert_eq!(
+                client.alter("1", name, Some(value)).await,
+                (ErrorCode::None, String::new())
+            );
+            assert_eq!(client.describe(4, "1", name).await, (value.to_owned(), 2));
+        }
+        let (error, message) = client.alter("1", "principal.builder.class", Some("a.B")).await;
+        assert!(error == ErrorCode::InvalidRequest && message.contains("Java"), "{message}");
+        assert!(client.accepts(&plain("bob", "b")).await);
+    });
+}
+
+#[test]
+fn logins_with_large_tokens_do_not_wait_for_each_other_forever() {
+    const CLIENTS: u64 = 300;
+    let password = "p".repeat(19_000);
+    let users = format!(
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config=\
+         org.apache.kafka.common.security.plain.PlainLoginModule required user_bob=\"{password}\";"
+    );
+    with_listener(&users, move |client| async move {
+        let token = format!("\0bob\0{password}");
+        let frame = Bytes::from([&(token.len() as u32).to_be_bytes(), token.as_bytes()].concat());
+        let (env, mut wires) = (client.broker.client.env(), Vec::new());
+        for _ in 0..CLIENTS {
+            let mut wire = client.connect().await;
+            wire.call_version(&handshake("PLAIN"), 0).await.unwrap();
+            wire.send(frame.slice(..9000)).await;
+            wires.push(wire);
+        }
+        client.sleep_ms(100).await;
+        for mut wire in wires {
+            let rest = frame.slice(9000..);
+            env.spawn(async move {
+                wire.send(rest).await;
+                wire.receive().await;
+            });
+        }
+        client.sleep_ms(1000).await;
+        assert_eq!(client.authentications(AuthenticationResult::Authenticated), CLIENTS);
+    });
+}
+
+#[test]
+fn small_requests_do_not_wait_for_the_memory_of_producers() {
+    with_broker("", |client| async move {
+        let mut of_producers = client.listen().await.reservation();
+        of_producers.reserve(1 << 20).await;
+        assert!(client.connect().await.call(&m::FetchRequest::default()).await.is_some());
     });
 }

@@ -187,6 +187,31 @@ fn certificates_are_replaced_by_files_and_by_dynamic_settings() {
     });
 }
 
+#[test]
+fn running_listener_never_admits_more_clients_than_at_its_start() {
+    const KEY: &str = "listener.name.a.ssl.client.auth";
+    for (at_start, changes) in [
+        ("required", [(KEY, "none", false), ("ssl.client.auth", "requested", false)]),
+        ("none", [(KEY, "required", false), (KEY, "none", true)]),
+    ] {
+        let authority = Authority::new("ca");
+        let own = stores("", &authority, &authority.issue("broker", &["127.0.0.1"]));
+        let trust = format!("ssl.truststore.certificates={}", authority.pem().replace('\n', " "));
+        with_broker(
+            &format!("{LISTENER}{own}ssl.client.auth={at_start}"),
+            move |client| async move {
+                client.listen_with_tls().await;
+                for (key, value, is_open) in changes {
+                    assert_eq!(client.alter("1", key, Some(value)).await.0, ErrorCode::None);
+                    client.sleep_ms(2_000).await;
+                    assert_eq!(client.connect_as_broker(&trust).await.is_ok(), is_open, "{value}");
+                }
+                client.connect_as_broker(&own).await.unwrap();
+            },
+        );
+    }
+}
+
 /// CVE-2023-30450: a TLS setting that was not understood had no effect.
 #[test]
 fn settings_that_cannot_be_honoured_stop_the_start_only_where_tls_is_used() {

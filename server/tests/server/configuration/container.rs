@@ -155,6 +155,54 @@ fn invalid_variable_gives_one_message_that_names_it() {
 }
 
 #[test]
+fn unknown_variables_that_could_concern_access_or_data_stop_the_start() {
+    let root = new_root("unknown");
+    for (name, value, remedy) in [
+        ("KAFKA_CFG_LISTENERS", "SASL_SSL://:1", "rename it to KAFKA_LISTENERS"),
+        ("KAFKA_CFG_NUM_PARTITIONS", "2", "rename it to KAFKA_NUM_PARTITIONS"),
+        ("KAFKA_CLIENT_PASSWORDS", "hunter2", "remove it"),
+        ("KAFKA_TLS_CLIENT_AUTH", "required", "correct it to KAFKA_SSL_CLIENT_AUTH"),
+        ("KAFKA_LOG_RETENSION_MS", "-1", "correct it to KAFKA_LOG_RETENTION_MS"),
+        ("KAFKA_DATA_DIR", "/data", "remove it"),
+        ("KAFKA_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH", "required", "write __ for _"),
+        ("KAFKA_SECURITY_PROTOCOL", "SSL", "no listener has this protocol"),
+    ] {
+        let variables = [&format!("{name}={value}"), "KAFKA_NUM_PARTITIONS=3"];
+        let errors = load(&root, &variables, &[]).expect_err(name);
+        let [problem] = &errors.problems[..] else { panic!("{errors}") };
+        assert!(problem.key == name && problem.message.contains(remedy), "{problem}");
+        assert!(!problem.to_string().contains("hunter2"));
+    }
+}
+
+#[test]
+fn harmless_unknown_variables_do_not_stop_the_start() {
+    let root = new_root("harmless");
+    let of_kubernetes = [
+        "KAFKA_PORT=tcp://10.0.0.1:9092",
+        "KAFKA_PORT_9092_TCP_PROTO=tcp",
+        "KAFKA_SERVICE_PORT_TLS=9093",
+        "KAFKA_CONTROLLER_SERVICE_HOST=10.0.0.1",
+        "KAFKA_SSL_PORT=tcp://10.0.0.1:9093",
+    ];
+    assert_eq!(config(&root, &of_kubernetes).settings.unknown().count(), 0);
+    let others = [
+        "KAFKA_CFG_NUM_PARTITIONS=3",
+        "KAFKA_NUM_PARTITIONS=3",
+        "KAFKA_CLIENT_USERS=",
+        "KAFKA_CLUSTER_ID=a",
+        "KAFKA_SECURITY_PROTOCOL=PLAINTEXT",
+        "KAFKA_ZOOKEEPER_PROTOCOL=SASL",
+        "KAFKA_CONFLUENT_LICENSE_TOPIC_REPLICATION_FACTOR=1",
+        "KAFKA_SUPER_USERS=User:a",
+        "KAFKA_LISTENER_NAME_A__B_SCRAM___SHA___256_SASL_JAAS_CONFIG=a",
+        "KAFKA_STORE_PASSWORD=a",
+        "KAFKA_SSL_KEY_PASSWORD=${env:KAFKA_STORE_PASSWORD}",
+    ];
+    assert_eq!(config(&root, &others).topics.partitions, 3);
+}
+
+#[test]
 fn secrets_are_found_by_apaches_variables() {
     let root = new_root("secrets");
     write(&root.join("etc/kafka/secrets/credentials"), "hunter2\n");

@@ -192,4 +192,26 @@ fn dynamic_settings_of_sasl_are_refused_unless_they_change_nothing() {
     assert!(message.contains(jaas) && !message.contains("hunter2"), "{message}");
     assert_eq!(refusal(&text, "sasl.enabled.mechanisms", "SCRAM-SHA-256"), None);
     assert_eq!(refusal("", jaas, "hunter2"), None);
+    assert_eq!(refusal(&text, "sasl.kerberos.min.time.before.relogin", "1"), None);
+    assert!(refusal(&text, "principal.builder.class", "a.B").is_some());
+}
+
+#[test]
+fn trust_store_of_java_is_refused_for_the_identity_provider() {
+    let classes = "org.apache.kafka.common.security.oauthbearer";
+    let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
+    command.env("JAVA_TOOL_OPTIONS", "-Djavax.net.ssl.trustStore=/ca.jks");
+    for setting in [
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl.enabled.mechanisms=OAUTHBEARER",
+        &format!(
+            "sasl.server.callback.handler.class={classes}.OAuthBearerValidatorCallbackHandler"
+        ),
+        "sasl.oauthbearer.jwks.endpoint.url=https://127.0.0.1:1/keys",
+    ] {
+        command.args(["--override", setting]);
+    }
+    let output = command.arg("--print-config").output().expect("runs");
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && log.contains("trustStore of JAVA_TOOL_OPTIONS"), "{log}");
 }

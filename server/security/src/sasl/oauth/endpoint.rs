@@ -54,7 +54,10 @@ impl Endpoint {
             return Err("it must not contain a user or a password".to_owned());
         }
         let option = |name: &str| module?.option(name).map(str::to_owned);
-        let settings = (scheme == "https").then(|| TlsSettings::read(&option).map(Box::new));
+        let settings = (scheme == "https").then(|| {
+            tls::JavaOptions::detect().check(&option, true)?;
+            TlsSettings::read(&option).map(Box::new)
+        });
         Ok(Self::Http(uri, settings.transpose().map_err(|error| format!("JAAS option {error}"))?))
     }
 

@@ -1,0 +1,124 @@
+//! Limits the connections to the admin port. New ones replace old ones, so that no client can lock probes out by staying.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::Extension;
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
+use tokio::time::{Sleep, sleep};
+
+use crate::limits::{ADMIN_CONNECTIONS_MAX, ADMIN_GRACE_MS, ADMIN_PROTECTED_CONNECTIONS_MAX};
+
+/// The open connections, from the oldest to the newest.
+pub(super) struct Connections {
+    open: Vec<OpenConnection>,
+    protections: Arc<Semaphore>,
+}
+
+struct OpenConnection {
+    task: JoinHandle<()>,
+    /// Ends when the client has had its time for a first request.
+    grace: Option<Sleep>,
+    protection: Protection,
+}
+
+/// Whether a connection stays open when others need room.
+#[derive(Clone)]
+pub(super) struct Protection {
+    available: Arc<Semaphore>,
+    granted: Arc<OnceLock<OwnedSemaphorePermit>>,
+}
+
+impl Protection {
+    fn request(&self) {
+        if let Ok(permit) = Arc::clone(&self.available).try_acquire_owned() {
+            self.granted.get_or_init(|| permit);
+        }
+    }
+}
+
+/// Protects the connection of a request that has passed the checks of access, so that other clients cannot interrupt a scraper.
+pub(super) async fn protect(
+    Extension(protection): Extension<Protection>,
+    request: Request,
+    next: Next,
+) -> Response {
+    protection.request();
+    next.run(request).await
+}
+
+impl Connections {
+    pub(super) fn new() -> Self {
+        let protections = Arc::new(Semaphore::new(ADMIN_PROTECTED_CONNECTIONS_MAX));
+        Self { open: Vec::new(), protections }
+    }
+
+    /// Makes room for a connection, and runs its task.
+    pub(super) async fn add<F>(&mut self, serve: impl FnOnce(Protection) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.make_room().await;
+        let protection =
+            Protection { available: Arc::clone(&self.protections), granted: Arc::default() };
+        let task = tokio::spawn(serve(protection.clone()));
+        let grace = Some(sleep(Duration::from_millis(ADMIN_GRACE_MS)));
+        self.open.push(OpenConnection { task, grace, protection });
+    }
+
+    async fn make_room(&mut self) {
+        loop {
+            self.open.retain(|it| !it.task.is_finished());
+            let oldest = self.open.iter().position(|it| it.protection.granted.get().is_none());
+            let Some(index) = oldest.filter(|_| self.open.len() >= ADMIN_CONNECTIONS_MAX) else {
+                return;
+            };
+            if let Some(grace) = self.open[index].grace.take() {
+                grace.await;
+                continue;
+            }
+            tracing::debug!("closing a connection to the admin port to make room for a new one");
+            let task = self.open.remove(index).task;
+            task.abort();
+            // The socket is closed when the task has ended.
+            drop(task.await);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot::{self, error::TryRecvError};
+
+    use super::*;
+
+    #[test]
+    fn new_connections_replace_the_oldest_ones_that_are_not_protected() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(async {
+            let (mut connections, mut clients) = (Connections::new(), Vec::new());
+            for index in 0..ADMIN_CONNECTIONS_MAX + 2 {
+                let (socket, client) = oneshot::channel::<()>();
+                clients.push(client);
+                let serve = |protection: Protection| {
+                    if index > 0 {
+                        protection.request();
+                    }
+                    async move {
+                        let _socket = socket;
+                        std::future::pending::<()>().await;
+                    }
+                };
+                connections.add(serve).await;
+            }
+            let closed: Vec<usize> = (0..clients.len())
+                .filter(|index| clients[*index].try_recv() == Err(TryRecvError::Closed))
+                .collect();
+            assert_eq!(closed, [0, ADMIN_PROTECTED_CONNECTIONS_MAX + 1]);
+        });
+    }
+}

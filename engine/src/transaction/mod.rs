@@ -17,5 +17,5 @@ mod tests;
 pub use call::{TransactionCall, TransactionError, TransactionReply};
 pub use config::TransactionConfig;
 pub use coordinator::TransactionCoordinator;
-pub use state::{Transaction, TransactionState};
+pub use state::{EPOCH_PER_TRANSACTION, Transaction, TransactionState};
 pub use store::TransactionStats;

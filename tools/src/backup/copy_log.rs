@@ -38,14 +38,16 @@ struct CopiedLog {
 
 impl Backup<'_> {
     /// Copies the directory of a partition, and returns the offsets of its log. None if the broker has spoilt this attempt, by truncating,
-    /// moving or deleting the log.
+    /// moving or deleting the log. It opens the log unless `opened` has it.
     pub(super) fn copy_log(
         &mut self,
         dir: &FileName,
+        opened: Option<OpenLog>,
         redo: &Redo,
     ) -> io::Result<Option<Range<Offset>>> {
         let path = self.source.path(dir);
-        let Some(log) = OpenLog::open(&path)? else { return Ok(None) };
+        let opened = if opened.is_some() { opened } else { OpenLog::open(&path)? };
+        let Some(log) = opened else { return Ok(None) };
         let partition = PartitionDirectoryName::parse(&dir.path).map_or(0, |name| name.partition);
         let id = log.metadata.map(|it| TopicPartition { topic_id: it.topic_id, partition });
         for (name, file) in &log.files {
@@ -108,7 +110,13 @@ impl Backup<'_> {
                 flushed_to: next.unwrap_or(recovery_point),
             };
             let mut file = self.output.create(&segment_name(dir, base, FileKind::Log))?;
-            let end = segment.copy_batches(redo, &mut file)?;
+            let mut is_transactional = false;
+            let end = segment.read_batches(redo, |batch| {
+                is_transactional |= batch.header.is_transactional();
+                self.latest_ms = self.latest_ms.max(batch.header.max_timestamp);
+                file.write(batch.bytes);
+            })?;
+            self.transactional.extend(is_transactional.then(|| dir.clone()));
             if segment.is_corrupt_at(&end)? {
                 segment.copy_rest(end.position, redo, &mut file)?;
                 copied.corruptions.push((base, end.next_offset));
@@ -151,14 +159,17 @@ fn segment_name(dir: &FileName, base: Offset, kind: FileKind) -> FileName {
 }
 
 impl Segment<'_> {
-    /// Copies batches up to the first one that is neither valid in the file nor in the write-ahead log.
-    fn copy_batches(&self, redo: &Redo, file: &mut OutputFile<'_, '_>) -> io::Result<SegmentEnd> {
-        let mut write = |batch: ScannedBatch<'_>| file.write(batch.bytes);
-        let mut end = self.reader.scan(self.base, &[], &mut write)?;
+    /// Reads batches up to the first one that is neither valid in the file nor in the write-ahead log.
+    fn read_batches(
+        &self,
+        redo: &Redo,
+        mut each: impl FnMut(ScannedBatch<'_>),
+    ) -> io::Result<SegmentEnd> {
+        let mut end = self.reader.scan(self.base, &[], &mut each)?;
         for extent in self.redo {
             if (extent.record.position..extent.end).contains(&end.position) {
                 let start = (end.position, end.next_offset);
-                end = self.reader.scan_from(start, &[&redo.load(extent)?], &mut write)?;
+                end = self.reader.scan_from(start, &[&redo.load(extent)?], &mut each)?;
             }
         }
         Ok(end)

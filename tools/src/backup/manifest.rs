@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::log::file_names::PartitionDirectoryName;
 use millrace_engine::log::text_file::{
     TextFileError, format_header, parse_entry_lines, verify_checksum, with_checksum,
 };
@@ -14,10 +15,13 @@ use millrace_engine::record::crc;
 use super::Summary;
 use super::source::if_present;
 use super::target::sync_dir;
+use crate::chunks::read_chunks;
 use crate::directory::with_path;
 
 const MANIFEST: &str = "millrace-backup";
 const VERSION: i32 = 0;
+/// The version of a backup whose transactions have been cut.
+const VERSION_WITH_CUT: i32 = 1;
 
 /// A file or directory within one of the log directories.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +55,15 @@ pub(super) struct Checksum {
 }
 
 impl Checksum {
+    pub fn of_file(name: &FileName, file: &File) -> io::Result<Self> {
+        let mut checksum = Self::default();
+        read_chunks(file, name.path.as_ref(), 0..file.metadata()?.len(), |chunk| {
+            checksum.append(chunk);
+            true
+        })?;
+        Ok(checksum)
+    }
+
     pub fn append(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len() as u64;
         self.crc = crc::append(self.crc, bytes);
@@ -62,6 +75,20 @@ pub(super) struct Manifest {
     pub log_dirs: usize,
     pub files: BTreeMap<FileName, Checksum>,
     pub problems: BTreeSet<String>,
+    /// Whether the partitions have been made to agree with the transaction coordinators.
+    pub is_cut: bool,
+}
+
+/// The directories of partitions that these files are in, without that of the metadata log.
+pub(super) fn partition_dirs(
+    files: &BTreeMap<FileName, Checksum>,
+) -> BTreeMap<FileName, PartitionDirectoryName> {
+    let dir_of = |file: &FileName| {
+        let (path, _) = file.path.split_once('/')?;
+        let dir = FileName { log_dir: file.log_dir, path: path.to_owned() };
+        Some((dir, PartitionDirectoryName::parse(path)?))
+    };
+    files.keys().filter_map(dir_of).filter(|(dir, _)| !dir.is_metadata_dir()).collect()
 }
 
 /// The copy of a log directory in a backup.
@@ -79,9 +106,13 @@ impl Manifest {
         }
     }
 
+    const fn version(&self) -> i32 {
+        if self.is_cut { VERSION_WITH_CUT } else { VERSION }
+    }
+
     /// Writes the manifest atomically and durably.
     pub fn write(&self, backup: &Path) -> io::Result<()> {
-        let mut text = format_header(VERSION, 1 + self.problems.len() + self.files.len());
+        let mut text = format_header(self.version(), 1 + self.problems.len() + self.files.len());
         text += &format!("log-dirs {}\n", self.log_dirs);
         text.extend(self.problems.iter().map(|it| format!("problem {}\n", it.replace('\n', " "))));
         text.extend(self.files.iter().map(
@@ -129,8 +160,9 @@ impl Manifest {
         if content.len() == text.len() {
             return Err(TextFileError::ChecksumMismatch);
         }
-        let mut manifest = Self::default();
-        for (number, line) in parse_entry_lines(content, VERSION)? {
+        let is_cut = content.lines().next().and_then(|it| it.parse().ok()) != Some(VERSION);
+        let mut manifest = Self { is_cut, ..Self::default() };
+        for (number, line) in parse_entry_lines(content, manifest.version())? {
             manifest.parse_line(line).ok_or(TextFileError::MalformedLine(number))?;
         }
         match manifest.log_dirs {

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::log::file_names::{METADATA_TOPIC, directory_name};
+use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::shard::controller_host::METADATA_PARTITION;
@@ -54,7 +55,7 @@ impl Backup<'_> {
             }
             let redo = self.read_redo(&BTreeSet::from([METADATA_PARTITION]))?;
             // Newer snapshots may have made the broker delete the segments that follow the copied ones.
-            match self.copy_log(dir, &redo)? {
+            match self.copy_log(dir, None, &redo)? {
                 Some(log) if log.start <= snapshot_end => return Ok((snapshot_end, log)),
                 _ => self.remove(dir)?,
             }
@@ -95,7 +96,10 @@ impl Backup<'_> {
                     elsewhere.push(name());
                 } else if source.recovery_points.range(LogId::generations_of(id)).next().is_some() {
                     lost.push(name());
+                } else {
+                    continue;
                 }
+                self.lacks_decisions |= &*topic.name == TRANSACTION_STATE;
             }
         }
         for (names, reason) in [

@@ -3,10 +3,12 @@
 //! The broker does not take part. The order of the reads makes the copy consistent:
 //!
 //! 1. The checkpoint files come first, so that none of their offsets is beyond the end of a copied log.
-//! 2. `__consumer_offsets` precedes the other partitions. An offset is committed after its records were acknowledged.
-//! 3. The metadata come last, so that they have every topic, leader epoch and producer id that the logs contain.
+//! 2. `__transaction_state` is the first topic. A transaction is decided after its records and offsets were acknowledged.
+//! 3. `__consumer_offsets` precedes the other partitions. An offset is committed after its records were acknowledged.
+//! 4. The metadata come last, so that they have every topic, leader epoch and producer id that the logs contain.
+//! 5. Transactions that step 2 has not found decided are aborted in the copy.
 //!
-//! Steps 2 and 3 read the write-ahead log before the segments. A WAL file is recycled only when the segments have its records, so one of
+//! Steps 2 to 4 read the write-ahead log before the segments. A WAL file is recycled only when the segments have its records, so one of
 //! the two reads finds each record.
 
 pub mod command;
@@ -19,6 +21,7 @@ mod redo;
 mod restore;
 mod source;
 mod target;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -27,20 +30,25 @@ use std::time::Duration;
 
 use millrace_engine::log::file_names::{METADATA_TOPIC, PartitionDirectoryName};
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
-use millrace_engine::types::TopicPartition;
+use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use millrace_engine::types::{TimestampMs, TopicPartition};
+use rustix::process::{Resource, getrlimit};
 
 use self::manifest::{FileName, Manifest};
+use self::open_log::OpenLog;
 use self::output::Output;
 use self::redo::Redo;
 pub use self::restore::{check, restore};
 use self::source::Source;
 use self::target::Targets;
+use self::transactions::Cut;
 use crate::wal_dir::read_meta;
 
 /// How often a step is tried if the broker changes its files in a way that spoils it.
 const ATTEMPTS_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// After this time, a record gets a later timestamp than all earlier ones.
+const TIMESTAMP_STEP: Duration = Duration::from_millis(2);
 
 /// How files are copied.
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,6 +80,12 @@ struct Backup<'a> {
     path: &'a Path,
     /// The partitions that were copied, by their directories.
     copied: BTreeMap<FileName, TopicPartition>,
+    /// The directories with transactional batches.
+    transactional: BTreeSet<FileName>,
+    /// The highest timestamp of all batches so far.
+    latest_ms: TimestampMs,
+    /// Whether the copy of `__transaction_state` lacks records that the broker has or had.
+    lacks_decisions: bool,
     problems: BTreeSet<String>,
 }
 
@@ -95,12 +109,19 @@ pub fn backup(
         for (dir, original) in dirs.iter().zip(log_dirs) {
             target::restrict_like(dir, original)?;
         }
-        let output = Output::new(dirs, options, out);
-        let (copied, problems) = Default::default();
-        let mut backup = Backup { source: &source, output, path, copied, problems };
-        backup.copy_all()?;
+        let mut backup = Backup {
+            source: &source,
+            output: Output::new(dirs, options, out),
+            path,
+            copied: BTreeMap::new(),
+            transactional: BTreeSet::new(),
+            latest_ms: -1,
+            lacks_decisions: false,
+            problems: BTreeSet::new(),
+        };
+        let is_cut = backup.copy_all()?;
         let (files, problems) = (backup.output.finish()?, backup.problems);
-        let manifest = Manifest { log_dirs: log_dirs.len(), files, problems };
+        let manifest = Manifest { log_dirs: log_dirs.len(), files, problems, is_cut };
         manifest.write(path)?;
         Ok(manifest.summary())
     };
@@ -108,7 +129,9 @@ pub fn backup(
 }
 
 impl Backup<'_> {
-    fn copy_all(&mut self) -> io::Result<()> {
+    /// Returns whether the transactions have been cut.
+    fn copy_all(&mut self) -> io::Result<bool> {
+        let stopped_at = self.source.stopped_at();
         for name in self.source.small_files()? {
             if name.path == META_PROPERTIES
                 && let meta @ MetaProperties { wal: Some(_), .. } =
@@ -122,9 +145,42 @@ impl Backup<'_> {
                 self.output.copy(&name, &file)?;
             }
         }
+        let time_ms = self.copy_decisions()?;
         self.copy_topics(|topic| topic == CONSUMER_OFFSETS)?;
-        self.copy_topics(|topic| topic != CONSUMER_OFFSETS && topic != METADATA_TOPIC)?;
-        self.copy_metadata()
+        self.copy_topics(|it| {
+            ![TRANSACTION_STATE, CONSUMER_OFFSETS, METADATA_TOPIC].contains(&it)
+        })?;
+        self.copy_metadata()?;
+        // The cut would abort transactions that were committed before the backup.
+        if self.lacks_decisions {
+            return Ok(false);
+        }
+        let is_live = stopped_at.is_none() || stopped_at != self.source.stopped_at();
+        let cut = Cut { time_ms, is_live, transactional: std::mem::take(&mut self.transactional) };
+        let (log_dirs, files) = self.output.written();
+        let Some(repairs) = transactions::examine(log_dirs, files, Some(&cut))? else {
+            return Ok(false);
+        };
+        repairs.apply(&mut self.output)?;
+        self.problems.extend(repairs.problems);
+        Ok(true)
+    }
+
+    /// Copies `__transaction_state`, and returns the time of the cut.
+    ///
+    /// Its partitions end at different moments, so one may have a transaction that has read the output of a transaction that another one
+    /// lacks. A first copy therefore only finds the highest timestamp, and the second one has all decisions that took effect by then. The
+    /// clock of this process plays no part.
+    fn copy_decisions(&mut self) -> io::Result<TimestampMs> {
+        self.copy_topics(|topic| topic == TRANSACTION_STATE)?;
+        let time_ms = self.latest_ms;
+        for dir in manifest::partition_dirs(self.output.written().1).into_keys() {
+            self.remove(&dir)?;
+        }
+        output::sleep(TIMESTAMP_STEP);
+        self.copy_topics(|topic| topic == TRANSACTION_STATE)?;
+        self.lacks_decisions = !self.problems.is_empty();
+        Ok(time_ms)
     }
 
     /// Copies the partitions of some topics with at least the records that are acknowledged by now.
@@ -138,7 +194,33 @@ impl Backup<'_> {
             ids.extend(self.source.ids_of(name)?);
         }
         let redo = self.read_redo(&ids)?;
-        names.iter().try_for_each(|name| self.copy_partition(name, &redo))
+        for (name, opened) in self.open_compacted_logs(&names)? {
+            self.copy_partition(&name, Some(opened), &redo)?;
+            names.remove(&name);
+        }
+        names.iter().try_for_each(|name| self.copy_partition(name, None, &redo))
+    }
+
+    /// Opens compacted logs before their turn, with up to a quarter of the descriptors. Otherwise compaction could replace the value of
+    /// a key by that of a transaction which the cut aborts.
+    fn open_compacted_logs(
+        &self,
+        names: &BTreeSet<String>,
+    ) -> io::Result<BTreeMap<String, (FileName, OpenLog)>> {
+        let limit = getrlimit(Resource::Nofile).current.and_then(|it| usize::try_from(it).ok());
+        let (mut logs, mut left) = (BTreeMap::new(), limit.unwrap_or(usize::MAX) / 4);
+        for name in names {
+            let Ok([dir]) = <[_; 1]>::try_from(self.source.locate(name)?) else { continue };
+            let path = self.source.path(&dir);
+            if source::read_partition_metadata(&path)?.is_some_and(|it| it.is_compacted)
+                && let Some(log) = OpenLog::open(&path)?
+                && let Some(rest) = left.checked_sub(1 + log.segments.len() + log.files.len())
+            {
+                left = rest;
+                logs.insert(name.clone(), (dir, log));
+            }
+        }
+        Ok(logs)
     }
 
     fn read_redo(&mut self, partitions: &BTreeSet<TopicPartition>) -> io::Result<Redo> {
@@ -150,8 +232,13 @@ impl Backup<'_> {
         Ok(redo)
     }
 
-    /// Copies a partition from wherever it is by now, unless it has been deleted.
-    fn copy_partition(&mut self, name: &str, redo: &Redo) -> io::Result<()> {
+    /// Copies a partition from wherever it is by now, unless it has been deleted. The first attempt uses a log that is open already.
+    fn copy_partition(
+        &mut self,
+        name: &str,
+        mut opened: Option<(FileName, OpenLog)>,
+        redo: &Redo,
+    ) -> io::Result<()> {
         'attempts: for attempt in 1..=ATTEMPTS_MAX {
             let dirs = self.source.locate(name)?;
             // At the end of a move, a partition has two directories for a moment, or only its copy. If that lasts, the broker was
@@ -162,7 +249,8 @@ impl Backup<'_> {
                 continue;
             }
             for dir in &dirs {
-                if self.copy_log(dir, redo)?.is_none() {
+                let log = opened.take_if(|(at, _)| at == dir).map(|(_, log)| log);
+                if self.copy_log(dir, log, redo)?.is_none() {
                     dirs.iter().try_for_each(|dir| self.remove(dir))?;
                     output::sleep(RETRY_DELAY);
                     continue 'attempts;

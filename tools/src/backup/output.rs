@@ -47,6 +47,11 @@ impl<'a> Output<'a> {
         self.log_dirs[name.log_dir].join(&name.path)
     }
 
+    /// The log directories, and the files in them so far.
+    pub fn written(&self) -> (&[PathBuf], &BTreeMap<FileName, Checksum>) {
+        (&self.log_dirs, &self.files)
+    }
+
     /// Creates a file, and its partition's directory.
     pub fn create(&mut self, name: &FileName) -> io::Result<OutputFile<'_, 'a>> {
         let path = self.path(name);
@@ -71,6 +76,26 @@ impl<'a> Output<'a> {
             file.result.is_ok()
         })?;
         file.finish(Some(found.modified()?))
+    }
+
+    /// Changes a file that was written, and flushes it. It keeps the time of its last modification.
+    pub fn edit(
+        &mut self,
+        name: &FileName,
+        change: impl FnOnce(&File) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let path = self.path(name);
+        let edit = || {
+            let file = File::options().read(true).write(true).open(&path)?;
+            let modified = file.metadata()?.modified()?;
+            change(&file)?;
+            file.set_modified(modified)?;
+            file.sync_all()?;
+            Checksum::of_file(name, &file)
+        };
+        let checksum = edit().map_err(|error| with_path(&path, &error))?;
+        self.files.insert(name.clone(), checksum);
+        Ok(())
     }
 
     /// Removes a file or a partition's directory, if it was written.

@@ -8,25 +8,20 @@ use super::manifest::{Checksum, FileName, Manifest, log_dir_path};
 use super::output::Output;
 use super::source::open_if_present;
 use super::target::{Targets, restrict_like};
+use super::transactions::{self, Repairs};
 use super::{Options, Summary};
-use crate::chunks::read_chunks;
 use crate::quantity::quantity;
 
-/// Verifies every file of a backup.
+/// Verifies every file of a backup, and finds the problems that a restore would report.
 ///
 /// # Errors
 /// If the backup is incomplete or corrupt.
 pub fn check(backup: &Path) -> io::Result<Summary> {
     let manifest = Manifest::read(backup)?;
-    verify_files(backup, &manifest, |name, file| {
-        let mut checksum = Checksum::default();
-        read_chunks(file, name.path.as_ref(), 0..file.metadata()?.len(), |chunk| {
-            checksum.append(chunk);
-            true
-        })?;
-        Ok(checksum)
-    })?;
-    Ok(manifest.summary())
+    verify_files(backup, &manifest, Checksum::of_file)?;
+    let log_dirs: Vec<_> =
+        (0..manifest.log_dirs).map(|index| log_dir_path(backup, index)).collect();
+    Ok(summary(&manifest, find_repairs(&manifest, &log_dirs)?))
 }
 
 /// Copies a backup into new or empty log directories, and verifies it meanwhile. No broker starts on them until that is complete.
@@ -54,11 +49,27 @@ pub fn restore(
             restrict_like(dir, &log_dir_path(backup, index))?;
         }
         verify_files(backup, &manifest, |name, file| output.copy(name, file))?;
-        output.finish()
+        let repairs = find_repairs(&manifest, log_dirs)?;
+        repairs.apply(&mut output)?;
+        output.finish().map(|_| repairs)
     };
-    copy().map_err(|error| targets.discard(&error))?;
+    let repairs = copy().map_err(|error| targets.discard(&error))?;
     targets.release()?;
-    Ok(manifest.summary())
+    Ok(summary(&manifest, repairs))
+}
+
+/// Examines the transactions in the verified files of a backup, unless the backup has cut them.
+fn find_repairs(manifest: &Manifest, log_dirs: &[PathBuf]) -> io::Result<Repairs> {
+    if manifest.is_cut {
+        return Ok(Repairs::default());
+    }
+    Ok(transactions::examine(log_dirs, &manifest.files, None)?.unwrap_or_default())
+}
+
+fn summary(manifest: &Manifest, repairs: Repairs) -> Summary {
+    let mut summary = manifest.summary();
+    summary.problems.extend(repairs.problems);
+    summary
 }
 
 /// Passes each file to `read`, and compares the checksum that it returns with the manifest.

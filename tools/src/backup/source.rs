@@ -5,10 +5,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::boot::first_release::is_first_release_file_name;
 use millrace_engine::boot::lock::RESTORE_MARKER;
+use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::file_names::{
     DirectoryKind, PartitionDirectoryName, renamed_directory_name,
 };
@@ -87,6 +89,11 @@ impl Source {
 
     pub fn log_dirs(&self) -> &[PathBuf] {
         &self.paths
+    }
+
+    /// When the broker was shut down. None if it is running or has crashed.
+    pub fn stopped_at(&self) -> Option<SystemTime> {
+        fs::metadata(self.paths.first()?.join(CLEAN_SHUTDOWN)).and_then(|it| it.modified()).ok()
     }
 
     pub fn path(&self, name: &FileName) -> PathBuf {

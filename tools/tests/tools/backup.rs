@@ -21,11 +21,11 @@ use millrace_tools::backup::{Options, Summary, backup, check, restore};
 use crate::test_log_dir::{SEGMENT_RECORDS, TOPIC_ID, TestLogDir, segment, segment_file_name};
 
 const SECOND: i64 = SEGMENT_RECORDS;
-const VERBOSE: Options = Options { bytes_per_second: None, is_verbose: true };
+pub const VERBOSE: Options = Options { bytes_per_second: None, is_verbose: true };
 const METADATA: PartitionMetadata = PartitionMetadata::new(TOPIC_ID, 0);
 
 /// Runs an action once, when the first file whose path contains a text is about to be written.
-struct Before<F: FnOnce()>(String, Option<F>);
+pub struct Before<F: FnOnce()>(pub String, pub Option<F>);
 
 impl<F: FnOnce()> Write for Before<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -192,6 +192,23 @@ fn a_compaction_during_the_copy_does_not_mix_old_and_new_segments() {
 }
 
 #[test]
+fn a_compacted_log_is_copied_as_it_was_before_other_logs_were_copied() {
+    let broker = Broker::new();
+    let metadata = PartitionMetadata { is_compacted: true, ..METADATA };
+    broker.replace_metadata(metadata);
+    let earlier = broker.second.path.join("changelog-0");
+    fs::create_dir(&earlier).unwrap();
+    let text = PartitionMetadata { topic_id: Uuid(5), ..metadata }.to_text();
+    fs::write(earlier.join(PARTITION_METADATA), text).unwrap();
+    broker.back_up_with("changelog-0", || {
+        broker.replace_metadata(metadata.begin_replacement(0, SECOND).complete_change());
+        fs::remove_file(broker.log_path(0)).unwrap();
+        broker.first.write_log(0, &batches(0, 1));
+    });
+    broker.expect_restored(0, &whole_log());
+}
+
+#[test]
 fn a_committed_replacement_counts_before_its_files_are_renamed() {
     let broker = Broker::new();
     broker.replace_metadata(METADATA.begin_replacement(0, 2 * SECOND));
@@ -220,7 +237,7 @@ fn segments_that_retention_truncates_during_the_copy_are_left_out() {
 fn a_log_that_is_truncated_during_the_copy_is_copied_again() {
     let broker = Broker::new();
     broker.back_up_with(&log_name(SECOND), || {
-        broker.replace_metadata(METADATA.begin_truncation(0, 8).complete_change());
+        broker.replace_metadata(METADATA.begin_truncation(0, 8).begin_generation(0));
         fs::remove_file(broker.log_path(SECOND)).unwrap();
         broker.first.write_log(0, &batches(0, 2));
     });
@@ -288,7 +305,7 @@ fn a_corrupt_backup_is_refused_and_leaves_the_targets_empty() {
         ("millrace-backup", |_| None, "interrupted"),
         ("millrace-backup", |_| Some(Vec::new()), "is corrupt"),
         ("millrace-backup", |bytes| Some(bytes[..bytes.len() - 16].to_vec()), "is corrupt"),
-        ("millrace-backup", |bytes| edited(&bytes, "0\n", "1\n"), "use the release"),
+        ("millrace-backup", |bytes| edited(&bytes, "0\n", "2\n"), "use the release"),
         ("millrace-backup", |bytes| edited(&bytes, " orders-0/", " ../"), "malformed"),
     ];
     for (name, change, error) in cases {

@@ -25,7 +25,8 @@ pub trait Network {
     ) -> impl Future<Output = io::Result<Self::Listener>>;
     /// Opens a connection to `address`.
     fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>>;
-    /// Runs a job that blocks, such as resolving a host name, on another thread. Dropping the future does not stop the job.
+    /// Runs a job that waits for the outside world, such as resolving a host name, on another thread. It delays neither file operations
+    /// nor other such jobs. Dropping the future does not stop the job.
     fn run_blocking<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,

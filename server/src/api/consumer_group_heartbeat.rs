@@ -200,7 +200,8 @@ fn heartbeat_call(
 
 async fn compile<E: Env>(broker: &Broker<E>, expression: &str) -> Result<NamePattern, ApiError> {
     let owned = expression.to_owned();
-    let compiled = broker.client.env().run_blocking(move || NamePattern::compile(&owned)).await;
+    let compiled =
+        broker.client.env().compute_for_client(move || NamePattern::compile(&owned)).await;
     // The client tries again if the helper thread cannot run.
     compiled.ok().ok_or(ErrorCode::CoordinatorLoadInProgress)?.map_err(|error| {
         let (expression, error) = (shortened(expression), shortened(&error.to_string()));
@@ -267,7 +268,7 @@ async fn matching_topics<E: Env>(
             }
             (matching, None)
         };
-        let (matching, rest) = broker.client.env().run_blocking(job).await.ok()?;
+        let (matching, rest) = broker.client.env().compute_for_client(job).await.ok()?;
         all.extend(matching);
         next = rest;
     }

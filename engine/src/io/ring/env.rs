@@ -14,6 +14,7 @@ use super::core::Ring;
 use super::file::RingFile;
 use super::file_system::FileSystem;
 use super::reactor::{spawn, submit_early};
+use super::waiting::WaitingThreads;
 use super::{sys, whole_flush};
 use crate::io::clock::monotonic;
 use crate::io::shortage::Shortages;
@@ -27,7 +28,9 @@ struct Inner {
     ring: Ring,
     pool: Arc<Pool>,
     file_system: FileSystem,
+    /// Only for file operations.
     blocking: Rc<BlockingThread>,
+    waiting: WaitingThreads,
     client_computations: BlockingThread,
     background_computations: BlockingThread,
     /// Flushes of a whole file system take long. Few brokers need this thread.
@@ -45,12 +48,14 @@ impl RingEnv {
         let background_computations = BlockingThread::new(ring.clone(), ThreadPriority::Idle);
         let whole_flushes = BlockingThread::new(ring.clone(), ThreadPriority::Normal);
         let file_system = FileSystem::new(ring.clone(), Arc::clone(&pool), Rc::clone(&blocking));
+        let waiting = WaitingThreads::new(ring.clone());
         Self(Rc::new(Inner {
             shard,
             ring,
             pool,
             file_system,
             blocking,
+            waiting,
             client_computations,
             background_computations,
             whole_flushes,
@@ -60,6 +65,7 @@ impl RingEnv {
     /// Starts the helper threads, which otherwise start with their first jobs.
     pub(crate) fn start_helper_threads(&self) -> io::Result<()> {
         self.0.blocking.start()?;
+        self.0.waiting.start()?;
         self.0.client_computations.start()?;
         self.0.background_computations.start()
     }
@@ -76,7 +82,7 @@ impl RingEnv {
         &self.0.ring
     }
 
-    /// Runs a job that blocks, such as resolving a host name, on the shard's helper thread.
+    /// Runs a job that waits for the outside world, such as resolving a host name, on a thread of its own.
     ///
     /// # Errors
     /// The process has no file descriptor or thread left, or an earlier job panicked.
@@ -84,7 +90,7 @@ impl RingEnv {
         &self,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
-        self.0.blocking.run(job).await
+        self.0.waiting.run(job).await
     }
 }
 

@@ -35,6 +35,7 @@ mod stream;
 pub(super) mod sys;
 mod transfer_lock;
 mod uring;
+mod waiting;
 mod wake;
 mod whole_flush;
 

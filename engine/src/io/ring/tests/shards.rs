@@ -18,6 +18,32 @@ use crate::io::{Env, Wake};
 use crate::types::Nanos;
 
 #[test]
+fn job_that_waits_for_the_outside_world_delays_nothing_else() {
+    on_shard(small_ring(), async |env| {
+        let (mut answers, mut jobs) = (Vec::new(), Vec::new());
+        for _ in 0..3 {
+            let (answer, silent) = std::sync::mpsc::channel();
+            let wait = move || silent.recv_timeout(std::time::Duration::from_secs(60));
+            let mut job = Box::pin(env.run_blocking(wait));
+            assert!(poll_once(&mut job).await.is_none());
+            answers.push(answer);
+            jobs.push(job);
+        }
+        // Its thread stays busy.
+        drop(jobs.remove(0));
+        env.list_dir(env!("CARGO_MANIFEST_DIR").as_ref()).await.unwrap();
+        env.compute_for_client(|| ()).await.unwrap();
+        env.run_blocking(|| ()).await.unwrap();
+        for answer in answers {
+            answer.send(()).expect("the job is still waiting");
+        }
+        for job in jobs {
+            job.await.unwrap().unwrap();
+        }
+    });
+}
+
+#[test]
 fn sleep_ends_after_its_deadline() {
     on_shard(small_ring(), async |env| {
         for ms in [0, 1, 5] {

@@ -1,0 +1,80 @@
+//! Helper threads that wait for the outside world, such as name servers and identity providers.
+//!
+//! A job can take many seconds without using a processor, so each gets a thread of its own, and none delays a file operation.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::blocking::{BlockingThread, ThreadPriority};
+use super::core::Ring;
+
+/// The most threads of one shard. Each connection to another node and each identity provider needs one at a time.
+const THREADS_MAX: usize = 64;
+
+struct Helper {
+    thread: BlockingThread,
+    /// Each job holds a reference until it ends, even if its caller has given up.
+    jobs: Arc<()>,
+}
+
+impl Helper {
+    fn new(ring: &Ring) -> Rc<Self> {
+        let thread = BlockingThread::new(ring.clone(), ThreadPriority::Normal);
+        Rc::new(Self { thread, jobs: Arc::default() })
+    }
+
+    fn job_count(&self) -> usize {
+        Arc::strong_count(&self.jobs) - 1
+    }
+}
+
+/// The threads of one shard. There are as many as there have been jobs at once, and they end with the shard.
+pub(super) struct WaitingThreads {
+    ring: Ring,
+    first: Rc<Helper>,
+    others: RefCell<Vec<Rc<Helper>>>,
+}
+
+impl WaitingThreads {
+    pub(super) fn new(ring: Ring) -> Self {
+        Self { first: Helper::new(&ring), ring, others: RefCell::default() }
+    }
+
+    /// Starts the first thread now, so that jobs also run when the process may have no more threads.
+    pub(super) fn start(&self) -> io::Result<()> {
+        self.first.thread.start()
+    }
+
+    /// Runs `job` and returns its result. It waits for another job only if no further thread can start.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let helper = self.choose();
+        let count = Arc::clone(&helper.jobs);
+        let counted = move || {
+            let value = job();
+            drop(count);
+            value
+        };
+        helper.thread.run(counted).await
+    }
+
+    fn choose(&self) -> Rc<Helper> {
+        let mut others = self.others.borrow_mut();
+        let least_busy =
+            std::iter::once(&self.first).chain(&*others).min_by_key(|it| it.job_count());
+        let least_busy = Rc::clone(least_busy.unwrap_or(&self.first));
+        if least_busy.job_count() == 0 || others.len() + 1 == THREADS_MAX {
+            return least_busy;
+        }
+        let new = Helper::new(&self.ring);
+        if new.thread.start().is_err() {
+            return least_busy;
+        }
+        others.push(Rc::clone(&new));
+        new
+    }
+}

@@ -2,6 +2,7 @@
 //!
 //! This crate is internal, and may change in any release (`docs/reference/rust-api.md`).
 
+mod latin1;
 #[cfg_attr(doc, doc(hidden))]
 pub mod sasl;
 #[cfg_attr(doc, doc(hidden))]

@@ -271,11 +271,28 @@ impl<E: Env> NodeConnection<E> {
         Self::connect_with(env, address, client_id, timeout_ms, &NodeSecurity::default()).await
     }
 
-    /// Connects to a node, negotiates versions and authenticates. Host names are resolved on the shard's helper thread.
+    /// Connects to a node, negotiates versions and authenticates. Host names are resolved on another thread.
     ///
     /// # Errors
     /// [`NodeError`] if that fails or takes longer than `timeout_ms`.
     pub async fn connect_with(
+        env: &E,
+        address: &HostPort,
+        client_id: &str,
+        timeout_ms: u64,
+        security: &NodeSecurity,
+    ) -> Result<Self, NodeError> {
+        let result = Self::connect_once(env, address, client_id, timeout_ms, security).await;
+        if let Err(NodeError { cause: NodeErrorCause::Authentication(_), .. }) = &result
+            && let Some(login) = security.login.as_ref().and_then(|it| it.as_java_reads())
+        {
+            let security = NodeSecurity { login: Some(login), ..security.clone() };
+            return Self::connect_once(env, address, client_id, timeout_ms, &security).await;
+        }
+        result
+    }
+
+    async fn connect_once(
         env: &E,
         address: &HostPort,
         client_id: &str,

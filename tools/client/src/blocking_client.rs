@@ -58,6 +58,18 @@ pub(crate) fn version_limit(api: ApiKey) -> i16 {
 impl BlockingClient {
     /// Connects to `address`, which is `host:port`, and authenticates.
     pub fn connect(address: &str, settings: &ConnectionSettings) -> Result<Self, RequestError> {
+        let result = Self::connect_once(address, settings);
+        if let Err(RequestError::Authentication { .. }) = &result
+            && let Some(login) = settings.security.login.as_ref().and_then(|it| it.as_java_reads())
+        {
+            let mut settings = settings.clone();
+            settings.security.login = Some(login);
+            return Self::connect_once(address, &settings);
+        }
+        result
+    }
+
+    fn connect_once(address: &str, settings: &ConnectionSettings) -> Result<Self, RequestError> {
         let mut client = Self {
             address: address.into(),
             stream: settings.open_stream(address)?,

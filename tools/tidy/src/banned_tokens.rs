@@ -134,7 +134,12 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["thread", "::", "Builder"],
         scope: BROKER,
-        except: &[IO, ADMIN, ("server/src/launch/termination.rs", "waits for signals")],
+        except: &[
+            IO,
+            ADMIN,
+            TOKEN_CLIENT,
+            ("server/src/launch/termination.rs", "waits for signals"),
+        ],
         instead: THREADS,
     },
     BannedTokens {

@@ -33,7 +33,11 @@ pub const FORMAT_LAYERS: &[Layer] = &[
 ];
 
 /// The layers of `millrace-security`, lowest first.
-pub const SECURITY_LAYERS: &[Layer] = &[layer("tls", &[], &[]), layer("sasl", &["tls"], &[])];
+pub const SECURITY_LAYERS: &[Layer] = &[
+    layer("latin1", &[], &[]),
+    layer("tls", &["latin1"], &[]),
+    layer("sasl", &["latin1", "tls"], &[]),
+];
 
 /// The layers of the engine, lowest first. The modules that it exports from `millrace-formats` count as its own.
 pub const ENGINE: &[Layer] = &[

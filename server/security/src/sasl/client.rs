@@ -7,6 +7,7 @@ use super::plain::PlainClient;
 use super::scram::ScramHash;
 use super::scram::client::ScramClient;
 use super::{Mechanism, Secret};
+use crate::latin1::as_java_reads;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -98,6 +99,21 @@ impl Login {
             Self::Scram(hash, _) => Mechanism::Scram(*hash),
             Self::OAuthBearer(_) => Mechanism::OAuthBearer,
         }
+    }
+
+    /// The login that Kafka makes of the same properties file, if that is another one. A client tries it when this one is refused.
+    #[must_use]
+    pub fn as_java_reads(&self) -> Option<Self> {
+        let read = |Password { user, password }: &Password| Password {
+            user: as_java_reads(user),
+            password: as_java_reads(password.expose()).into(),
+        };
+        let login = match self {
+            Self::Plain(password) => Self::Plain(read(password)),
+            Self::Scram(hash, password) => Self::Scram(*hash, read(password)),
+            Self::OAuthBearer(_) => return None,
+        };
+        (login != *self).then_some(login)
     }
 
     /// Begins an exchange.

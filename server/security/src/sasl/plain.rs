@@ -10,6 +10,7 @@ use super::client::{ClientExchange, LoginError, Password};
 use super::jaas::LoginModule;
 use super::server::{Failure, ServerContext, ServerExchange, Step, Verifier, quoted};
 use super::{Mechanism, Secret};
+use crate::latin1::as_written;
 
 /// The passwords of users by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,13 +33,15 @@ impl PlainUsers {
         self.0.is_empty()
     }
 
+    /// Returns the user's name in the configuration. Accepts the name and the password also as Java reads them from a properties file.
     /// Takes the same time whether the user exists or not, and however much of the password is right.
-    pub fn check(&self, user: &str, password: &str) -> Result<(), String> {
-        let expected = self.0.get(user);
+    pub fn check(&self, user: &str, password: &str) -> Result<&str, String> {
+        let found = self.0.get_key_value(user).or(self.0.get_key_value(&as_written(user)));
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
-        let (ours, theirs) = (hash(expected.map_or("", Secret::expose)), hash(password));
-        match (verify_slices_are_equal(ours.as_ref(), theirs.as_ref()), expected) {
-            (Ok(()), Some(_)) => Ok(()),
+        let expected = hash(found.map_or("", |(_, password)| password.expose()));
+        let is_right = |text: &str| verify_slices_are_equal(expected.as_ref(), hash(text).as_ref());
+        match (is_right(password).or(is_right(&as_written(password))), found) {
+            (Ok(()), Some((name, _))) => Ok(name),
             (_, Some(_)) => Err(format!("wrong password of user {}", quoted(user))),
             (_, None) => Err(format!("unknown user {}", quoted(user))),
         }
@@ -72,14 +75,14 @@ impl ServerExchange for PlainUsers {
         if password.is_empty() {
             return Err(Failure::told("Authentication failed: password not specified"));
         }
-        self.check(user, password).map_err(|cause| Failure {
+        let name = self.check(user, password).map_err(|cause| Failure {
             message: Some("Authentication failed: Invalid username or password".to_owned()),
             cause,
         })?;
         if !identity.is_empty() && identity != user {
             return Err(Failure::other_identity());
         }
-        Ok(Step::Done { token: Vec::new(), user: user.to_owned(), expires_ms: None })
+        Ok(Step::Done { token: Vec::new(), user: name.to_owned(), expires_ms: None })
     }
 }
 
@@ -96,5 +99,27 @@ impl ClientExchange for PlainClient {
     fn step(&mut self, _challenge: &[u8]) -> Result<Option<Vec<u8>>, LoginError> {
         let token = |Password { user, password }| format!("\0{user}\0{}", password.expose());
         Ok(self.0.take().map(token).map(String::into_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_accepted_as_written_and_as_java_reads_them() {
+        let users = [("jürgen", "gehäim"), ("escaped", "gehÃ¤im")];
+        let users: PlainUsers = users.into_iter().map(|(a, b)| (a.to_owned(), b.into())).collect();
+        for (user, password, name) in [
+            ("jürgen", "gehäim", Some("jürgen")),
+            ("jÃ¼rgen", "gehÃ¤im", Some("jürgen")),
+            ("escaped", "gehÃ¤im", Some("escaped")),
+            ("escaped", "gehäim", None),
+            ("jürgen", "gehÃ¶im", None),
+            ("jürgen", "geh?im", None),
+            ("unknown", "", None),
+        ] {
+            assert_eq!(users.check(user, password).ok(), name, "{user} {password}");
+        }
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use x509_parser::asn1_rs::{Tag, ToDer};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
+use x509_parser::oid_registry::OID_PKCS1_RSASSAPSS;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
 
 /// What a certificate says. Nothing of it has been verified.
@@ -25,30 +27,25 @@ pub(super) struct Certificate {
     pub(super) not_before: i64,
     /// Seconds since the epoch.
     pub(super) not_after: i64,
-    pub(super) is_version_1: bool,
-    /// Whether it may sign others if it is trusted. As in Java, one of version 3 has to say so.
-    pub(super) is_authority: bool,
+    /// Whether the key is only for RSA-PSS.
+    pub(super) has_pss_key: bool,
 }
 
 impl Certificate {
     pub(super) fn parse(der: &[u8]) -> Option<Self> {
-        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        let parsed = decode(der)?;
         let extension = parsed.subject_alternative_name().ok()?;
         let names = extension.map_or(&[][..], |extension| &extension.value.general_names);
         let has_dns_name = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
-        let common_name = parsed.subject().iter_common_name().last().and_then(text);
-        let may_sign =
-            parsed.key_usage().is_ok_and(|it| it.is_none_or(|usage| usage.value.key_cert_sign()));
         Some(Self {
-            is_authority: parsed.version() != X509Version::V3 || (parsed.is_ca() && may_sign),
             subject: distinguished_name(parsed.subject()),
             issuer: parsed.issuer().as_raw().to_vec(),
             alternative_names: names.iter().map(ToString::to_string).collect(),
-            fallback_host: common_name.filter(|_| !has_dns_name),
+            fallback_host: common_name(&parsed).filter(|_| !has_dns_name),
             public_key: parsed.public_key().raw.to_vec(),
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
-            is_version_1: parsed.version() == X509Version::V1 && parsed.extensions().is_empty(),
+            has_pss_key: parsed.public_key().algorithm.algorithm == OID_PKCS1_RSASSAPSS,
         })
     }
 
@@ -65,6 +62,22 @@ impl Certificate {
             Ok(())
         }
     }
+}
+
+pub(super) fn decode(der: &[u8]) -> Option<X509Certificate<'_>> {
+    x509_parser::parse_x509_certificate(der).ok().map(|(_, certificate)| certificate)
+}
+
+/// Whether a certificate may sign others. As in Java, one of version 3 has to say so. An older one cannot, and may sign if it is trusted.
+pub(super) fn is_authority(certificate: &X509Certificate<'_>) -> bool {
+    let usage = certificate.key_usage();
+    let may_sign = usage.is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
+    certificate.version() != X509Version::V3 || (certificate.is_ca() && may_sign)
+}
+
+/// The most specific common name of the subject.
+pub(super) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
+    certificate.subject().iter_common_name().last().and_then(text)
 }
 
 /// A time in seconds since the epoch, for messages.
@@ -103,7 +116,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     format!("{}=#{}", keyword.unwrap_or(&oid), digits.concat())
 }
 
-fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+pub(super) fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let bytes = attribute.attr_value().data;
     match attribute.attr_value().tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {

@@ -4,6 +4,7 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 use super::certificate::date;
+use super::trust::Violation;
 
 /// The cause of a TLS error, and what to do about it. "The peer" is the other side of the connection.
 #[must_use]
@@ -67,14 +68,8 @@ pub(super) fn certificate_fault(error: &CertificateError) -> String {
             expected.to_str(),
             presented.join(", ")
         ),
-        // rustls has no variant for this error of its verifier.
-        CertificateError::Other(other) => match format!("{:?}", other.0).as_str() {
-            "CaUsedAsEndEntity" => {
-                "belongs to an authority: add it to ssl.truststore.location, or issue one with CA:FALSE"
-                    .to_owned()
-            }
-            _ => format!("is invalid: {other}"),
-        },
+        CertificateError::Other(other) if other.0.is::<Violation>() => other.to_string(),
+        CertificateError::Other(other) => format!("is invalid: {other}"),
         other => format!("is invalid: {other}"),
     }
 }

@@ -3,10 +3,14 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Buf;
-use p12_keystore::{KeyStoreEntry, Pkcs12Archive, Pkcs12ImportPolicy};
-use pkcs8::der::asn1::AnyRef;
-use pkcs8::der::{Decode, Encode, Tag, TagNumber};
+use p12_keystore::{KeyStoreEntry, Pkcs12ImportPolicy};
+use pkcs8::ObjectIdentifier;
+use pkcs8::der::Decode;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::asn1::items;
+use super::pkcs12;
+use crate::latin1;
 
 /// Why a store cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,6 +29,7 @@ fn content(message: impl Into<String>) -> FormatError {
 pub(super) type KeyEntry = (PrivateKeyDer<'static>, Vec<CertificateDer<'static>>);
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const JCEKS_MAGIC: [u8; 4] = [0xce, 0xce, 0xce, 0xce];
 const PEM_BEGIN: &str = "-----BEGIN ";
 
 enum Format {
@@ -39,8 +44,17 @@ fn format_of(bytes: &[u8]) -> Result<Format, FormatError> {
         Ok(Format::Jks)
     } else if String::from_utf8_lossy(bytes).contains(PEM_BEGIN) {
         Ok(Format::Pem)
-    } else if bytes.starts_with(&[0x30]) {
+    } else if pkcs12::is_pkcs12(bytes) {
         Ok(Format::Pkcs12)
+    } else if bytes.starts_with(&JCEKS_MAGIC) {
+        Err(content(
+            "it is in the format JCEKS: convert it to PKCS12 with `keytool -importkeystore`",
+        ))
+    } else if bytes.starts_with(&[0x30]) {
+        Err(content(
+            "it is not in the format PEM, PKCS12 or JKS: convert a certificate or key in DER to PEM with `openssl`, and a \
+             BCFKS store to PKCS12 with `keytool -importkeystore`",
+        ))
     } else {
         Err(content("it is not in the format PEM, PKCS12 or JKS"))
     }
@@ -74,7 +88,7 @@ pub(super) fn keys(
             let store = open_jks(bytes, Some(password.ok_or(FormatError::StorePassword)?))?;
             let aliases = store.aliases().into_iter().filter(|it| store.is_private_key_entry(it));
             let decrypt = |alias: String| {
-                let entry = store.get_private_key_entry(&alias, &latin1(own_password));
+                let entry = store.get_private_key_entry(&alias, &jks_password(own_password)?);
                 let entry = entry.map_err(|_| FormatError::KeyPassword)?;
                 let chain = entry.certificate_chain.into_iter().map(|it| it.content.into());
                 Ok((pkcs8_key(&entry.private_key), chain.collect()))
@@ -126,19 +140,31 @@ fn open_pkcs12(
     password: Option<&str>,
     policy: Pkcs12ImportPolicy,
 ) -> Result<p12_keystore::KeyStore, FormatError> {
-    let store = p12_keystore::KeyStore::from_pkcs12(bytes, password.unwrap_or_default(), policy);
-    store.map_err(|error| match error {
-        p12_keystore::error::Error::MacError(_) => FormatError::StorePassword,
-        _ => content(
-            "it is not a PKCS12 file with one password for the store and its keys: convert it with `keytool \
-             -importkeystore`, or use PEM",
+    use p12_keystore::error::Error;
+    let convert = |cause: &str| {
+        content(format!("{cause}: convert it with `keytool -importkeystore`, or use PEM"))
+    };
+    pkcs12::open(bytes, password.unwrap_or_default(), policy).map_err(|error| match error {
+        Error::MacError(_) => FormatError::StorePassword,
+        Error::UnpadError | Error::Pkcs5Error(_) => convert(
+            "the password of the store does not decrypt all of it, and a PKCS12 file must have one password for the \
+             store and its keys",
         ),
+        Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm => {
+            convert("the PKCS12 file has a cipher or a MAC that is not supported, such as RC4 or PBMAC1")
+        }
+        Error::InvalidParameters => convert("the PKCS12 file asks for more than 1,000,000 iterations"),
+        _ => convert("the PKCS12 file is truncated or corrupt, or has an algorithm that is not supported"),
     })
 }
 
 /// The library takes one byte per character.
-fn latin1(password: Option<&str>) -> Vec<u8> {
-    password.unwrap_or_default().chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect()
+fn jks_password(password: Option<&str>) -> Result<Vec<u8>, FormatError> {
+    latin1::encode(password.unwrap_or_default()).ok_or_else(|| {
+        content(
+            "the password of a JKS file can have only characters of ISO 8859-1: change it with `keytool`, or use PEM",
+        )
+    })
 }
 
 /// Like Java, skips the checksum if there is no password.
@@ -151,7 +177,7 @@ fn open_jks(bytes: &[u8], password: Option<&str>) -> Result<jks::KeyStore, Forma
         ..jks::KeyStoreOptions::default()
     };
     let mut store = jks::KeyStore::with_options(options);
-    match store.load(bytes, &latin1(password)) {
+    match store.load(bytes, &jks_password(password)?) {
         Err(jks::KeyStoreError::InvalidDigest) if password.is_some() => {
             Err(FormatError::StorePassword)
         }
@@ -190,7 +216,10 @@ fn check_jks_lengths(bytes: &[u8]) -> Option<()> {
 }
 
 /// The labels and contents of the sections whose label ends with `kind`. Properties files have spaces in place of line breaks.
-fn pem_sections<'t>(text: &'t str, kind: &str) -> Result<Vec<(&'t str, Vec<u8>)>, FormatError> {
+pub(super) fn pem_sections<'t>(
+    text: &'t str,
+    kind: &str,
+) -> Result<Vec<(&'t str, Vec<u8>)>, FormatError> {
     let mut sections = Vec::new();
     for section in text.split(PEM_BEGIN).skip(1) {
         let invalid = || content("a PEM section is truncated or corrupt");
@@ -232,34 +261,32 @@ pub(super) fn pem_key(
     match *label {
         "RSA PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs1(der.clone().into())),
         "EC PRIVATE KEY" => Ok(PrivateKeyDer::Sec1(der.clone().into())),
-        "ENCRYPTED PRIVATE KEY" => {
-            password.and_then(|password| decrypt(der, password)).ok_or(FormatError::KeyPassword)
-        }
+        "ENCRYPTED PRIVATE KEY" => decrypt(der, password),
         _ => Ok(pkcs8_key(der)),
     }
 }
 
-fn decrypt(der: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
-    if let Ok(info) = pkcs8::EncryptedPrivateKeyInfoRef::from_der(der) {
-        return Some(pkcs8_key(info.decrypt(password).ok()?.as_bytes()));
-    }
-    // Older versions of Java read only `PBE-SHA1-3DES`, which is a scheme of PKCS12.
-    let archive = Pkcs12Archive::from_pkcs12(&pkcs12_with_key(der)?, password).ok()?;
-    Some(pkcs8_key(archive.keys.first()?.key.as_der()))
-}
-
-/// A PKCS12 file (RFC 7292) with nothing but an encrypted key.
-fn pkcs12_with_key(encrypted_key: &[u8]) -> Option<Vec<u8>> {
-    const VERSION_3: &[u8] = &[2, 1, 3];
-    let wrap = |tag, content: &[u8]| AnyRef::new(tag, content).ok()?.to_der().ok();
-    let typed = |oid: &str, value: &[u8]| {
-        let oid = pkcs8::ObjectIdentifier::new(oid).ok()?.to_der().ok()?;
-        let explicit = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
-        wrap(Tag::Sequence, &[oid, wrap(explicit, value)?].concat())
+fn decrypt(der: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, FormatError> {
+    // `PBE-SHA1-3DES`, which is all that older versions of Java read, and `PBE-SHA1-RC2-40`.
+    const PKCS12_SCHEMES: [ObjectIdentifier; 2] = [
+        ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1.3"),
+        ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1.6"),
+    ];
+    let scheme = || ObjectIdentifier::from_der(items(items(der)?.first()?)?.first()?).ok();
+    let scheme = scheme().ok_or_else(|| content("the encrypted key is corrupt"))?;
+    let key = match pkcs8::EncryptedPrivateKeyInfoRef::from_der(der) {
+        Ok(info) if info.encryption_algorithm.pbes2().is_some() => {
+            password.and_then(|it| info.decrypt(it).ok()).map(|key| pkcs8_key(key.as_bytes()))
+        }
+        _ if PKCS12_SCHEMES.contains(&scheme) => {
+            password.and_then(|it| pkcs12::decrypt_key(der, it)).map(|key| pkcs8_key(&key))
+        }
+        _ => {
+            return Err(content(
+                "the key is encrypted with an algorithm that is not supported: convert it with `openssl pkcs8 -topk8 -v2 \
+                 aes256`",
+            ));
+        }
     };
-    let data_with = |item: &[u8]| {
-        typed("1.2.840.113549.1.7.1", &wrap(Tag::OctetString, &wrap(Tag::Sequence, item)?)?)
-    };
-    let bag = typed("1.2.840.113549.1.12.10.1.2", encrypted_key)?;
-    wrap(Tag::Sequence, &[VERSION_3, &data_with(&data_with(&bag)?)?].concat())
+    key.ok_or(FormatError::KeyPassword)
 }

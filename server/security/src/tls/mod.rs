@@ -3,21 +3,27 @@
 //! [`TlsSettings::read`] validates the settings, [`TlsSettings::load`] reads the files that they name, and the resulting [`Stores`] make
 //! the configurations of clients and servers. [`Reloading`] repeats that when files or settings change.
 
+mod asn1;
 mod certificate;
 mod explain;
 mod formats;
 mod java_options;
+mod limits;
+mod pkcs12;
 mod principal;
 mod reloading;
 mod settings;
+mod stand_in;
 mod stores;
 #[cfg(any(test, feature = "test_certificates"))]
 #[doc(hidden)]
 pub mod test_certificates;
 #[cfg(test)]
 mod tests;
+mod trust;
+#[cfg(test)]
+mod trust_tests;
 mod verifiers;
-mod version_1;
 
 use std::sync::Arc;
 

@@ -7,9 +7,7 @@ use std::sync::Arc;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
-use rustls::server::{
-    ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier,
-};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 
@@ -18,8 +16,10 @@ use super::formats::{self, FormatError, KeyEntry};
 use super::settings::{
     CHAIN, CIPHER_SUITES, ClientAuth, KEY, KEY_PASSWORD, Source, StoreFile, TRUST_STORE, TRUSTED,
 };
-use super::verifiers::{ClientVerifier, ServerVerifier, Trust};
+use super::trust::Trust;
+use super::verifiers::{ClientVerifier, ServerVerifier};
 use super::{TlsError, TlsSettings, provider};
+use crate::latin1::as_java_reads;
 
 /// A bundle of all public authorities has a tenth of this. Bytes.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -73,13 +73,15 @@ impl TlsSettings {
         let identities = match &self.keys {
             None => Vec::new(),
             Some(Source::Text { certificates, key }) => {
-                let key = formats::pem_key(key, key_password).map_err(|it| text_error(KEY, it))?;
+                let key = unlock([key_password], |[password]| formats::pem_key(key, password));
+                let key = key.map_err(|error| text_error(KEY, error))?;
                 let chain = formats::pem_certificates(certificates);
                 let chain = chain.map_err(|error| text_error(CHAIN, error))?;
                 vec![identity((key, chain)).map_err(|error| text_error(KEY, error))?]
             }
             Some(Source::File(file)) => {
-                formats::keys(&files.keys, file.password.as_deref(), key_password)
+                let passwords = [file.password.as_deref(), key_password];
+                unlock(passwords, |[store, key]| formats::keys(&files.keys, store, key))
                     .and_then(|entries| {
                         non_empty(entries, "it has no private key with a certificate")
                     })
@@ -91,12 +93,28 @@ impl TlsSettings {
             Source::Text { certificates, .. } => formats::pem_certificates(certificates)
                 .and_then(check_roots)
                 .map_err(|error| text_error(TRUSTED, error)),
-            Source::File(file) => formats::trusted(&files.trust, file.password.as_deref())
-                .and_then(check_roots)
-                .map_err(|error| file_error(file, error)),
+            Source::File(file) => {
+                unlock([file.password.as_deref()], |[it]| formats::trusted(&files.trust, it))
+                    .and_then(check_roots)
+                    .map_err(|error| file_error(file, error))
+            }
         });
         Ok(Stores { settings: self.clone(), identities, trusted: trusted.transpose()? })
     }
+}
+
+/// Tries the passwords as they are written, and then as Kafka reads them.
+fn unlock<T, const N: usize>(
+    passwords: [Option<&str>; N],
+    open: impl Fn([Option<&str>; N]) -> Result<T, FormatError>,
+) -> Result<T, FormatError> {
+    open(passwords).or_else(|error| {
+        if passwords.iter().flatten().all(|password| password.is_ascii()) {
+            return Err(error);
+        }
+        let passwords = passwords.map(|password| password.map(as_java_reads));
+        open(passwords.each_ref().map(Option::as_deref)).map_err(|_| error)
+    })
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
@@ -130,12 +148,17 @@ fn check_roots(
 
 fn identity((key, chain): KeyEntry) -> Result<Identity, FormatError> {
     let invalid = |message: &str| FormatError::Content(message.to_owned());
-    let key = provider().key_provider.load_private_key(key).map_err(|_| {
-        invalid("the key is invalid or too weak: use RSA with at least 2048 bits, ECDSA or Ed25519")
-    })?;
     let parsed: Option<Vec<_>> = chain.iter().map(|der| Certificate::parse(der)).collect();
     let parsed = parsed.ok_or_else(|| invalid("a certificate cannot be decoded"))?;
     let own = parsed.first().ok_or_else(|| invalid("the key has no certificate"))?;
+    if own.has_pss_key {
+        return Err(invalid(
+            "the key is only for RSA-PSS, which millrace accepts from peers but cannot sign with: use an ordinary RSA key",
+        ));
+    }
+    let key = provider().key_provider.load_private_key(key).map_err(|_| {
+        invalid("the key is invalid or too weak: use RSA with at least 2048 bits, ECDSA or Ed25519")
+    })?;
     if key.public_key().is_some_and(|public| *public != *own.public_key) {
         return Err(invalid(
             "the key does not belong to the first certificate: put the key's own first",
@@ -208,15 +231,10 @@ impl Stores {
             builder.with_no_client_auth()
         } else {
             let trust = self.trust()?;
-            let chains =
-                WebPkiClientVerifier::builder_with_provider(Arc::clone(&trust.roots), provider());
-            let chains = (!trust.roots.is_empty()).then(|| chains.build()).transpose();
-            let chains =
-                chains.map_err(|error| TlsError::new(TRUST_STORE.location, error.to_string()))?;
             let mut all = RootCertStore::empty();
             all.add_parsable_certificates(trust.certificates.iter().cloned());
             let is_mandatory = self.settings.client_auth != ClientAuth::Requested;
-            let verifier = ClientVerifier { trust, chains, is_mandatory, subjects: all.subjects() };
+            let verifier = ClientVerifier { trust, is_mandatory, subjects: all.subjects() };
             builder.with_client_cert_verifier(Arc::new(verifier))
         };
         let mut config = builder.with_cert_resolver(Arc::new(Identities(self.identities.clone())));
@@ -234,16 +252,11 @@ impl Stores {
     fn trust(&self) -> Result<Trust, TlsError> {
         let system = || rustls_native_certs::load_native_certs().certs;
         let certificates = self.trusted.clone().unwrap_or_else(system);
-        let mut roots = RootCertStore::empty();
-        let is_authority =
-            |der: &&CertificateDer<'_>| Certificate::parse(der).is_some_and(|it| it.is_authority);
-        roots.add_parsable_certificates(certificates.iter().filter(is_authority).cloned());
         if certificates.is_empty() {
             let message = "the operating system has no trusted certificates: name a trust store";
             return Err(TlsError::new(TRUST_STORE.location, message));
         }
-        let algorithms = provider().signature_verification_algorithms;
-        Ok(Trust { roots: Arc::new(roots), certificates, algorithms })
+        Ok(Trust::new(certificates))
     }
 }
 

@@ -40,6 +40,11 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(fields, KeyPair::generate().unwrap()).unwrap())
     }
 
+    /// An issuer with these fields, whose certificate this authority has signed.
+    pub fn subordinate(&self, fields: CertificateParams) -> Self {
+        Self(CertifiedIssuer::signed_by(fields, KeyPair::generate().unwrap(), &self.0).unwrap())
+    }
+
     pub fn pem(&self) -> String {
         self.0.pem()
     }

@@ -1,9 +1,8 @@
 //! Settings, stores and handshakes in memory.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use p12_keystore::{KeyStoreEntry, PrivateKey, PrivateKeyChain};
-use rustls::pki_types::UnixTime;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, Connection, ProtocolVersion};
 
@@ -12,17 +11,18 @@ use super::test_certificates::{Authority, Issued, StoreFile, read};
 use super::*;
 
 const OPENSSL: &str = include_str!("test_keys.pem");
-const REQUIRED: (&str, &str) = ("ssl.client.auth", "required");
+const RARE_FORMATS: &str = include_str!("test_rare_formats.pem");
+pub(super) const REQUIRED: (&str, &str) = ("ssl.client.auth", "required");
 const PASSWORD: &str = "hunter2";
 
 /// Returns the server's side, or the explanation of the failure.
-fn connect(client: &TlsSettings, server: &TlsSettings) -> Result<Connection, String> {
+pub(super) fn connect(client: &TlsSettings, server: &TlsSettings) -> Result<Connection, String> {
     let client = client.load().unwrap().client_config().unwrap();
     shake_hands(client, server.load().unwrap().server_config().unwrap()).map_err(|it| explain(&it))
 }
 
 #[track_caller]
-fn assert_fails<T, E: ToString>(result: Result<T, E>, expected: &str) {
+pub(super) fn assert_fails<T, E: ToString>(result: Result<T, E>, expected: &str) {
     let message = result.err().expect("it fails").to_string();
     assert!(message.contains(expected) && !message.contains(PASSWORD), "{message}");
 }
@@ -131,6 +131,58 @@ fn unusable_stores_name_the_setting_and_no_secret() {
 }
 
 #[test]
+fn stores_of_bouncy_castle_are_opened_and_their_mac_is_verified() {
+    let (_, store) = formats::pem_sections(RARE_FORMATS, "PKCS12").unwrap().remove(0);
+    assert_eq!(formats::keys(&store, Some(PASSWORD), None).unwrap().len(), 1);
+    assert_eq!(formats::trusted(&store, Some(PASSWORD)).unwrap().len(), 2);
+    assert_eq!(formats::trusted(&store, Some("other")), Err(formats::FormatError::StorePassword));
+    // The MAC, its salt and its iterations precede the two bytes that end the file.
+    for position in (0..store.len() - 2).filter(|it| it % 32 == 0 || it + 48 > store.len()) {
+        let mut corrupt = store.clone();
+        corrupt[position] ^= 0x40;
+        assert!(formats::trusted(&corrupt, Some(PASSWORD)).is_err(), "byte {position}");
+        assert!(formats::trusted(&store[..position], Some(PASSWORD)).is_err());
+    }
+    let nested = [&[0x30, 0x80, 2, 1, 3][..], &[0x30, 0x80].repeat(100_000)].concat();
+    assert!(formats::trusted(&nested, None).is_err());
+}
+
+#[test]
+fn rare_formats_are_not_mistaken_for_a_wrong_password() {
+    let authority = Authority::new("ca");
+    let own = authority.issue("broker", &[]);
+    let mut keys = RARE_FORMATS.split_inclusive("END ENCRYPTED PRIVATE KEY-----");
+    let mut key = || keys.next().unwrap().as_bytes().to_vec();
+    for (content, password, cause) in [
+        (key(), "secret", "encrypted with an algorithm that is not supported"),
+        (key(), "secret", "encrypted with an algorithm that is not supported"),
+        (vec![0xce; 32], "secret", "format JCEKS"),
+        (der(&own).1, "secret", "in DER"),
+        (jks(&own, &authority), "пароль", "only characters of ISO 8859-1"),
+        (pkcs12(&own, &authority)[..100].to_vec(), PASSWORD, "truncated"),
+    ] {
+        let file = StoreFile::new(content);
+        let settings = [("ssl.keystore.location", &*file.0), ("ssl.keystore.password", password)];
+        assert_fails(read(&settings).unwrap().load(), cause);
+    }
+}
+
+#[test]
+fn password_of_a_store_is_also_tried_as_java_reads_it() {
+    let certificate = der(&Authority::new("ca").own()).1;
+    let certificate = p12_keystore::Certificate::from_der(&certificate).unwrap();
+    let mut store = p12_keystore::KeyStore::new();
+    store.add_entry("ca", KeyStoreEntry::Certificate(certificate));
+    for (password, opens) in [("gehäim", true), ("gehÃ¤im", true), ("gehöim", false)] {
+        let writer = store.writer(password).encryption_iterations(1).mac_iterations(1);
+        let file = StoreFile::new(writer.write().unwrap());
+        let settings =
+            [("ssl.truststore.location", &*file.0), ("ssl.truststore.password", "gehäim")];
+        assert_eq!(read(&settings).unwrap().load().is_ok(), opens, "{password}");
+    }
+}
+
+#[test]
 fn what_is_not_implemented_is_refused() {
     for (key, value) in [
         ("ssl.provider", "Conscrypt"),
@@ -191,7 +243,7 @@ fn servers_are_verified_like_in_java() {
     assert_fails(verify(authority.issue("broker", &[]), &[]), "host name localhost");
     assert_fails(verify(authority.issue("localhost", &["elsewhere"]), &[]), "elsewhere");
     assert_fails(verify(other.issue("localhost", &[]), &any_name), "trusted issuer");
-    assert_fails(verify(other.own(), &any_name), "belongs to an authority");
+    assert_fails(verify(other.own(), &any_name), "trusted issuer");
     let expired = authority.issue_expired("localhost", &[]);
     let trusted = expired.certificate.clone();
     assert_fails(
@@ -316,29 +368,6 @@ fn certificates_of_version_1_need_the_signature_of_a_trusted_one() {
             shake_hands(Arc::new(client), stores.server_config().unwrap()),
             "BadSignature",
         );
-    }
-}
-
-#[test]
-fn no_changed_bit_of_a_certificate_of_version_1_is_accepted() {
-    let certificates = formats::pem_certificates(include_str!("test_version_1.pem")).unwrap();
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(certificates[1].clone()).unwrap();
-    let algorithms = provider().signature_verification_algorithms;
-    let not_before = certificate::Certificate::parse(&certificates[0]).unwrap().not_before;
-    let is_accepted = |der: &[u8], seconds: i64| {
-        let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds.unsigned_abs()));
-        version_1::Version1::parse(der)
-            .is_some_and(|it| it.verify(&roots.roots, &algorithms, now).is_ok())
-    };
-    let valid = certificates[0].to_vec();
-    assert!(is_accepted(&valid, not_before));
-    assert!(!is_accepted(&valid, not_before - 1) && !is_accepted(&valid, 10 * not_before));
-    assert!(!is_accepted(&[&valid[..], &[5, 0]].concat(), not_before));
-    for bit in 0..8 * valid.len() {
-        let mut forged = valid.clone();
-        forged[bit / 8] ^= 1 << (bit % 8);
-        assert!(!is_accepted(&forged, not_before), "bit {bit}");
     }
 }
 

@@ -1,43 +1,48 @@
-//! Verifies the certificates of peers with rustls, and accepts three things that Java accepts too: a certificate that is itself in the
-//! trust store, one of version 1, and a host name in the common name.
+//! The verifiers that rustls calls in a handshake. Like Java, they accept a host name in the common name, and keys that are only for RSA-PSS.
 
-use std::sync::Arc;
+use std::sync::LazyLock;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::verify_server_name;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::certificate::Certificate;
-use super::version_1::Version1;
+use super::certificate::{Certificate, decode};
+use super::limits::Purpose;
+use super::provider;
+use super::stand_in::StandIn;
+use super::trust::Trust;
 
-/// The content of a trust store.
-#[derive(Debug)]
-pub(super) struct Trust {
-    /// The authorities among the certificates. Any other vouches only for itself.
-    pub(super) roots: Arc<RootCertStore>,
-    pub(super) certificates: Vec<CertificateDer<'static>>,
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
+/// The schemes `rsa_pss_pss_*` (RFC 8446, 4.2.3), each with the one that differs only in the type of the key. rustls has no names for
+/// them, and allows them only in TLS 1.3.
+const PSS_KEY_SCHEMES: [(u16, SignatureScheme); 3] = [
+    (0x0809, SignatureScheme::RSA_PSS_SHA256),
+    (0x080a, SignatureScheme::RSA_PSS_SHA384),
+    (0x080b, SignatureScheme::RSA_PSS_SHA512),
+];
+
+/// The algorithms with which a peer may sign a handshake.
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    type Scheme = (SignatureScheme, &'static [&'static dyn SignatureVerificationAlgorithm]);
+    static SCHEMES: LazyLock<Vec<Scheme>> = LazyLock::new(|| {
+        let known = provider().signature_verification_algorithms.mapping;
+        let added = PSS_KEY_SCHEMES.iter().filter_map(|(code, like)| {
+            let (_, algorithms) = known.iter().find(|(scheme, _)| scheme == like)?;
+            Some((SignatureScheme::from(*code), *algorithms))
+        });
+        known.iter().copied().chain(added).collect()
+    });
+    // `all` is only for the signatures of certificates.
+    WebPkiSupportedAlgorithms { all: &[], mapping: SCHEMES.as_slice() }
 }
 
-impl Trust {
-    /// Verifies a certificate that is in the trust store or has version 1. `None` leaves it to rustls.
-    fn verify_like_java(
-        &self,
-        certificate: &CertificateDer<'_>,
-        now: UnixTime,
-    ) -> Option<Result<(), Error>> {
-        if self.certificates.iter().any(|trusted| trusted == certificate) {
-            return Some(Certificate::parse(certificate)?.check_dates(now).map_err(Error::from));
-        }
-        Some(Version1::parse(certificate)?.verify(&self.roots.roots, &self.algorithms, now))
-    }
+/// A certificate with the key and the names of the peer's, which rustls can decode.
+fn stand_in(certificate: &[u8]) -> Result<CertificateDer<'static>, CertificateError> {
+    let stand_in = decode(certificate).and_then(|it| StandIn::of_holder(&it, &[]));
+    stand_in.map(|it| it.der).ok_or(CertificateError::BadEncoding)
 }
 
 /// The methods that both kinds of verifier have.
@@ -49,14 +54,11 @@ macro_rules! verify_signatures {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            match Version1::parse(certificate) {
-                Some(certificate) => certificate.$method(message, signature, &self.trust.algorithms),
-                None => $method(message, certificate, signature, &self.trust.algorithms),
-            }
+            $method(message, &stand_in(certificate)?, signature, &algorithms())
         })+
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.trust.algorithms.supported_schemes()
+            algorithms().supported_schemes()
         }
     };
 }
@@ -76,23 +78,9 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let parsed = || ParsedCertificate::try_from(certificate);
-        let Trust { roots, algorithms, .. } = &self.trust;
-        self.trust.verify_like_java(certificate, now).unwrap_or_else(|| {
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed()?,
-                roots,
-                issuers,
-                now,
-                algorithms.all,
-            )
-        })?;
+        self.trust.verify(certificate, issuers, Purpose::Server, now)?;
         if self.verifies_host_name && !has_common_name(certificate, name) {
-            if Version1::parse(certificate).is_some() {
-                let (expected, presented) = (name.to_owned(), Vec::new());
-                return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
-            }
-            verify_server_name(&parsed()?, name)?;
+            verify_server_name(&ParsedCertificate::try_from(&stand_in(certificate)?)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -117,8 +105,6 @@ fn has_common_name(certificate: &[u8], name: &ServerName<'_>) -> bool {
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) trust: Trust,
-    /// The verifier of rustls for the same roots, if there are any.
-    pub(super) chains: Option<Arc<dyn ClientCertVerifier>>,
     pub(super) is_mandatory: bool,
     /// The names of all trusted certificates, by which a client chooses its own.
     pub(super) subjects: Vec<DistinguishedName>,
@@ -139,11 +125,8 @@ impl ClientCertVerifier for ClientVerifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match (self.trust.verify_like_java(certificate, now), &self.chains) {
-            (Some(result), _) => result.map(|()| ClientCertVerified::assertion()),
-            (None, Some(chains)) => chains.verify_client_cert(certificate, issuers, now),
-            (None, None) => Err(CertificateError::UnknownIssuer.into()),
-        }
+        self.trust.verify(certificate, issuers, Purpose::Client, now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     verify_signatures!(verify_tls12_signature, verify_tls13_signature);

@@ -396,6 +396,21 @@ fn connections_to_other_nodes_authenticate_and_renew_their_sessions() {
 }
 
 #[test]
+fn login_to_another_node_also_tries_the_password_as_java_reads_it() {
+    let user = "millrace.initial.scram.credentials=SCRAM-SHA-512=[name=node,password=gehÃ¤im]";
+    with_listener(user, |client| async move {
+        let address = HostPort { host: "127.0.0.1".to_owned(), port: 9092 };
+        for (password, is_accepted) in [("gehäim", true), ("gehöim", false)] {
+            let login = Some(scram(Sha512, "node", password));
+            let (env, security) =
+                (client.broker.client.env(), NodeSecurity { login, ..NodeSecurity::default() });
+            let node = NodeConnection::connect_with(env, &address, "", 5000, &security).await;
+            assert_eq!(node.is_ok(), is_accepted, "{password}");
+        }
+    });
+}
+
+#[test]
 fn users_of_kafka_storage_format_are_created_at_the_first_start() {
     let sim = Sim::new(1);
     let credential = Sha256.credential("admin", b"salt", 4096, &[]);

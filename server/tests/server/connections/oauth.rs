@@ -355,7 +355,8 @@ fn settings_shape_the_requests_for_tokens() {
     // By default, the token would be used for at least 2.4 s.
     std::thread::sleep(Duration::from_millis(2100));
     login.start().step(b"").unwrap();
-    let [_, request] = &requests.try_iter().collect::<Vec<_>>()[..] else { panic!("no renewal") };
+    requests.recv().unwrap();
+    let request = requests.recv_timeout(Duration::from_secs(30)).expect("a renewal");
     assert!(request.contains("Basic YTpi\r\n") && request.ends_with("&scope=s"), "{request}");
 
     // This endpoint responds within the default timeouts, but only when the client has given up or after 4 s.

@@ -1,8 +1,9 @@
 //! The client side: a token from a file, or from a token endpoint with the grant `client_credentials` (RFC 6749, 4.4).
 
 use std::str::FromStr;
-use std::sync::{Arc, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, PoisonError, mpsc};
+use std::thread;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,6 +20,9 @@ use crate::sasl::jaas::LoginModule;
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
+
+/// How long a login waits for a new token while the old one is valid. Connections to controllers time out after a few seconds.
+const RENEWAL_WAIT: Duration = Duration::from_millis(500);
 
 /// The settings that a client honours.
 pub const SETTINGS: [&str; 12] = [
@@ -70,6 +74,8 @@ struct Cached {
     token: Secret,
     renew_ms: TimestampMs,
     expires_ms: TimestampMs,
+    /// Whether a request for its successor is in progress.
+    is_renewing: bool,
 }
 
 #[expect(clippy::disallowed_types, reason = "only threads that may block use it")]
@@ -165,27 +171,58 @@ impl TokenLogin {
         access(&mut self.0.1.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// While the endpoint fails, a token is used until it expires.
+    /// While the endpoint fails or is silent, a token is used until it expires.
     fn token(&self) -> Result<Secret, String> {
         #[expect(clippy::disallowed_methods, reason = "the identity provider has the real time")]
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now_ms = TimestampMs::try_from(now.as_millis()).unwrap_or(TimestampMs::MAX);
-        let cached = self.with_cache(|cache| cache.clone()).filter(|it| now_ms < it.expires_ms);
-        if let Some(fresh) = cached.as_ref().filter(|it| now_ms < it.renew_ms) {
-            return Ok(fresh.token.clone());
+        let valid = self.with_cache(|cache| {
+            let cached = cache.as_mut().filter(|it| now_ms < it.expires_ms)?;
+            let is_due = now_ms >= cached.renew_ms && !cached.is_renewing;
+            cached.is_renewing |= is_due;
+            Some((cached.token.clone(), is_due))
+        });
+        match valid {
+            None => self.fetch(now_ms),
+            Some((token, true)) => Ok(self.renew(now_ms).unwrap_or(token)),
+            Some((token, false)) => Ok(token),
         }
-        let request = &self.0.0;
-        let token = match request.fetch() {
-            Ok(token) => token,
-            Err(cause) => return cached.map(|it| it.token).ok_or(cause),
+    }
+
+    /// Returns the next token if it arrives soon. Otherwise the request continues for later logins.
+    fn renew(&self, now_ms: TimestampMs) -> Option<Secret> {
+        let (login, (sender, result)) = (self.clone(), mpsc::channel());
+        let request = move || {
+            let token = login.fetch(now_ms);
+            login.end_renewal();
+            match token {
+                Ok(token) => drop(sender.send(token)),
+                Err(cause) => {
+                    tracing::warn!(%cause, "cannot renew the token, which stays in use until it expires")
+                }
+            }
         };
+        if thread::Builder::new().name("token".into()).spawn(request).is_err() {
+            self.end_renewal();
+            return self.fetch(now_ms).ok();
+        }
+        result.recv_timeout(RENEWAL_WAIT).ok()
+    }
+
+    fn end_renewal(&self) {
+        self.with_cache(|cache| cache.iter_mut().for_each(|it| it.is_renewing = false));
+    }
+
+    fn fetch(&self, now_ms: TimestampMs) -> Result<Secret, String> {
+        let request = &self.0.0;
+        let token = request.fetch()?;
         let claims = token.expose().split('.').nth(1).and_then(decode);
         let expires_ms = claims.and_then(|claims| time_ms(&claims, "exp").ok());
         // A file is read for each connection.
         if let Some(expires_ms) = expires_ms.filter(|_| request.form.is_some()) {
             let used_ms = (expires_ms.saturating_sub(now_ms) as f64 * request.window) as i64;
             let renew_ms = now_ms.saturating_add(used_ms);
-            let cached = Cached { token: token.clone(), renew_ms, expires_ms };
+            let cached = Cached { token: token.clone(), renew_ms, expires_ms, is_renewing: false };
             self.with_cache(|cache| *cache = Some(cached));
         }
         Ok(token)
@@ -236,5 +273,35 @@ impl ClientExchange for Exchange {
             }
             Stage::Refused => Err(LoginError("the broker has refused the token".to_owned())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn silent_endpoint_does_not_hold_up_logins_while_the_token_is_valid() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/", silent.local_addr().unwrap());
+        let get = |key: &str| match key {
+            URL => Some(url.clone()),
+            CLIENT_ID | CLIENT_SECRET => Some("a".to_owned()),
+            "sasl.login.read.timeout.ms" => Some("60000".to_owned()),
+            _ => None,
+        };
+        let login = TokenLogin::new(&[], &get).unwrap();
+        let (token, expires_ms) = (Secret::from("old"), TimestampMs::MAX);
+        let due = Cached { token, renew_ms: 0, expires_ms, is_renewing: false };
+        login.with_cache(|cache| *cache = Some(due));
+        for _ in 0..2 {
+            assert_eq!(login.token().unwrap().expose(), "old");
+            assert!(login.with_cache(|cache| cache.as_ref().unwrap().is_renewing));
+        }
+        let _request = silent.accept().unwrap();
+        silent.set_nonblocking(true).unwrap();
+        assert!(silent.accept().is_err(), "there is a second request");
     }
 }

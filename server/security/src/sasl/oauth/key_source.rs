@@ -100,7 +100,7 @@ impl KeySource {
         let old = self.with_state(|state| std::mem::replace(state, new));
         if is_empty && old.keys.is_none_or(|keys| !keys.is_empty()) {
             tracing::error!(
-                "the identity provider has no RSA, P-256, P-384 or Ed25519 key for signatures"
+                "the identity provider has no RSA, P-256, P-384, P-521 or Ed25519 key for signatures"
             );
         } else if old.failures > 0 {
             tracing::info!("fetched the keys of the identity provider");

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, AlgorithmFamily};
 use millrace_formats::types::TimestampMs;
 use serde_json::{Map, Value};
 
-use super::keys::KeySet;
+use super::keys::{KeySet, is_accepted};
 use crate::sasl::server::quoted;
 
 /// The largest token, and its largest header, which is parsed before the signature is checked. Bytes.
@@ -96,10 +95,10 @@ pub fn signed_claims(token: &str, keys: &KeySet) -> Result<Fields, Rejection> {
         return Err(Rejection::TooLarge);
     }
     let header = decode(header).ok_or(Rejection::Malformed)?;
-    let name = header.get("alg").and_then(Value::as_str).unwrap_or_default();
-    let algorithm =
-        name.parse::<Algorithm>().ok().filter(|it| it.family() != AlgorithmFamily::Hmac);
-    let algorithm = algorithm.ok_or_else(|| Rejection::Algorithm(quoted(name)))?;
+    let algorithm = header.get("alg").and_then(Value::as_str).unwrap_or_default();
+    if !is_accepted(algorithm) {
+        return Err(Rejection::Algorithm(quoted(algorithm)));
+    }
     if header.contains_key("crit") {
         return Err(Rejection::Critical);
     }

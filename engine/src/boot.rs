@@ -7,6 +7,7 @@
 pub mod cluster;
 pub mod directory_format;
 mod downgrade;
+mod durability;
 mod error;
 pub mod first_release;
 mod identity;
@@ -31,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use error::BootError;
-pub use shutdown::clean_shutdown_files;
+pub use shutdown::{clean_shutdown_files, replace_file};
 pub use start::{
     ClusterMemberFactory, EngineHandle, ShardQueues, ShardServer, connect_shards, run_shard, start,
 };

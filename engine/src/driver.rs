@@ -90,6 +90,9 @@ impl<E: Env> Driver<E> {
             }
         }
         self.stop().await;
+        if let Some((files, sequence)) = self.shard.spent_wal_files() {
+            self.storage.void_wal_files(&files, sequence).await;
+        }
         ShardShutdown {
             shard: self.client.shard(),
             is_clean: self.shard.is_clean(),

@@ -4,6 +4,7 @@
 
 mod abort_markers;
 mod blocking_file;
+mod generation;
 mod missing;
 
 use std::fs;
@@ -13,8 +14,10 @@ use std::path::{Path, PathBuf};
 
 use abort_markers::AbortMarkers;
 use blocking_file::{BlockingFile, block_on};
+use generation::begin_generation;
 use millrace_engine::boot::first_release::is_first_release_checkpoints_name;
 use millrace_engine::boot::lock::DirLock;
+use millrace_engine::boot::replace_file;
 use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
 use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::metadata::image::MetadataImage;
@@ -58,7 +61,7 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
     };
     let image = metadata::load(&dir, &redo).ok().flatten().map(|loaded| loaded.image);
     let points = dir.recovery_points();
-    let mut summary = missing::repair_missing(&dir, is_accepted, out)?;
+    let mut summary = missing::repair_missing(&dir, &redo, is_accepted, out)?;
     for files in &dir.partitions {
         let redo = files.id().and_then(|id| redo.get(&id));
         let mut surveyed = find_corruption(files, image.as_deref(), points.get(files))?;
@@ -77,7 +80,13 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
         if corrupt.is_empty() || !is_accepted {
             continue;
         }
-        if files.topic == METADATA_TOPIC {
+        if files.topic == METADATA_TOPIC && has_lost_end_with_wal(&dir, &surveyed) {
+            // Without a recovery point, the log simply ends there. No other node has its offsets.
+            begin_generation(&dir, files, None)?;
+            let text = "gave up the newest changes: check the topics, settings, users and ACLs that were changed last";
+            writeln!(out, "{}: {text}", files.name())?;
+            summary.repaired_ranges += 1;
+        } else if files.topic == METADATA_TOPIC {
             let text = "not repaired: every record of this log is needed. Restore it from a backup";
             writeln!(out, "{}: {text}", files.name())?;
         } else if redo.is_some() {
@@ -86,6 +95,7 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
             writeln!(out, "{}: {text}", files.name())?;
         } else {
             remove_segment_checkpoints(&dir)?;
+            begin_generation(&dir, files, points.get(files))?;
             for found in corrupt {
                 let copies = rewrite_segment(files, found)?;
                 let log = files.file_path(found.base_offset, FileKind::Log);
@@ -116,6 +126,15 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
     Ok(summary)
 }
 
+/// Whether a log lacks only its end, and the write-ahead log of the crashed broker is gone.
+fn has_lost_end_with_wal(dir: &LogDirectory, segments: &[SegmentReport]) -> bool {
+    let Some((last, earlier)) = segments.split_last() else { return false };
+    !dir.is_clean
+        && dir.wal_files.is_empty()
+        && earlier.iter().all(|found| found.corrupt_ranges.is_empty())
+        && matches!(last.corrupt_ranges.as_slice(), [range] if range.position == last.content_end)
+}
+
 /// After a crash, it is normal that a segment ends before the recovery point and the write-ahead log continues it.
 fn ignore_tail_in_wal(found: &mut SegmentReport, files: &PartitionFiles, redo: &[RedoRecord]) {
     let file_bytes = files.segments.get(&found.base_offset).copied().unwrap_or_default();
@@ -142,14 +161,7 @@ fn remove_segment_checkpoints(dir: &LogDirectory) -> io::Result<()> {
 
 /// With the epoch of its clean shutdown, the broker would tell the controllers that it still has all records (KIP-966).
 fn forget_broker_epoch(dir: &LogDirectory) -> io::Result<()> {
-    let path = dir.path.join(CLEAN_SHUTDOWN);
-    let temporary = dir.path.join(format!("{CLEAN_SHUTDOWN}.tmp"));
-    remove_if_present(&temporary)?;
-    let mut file = fs::File::create_new(&temporary)?;
-    file.write_all(format_clean_shutdown(-1).as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    fs::File::open(&dir.path)?.sync_all()
+    replace_file(&dir.path, CLEAN_SHUTDOWN, &format_clean_shutdown(-1))
 }
 
 fn remove_if_present(path: &Path) -> io::Result<()> {

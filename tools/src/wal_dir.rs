@@ -1,10 +1,11 @@
 //! The WAL directory of a log directory whose write-ahead log is on another volume (`millrace.wal.dirs`).
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 use millrace_engine::boot::lock::DirLock;
+use millrace_engine::boot::replace_file;
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::log::wal_identity::{WAL_IDENTITY, WalIdentity, WalLink, WalMismatch};
@@ -75,17 +76,8 @@ pub fn detach(log_dir: &Path, is_loss_accepted: bool, out: &mut dyn Write) -> io
         )?;
         return Ok(false);
     }
-    let temporary = log_dir.join(format!("{META_PROPERTIES}.tmp"));
-    let replace = || {
-        // A leftover may have another name, so it is not overwritten.
-        drop(fs::remove_file(&temporary));
-        let mut file = File::create_new(&temporary)?;
-        file.write_all(meta.to_text().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, log_dir.join(META_PROPERTIES))?;
-        File::open(log_dir)?.sync_all()
-    };
-    replace().map_err(|error| with_path(&temporary, &error))?;
+    replace_file(log_dir, META_PROPERTIES, &meta.to_text())
+        .map_err(|error| with_path(&log_dir.join(META_PROPERTIES), &error))?;
     writeln!(
         out,
         "{shown} no longer needs {wal_dir}: empty that directory before you use it again"

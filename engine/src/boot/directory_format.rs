@@ -7,6 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::BootError;
+use super::durability::DURABILITY;
 use super::first_release::{
     downgrade_guard_name, downgrade_guard_text, is_first_release_file_name,
     parse_first_release_offsets,
@@ -54,7 +55,8 @@ pub enum UnknownFormat {
 #[must_use]
 pub fn is_versioned_text_file(name: &str) -> bool {
     use CheckpointFile::{CleanOffsets, HighWatermarks, LogStarts, RecoveryPoints};
-    [FORMAT_FILE, MISSING_PARTITIONS, LOST_REPLICAS, CLEAN_SHUTDOWN_RECOVERY_POINTS].contains(&name)
+    [FORMAT_FILE, DURABILITY, MISSING_PARTITIONS, LOST_REPLICAS, CLEAN_SHUTDOWN_RECOVERY_POINTS]
+        .contains(&name)
         || [CleanOffsets, HighWatermarks, LogStarts, RecoveryPoints]
             .into_iter()
             .any(|file| is_offsets_file_name(file, name))

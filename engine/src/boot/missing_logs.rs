@@ -179,7 +179,7 @@ impl Replica<'_> {
         if stored.pending_change.is_some() || self.redo.iter().any(is_start) {
             return Ok(None);
         }
-        if settings.fsync {
+        if !broker.common.may_have_holes {
             // Without flushes, a power failure may have taken the earlier redo records.
             merge_offsets(&mut ends, self.redo_ends(env).await);
         }

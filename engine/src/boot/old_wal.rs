@@ -1,9 +1,11 @@
-//! Reads the WAL files of the previous run, which can be much larger than the memory, and removes them after recovery.
+//! Reads the WAL files of the previous run, which can be much larger than the memory, and voids or removes them once the
+//! segments have their records.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::durability::record_durability;
 use super::recovery::RecoveredBrokerState;
 use super::{BootError, EngineSettings};
 use crate::io::join_all::join_all;
@@ -12,11 +14,12 @@ use crate::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use crate::rpc::ShardClient;
 use crate::shard::call::{AllowWalGrowth, AwaitRecovery};
 use crate::storage::DirectIo;
+use crate::storage::write::void_wal::void_wal_file;
 use crate::storage::write::wal_file::{parse_wal_file_name, read_wal_file};
 use crate::types::ShardId;
 use crate::wal::allocator::WalFileId;
 use crate::wal::extents::RedoIndex;
-use crate::wal::format::FormatError;
+use crate::wal::format::{FormatError, VOID_SHARD, read_superblock};
 use crate::wal::replay::{self, RedoByPartition};
 
 /// Files that are read at the same time, at most, because start-up time is disk time.
@@ -36,6 +39,13 @@ pub(super) struct WalFileFound {
     pub is_full_length: bool,
     /// None if it has never been used.
     pub sequence: Option<u64>,
+    is_void: bool,
+}
+
+impl WalFileFound {
+    fn may_have_entries(&self) -> bool {
+        self.sequence.is_some() && !self.is_void
+    }
 }
 
 /// Finds the WAL files of all shards among the entries of a log directory. Reads only their first blocks.
@@ -56,7 +66,16 @@ pub(super) async fn find_wal_files<E: Env>(
             let (size, first_block) = read.map_err(|source| read_failure(&path, source))?;
             let sequence = read_sequence(env, &path, &first_block).await?;
             let is_full_length = size == WAL_FILE_BYTES;
-            files.push(WalFileFound { directory, shard, file, path, is_full_length, sequence });
+            let is_void = read_superblock(&first_block).is_ok_and(|it| it.shard == VOID_SHARD);
+            files.push(WalFileFound {
+                directory,
+                shard,
+                file,
+                path,
+                is_full_length,
+                sequence,
+                is_void,
+            });
         }
     }
     Ok(files)
@@ -96,6 +115,40 @@ pub(super) fn read_failure(path: &Path, source: io::Error) -> BootError {
     }
 }
 
+/// After a clean shutdown, voids the files that still have entries, with a `sequence` above that of all files. Removes those that cannot be
+/// overwritten. Returns the files that are left.
+pub(super) async fn void_old_wal_files<E: Env>(
+    env: &E,
+    files: &[WalFileFound],
+    sequence: u64,
+) -> Result<Vec<WalFileFound>, BootError> {
+    let mut left = Vec::new();
+    for concurrent in files.chunks(CONCURRENT_FILES_MAX) {
+        let voids = concurrent.iter().map(|found| void_or_remove(env, found, sequence));
+        for (found, result) in concurrent.iter().zip(join_all(voids).await) {
+            left.extend(result.map_err(|source| read_failure(&found.path, source))?);
+        }
+    }
+    Ok(left)
+}
+
+async fn void_or_remove<E: Env>(
+    env: &E,
+    found: &WalFileFound,
+    sequence: u64,
+) -> io::Result<Option<WalFileFound>> {
+    if !found.may_have_entries() {
+        return Ok(Some(found.clone()));
+    }
+    // On a full disk that copies on write, only the removal works.
+    if void_wal_file(env, &found.path, sequence).await.unwrap_or(false) {
+        return Ok(Some(WalFileFound { sequence: Some(sequence), is_void: true, ..found.clone() }));
+    }
+    env.remove_file(&found.path).await?;
+    env.sync_dir(found.path.parent().unwrap_or(&found.path)).await?;
+    Ok(None)
+}
+
 /// Verifies the entries of the files and returns their redo records. If a file cannot be read, `on_failure` gets the index of its log
 /// directory, and decides whether the broker can start without it.
 pub(super) async fn index_wal_files<E: Env>(
@@ -104,7 +157,7 @@ pub(super) async fn index_wal_files<E: Env>(
     files: &[WalFileFound],
     mut on_failure: impl FnMut(usize, BootError) -> Result<(), BootError>,
 ) -> Result<RedoByPartition, BootError> {
-    let mut used: Vec<_> = files.iter().filter(|found| found.sequence.is_some()).collect();
+    let mut used: Vec<_> = files.iter().filter(|found| found.may_have_entries()).collect();
     used.sort_by_key(|found| found.sequence);
     let mut index = RedoIndex::new(used.iter().map(|found| found.path.clone()));
     let files_in_memory = settings.memory_bytes / MEMORY_DIVISOR / WAL_FILE_BYTES as usize;
@@ -140,9 +193,16 @@ pub(super) async fn index_wal_files<E: Env>(
 /// create new ones.
 pub(super) async fn retire_old_wal_files<E: Env>(
     client: &ShardClient<E>,
+    settings: &EngineSettings,
     broker: RecoveredBrokerState,
 ) {
-    remove_old_wal_files(client, broker).await;
+    // Until every log has been cut at its first hole, the next start has to expect holes too.
+    if remove_old_wal_files(client, &broker).await
+        && broker.common.may_have_holes
+        && let Err(error) = record_durability(client.env(), settings, &broker, settings.fsync).await
+    {
+        tracing::warn!(%error, "cannot record the durability");
+    }
     let calls: Vec<_> =
         (0..client.shards()).map(|shard| client.call(shard, AllowWalGrowth)).collect();
     for call in calls {
@@ -150,7 +210,11 @@ pub(super) async fn retire_old_wal_files<E: Env>(
     }
 }
 
-async fn remove_old_wal_files<E: Env>(client: &ShardClient<E>, broker: RecoveredBrokerState) {
+/// Returns whether all partitions have been recovered.
+async fn remove_old_wal_files<E: Env>(
+    client: &ShardClient<E>,
+    broker: &RecoveredBrokerState,
+) -> bool {
     let calls: Vec<_> =
         (0..client.shards()).map(|shard| client.call(shard, AwaitRecovery)).collect();
     let mut is_complete = true;
@@ -164,7 +228,7 @@ async fn remove_old_wal_files<E: Env>(client: &ShardClient<E>, broker: Recovered
         tracing::error!(
             "some partitions cannot be opened: keeping the old write-ahead log files, which may hold their records"
         );
-        return;
+        return false;
     }
     for path in &broker.old_wal_files {
         if let Err(error) = client.env().remove_file(path).await {
@@ -177,4 +241,5 @@ async fn remove_old_wal_files<E: Env>(client: &ShardClient<E>, broker: Recovered
             tracing::warn!(%error, "cannot flush the removal of old write-ahead log files");
         }
     }
+    true
 }

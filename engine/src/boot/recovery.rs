@@ -8,9 +8,10 @@ use bytes::Bytes;
 
 use super::EngineSettings;
 use super::directory_format::{check_format, is_format_marker, record_format};
+use super::durability::{may_have_holes, read_durability};
 use super::error::BootError;
 use super::migration::{Generations, migrate};
-use super::old_wal::{WalFileFound, find_wal_files, index_wal_files};
+use super::old_wal::{WalFileFound, find_wal_files, index_wal_files, void_old_wal_files};
 use super::wal_dirs::{read_wal_dir, renew_link};
 use crate::io::shortage::remedy_for;
 use crate::io::{DirEntry, Env};
@@ -87,6 +88,8 @@ pub(super) struct LogDirContents {
     wal_files: Vec<WalFileFound>,
     /// Whether it has files of the first release.
     needs_migration: bool,
+    /// Whether its records were flushed before they were acknowledged, if that is recorded.
+    is_flushed: Option<bool>,
 }
 
 impl LogDirContents {
@@ -144,13 +147,19 @@ pub(super) async fn recover_state<E: Env>(
     // Up to here nothing has been changed, and no directory has a newer format.
     let seen = prepare_log_dirs(env, settings, seen, &mut failed).await?;
     let cluster_id = identify(known, &seen).await?;
+    let was_clean = seen.iter().all(LogDirContents::is_clean);
+    let recorded = seen.iter().map(|directory| directory.is_flushed);
+    let may_have_holes = !was_clean && may_have_holes(recorded, settings.fsync);
+    // In all directories, before the first of them loses its marker.
+    let seen = if was_clean { void_wal(env, settings, seen, &mut failed).await? } else { seen };
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),
         metas: Vec::new(),
         is_first_start: seen.iter().all(|directory| directory.meta.is_none()),
         common: RecoveredState {
-            was_clean: seen.iter().all(LogDirContents::is_clean),
+            was_clean,
+            may_have_holes,
             is_from_kafka: !seen.iter().any(LogDirContents::has_own_files),
             ..RecoveredState::default()
         },
@@ -236,6 +245,25 @@ async fn prepare_log_dirs<E: Env>(
     Ok(prepared)
 }
 
+/// Voids the WAL files after a clean shutdown. Returns the directories that have not failed.
+async fn void_wal<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+    seen: Vec<LogDirContents>,
+    failed: &mut Vec<usize>,
+) -> Result<Vec<LogDirContents>, BootError> {
+    let files = seen.iter().flat_map(|directory| &directory.wal_files);
+    let sequence = files.filter_map(|found| found.sequence).max().unwrap_or(0) + 1;
+    let mut voided = Vec::new();
+    for directory in seen {
+        match void_old_wal_files(env, &directory.wal_files, sequence).await {
+            Ok(wal_files) => voided.push(LogDirContents { wal_files, ..directory }),
+            Err(error) => failed.push(take_offline(settings, directory.index, error)?),
+        }
+    }
+    Ok(voided)
+}
+
 /// Takes a log directory offline after an I/O error. Returns the error if the broker cannot start without the directory.
 fn take_offline(
     settings: &EngineSettings,
@@ -288,8 +316,17 @@ async fn read_log_dir<E: Env>(
     }
     let known = meta.as_ref().and_then(|meta| meta.directory_id);
     let id = known.unwrap_or_else(|| super::identity::new_id(env));
-    let mut contents =
-        LogDirContents { index, entries, meta, id, wal_link: None, wal_files, needs_migration };
+    let is_flushed = read_durability(env, &entries).await?;
+    let mut contents = LogDirContents {
+        index,
+        entries,
+        meta,
+        id,
+        wal_link: None,
+        wal_files,
+        needs_migration,
+        is_flushed,
+    };
     if let Some((link, files)) = read_wal_dir(env, settings, &contents).await? {
         contents.wal_link = Some(link);
         contents.wal_files.extend(files);

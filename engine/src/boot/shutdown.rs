@@ -77,8 +77,11 @@ pub fn clean_shutdown_files(
     ]
 }
 
-/// Replaces a file atomically and durably.
-fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+/// Replaces a file atomically and durably, with blocking I/O.
+///
+/// # Errors
+/// If it cannot be written.
+pub fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     // A leftover may have another name, so it is not overwritten. If it cannot be removed, the creation fails.
     drop(fs::remove_file(&temporary));

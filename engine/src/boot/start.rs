@@ -260,6 +260,8 @@ pub async fn run_shard<E: Env>(
     broker.common.old_registration = registration.map(|registration| registration.epoch);
     let mut shards = broker.distribute(&settings, image, &moved);
     link_wal_dirs(&env, &settings, &mut broker.metas, &mut shards).await?;
+    let is_flushed = settings.fsync && !broker.common.may_have_holes;
+    super::durability::record_durability(&env, &settings, &broker, is_flushed).await?;
     super::reserved_space::reserve_for_wal_files(&env, &settings, &mut shards, &mut broker).await?;
     let named = std::mem::take(&mut broker.kafka_checkpoints);
     convert_kafka_checkpoints(&env, &settings, image, named, &mut shards).await?;
@@ -288,14 +290,14 @@ pub async fn run_shard<E: Env>(
         }
         None => Box::pin(register_broker(&env, &settings, &client, moved)),
     };
-    let (report, own_client) = (report.clone(), client.clone());
+    let (report, own_client, settings) = (report.clone(), client.clone(), Arc::clone(&settings));
     env.spawn(async move {
         match registration.await {
             Ok(()) => {
                 own_client.allow_serving();
                 drop(report.send(Ok(broker.identity.clone())));
                 restart_moves(&own_client, unfinished).await;
-                retire_old_wal_files(&own_client, broker).await;
+                retire_old_wal_files(&own_client, &settings, broker).await;
             }
             Err(error) => drop(report.send(Err(error))),
         }
@@ -334,6 +336,7 @@ fn create_storage<E: Env>(
         wal_dir: settings.wal_dir_of(shard).map(Arc::from),
         fsync: settings.fsync,
         was_clean: recovered.was_clean,
+        may_have_holes: recovered.may_have_holes,
         recovery_points: Arc::clone(&recovered.recovery_points),
         cache_bytes: settings.per_shard(settings.cache_bytes),
         read_cache_bytes: settings.per_shard(settings.read_cache_bytes),
@@ -341,6 +344,9 @@ fn create_storage<E: Env>(
     let storage = Storage::with_descriptors(env.clone(), settings, descriptors);
     if recovered.is_from_kafka {
         storage.take_over_from_kafka();
+    }
+    if let Some(wal_id) = recovered.wal_id {
+        storage.link_wal_volume(wal_id);
     }
     storage
 }

@@ -18,6 +18,7 @@ use crate::log::wal_identity::{WAL_IDENTITY, WalIdentity, WalLink, WalMismatch, 
 use crate::shard::RecoveredState;
 use crate::shard::event::CheckpointFile;
 use crate::storage::write::checkpoint_files::read_offsets;
+use crate::storage::write::data_progress::is_log_dir_behind;
 use crate::types::Uuid;
 
 /// Checks the WAL directory of a log directory, and changes nothing. Returns the link and the WAL files if the two stay linked.
@@ -65,6 +66,9 @@ pub(super) async fn read_wal_dir<E: Env>(
         let used = files.iter().filter_map(|file| Some((file.shard, file.sequence?)));
         check_progress(link, &points.unwrap_or_default(), &used.collect::<Vec<_>>())
             .map_err(refusal)?;
+        if is_log_dir_behind(env, log_dir, link.id, &entries).await? {
+            return Err(refusal(WalMismatch::OldLogDir));
+        }
     }
     Ok(link.map(|link| (link.clone(), files)))
 }

@@ -22,6 +22,7 @@ const REPLACE: &str = "millrace.replace";
 const COMPACTED: &str = "millrace.compacted";
 const TRANSACTION_INDEXES: &str = "millrace.txnindex";
 const GAPS_END: &str = "millrace.gaps.end";
+const LOG_START: &str = "millrace.log.start";
 
 /// Contents of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct PartitionMetadata {
     pub has_transaction_indexes: bool,
     /// Offsets may be missing before this one, because Kafka wrote that part of the log and may have compacted it.
     pub gaps_end: Option<Offset>,
+    /// The log start offset when this generation began, unless it was 0. Checkpoint files have it only later.
+    pub log_start: Option<Offset>,
     /// A change of the segment files that was started and may be incomplete.
     pub pending_change: Option<LogChange>,
 }
@@ -75,6 +78,7 @@ impl PartitionMetadata {
             is_compacted: false,
             has_transaction_indexes: false,
             gaps_end: None,
+            log_start: None,
             pending_change: None,
         }
     }
@@ -114,6 +118,21 @@ impl PartitionMetadata {
         Self { generation: self.next_generation(), pending_change, ..self }
     }
 
+    /// The same log in its next generation, for which all redo records and checkpoints are void. It starts at `log_start`. This completes
+    /// a pending truncation.
+    #[must_use]
+    pub fn begin_generation(self, log_start: Offset) -> Self {
+        let is_replacement = |change: &LogChange| matches!(change, LogChange::Replace { .. });
+        Self {
+            generation: self.next_generation(),
+            // No redo record of a generation that begins now can describe a segment that was rewritten before.
+            redo_start: 0,
+            log_start: Some(log_start).filter(|start| *start > 0),
+            pending_change: self.pending_change.filter(is_replacement),
+            ..self
+        }
+    }
+
     /// The generation after records are removed from the end.
     const fn next_generation(&self) -> Generation {
         match self.pending_change {
@@ -134,15 +153,10 @@ impl PartitionMetadata {
         }
     }
 
-    /// The same log when the pending change is complete.
+    /// The same log when the pending replacement is complete.
     #[must_use]
     pub const fn complete_change(self) -> Self {
-        // No redo record of a generation that begins now can describe a segment that was rewritten before.
-        let redo_start = match self.pending_change {
-            Some(LogChange::Truncate { .. } | LogChange::Restart { .. }) => 0,
-            _ => self.redo_start,
-        };
-        Self { redo_start, pending_change: None, ..self }
+        Self { pending_change: None, ..self }
     }
 
     /// The generation whose redo records and checkpoints describe what is on disk.
@@ -187,6 +201,9 @@ impl PartitionMetadata {
         if let Some(gaps_end) = self.gaps_end {
             line(GAPS_END, &gaps_end);
         }
+        if let Some(log_start) = self.log_start {
+            line(LOG_START, &log_start);
+        }
         if self.has_transaction_indexes {
             line(TRANSACTION_INDEXES, &true);
         }
@@ -219,6 +236,7 @@ impl PartitionMetadata {
                 REDO_START => metadata.redo_start = parse(REDO_START, value)?,
                 COMPACTED => metadata.is_compacted = parse(COMPACTED, value)?,
                 GAPS_END => metadata.gaps_end = Some(parse(GAPS_END, value)?),
+                LOG_START => metadata.log_start = Some(parse(LOG_START, value)?),
                 TRANSACTION_INDEXES => {
                     metadata.has_transaction_indexes = parse(TRANSACTION_INDEXES, value)?;
                 }
@@ -292,15 +310,17 @@ mod tests {
         let truncating = replaced.begin_truncation(100, 150);
         assert_eq!((truncating.redo_start, truncating.recorded_generation()), (300, u32::MAX));
         assert_eq!(truncating.begin_truncation(100, 200), truncating);
-        let truncated = truncating.complete_change();
+        let truncated = truncating.begin_generation(0);
         let compacted =
             PartitionMetadata { is_compacted: true, ..PartitionMetadata::new(Uuid(9), 0) };
         assert_eq!(truncated, compacted, "offsets are still missing");
         let restarting = replaced.begin_restart(900);
         assert_eq!(restarting.begin_restart(950).recorded_generation(), u32::MAX);
         assert!(!restarting.is_redo_valid(u32::MAX, 400));
-        assert_eq!(restarting.complete_change(), compacted);
-        for metadata in [log, replacing, replaced, truncating, truncated, restarting] {
+        let restarted = restarting.begin_generation(900);
+        assert_eq!(restarted, PartitionMetadata { log_start: Some(900), ..compacted });
+        assert!(!replaced.begin_generation(0).is_redo_valid(u32::MAX, 400));
+        for metadata in [log, replacing, replaced, truncating, truncated, restarting, restarted] {
             assert_eq!(PartitionMetadata::from_text(&metadata.to_text()), Ok(metadata));
         }
     }

@@ -1,7 +1,8 @@
 //! Ties a log directory to the WAL directory that has its write-ahead log (`millrace.wal.dirs`).
 //!
 //! Both record the same random WAL id, which every start replaces. So a copy of either one from an earlier run does not match the other.
-//! Within a run, the recovery points of the log directory say which WAL files have been begun.
+//! Within a run, the recovery points of the log directory say which WAL files have been begun, and the WAL directory says how
+//! often the recovery points have been written.
 
 use std::path::{Path, PathBuf};
 
@@ -84,6 +85,12 @@ impl WalIdentity {
 #[must_use]
 pub fn progress_key(wal_id: Uuid, shard: ShardId) -> LogId {
     LogId { partition: TopicPartition { topic_id: wal_id, partition: shard.into() }, generation: 0 }
+}
+
+/// The entry among the recovery points whose offset counts how often a shard has written them in this run.
+#[must_use]
+pub fn data_progress_key(wal_id: Uuid, shard: ShardId) -> LogId {
+    progress_key(Uuid(!wal_id.0), shard)
 }
 
 /// Checks that a WAL directory has reached the files that the recovery points name. `files` has the shard and the sequence of each of its
@@ -171,6 +178,12 @@ pub enum WalMismatch {
          detach-wal on the log directory"
     )]
     Incomplete,
+    /// The log directory lacks what was written to it after the WAL directory was.
+    #[error(
+        "the log directory is an old copy or snapshot, and the write-ahead log no longer has the records that followed: mount the current \
+         data volume. If that is lost, run millrace-tools detach-wal on the log directory, and empty the WAL directory"
+    )]
+    OldLogDir,
 }
 
 impl WalMismatch {

@@ -220,6 +220,8 @@ pub struct RecoveredState {
     pub wal_id: Option<Uuid>,
     /// Whether the previous run shut down cleanly.
     pub was_clean: bool,
+    /// Whether it did not, and acknowledged records without flushing them.
+    pub may_have_holes: bool,
     /// Whether the log directories have no files of this broker, so that only Apache Kafka can have used them.
     pub is_from_kafka: bool,
     /// Whether WAL files of the previous run are needed until recovery points replace them.
@@ -257,6 +259,7 @@ impl Shard {
             missing_logs,
             log_dirs,
             is_from_kafka: _,
+            may_have_holes: _,
         } = recovered;
         let files_max = settings.wal_files_max;
         let mut wal = Wal::new(settings.shard, files_max, next_wal_sequence, next_wal_file);

@@ -40,7 +40,7 @@ use crate::io::shortage::Shortage;
 use crate::io::{Env, lacks_resources};
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::shard::event::{Event, Job, StorageError};
-use crate::types::ShardId;
+use crate::types::{LogId, Offset, ShardId};
 
 /// Settings of a shard's storage.
 #[derive(Debug, Clone)]
@@ -51,11 +51,12 @@ pub struct StorageSettings {
     pub log_dir: Arc<Path>,
     /// The directory of the write-ahead log, if that is on another volume.
     pub wal_dir: Option<Arc<Path>>,
-    /// Whether records are flushed before they are acknowledged. Without that, recovery has to accept that a power failure
-    /// lost records anywhere after the last flush.
+    /// Whether records are flushed before they are acknowledged.
     pub fsync: bool,
     /// Whether the broker was shut down cleanly before this start, so that index files and producer snapshots are complete.
     pub was_clean: bool,
+    /// Whether records were not flushed before this start, so that a power failure may have lost any of them after the last flush.
+    pub may_have_holes: bool,
     /// Offsets below which everything had been flushed before this start, from the checkpoint files.
     pub recovery_points: Arc<LogOffsets>,
     /// Limit for cached indexes, and for data that is read ahead. Bytes, each.
@@ -96,6 +97,8 @@ struct Inner<E: Env> {
     has_removed_checkpoints: Cell<bool>,
     /// See [`Storage::take_over_from_kafka`].
     is_from_kafka: Cell<bool>,
+    /// See [`Storage::link_wal_volume`].
+    data_progress: Cell<Option<(LogId, Offset)>>,
     running_jobs: Cell<usize>,
     /// Each of them that opens a partition has a clone.
     opening_jobs: Rc<()>,
@@ -160,6 +163,7 @@ impl<E: Env> Storage<E> {
             move_permits: Semaphore::new(1),
             has_removed_checkpoints: Cell::new(false),
             is_from_kafka: Cell::new(false),
+            data_progress: Cell::new(None),
             running_jobs: Cell::new(0),
             opening_jobs: Rc::default(),
             wal_bytes: Cell::new(0),

@@ -89,6 +89,14 @@ impl Wal {
         self.active_file.as_ref().map(|active| active.sequence)
     }
 
+    /// All files, and a sequence that none of them has had. None while a segment lacks any of their records.
+    #[must_use]
+    pub fn spent_files(&self) -> Option<(Vec<WalFileId>, u64)> {
+        let active = self.active_file.iter().map(|active| &active.file);
+        let files = self.free_files.iter().chain(self.full_files.values()).chain(active);
+        self.pins.is_empty().then(|| (files.copied().collect(), self.next_sequence))
+    }
+
     /// Adds a preallocated file.
     pub fn add_file(&mut self, file: WalFileId) {
         self.file_count += 1;

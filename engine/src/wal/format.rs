@@ -29,6 +29,9 @@ pub const ENTRY_MAGIC: u64 = 0x6d69_6c6c_7245_4e54;
 /// The only format version that this build reads and writes.
 pub const FORMAT_VERSION: u32 = 1;
 
+/// The shard in the superblock of a file whose entries have been voided. No broker has it.
+pub const VOID_SHARD: u16 = u16::MAX;
+
 const FRAME_HEADER_BYTES: usize = 16;
 
 /// The first block of a WAL file.
@@ -36,7 +39,7 @@ const FRAME_HEADER_BYTES: usize = 16;
 pub struct Superblock {
     /// [`FORMAT_VERSION`] of the writer.
     pub format_version: u32,
-    /// The shard that wrote the file.
+    /// The shard that wrote the file, or [`VOID_SHARD`].
     pub shard: u16,
     /// Identifies one use of one file. It increases whenever any file is started, across restarts and recycling.
     pub file_sequence: u64,

@@ -17,6 +17,7 @@ mod old_formats;
 mod releases;
 mod replication;
 mod segment_checkpoints;
+mod stale_state;
 mod transaction_markers;
 mod transactions;
 mod wal_dirs;

@@ -139,6 +139,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
         wal_dir: None,
         fsync: true,
         was_clean: false,
+        may_have_holes: false,
         recovery_points: Arc::clone(&recovered.recovery_points),
     };
     let signals = BrokerSignals::new(vec![env.waker()]);

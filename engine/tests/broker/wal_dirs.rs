@@ -176,6 +176,50 @@ fn snapshot_of_the_wal_volume_from_the_same_run_stops_the_start() {
 }
 
 #[test]
+fn snapshot_of_the_data_volume_from_the_same_run_stops_the_start() {
+    for (fsync, end) in [(true, End::Crash), (true, End::Clean), (false, End::Clean)] {
+        let sim = machine(10);
+        let machine = Rc::clone(&sim);
+        let settings = || EngineSettings { fsync, ..with_wal_dirs(&[WAL]) };
+        let ((), signals, ended) = run_broker(&sim, settings(), move |client| async move {
+            create_topic(&client, "t").await;
+            sleep(&client, 2_000).await;
+            machine.link_tree(LOG_DIR.as_ref(), COPY.as_ref());
+            // It bypasses the write-ahead log.
+            append(&client, "t", 200_000).await.unwrap();
+            sleep(&client, 70_000).await;
+        });
+        if let End::Clean = end {
+            stop(&sim, &signals, &ended, 2);
+        }
+        sim.power_cut();
+        swap(&sim, LOG_DIR, COPY);
+        expect_refusal(&sim, settings(), "the log directory is an old copy");
+        swap(&sim, LOG_DIR, COPY);
+        serve(&sim, settings(), 1, End::Crash);
+    }
+}
+
+#[test]
+fn metadata_survive_the_loss_of_the_wal_volume() {
+    let sim = machine(11);
+    run_broker(&sim, with_wal_dirs(&[WAL]), |client| async move {
+        sleep(&client, 10_000).await;
+        create_topic(&client, "t").await;
+        sleep(&client, 2_000).await;
+    });
+    sim.power_cut();
+    let detached =
+        MetaProperties { wal: None, ..MetaProperties::from_text(&meta_text(&sim)).unwrap() };
+    let (env, path) = (sim.env(0), Path::new(LOG_DIR).join("meta.properties"));
+    let detach = async move { env.write_file_atomically(&path, detached.to_text().into()).await };
+    sim.run(detach).unwrap().unwrap();
+    run_broker(&sim, with_wal_dirs(&[]), |client| async move {
+        assert_eq!(append(&client, "t", 100).await, Ok(0));
+    });
+}
+
+#[test]
 fn setting_can_be_added_after_a_crash_but_changed_only_after_a_clean_shutdown() {
     let sim = machine(6);
     serve(&sim, with_wal_dirs(&[]), 0, End::Crash);

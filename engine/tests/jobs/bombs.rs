@@ -50,6 +50,7 @@ fn search(batch: Bytes, timestamp: i64) -> (Result<Option<OffsetAndTimestamp>, S
         wal_dir: None,
         fsync: true,
         was_clean: true,
+        may_have_holes: false,
         recovery_points: Arc::default(),
     };
     let storage = Storage::<SimEnv>::new(sim.env(0), settings);

@@ -65,6 +65,7 @@ pub fn settings(was_clean: bool) -> StorageSettings {
         wal_dir: None,
         fsync: true,
         was_clean,
+        may_have_holes: false,
         recovery_points: Arc::default(),
     }
 }

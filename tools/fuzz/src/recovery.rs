@@ -86,6 +86,7 @@ async fn open(
         wal_dir: None,
         fsync: true,
         was_clean,
+        may_have_holes: false,
         recovery_points: Arc::new(recovery_points),
     };
     let open = Open {

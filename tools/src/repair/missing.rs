@@ -5,22 +5,32 @@ use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::path::Path;
 
-use millrace_engine::log::file_names::{FileKind, LogFileName};
+use millrace_engine::boot::replace_file;
+use millrace_engine::log::file_names::{FileKind, LogFileName, METADATA_TOPIC};
 use millrace_engine::log::missing_partitions::MissingPartition;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_engine::types::Generation;
+use millrace_engine::types::{Generation, LogId};
+use millrace_engine::wal::replay::RedoByPartition;
 
 use super::Summary;
-use crate::directory::{LogDirectory, with_path};
+use super::generation::log_start;
+use crate::directory::{LogDirectory, PartitionFiles, with_path};
 
 /// Reports the missing partitions, each as one corrupt range. If the loss is accepted, creates them again.
 pub(super) fn repair_missing(
     dir: &LogDirectory,
+    redo: &RedoByPartition,
     is_accepted: bool,
     out: &mut dyn Write,
 ) -> io::Result<Summary> {
     let mut summary = Summary::default();
-    for missing in dir.missing_partitions()? {
+    let mut all = dir.missing_partitions()?;
+    for found in without_segments(dir, redo) {
+        if all.iter().all(|listed| listed.directory_name() != found.directory_name()) {
+            all.push(found);
+        }
+    }
+    for missing in all {
         let (name, end) = (missing.directory_name(), missing.end_offset);
         writeln!(out, "{name}: the log is missing; it had reached offset {end} at least")?;
         summary.corrupt_ranges += 1;
@@ -42,6 +52,21 @@ pub(super) fn repair_missing(
     Ok(summary)
 }
 
+/// The partitions that have had records, but have neither segments nor redo records, as after the loss of a WAL volume. No broker has to
+/// have listed them yet.
+fn without_segments(dir: &LogDirectory, redo: &RedoByPartition) -> Vec<MissingPartition> {
+    let points = dir.recovery_points();
+    let missing = |files: &PartitionFiles| {
+        let metadata = files.metadata().ok().filter(|it| it.pending_change.is_none())?;
+        let partition = files.id().filter(|id| !redo.contains_key(id))?;
+        let log = LogId { partition, generation: metadata.generation };
+        let end_offset = points.get(files).filter(|end| *end > log_start(dir, log, &metadata))?;
+        Some(MissingPartition { topic: files.topic.clone(), log, end_offset })
+    };
+    let empty = dir.partitions.iter().filter(|files| files.segments.is_empty());
+    empty.filter(|files| files.topic != METADATA_TOPIC).filter_map(missing).collect()
+}
+
 /// The segment comes first, because its name holds the offset: without it, the new generation would start at 0.
 fn create_empty_log(path: &Path, missing: &MissingPartition) -> io::Result<()> {
     fs::create_dir_all(path)?;
@@ -52,10 +77,5 @@ fn create_empty_log(path: &Path, missing: &MissingPartition) -> io::Result<()> {
     let random = RandomState::new().hash_one(missing.log.generation) >> 32;
     let generation = Generation::try_from(random).unwrap_or_default() | 1;
     let metadata = PartitionMetadata::new(missing.log.partition.topic_id, generation);
-    let temporary = path.join(format!("{PARTITION_METADATA}.tmp"));
-    let mut file = File::create(&temporary)?;
-    file.write_all(metadata.to_text().as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, path.join(PARTITION_METADATA))?;
-    File::open(path)?.sync_all()
+    replace_file(path, PARTITION_METADATA, &metadata.to_text())
 }

@@ -9,9 +9,11 @@ use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::missing_partitions::{
     MISSING_PARTITIONS, MissingPartition, format_missing_partitions,
 };
+use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
 use millrace_engine::storage::write::checkpoint_files::format_checkpoint;
-use millrace_engine::types::{LogId, TopicPartition};
+use millrace_engine::types::{LogId, TopicPartition, Uuid};
+use millrace_tools::directory::LogDirectory;
 use millrace_tools::repair::{Summary, repair};
 use millrace_tools::verify::verify;
 
@@ -118,6 +120,54 @@ fn unrecoverable_tail_is_replaced() {
     torn.write_log(SEGMENT_RECORDS, &log[..4 * size - 10]);
     torn.remove_clean_shutdown_marker();
     assert_eq!(run_repair(&torn, true).0, Summary::default());
+}
+
+#[test]
+fn repaired_log_has_a_new_generation_with_its_old_offsets() {
+    let test_log_dir = TestLogDir::new();
+    let log =
+        LogId { partition: TopicPartition { topic_id: TOPIC_ID, partition: 0 }, generation: 0 };
+    test_log_dir.write_file(
+        "millrace-log-start-offsets-1",
+        format_checkpoint(&[(log, 5)].into()).as_bytes(),
+    );
+    write_recovery_point(&test_log_dir, 2 * SEGMENT_RECORDS);
+    let mut bytes = test_log_dir.read_log(SEGMENT_RECORDS);
+    bytes[70] ^= 1;
+    test_log_dir.write_log(SEGMENT_RECORDS, &bytes);
+    assert_eq!(run_repair(&test_log_dir, true).0.repaired_ranges, 1);
+    let dir = LogDirectory::read(&test_log_dir.path).unwrap();
+    let metadata = dir.partitions[0].metadata().unwrap();
+    assert!(!metadata.is_redo_valid(0, SEGMENT_RECORDS));
+    assert_eq!(metadata.log_start, Some(5));
+    assert_eq!(dir.recovery_points().get(&dir.partitions[0]), Some(2 * SEGMENT_RECORDS));
+}
+
+#[test]
+fn logs_whose_end_was_only_in_a_lost_wal_are_repaired_at_once() {
+    let test_log_dir = TestLogDir::new();
+    test_log_dir.remove_clean_shutdown_marker();
+    let mut points = BTreeMap::new();
+    for (name, topic_id) in [("__cluster_metadata-0", Uuid::METADATA_TOPIC), ("new-0", Uuid(5))] {
+        fs::create_dir(test_log_dir.path.join(name)).unwrap();
+        let metadata = PartitionMetadata::new(topic_id, 7).to_text();
+        test_log_dir.write_file(&format!("{name}/{PARTITION_METADATA}"), metadata.as_bytes());
+        let log = LogId { partition: TopicPartition { topic_id, partition: 0 }, generation: 7 };
+        points.insert(log, SEGMENT_RECORDS + 3);
+    }
+    test_log_dir.write_file("millrace-recovery-points-0", format_checkpoint(&points).as_bytes());
+    let metadata_log = format!("__cluster_metadata-0/{}", segment_file_name(0, FileKind::Log));
+    let mut bytes = test_log_dir.read_log(0);
+    bytes[70] ^= 1;
+    test_log_dir.write_file(&metadata_log, &bytes);
+    let (summary, text) = run_repair(&test_log_dir, true);
+    assert_eq!(summary, Summary { corrupt_ranges: 3, repaired_ranges: 1 }, "{text}");
+    assert!(text.contains("new-0: created an empty log that continues at offset 23"), "{text}");
+    assert!(text.contains("every record of this log is needed"), "{text}");
+    test_log_dir.write_file(&metadata_log, &test_log_dir.read_log(0));
+    let (summary, text) = run_repair(&test_log_dir, true);
+    assert_eq!(summary, Summary { corrupt_ranges: 1, repaired_ranges: 1 }, "{text}");
+    assert_eq!(run_repair(&test_log_dir, true).0, Summary::default());
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::limits::{DIRECT_APPEND_BYTES_MAX, FLUSH_BYTES, WAL_ENTRY_BYTES_MAX};
 use crate::partition::append::Clock;
 use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
 use crate::partition::{AppendError, Partition};
+use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{Commit, Effect, Job, StorageError, WalWrite, WritePriority};
 use crate::shard::pending::PendingAppends;
 use crate::shard::{PartitionState, Shard};
@@ -99,6 +100,11 @@ impl CommitPipeline {
     fn mark_dirty(&mut self, id: TopicPartition) {
         self.last_arrival += 1;
         self.dirty.entry(id).or_insert(self.last_arrival);
+    }
+
+    /// Whether the write-ahead log is on another volume than the segments.
+    pub(super) fn has_wal_volume(&self) -> bool {
+        self.wal_volume.is_some()
     }
 
     /// How medium-sized appends are committed at present.
@@ -209,7 +215,11 @@ impl Shard {
                 continue;
             }
             let bytes = partition.unscheduled_bytes();
+            // The loss of a WAL volume must not take topics, users or producer ids with it.
+            let avoids_wal = self.commits.has_wal_volume() && id == METADATA_PARTITION;
+            let direct_bytes = if avoids_wal { 1 } else { direct_bytes };
             let is_delayed = (delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX)
+                || (avoids_wal && !partition.can_write())
                 || last_in_turn.is_some_and(|last| arrival > last);
             let plan = match is_delayed && !partition.is_catching_up() {
                 true => CommitPlan::Later,

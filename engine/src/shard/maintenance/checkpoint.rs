@@ -133,8 +133,8 @@ impl Shard {
         if !checkpointing.is_stale || (checkpointing.at.is_some() && !checkpointing.is_urgent) {
             return;
         }
-        // Without flushes, no offset is known to be durable.
-        if !self.settings.fsync || self.is_offline {
+        // Without flushes, no offset is known to be durable. But the file also tells an old snapshot of the data volume from the current one.
+        if !(self.settings.fsync || self.commits.has_wal_volume()) || self.is_offline {
             return;
         }
         let soonest = checkpointing.last.map(|last| last.plus_ms(CHECKPOINT_INTERVAL_MS_MIN));

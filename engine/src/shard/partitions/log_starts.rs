@@ -1,6 +1,7 @@
 //! Log start offsets that differ from the base offset of their first segment, so that only a checkpoint file can restore them.
 
 use crate::log::offset_checkpoint::LogOffsets;
+use crate::partition::Partition;
 use crate::shard::event::{CheckpointFile, Effect, Job};
 use crate::types::{LogId, Offset, TopicPartition};
 
@@ -31,6 +32,14 @@ impl LogStarts {
         self.forget(log.partition);
         self.offsets.extend(start.map(|start| (log, start)));
         self.is_unsaved = true;
+    }
+
+    /// Notes where a log starts that has been opened. In a new generation, only `partition.metadata` has said so.
+    pub fn opened<W>(&mut self, partition: &Partition<W>) {
+        let (log, start) = (partition.log_id(), partition.offsets.log_start());
+        if start > partition.first_segment() && self.offsets.get(&log) < Some(&start) {
+            self.replace(log, Some(start));
+        }
     }
 
     /// Forgets the offsets of a partition, of whichever generation.

@@ -291,6 +291,7 @@ impl Shard {
                 self.memory.add(&opened);
                 self.commits.release_wal(id);
                 self.finish_move(id);
+                self.log_starts.opened(&opened);
                 if self.pending_truncation(id).is_none() {
                     self.checkpointing.opened(opened.log_id());
                 }

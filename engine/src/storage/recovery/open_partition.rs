@@ -21,6 +21,7 @@ use crate::storage::corruption_error;
 use crate::storage::limits::SMALL_FILE_BYTES_MAX;
 use crate::storage::none_if_missing;
 use crate::storage::read_error;
+use crate::storage::recovery::generation::{StatedLog, begin_generation, log_start};
 use crate::storage::recovery::kafka_swap::complete_kafka_swap;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::recover_log::group_by_segment;
@@ -139,13 +140,14 @@ async fn open_dir<E: Env>(
         true => None,
         false => Some(storage.0.scan_permits.acquire_with_key(dir.incarnation).await),
     };
-    let recovered = recover(storage, dir, &mut metadata, &listing, open, flushes).await?;
+    let stated = StatedLog::new(&metadata, &open);
+    let mut recovered = recover(storage, dir, &mut metadata, &listing, open, flushes).await?;
     drop(permit);
     // If the end of the log is corrupt, nothing was cut yet. The next start tries again.
-    if metadata.pending_change.is_some() && recovered.unrecoverable_tail.is_none() {
-        // Otherwise removed files could come back after the truncation is complete.
-        sync_dir(storage, dir).await?;
-        write_metadata(storage, dir, &metadata.complete_change()).await?;
+    if (metadata.pending_change.is_some() || stated.exceeds(&recovered))
+        && recovered.unrecoverable_tail.is_none()
+    {
+        begin_generation(storage, dir, metadata, &mut recovered).await?;
     }
     Ok(recovered)
 }
@@ -178,8 +180,8 @@ async fn recover<E: Env>(
     let is_valid = |redo: &RedoRecord| {
         metadata.is_redo_valid(redo.generation, redo.segment) && !is_removed(redo)
     };
+    let log_start_offset = log_start(metadata, &open);
     let redo = open.redo.into_iter().filter(is_valid).collect();
-    let log_start_offset = open.log_start_offsets.get(&recorded).copied();
     let recovery_point = storage.settings().recovery_points.get(&recorded).copied();
     // A copy was flushed completely.
     let recovery_point = recovery_point.max(open.copy.as_ref().map(|copy| copy.end_offset));
@@ -224,6 +226,10 @@ async fn recover<E: Env>(
             epoch => epoch,
         },
         is_strict,
+        // No power failure precedes a truncation or a move.
+        may_have_holes: storage.settings().may_have_holes
+            && open.truncation.is_none()
+            && open.copy.is_none(),
         defers_flush,
     };
     let log = storage.recover_with_transactions(dir, &mut input, metadata).await?;
@@ -472,7 +478,10 @@ async fn remove_stale_files<E: Env>(
     Ok(())
 }
 
-async fn sync_dir<E: Env>(storage: &Storage<E>, dir: &PartitionDir) -> Result<(), StorageError> {
+pub(super) async fn sync_dir<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+) -> Result<(), StorageError> {
     let synced = storage.env().sync_dir(&dir.path).await;
     synced.map_err(|error| storage_error("flush directory", &dir.path, error))
 }

@@ -68,6 +68,8 @@ pub struct RecoveryInput {
     pub epoch_max: LeaderEpoch,
     /// Whether corruption is an error. The metadata log is of no use if a part of it is missing.
     pub is_strict: bool,
+    /// Whether the log ends at the first bytes that are missing, because they may never have been flushed. Otherwise they are corrupt.
+    pub may_have_holes: bool,
     /// Whether the repair of the last segment is left to a shared flush.
     pub defers_flush: bool,
 }
@@ -179,7 +181,7 @@ impl<E: Env> Storage<E> {
     ) -> Result<RecoveredSegments, StorageError> {
         // Without flushes the end of a log may be torn anywhere, but not before a recovery point.
         let is_short = input.recovery_point.is_some_and(|point| point > last.next_offset);
-        let unrecoverable_tail = match self.settings().fsync || is_short {
+        let unrecoverable_tail = match !input.may_have_holes || is_short {
             true => {
                 let redo = input.redo.get(&last.base_offset).map(Vec::as_slice);
                 let redo = redo.unwrap_or_default();
@@ -370,7 +372,7 @@ impl<E: Env> Storage<E> {
             if is_gap {
                 state.gaps_end = base;
             } else {
-                if !self.settings().fsync && !is_file {
+                if input.may_have_holes && !is_file {
                     self.report_unflushed_loss(dir, base, state.next_offset);
                     return Ok(None);
                 }
@@ -393,7 +395,7 @@ impl<E: Env> Storage<E> {
         segment.end_offset_max = input.end_offset_max;
         segment.redo_reader = RedoReader::new(self.env());
         let redo = input.redo.get(&base).map(Vec::as_slice).unwrap_or_default();
-        if self.settings().fsync {
+        if !input.may_have_holes {
             segment.apply_redo_past_corruption(redo, next, state).await?;
         } else if segment.apply_redo(redo, state).await?.is_some() {
             self.report_unflushed_loss(dir, base, segment.next_offset);

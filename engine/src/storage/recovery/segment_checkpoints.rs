@@ -113,7 +113,7 @@ impl<E: Env> Storage<E> {
         let settings = self.settings();
         // Early releases also write checkpoints of segments with aborted transactions.
         let is_own = input.transaction_indexes.origin == IndexOrigin::Own;
-        if settings.fsync && !settings.was_clean && !input.is_strict && is_own {
+        if !input.may_have_holes && !settings.was_clean && !input.is_strict && is_own {
             let resumed = self.resume_from_checkpoint(dir, input, checkpoint).await?;
             if resumed.is_some() {
                 return Ok(resumed);

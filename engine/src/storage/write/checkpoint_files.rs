@@ -101,7 +101,14 @@ pub(crate) async fn write_offsets<E: Env>(
     };
     let settings = storage.settings();
     let path = settings.log_dir.join(offsets_file_name(file, settings.shard));
-    replace_file(storage, &path, Bytes::from(format_checkpoint(entries))).await?;
+    let is_points = file == CheckpointFile::RecoveryPoints;
+    if let Some(progress) = is_points.then(|| storage.advance_data_progress()).flatten() {
+        let all = entries.iter().chain(&progress).map(|(log, offset)| (*log, *offset)).collect();
+        replace_file(storage, &path, Bytes::from(format_checkpoint(&all))).await?;
+        storage.record_data_progress(&progress).await;
+    } else {
+        replace_file(storage, &path, Bytes::from(format_checkpoint(entries))).await?;
+    }
     Ok(true)
 }
 
@@ -182,7 +189,7 @@ pub async fn read_offsets_by_name<E: Env>(
     Ok(offsets.map(|offsets| offsets.into_iter().map(by_name).collect()))
 }
 
-async fn read_text_file<E: Env, T>(
+pub(super) async fn read_text_file<E: Env, T>(
     env: &E,
     path: &Path,
     parse: impl Fn(&str) -> Result<T, TextFileError>,

@@ -181,7 +181,7 @@ impl Cluster {
         follower.crash(Crash::PowerCut);
         self.step_when(|| self.is_expendable(follower.id))?;
         self.note(FailureKind::LossDuringProposal, || format!("broker {}", follower.id));
-        // It keeps its setting. With `fsync`, recovery would take the holes that the power cut has left for corruption.
+        follower.is_durable.set(true);
         self.fail_links_to_brokers(follower.id);
         self.start_broker(follower.id);
         self.step_when(|| self.is_active(follower))?;

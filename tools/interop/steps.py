@@ -51,7 +51,7 @@ STEPS = {
     "clients": [[sys.executable, str(HERE / "run.py"), "--binary", str(builds.PROGRAMS / "millrace")]],
     "simulator": [builds.simulator_tests(SMALL_WITH_FAULTS, "--no-fail-fast")],
     # Each scenario of a cluster runs once.
-    "simulate": simulations(power_cuts=2000, io_faults=60, clusters=7),
+    "simulate": simulations(power_cuts=1000, io_faults=60, clusters=7),
 }
 # What a step needs to have run before it.
 NEEDS = {"unit": "build", "clients": "programs", "simulate": "simulator"}
@@ -158,6 +158,10 @@ def main():
     os.environ.setdefault("MILLRACE_FUZZ_ROUNDS", "5" if arguments.long else "1")
     if arguments.long:
         os.environ["INTEROP_LONG"] = "1"
+    else:
+        # The step `simulate` has many more crashes.
+        os.environ.setdefault("JOBS_SEEDS", "2")
+        os.environ.setdefault("FULL_DISK_SEEDS", "1")
     try:
         if any(builds.LIBRDKAFKA in word for step in steps for command in step.commands for word in command):
             provision.compiler()

@@ -108,7 +108,7 @@ pub async fn handle<E: Env>(
         Ok(session_id) => {
             let response = response(ctx, meta, session_id, parts);
             if let Some(rate) = &quota {
-                ctx.record_fetched(meta, rate, &response);
+                ctx.record_fetched(rate, &response);
             }
             (response, Some(times))
         }

@@ -15,6 +15,8 @@ pub struct QuotaWindows {
     pub sample_ms: u64,
     /// For bytes and request time. Kafka's default would let a greedy client disturb the others with a long burst.
     pub traffic_ms: u64,
+    /// For how long bytes and request time count against their quota: all samples.
+    pub history_ms: u64,
     /// For the connections of an address.
     pub connections_ms: u64,
     /// For created and deleted partitions.
@@ -32,6 +34,7 @@ impl QuotaWindows {
         Self {
             sample_ms,
             traffic_ms: if s.is_explicit("quota.window.num") { all_ms } else { sample_ms },
+            history_ms: all_ms.saturating_add(sample_ms),
             connections_ms: all_ms,
             mutations_ms: mutation_sample_ms.saturating_mul(s.count("controller.quota.window.num")),
         }

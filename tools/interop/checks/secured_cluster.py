@@ -135,7 +135,7 @@ def documented_cluster(context: Context) -> None:
         expect_denial(application.librdkafka(), cluster.brokers[1])
         # The quota of consumers would stop the replication if it applied to followers.
         set_default_quotas(administrator, context.work / "admin.properties", "producer_byte_rate=1000,consumer_byte_rate=1")
-        first, other, second = (throttle_seconds(application, partition) for partition in (0, 1, 0))
+        first, second, other = (throttle_seconds(application, partition) for partition in (0, 0, 1))
         expect(95 < first < 105 and 95 < other < 105 and second > 120, f"the throttle times are {first}, {other} and {second} s")
         found = client.list_topics(TOPIC, timeout=60).topics[TOPIC].partitions.values()
         expect(all(len(partition.isrs) == 2 for partition in found), "a follower has fallen behind")

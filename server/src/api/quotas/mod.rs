@@ -27,6 +27,9 @@ use crate::protocol::messages::FetchResponse;
 const THROTTLE_MS_MAX: u64 = 600_000;
 /// A consumer at its limit gets this many responses per second, so that none of them is a large burst.
 const FETCHES_PER_SECOND: f64 = 10.0;
+/// The longest random addition to the pause of a consumer. Without it, those that share a quota would return in the same order each
+/// time, and the first would always use it up.
+const FETCH_JITTER_MS_MAX: u64 = 100;
 /// The approximate size of a partition without records in a Fetch response.
 const FETCHED_PARTITION_BYTES: usize = 40;
 const NANOS_PER_SECOND_AND_PERCENT: f64 = 1e7;
@@ -50,8 +53,6 @@ impl ClientQuotas {
 pub(super) struct Throttle {
     /// The throttle time for the response to the latest request.
     unreported_ms: Cell<i32>,
-    /// Whether the last Fetch request has exceeded `consumer_byte_rate`.
-    has_waited_to_fetch: Cell<bool>,
 }
 
 impl Throttle {
@@ -82,12 +83,16 @@ impl<E: Env> Broker<E> {
         let user = context.peer.principal().name.as_str();
         let (owner, value) = index.1.find(kind, user, context.client_id())?;
         let windows = &self.quotas.windows;
-        let (per_second, window_ms) = match kind {
-            QuotaKind::Request => (value * NANOS_PER_SECOND_AND_PERCENT, windows.traffic_ms),
-            QuotaKind::Mutation => (value, windows.mutations_ms),
-            _ => (value, windows.traffic_ms),
+        let traffic = |per_second| {
+            Rate::new(kind, owner, per_second, windows.traffic_ms)
+                .forgetting_after(windows.history_ms)
         };
-        Some(Rate::new(kind, owner, per_second, window_ms))
+        Some(match kind {
+            QuotaKind::Request => traffic(value * NANOS_PER_SECOND_AND_PERCENT),
+            // Kafka forgets no mutations either.
+            QuotaKind::Mutation => Rate::new(kind, owner, value, windows.mutations_ms),
+            _ => traffic(value),
+        })
     }
 
     /// Pauses the connection of a request, unless `ms` is 0.
@@ -110,31 +115,24 @@ impl<E: Env> Broker<E> {
         }
     }
 
-    /// How many bytes a consumer may fetch. `None` if it has been throttled and gets an empty response.
-    ///
-    /// A connection that has made its pause gets records even if others have used the quota since. Thus they take turns.
+    /// How many bytes a consumer may fetch. `None` if it has exceeded its quota, so that it is throttled and gets an empty response.
     pub(super) fn fetch_allowance(&self, context: &RequestContext, rate: &Rate) -> Option<usize> {
-        let has_waited = &context.peer.throttle.has_waited_to_fetch;
-        let excess_ms = if has_waited.get() { 0 } else { rate.excess_ms(&self.client, 0.0) };
-        has_waited.set(excess_ms > 0);
-        self.throttle(context, rate.kind, excess_ms);
+        let excess_ms = rate.excess_ms(&self.client, 0.0);
+        if excess_ms > 0 {
+            let jitter_ms = self.client.env().random() % FETCH_JITTER_MS_MAX;
+            self.throttle(context, rate.kind, excess_ms.saturating_add(jitter_ms));
+            return None;
+        }
         let bytes = rate.available(&self.client).max(rate.per_second / FETCHES_PER_SECOND);
-        (excess_ms == 0).then_some(bytes.max(1.0) as usize)
+        Some(bytes.max(1.0) as usize)
     }
 
-    /// Counts the response to a consumer.
-    pub(super) fn record_fetched(
-        &self,
-        context: &RequestContext,
-        rate: &Rate,
-        response: &FetchResponse,
-    ) {
+    /// Counts the response to a consumer. If it exceeds the quota, the next one is throttled.
+    pub(super) fn record_fetched(&self, rate: &Rate, response: &FetchResponse) {
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let bytes: usize = partitions
             .map(|it| FETCHED_PARTITION_BYTES + it.records.as_ref().map_or(0, Records::len))
             .sum();
-        let excess_ms = rate.record(&self.client, bytes as f64);
-        context.peer.throttle.has_waited_to_fetch.set(excess_ms > 0);
-        self.throttle(context, rate.kind, excess_ms);
+        let _next_pause = rate.record(&self.client, bytes as f64);
     }
 }

@@ -16,6 +16,8 @@ pub struct Rate {
     key: u64,
     pub(super) per_second: f64,
     window_ms: u64,
+    /// For how long usage counts at least. It counts for twice as long at most.
+    period_ns: u64,
 }
 
 impl Rate {
@@ -24,14 +26,24 @@ impl Rate {
     pub fn new(kind: QuotaKind, owner: impl Hash, per_second: f64, window_ms: u64) -> Self {
         let mut hasher = DefaultHasher::new();
         (kind, owner, per_second.to_bits()).hash(&mut hasher);
-        Self { kind, key: hasher.finish(), per_second, window_ms }
+        Self { kind, key: hasher.finish(), per_second, window_ms, period_ns: u64::MAX }
+    }
+
+    /// Makes usage count for only one to two times `ms`.
+    pub(super) const fn forgetting_after(self, ms: u64) -> Self {
+        Self { period_ns: ms.saturating_mul(1_000_000), ..self }
     }
 
     /// Counts a usage. Returns for how many milliseconds the owner has to pause to be within the limit.
     #[must_use]
     pub fn record<E: Env>(&self, client: &ShardClient<E>, amount: f64) -> u64 {
         let now = client.env().now();
-        let at = client.signals().quota_usage.record(self.key, now, self.duration_ns(amount));
+        let at = client.signals().quota_usage.record(
+            self.key,
+            now,
+            self.period_ns,
+            self.duration_ns(amount),
+        );
         at.ms_since(now.plus_ms(self.window_ms))
     }
 
@@ -39,14 +51,16 @@ impl Rate {
     #[must_use]
     pub fn excess_ms<E: Env>(&self, client: &ShardClient<E>, amount: f64) -> u64 {
         let now = client.env().now();
-        let at = client.signals().quota_usage.within_limit_at(self.key).max(now);
+        let at =
+            client.signals().quota_usage.within_limit_at(self.key, now, self.period_ns).max(now);
         Nanos(at.0.saturating_add(self.duration_ns(amount))).ms_since(now.plus_ms(self.window_ms))
     }
 
     /// How much the owner can use now without a pause.
     pub(super) fn available<E: Env>(&self, client: &ShardClient<E>) -> f64 {
         let now = client.env().now();
-        let at = client.signals().quota_usage.within_limit_at(self.key).max(now);
+        let at =
+            client.signals().quota_usage.within_limit_at(self.key, now, self.period_ns).max(now);
         now.plus_ms(self.window_ms).ms_since(at) as f64 / 1000.0 * self.per_second
     }
 

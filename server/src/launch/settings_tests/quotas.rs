@@ -1,5 +1,6 @@
 //! Client quotas, in simulated time.
 
+use futures_lite::future::zip;
 use millrace_engine::codec::Records;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::quota_kind::QuotaKind;
@@ -211,7 +212,7 @@ fn pipelined_producers_are_answered_at_once_and_then_paused() {
 }
 
 #[test]
-fn consumers_take_turns_and_keep_their_sessions() {
+fn consumers_beyond_their_quota_get_no_records_and_keep_their_sessions() {
     with_broker("", |client| async move {
         client.topic().await;
         client.listen().await;
@@ -222,11 +223,52 @@ fn consumers_take_turns_and_keep_their_sessions() {
         let (batches, session, _) = fetch(&mut second, 0, 0).await;
         assert_eq!(batches, 4);
         client.set_quota(ANY_USER, QuotaKind::Fetch, 5000.0).await;
-        assert_eq!(fetch(&mut first, 0, -1).await, (1, 0, 1));
+        assert_eq!(fetch(&mut first, 0, -1).await, (1, 0, 0));
+        assert_eq!(fetch(&mut first, 0, -1).await, (0, 0, 1));
         assert_eq!(fetch(&mut second, session, 1).await, (0, session, 1));
-        assert_eq!(fetch(&mut first, 0, -1).await, (1, 0, 2));
-        assert_eq!(fetch(&mut second, session, 2).await, (1, session, 4));
-        assert_eq!(fetch(&mut client.connect().await, 0, 0).await, (0, 0, 4));
+        assert_eq!(fetch(&mut first, 0, -1).await, (1, 0, 0));
+        assert_eq!(fetch(&mut second, session, 2).await, (0, session, 2));
+        assert_eq!(fetch(&mut client.connect().await, 0, 0).await, (0, 0, 2));
+        assert_eq!(fetch(&mut second, session, 3).await, (1, session, 0));
+    });
+}
+
+#[test]
+fn consumers_that_share_a_quota_all_get_records() {
+    with_broker("", |client| async move {
+        client.topic().await;
+        client.listen().await;
+        client.produce_throttle_s().await;
+        client.set_quota(ANY_USER, QuotaKind::Fetch, 20_000.0).await;
+        let until = client.simulated_time().plus_ms(20_000);
+        let consume = async || {
+            let (mut wire, mut batches) = (client.connect().await, 0);
+            while client.simulated_time() < until {
+                batches += fetch(&mut wire, 0, -1).await.0;
+            }
+            batches
+        };
+        let (first, (second, third)) = zip(consume(), zip(consume(), consume())).await;
+        let batches = [first, second, third];
+        assert!(batches.iter().all(|count| *count >= 3), "{batches:?}");
+        assert!((38..=46).contains(&batches.iter().sum::<usize>()), "{batches:?}");
+    });
+}
+
+#[test]
+fn a_burst_is_forgotten_even_if_its_client_continues() {
+    with_broker("", |client| async move {
+        client.topic().await;
+        client.set_quota(ANY_USER, QuotaKind::Produce, 10_000.0).await;
+        for _ in 0..200 {
+            client.produce_throttle_s().await;
+        }
+        let mut pauses = Vec::new();
+        for _ in 0..8 {
+            client.sleep_ms(5000).await;
+            pauses.push(client.produce_throttle_s().await);
+        }
+        assert!(pauses[0] > 150 && pauses[4] <= 3 && pauses[7] == 0, "{pauses:?}");
     });
 }
 
@@ -312,10 +354,10 @@ fn connections_wait_for_the_rate_of_the_broker_and_the_listener() {
 fn quota_usage_survives_any_number_of_client_ids() {
     with_broker("", |client| async move {
         let (usage, now) = (&client.broker.client.signals().quota_usage, client.simulated_time());
-        let greedy = usage.record(1, now, 5000);
+        let greedy = usage.record(1, now, u64::MAX, 5000);
         for key in 2..200_000 {
-            assert_eq!(usage.record(key, now, 1), Nanos(now.0 + 1));
+            assert_eq!(usage.record(key, now, u64::MAX, 1), Nanos(now.0 + 1));
         }
-        assert_eq!(usage.clone().within_limit_at(1), greedy);
+        assert_eq!(usage.clone().within_limit_at(1, now, u64::MAX), greedy);
     });
 }

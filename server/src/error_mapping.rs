@@ -58,6 +58,8 @@ impl ToErrorCode for ProducerError {
         match self {
             ProducerError::InvalidEpoch { .. } => ErrorCode::InvalidProducerEpoch,
             ProducerError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
+            // Every client retries this without changing its epoch or sequence, and knows that nothing was stored.
+            ProducerError::UnconfirmedSequence { .. } => ErrorCode::NotEnoughReplicas,
             ProducerError::InvalidTransactionState { .. } => ErrorCode::InvalidTxnState,
             ProducerError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         }

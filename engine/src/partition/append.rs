@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Partition;
 use super::producer_snapshot;
-use super::producers::{Origin, ProducerError, ProducerStates, SequenceCheck};
+use super::producers::{Origin, ProducerError, SequenceCheck};
 use crate::limits::{
     ABORTED_TRANSACTIONS_MAX, BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX, INDEX_INTERVAL_BYTES_MIN,
 };
@@ -147,9 +147,7 @@ impl<W> Partition<W> {
             header.max_timestamp = max_timestamp;
         }
         let log_append_time_ms = validated.log_append_time.unwrap_or(-1);
-        if self.offsets.log_end() == 0 {
-            ProducerStates::check_first_in_log(&header)?;
-        }
+        self.producers.check_first_sequence(&header, self.offsets.log_end() == 0, now.wall_ms)?;
         let admit = self.producers.check(&header, Origin::Client)?;
         if let SequenceCheck::Duplicate { base_offset, last_offset, timestamp } = admit {
             let log_append_time_ms = if log_append_time_ms == -1 { -1 } else { timestamp };

@@ -5,6 +5,7 @@
 //! [`ProducerStates::end_transaction`] instead. `first_batch` has the rules for starting a transaction (KIP-890).
 
 mod first_batch;
+mod first_sequence;
 mod recent_markers;
 mod snapshot_entries;
 
@@ -73,6 +74,16 @@ pub enum ProducerError {
         sequence: i32,
         /// Last known sequence of this epoch, or -1.
         last: i32,
+    },
+    /// The batch may have overtaken the first one of its producer, and has to be sent again: `NOT_ENOUGH_REPLICAS`.
+    #[error(
+        "producer {producer_id} is new to the partition but has sent sequence {sequence}: send its oldest batch again"
+    )]
+    UnconfirmedSequence {
+        /// Id of the producer.
+        producer_id: ProducerId,
+        /// First sequence of the batch.
+        sequence: i32,
     },
     /// The batch does not belong to the open transaction of its producer: `INVALID_TXN_STATE`.
     #[error("producer {producer_id} wrote outside of its open transaction")]
@@ -280,6 +291,7 @@ pub struct ProducerStates {
     open: BTreeMap<Offset, ProducerId>,
     unreplicated: UnreplicatedTransactions,
     verifications: first_batch::Verifications,
+    first_sequences: first_sequence::FirstSequences,
     /// The last markers of the log.
     pub recent_markers: RecentMarkers,
 }
@@ -511,6 +523,7 @@ impl ProducerStates {
     /// (`producer.id.expiration.ms`). Returns how many.
     pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
         self.verifications.expire(now, expiration_ms);
+        self.first_sequences.expire(now);
         let before = self.by_id.len();
         self.by_id.retain(|_, producer| !producer.is_expired(now, expiration_ms));
         before - self.by_id.len()

@@ -322,3 +322,47 @@ fn an_unknown_producer_starts_with_the_lowest_sequence_that_was_verified() {
     assert!(matches!(check(6), Err(ProducerError::OutOfOrderSequence { .. })));
     assert_eq!(check(5), Ok(()));
 }
+
+#[test]
+fn a_first_sequence_other_than_zero_passes_when_it_is_sent_again() {
+    // The epoch, the sequence, the time in milliseconds, and whether the batch passes.
+    type Batch = (i16, i32, i64, bool);
+    let cases: [(&str, &[Batch]); 6] = [
+        ("a new producer", &[(0, 0, 0, true)]),
+        (
+            "a recreated topic",
+            &[(0, 5, 0, false), (0, 6, 0, false), (0, 6, 9, false), (0, 5, 9, true)],
+        ),
+        ("an overtaken batch", &[(0, 1, 0, false), (0, 2, 0, false), (0, 0, 9, true)]),
+        ("both", &[(0, 6, 0, false), (0, 5, 9, false), (0, 6, 9, false), (0, 5, 20, true)]),
+        ("a new epoch", &[(0, 5, 0, false), (1, 5, 9, false), (1, 0, 20, true)]),
+        ("an abandoned batch", &[(0, 5, 0, false), (0, 6, 59_999, false), (0, 6, 60_000, true)]),
+    ];
+    for (name, batches) in cases {
+        let mut producers = ProducerStates::default();
+        for (index, &(epoch, sequence, now_ms, passes)) in batches.iter().enumerate() {
+            // Another producer writes after the first batch.
+            let result =
+                producers.check_first_sequence(&header(epoch, sequence, 1), index == 0, now_ms);
+            assert_eq!(result.is_ok(), passes, "{name}: batch {index}");
+        }
+        assert!(!producers.first_sequences.awaits(PRODUCER), "{name}");
+    }
+}
+
+#[test]
+fn a_transaction_survives_the_refusal_of_its_first_sequence() {
+    let guard = crate::types::Verification::Guard { leader_epoch: 0, log_end: 0 };
+    let mut producers = ProducerStates::default();
+    let write =
+        TransactionalWrite { producer_id: PRODUCER, epoch: 0, sequence: 5, adds_partition: false };
+    producers.begin_verification(write, guard, 0).unwrap();
+    let mut check = |sequence| {
+        let batch = transactional(PRODUCER, 0, sequence, 1);
+        producers.check_verified_batch(&batch, guard)?;
+        producers.check_first_sequence(&batch, true, 0)
+    };
+    let retry =
+        |sequence| Err(ProducerError::UnconfirmedSequence { producer_id: PRODUCER, sequence });
+    assert_eq!([check(5), check(6), check(5)], [retry(5), retry(6), Ok(())]);
+}

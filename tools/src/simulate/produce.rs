@@ -295,7 +295,10 @@ fn send_next_batch(
                 context.model.borrow_mut().idempotent_producers.record_ack(producer, key, id);
             }
             // After a failed batch there is a gap in the sequence.
-            Err(AppendError::Producer(ProducerError::OutOfOrderSequence { .. })) if is_broken => {
+            Err(AppendError::Producer(
+                ProducerError::OutOfOrderSequence { .. }
+                | ProducerError::UnconfirmedSequence { .. },
+            )) if is_broken => {
                 let is_first = {
                     let mut model = context.model.borrow_mut();
                     model.idempotent_producers.partition_mut(producer, key).unacked.front()

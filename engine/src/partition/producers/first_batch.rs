@@ -1,4 +1,4 @@
-//! The rules for the first batch of a producer, and for the first batch of each of its transactions.
+//! The rules for the first batch of each transaction of a producer.
 //!
 //! A transaction may start in a partition only if its coordinator knows that partition, because it would get no marker otherwise (KIP-890).
 //! The broker asks the coordinator between [`ProducerStates::begin_verification`] and [`ProducerStates::check_verified`]. A marker that
@@ -64,15 +64,6 @@ impl Verifications {
 }
 
 impl ProducerStates {
-    /// Checks a batch for a partition that has never had records. No state of a producer can have been lost there, so a first sequence
-    /// other than 0 means that the batch has overtaken another one (KAFKA-15591).
-    pub fn check_first_in_log(header: &BatchHeader) -> Result<(), ProducerError> {
-        if header.has_producer_id() && header.base_sequence != 0 {
-            return Err(overtaking(header));
-        }
-        Ok(())
-    }
-
     /// Returns what the batch of `write` has to present to [`Self::check_verified`]. `guard` must differ from all guards that were offered
     /// before the last marker.
     pub fn begin_verification(
@@ -134,7 +125,13 @@ impl ProducerStates {
                 self.verifications.0.get(&header.producer_id)
             && header.base_sequence > if first.adds_partition { 0 } else { first.sequence }
         {
-            return Err(overtaking(header));
+            let (producer_id, sequence) = (header.producer_id, header.base_sequence);
+            // A gap that this partition has caused must not end the transaction.
+            return Err(if self.first_sequences.awaits(producer_id) {
+                ProducerError::UnconfirmedSequence { producer_id, sequence }
+            } else {
+                ProducerError::OutOfOrderSequence { producer_id, sequence, last: NO_SEQUENCE }
+            });
         }
         Ok(())
     }
@@ -159,9 +156,4 @@ impl ProducerStates {
         let producers = self.open.values().filter_map(|producer_id| self.get(*producer_id));
         producers.map(|producer| producer.transaction_start_ms).filter(|ms| *ms >= 0).min()
     }
-}
-
-const fn overtaking(header: &BatchHeader) -> ProducerError {
-    let (producer_id, sequence) = (header.producer_id, header.base_sequence);
-    ProducerError::OutOfOrderSequence { producer_id, sequence, last: NO_SEQUENCE }
 }

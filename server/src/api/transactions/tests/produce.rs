@@ -97,8 +97,14 @@ fn the_first_batch_of_a_producer_cannot_be_overtaken() {
                 produce_request(&[(TOPIC, single_record(options, -1, None, None).unwrap())]);
             produce_errors(&client.send_version(&request, 12).await)[0]
         };
-        assert_eq!(idempotent(5_000, 1).await, OutOfOrderSequenceNumber);
+        let retry = crate::protocol::ErrorCode::NotEnoughReplicas;
+        assert_eq!(idempotent(5_000, 1).await, retry);
+        // This producer has written to an earlier topic with the same name.
+        assert_eq!(idempotent(5_002, 7).await, retry);
         assert_eq!(idempotent(5_000, 0).await, OK);
+        assert_eq!(idempotent(5_002, 8).await, retry);
+        assert_eq!(idempotent(5_002, 7).await, OK);
+        assert_eq!(idempotent(5_002, 8).await, OK);
         // The partition has had records now, so it may have forgotten this producer.
         assert_eq!(idempotent(5_001, 1).await, OK);
         assert_eq!(client.write(12, producer, 1).await, OutOfOrderSequenceNumber);

@@ -18,12 +18,16 @@ groups:
           description: The log directory had an I/O error, so its partitions are offline. Repair the disk, then restart the broker.
 
       - alert: MillracePartitionsOffline
-        expr: sum by (instance) (millrace_partitions{state="failed"}) > 0
+        expr: >-
+          sum by (instance) (millrace_partitions{state="failed"}) > 0
+          or max by (instance) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions on {{ $labels.instance }} are offline"
-          description: They could not be opened, or their log directory has failed. The log of the broker has the reason.
+          summary: "{{ $labels.instance }} reports {{ $value }} offline partitions"
+          description: >-
+            They have no leader, could not be opened, or their log directory has failed. See kafka-topics --describe
+            --unavailable-partitions and the log of the broker.
 
       - alert: MillraceUnderMinIsr
         expr: sum by (instance) (kafka_server_replicamanager_underminisrpartitioncount) > 0
@@ -94,7 +98,11 @@ groups:
           description: The partition has unread records, but the group has not committed an offset for 15 minutes.
 
       - alert: KafkaConsumerGroupRebalancing
-        expr: kafka_consumergroup_state{state=~"PreparingRebalance|CompletingRebalance|Assigning|Reconciling"} == 1
+        # A change between these states must not restart the 10 minutes.
+        expr: >-
+          max by (instance, consumergroup) (
+            kafka_consumergroup_state{state=~"PreparingRebalance|CompletingRebalance|Assigning|Reconciling"}
+          ) == 1
         for: 10m
         labels: {severity: warning}
         annotations:

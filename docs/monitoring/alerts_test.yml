@@ -76,6 +76,20 @@ tests:
           - labels: ALERTS{alertname="MillraceStorageErrors", alertstate="firing", severity="critical", instance="a", request="Produce", error="KAFKA_STORAGE_ERROR"}
             value: 1
 
+  - name: a partition whose only replica is on a broker that is down
+    interval: 1m
+    input_series:
+      - series: millrace_partitions{instance="a", shard="0", state="failed"}
+        values: 0x10
+      - series: kafka_controller_kafkacontroller_offlinepartitionscount{instance="a"}
+        values: 0 1x10
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+        exp_samples:
+          - labels: ALERTS{alertname="MillracePartitionsOffline", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+
   - name: missing replicas
     interval: 1m
     input_series:
@@ -170,7 +184,9 @@ tests:
       - series: kafka_consumergroup_current_offset{instance="a", consumergroup="idle", topic="t", partition="0"}
         values: 9x40
       - series: kafka_consumergroup_state{instance="a", consumergroup="stuck", state="PreparingRebalance"}
-        values: 1x40
+        values: 1x24 stale
+      - series: kafka_consumergroup_state{instance="a", consumergroup="stuck", state="CompletingRebalance"}
+        values: _x25 1x15
       - series: kafka_consumergroup_state{instance="a", consumergroup="slow", state="Reconciling"}
         values: 1x40
       - series: kafka_consumergroup_state{instance="a", consumergroup="idle", state="Stable"}
@@ -185,9 +201,9 @@ tests:
             value: 1
           - labels: ALERTS{alertname="KafkaConsumerStuck", alertstate="firing", severity="warning", instance="a", consumergroup="stuck", topic="t", partition="0"}
             value: 1
-          - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="stuck", state="PreparingRebalance"}
+          - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="stuck"}
             value: 1
-          - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="slow", state="Reconciling"}
+          - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="slow"}
             value: 1
 
   - name: transactions that stay open

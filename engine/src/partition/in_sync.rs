@@ -258,15 +258,19 @@ impl Followers {
 
     /// Proposes to add a follower that has the whole log, and became eligible after it had fetched the end. Returns whether there is
     /// a new proposal.
-    pub fn propose_to_add_idle(&mut self, leader_end: Offset) -> bool {
+    pub fn propose_to_add_idle(&mut self, leader_start: Offset, leader_end: Offset) -> bool {
         let idle = self.followers.iter().filter(|follower| follower.log_end >= leader_end);
         let ids: Vec<_> = idle.map(|follower| follower.id).collect();
-        ids.into_iter().any(|id| self.propose_to_add(id, leader_end))
+        ids.into_iter().any(|id| self.propose_to_add(id, leader_start, leader_end))
     }
 
-    /// Proposes to add a follower that has the records before `committed`. Returns whether there is a new proposal.
-    pub fn propose_to_add(&mut self, id: NodeId, committed: Offset) -> bool {
-        let is_ready = |follower: &Follower| follower.is_eligible && follower.log_end >= committed;
+    /// Proposes to add a follower that has the records before `committed`, and none before `leader_start`, which it would serve
+    /// again as a leader. Returns whether there is a new proposal.
+    pub fn propose_to_add(&mut self, id: NodeId, leader_start: Offset, committed: Offset) -> bool {
+        let is_ready = |follower: &Follower| {
+            let has_deleted_records = (0..leader_start).contains(&follower.log_start);
+            follower.is_eligible && follower.log_end >= committed && !has_deleted_records
+        };
         if self.proposed.is_some()
             || self.in_sync.contains(&id)
             || !self.get(id).is_some_and(is_ready)

@@ -97,6 +97,8 @@ pub struct Partition<W> {
     role: Role,
     /// As a follower, the high watermark that the leader has reported.
     leader_high_watermark: Offset,
+    /// As a follower, the log start offset that the leader has reported. The log may not be durable that far yet.
+    pub leader_log_start: Offset,
     /// Log start, log end and the offsets between them.
     pub offsets: LogOffsets,
     /// Idempotent producers.
@@ -188,6 +190,7 @@ impl<W> Partition<W> {
             leader_epoch: -1,
             role: Role::Follower,
             leader_high_watermark: high_watermark,
+            leader_log_start: 0,
             offsets,
             producers,
             epochs,

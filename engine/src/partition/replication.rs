@@ -106,6 +106,7 @@ impl<W> Partition<W> {
     pub(super) fn follow(&mut self) {
         self.role = Role::Follower;
         self.leader_high_watermark = self.offsets.high_watermark();
+        self.leader_log_start = 0;
         // The next leader does not know an epoch without records.
         self.epochs.truncate_end(self.offsets.log_end());
     }

@@ -2,6 +2,7 @@
 
 use super::cleaner::CleanerStats;
 use super::{CommitStrategy, PartitionState, Shard};
+use crate::metadata::topics::NO_LEADER;
 use crate::transaction::TransactionStats;
 use crate::types::TimestampMs;
 
@@ -14,6 +15,8 @@ pub struct ReplicationStats {
     pub under_replicated: usize,
     /// Those with fewer in-sync replicas than `min.insync.replicas`, so that appends with `acks=all` fail.
     pub under_min_in_sync: usize,
+    /// Partitions of the whole cluster that have no leader. Only shard 0 counts them.
+    pub leaderless: usize,
     /// Whether the controllers have fenced this broker.
     pub is_fenced: bool,
 }
@@ -104,6 +107,10 @@ impl Shard {
         let own = self.image.cluster.broker(node_id);
         let is_fenced = own.is_some_and(|broker| broker.fenced);
         let mut stats = ReplicationStats { is_fenced, ..ReplicationStats::default() };
+        if self.settings.shard == 0 {
+            let partitions = self.image.topics.iter().flat_map(|topic| &topic.partitions);
+            stats.leaderless = partitions.filter(|image| image.leader == NO_LEADER).count();
+        }
         for (id, state) in &self.partitions {
             let image = self.image.topics.partition(*id).filter(|image| image.leader == node_id);
             let Some(image) = image else { continue };

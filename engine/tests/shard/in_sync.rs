@@ -3,8 +3,8 @@
 use millrace_engine::metadata::record;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{
-    DeleteRecords, DeleteRecordsItem, FollowerId, Isolation, Read, ReadError, ReadItem, ReadPart,
-    Reader, Reply,
+    DeleteRecords, DeleteRecordsItem, FollowerId, GetStats, Isolation, Read, ReadError, ReadItem,
+    ReadPart, Reader, Reply,
 };
 use millrace_engine::shard::event::Event;
 use millrace_engine::shard::in_sync::{
@@ -542,4 +542,38 @@ fn a_deletion_fails_when_another_broker_becomes_the_leader() {
     assert_eq!(delete_records(&mut shard, S, 30_000), None);
     apply(&mut shard, &Metadata { leader: 2, leader_epoch: 1, partition_epoch: 1, ..ALL_IN_SYNC });
     assert_eq!(taken_deletion(&mut shard), Some(Err(ReadError::NotLeader)));
+}
+
+#[test]
+fn a_follower_that_has_missed_a_deletion_joins_only_after_it() {
+    let mut shard = leader(&Metadata { fenced: &[2, 3], ..ALONE }, 1);
+    shard.append(S, 1, &[(0, 10)]);
+    shard.commit_all(S);
+    assert_eq!(delete_records(&mut shard, S, 0), Some(Ok(1)));
+    apply(&mut shard, &ALONE);
+    fetch(&mut shard, S, 2, 1);
+    assert_eq!(proposals(&mut shard, S), None);
+    fetch_after_deletion(&mut shard, S + 1, 2, 1);
+    assert_eq!(taken_proposals(&mut shard), change(0, &[(1, 101), (2, 102)]));
+}
+
+#[test]
+fn the_statistics_show_what_the_alerts_watch() {
+    let mut shard = leader(&ALL_IN_SYNC, 2);
+    let leaderless = Metadata { leader: -1, leader_epoch: 1, in_sync: &[2], ..ALL_IN_SYNC };
+    for (metadata, expected) in [
+        (ALL_IN_SYNC, (0, 0, 0, false)),
+        (Metadata { in_sync: &[1, 2], partition_epoch: 1, ..ALL_IN_SYNC }, (1, 0, 0, false)),
+        (Metadata { partition_epoch: 2, ..ALONE }, (1, 1, 0, false)),
+        (Metadata { partition_epoch: 3, fenced: &[1, 2], ..leaderless }, (0, 0, 1, true)),
+    ] {
+        apply(&mut shard, &metadata);
+        shard.call(S, 900, GetStats);
+        let Some(Reply::GetStats(stats)) = shard.replies.remove(&900) else { panic!("no reply") };
+        let it = stats.replication;
+        assert_eq!(
+            (it.under_replicated, it.under_min_in_sync, it.leaderless, it.is_fenced),
+            expected
+        );
+    }
 }

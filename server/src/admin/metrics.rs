@@ -320,6 +320,10 @@ fn put_replication(out: &mut Exposition, reports: &[ShardReport]) {
             family.put(&[("shard", &report.shard)], read(&report.stats.replication));
         }
     }
+    let help = "Partitions of the whole cluster that have no leader.";
+    let leaderless: usize = reports.iter().map(|report| report.stats.replication.leaderless).sum();
+    out.family(MetricType::Gauge, "kafka_controller_kafkacontroller_offlinepartitionscount", help)
+        .put(&[], leaderless);
     let help = "Whether the controllers have fenced this broker, so that it leads no partitions.";
     let is_fenced = reports.iter().any(|report| report.stats.replication.is_fenced);
     out.family(MetricType::Gauge, "millrace_broker_fenced", help).put(&[], u8::from(is_fenced));
@@ -463,6 +467,7 @@ mod tests {
             leaders: 5,
             under_replicated: 3,
             under_min_in_sync: 2,
+            leaderless: 4,
             is_fenced: true,
         };
         let mut report = ShardReport::default();
@@ -474,6 +479,7 @@ mod tests {
             "kafka_server_replicamanager_leadercount{shard=\"0\"} 5",
             "kafka_server_replicamanager_underreplicatedpartitions{shard=\"0\"} 3",
             "kafka_server_replicamanager_underminisrpartitioncount{shard=\"0\"} 2",
+            "kafka_controller_kafkacontroller_offlinepartitionscount 4",
             "millrace_broker_fenced 1",
         ] {
             assert!(text.lines().any(|other| other == line), "{line} is not in\n{text}");

@@ -20,6 +20,9 @@ FILES = ROOT / "docs" / "monitoring"
 # What Grafana replaces in a query.
 VARIABLES = {"$instance": ".*", "$__rate_interval": "1m"}
 METRIC = re.compile(r"\b(?:kafka|millrace|process)_[a-z0-9_]+\b")
+# An input of the alerts' tests with its labels, and the two forms in which these tests expect an alert to fire.
+TEST_SERIES = re.compile(r"- series: ((?:kafka|millrace)_\w+)\{(.*)\}")
+FIRING = re.compile(r'labels: ALERTS\{alertname="(\w+)", alertstate="firing"|alertname: (\w+)\s+eval_time: \w+\s+exp_alerts:')
 ONLY = {"stage": FRESH, "targets": ("millrace",)}
 
 
@@ -101,6 +104,19 @@ def create_activity(context, broker):
 def alert_tests(_context):
     run([prometheus_command("promtool"), "check", "rules", FILES / "alerts.yml"])
     run([prometheus_command("promtool"), "test", "rules", FILES / "alerts_test.yml"])
+    alerts = set(re.findall(r"- alert: (\w+)", (FILES / "alerts.yml").read_text()))
+    fired = {"".join(names) for names in FIRING.findall((FILES / "alerts_test.yml").read_text())}
+    expect(alerts == fired, f"alerts that fire in no test: {alerts - fired}; unknown ones: {fired - alerts}")
+
+
+def expect_real_test_series(prometheus: Prometheus) -> None:
+    """The alerts fire in their tests for series that a broker really has, with the same labels."""
+    for name, labels in TEST_SERIES.findall((FILES / "alerts_test.yml").read_text()):
+        if name.startswith("millrace_tls_"):
+            continue
+        expected = {"__name__", "job", *re.findall(r'(\w+)="', labels)}
+        found = [set(series["metric"]) for series in prometheus.query(name)]
+        expect(expected in found, f"the tests of the alerts give {name} the labels {expected}, the broker {found[:1]}")
 
 
 @check("monitoring: Prometheus finds every metric of the dashboard and the alerts", needs=("prometheus", "venv"),
@@ -126,6 +142,8 @@ def real_metrics(context):
         # Only a listener with TLS has metrics of certificates.
         for name in sorted(name for name in names if not name.startswith("millrace_tls_")):
             wait_for_results(name)
+        wait_for_results('millrace_partitions{state="failed"}')
+        expect_real_test_series(prometheus)
         context.note(f"{len(queries)} queries, {len(rules())} alerts, {len(names)} metrics")
 
         labels = '{consumergroup="monitoring",topic="monitored",partition="0"}'

@@ -208,7 +208,7 @@ impl Shard {
                 self.on_coordinator_append(now, (id, load), result.is_ok(), effects);
             }
             PendingAppend::Replication(place) => {
-                self.complete_replication(id, place, result, effects)
+                self.complete_replication(now, id, place, result, effects)
             }
             PendingAppend::Controller => self.on_controller_written(now, result.is_ok(), effects),
         }

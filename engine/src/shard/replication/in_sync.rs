@@ -175,7 +175,7 @@ impl Shard {
         }
         let join_offset = partition.join_offset();
         if let Some(followers) = partition.followers_mut()
-            && followers.propose_to_add(broker, join_offset)
+            && followers.propose_to_add(broker, offsets.log_start(), join_offset)
         {
             tracing::info!(topic = %partition.topic, partition = id.partition, follower = broker,
                 "the follower has caught up: proposing to add it to the in-sync replicas");
@@ -443,10 +443,10 @@ impl Shard {
             epoch.is_some_and(|epoch| is_eligible(&image, id, follower.id, epoch))
         };
         let Some(partition) = self.partition_mut(id) else { return };
-        let log_end = partition.offsets.log_end();
+        let offsets = partition.offsets;
         let Some(followers) = partition.followers_mut() else { return };
         followers.update_eligibility(is_eligible);
-        if followers.propose_to_add_idle(log_end) {
+        if followers.propose_to_add_idle(offsets.log_start(), offsets.log_end()) {
             self.in_sync.unsent.insert(id);
         }
     }

@@ -336,7 +336,10 @@ impl Shard {
             }
             Ok(Appended::All) => {}
         }
-        self.follow_leader_offsets(now, id, high_watermark, log_start_offset, effects);
+        partition.set_leader_high_watermark(high_watermark);
+        partition.leader_log_start = log_start_offset;
+        self.follow_log_start(now, id, effects);
+        self.complete_delayed_fetches(id, effects);
         let has_memory = !self.is_memory_nearly_full();
         let partition = self.partition_mut(id)?;
         // The leader waits for this replica only if it has all records before the high watermark.
@@ -352,39 +355,35 @@ impl Shard {
         None
     }
 
-    /// Takes over the high watermark and the log start offset of the leader.
-    fn follow_leader_offsets(
-        &mut self,
-        now: Clock,
-        id: TopicPartition,
-        high_watermark: Offset,
-        log_start_offset: Offset,
-        effects: &mut Vec<Effect>,
-    ) {
+    /// Takes over the log start offset of the leader, as far as the log is durable. The leader reports it only when it changes or comes
+    /// with records, so this is repeated when those are durable.
+    fn follow_log_start(&mut self, now: Clock, id: TopicPartition, effects: &mut Vec<Effect>) {
         let Some(partition) = self.partition_mut(id) else { return };
-        partition.set_leader_high_watermark(high_watermark);
         let start_before = partition.offsets.log_start();
-        if log_start_offset > start_before {
-            let start = partition.advance_log_start(log_start_offset);
+        if partition.leader_log_start > start_before {
+            let start = partition.advance_log_start(partition.leader_log_start);
             let log = partition.log_id();
             if start > start_before {
                 self.log_starts.set(log, start);
                 self.delete_expired_segments(now, id, effects);
             }
         }
-        self.complete_delayed_fetches(id, effects);
     }
 
     /// Records that were fetched from a leader are durable, or will not be.
     pub(super) fn complete_replication(
         &mut self,
+        now: Clock,
         id: TopicPartition,
         place: CallItem,
         result: Result<(), AppendError>,
         effects: &mut Vec<Effect>,
     ) {
         let result = match result {
-            Ok(()) => self.replica_position(id),
+            Ok(()) => {
+                self.follow_log_start(now, id, effects);
+                self.replica_position(id)
+            }
             Err(AppendError::Storage) => Err(ReplicationError::Storage),
             Err(_) => Err(ReplicationError::NotFollower),
         };

@@ -155,6 +155,9 @@ class Run:
 
 
 def select(arguments):
+    for only in arguments.only:
+        if not any(re.search(only, each.name) for each in check.CHECKS):
+            sys.exit(f"no check matches {only!r}: `tools/interop/run.py --list` prints their names")
     selected = []
     for each in check.CHECKS:
         if arguments.only and not any(re.search(only, each.name) for only in arguments.only):
@@ -180,6 +183,7 @@ def main():
     arguments = options()
     raise_file_limit()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    check.IS_LONG |= arguments.long
     importlib.import_module("checks")
     if arguments.list:
         for each in check.CHECKS:

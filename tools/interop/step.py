@@ -59,7 +59,7 @@ class Step:
             self.process.wait()
 
     def execute(self, command: list[str]) -> None:
-        passed, failed = 0, 0
+        passed, failed, has_counts = 0, 0, False
         try:
             self.process = subprocess.Popen(["nice", "-n", str(self.niceness), *command], cwd=ROOT, stdin=subprocess.DEVNULL,
                                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
@@ -74,6 +74,7 @@ class Step:
                 if line.lstrip().startswith("Running "):
                     self.compiled.set()
                 if found := COUNTED.match(line):
+                    has_counts = True
                     passed += int(found[1])
                     failed += int(found[2])
             _, status, usage = os.wait4(self.process.pid, 0)
@@ -85,6 +86,9 @@ class Step:
         if lines:
             say(f"\n==== {self.name}: output of {' '.join(command)}\n{''.join(lines)}")
         self.tests += passed + failed
+        if has_counts and not passed + failed:
+            say(f"{self.name}: no test has run")
+            code = 1
         # A command that counts nothing, or fails without saying what failed, counts as one.
         self.passed += passed or int(not code)
         self.failed += failed or int(bool(code))

@@ -124,8 +124,14 @@ def plan(arguments):
 def run_in_order(steps, after=None):
     if after:
         after.wait()
-    for step in steps:
-        step.run()
+    try:
+        for step in steps:
+            step.run()
+    finally:
+        # An exception ends only this thread, so the steps that it cuts short have to count as failed.
+        for step in (step for step in steps if not step.ended.is_set()):
+            step.failed = step.failed or 1
+            step.ended.set()
 
 
 def run(steps):

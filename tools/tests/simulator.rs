@@ -111,6 +111,19 @@ fn eligible_leader_replica_is_elected_with_all_acknowledged_records() {
     assert_eq!(cluster::run(seed, false).failure, None, "{}", cluster::replay_arguments(seed));
 }
 
+/// `simulate --inject-all` tries all faults.
+#[test]
+#[cfg(feature = "injected_faults")]
+fn injected_faults_are_found() {
+    use millrace_engine::fault_injection::{InjectedFault, set_active_fault};
+    for fault in [InjectedFault::AckBeforeFlush, InjectedFault::LoseCommittedOffset] {
+        set_active_fault(Some(fault));
+        let is_found = (1..=20).any(|seed| run(run_config(seed, INCARNATIONS)).failure.is_some());
+        set_active_fault(None);
+        assert!(is_found, "{fault:?}");
+    }
+}
+
 #[test]
 fn different_seeds_give_different_runs() {
     assert_ne!(run(run_config(99, 3)).trace_hash, run(run_config(100, 3)).trace_hash);

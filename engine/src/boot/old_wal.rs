@@ -13,9 +13,9 @@ use crate::io::{DirEntry, Env, File, OpenMode};
 use crate::limits::{BLOCK_BYTES, WAL_FILE_BYTES};
 use crate::rpc::ShardClient;
 use crate::shard::call::{AllowWalGrowth, AwaitRecovery};
-use crate::storage::DirectIo;
 use crate::storage::write::void_wal::void_wal_file;
 use crate::storage::write::wal_file::{parse_wal_file_name, read_wal_file};
+use crate::storage::{DirectIo, is_full};
 use crate::types::ShardId;
 use crate::wal::allocator::WalFileId;
 use crate::wal::extents::RedoIndex;
@@ -140,8 +140,12 @@ async fn void_or_remove<E: Env>(
     if !found.may_have_entries() {
         return Ok(Some(found.clone()));
     }
-    // On a full disk that copies on write, only the removal works.
-    if void_wal_file(env, &found.path, sequence).await.unwrap_or(false) {
+    let is_voided = match void_wal_file(env, &found.path, sequence).await {
+        // Only the removal works on a full disk that copies on write, and for a read-only file.
+        Err(error) if is_full(&error) || error.kind() == io::ErrorKind::PermissionDenied => false,
+        voided => voided?,
+    };
+    if is_voided {
         return Ok(Some(WalFileFound { sequence: Some(sequence), is_void: true, ..found.clone() }));
     }
     env.remove_file(&found.path).await?;

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use super::EngineSettings;
+use super::durability::DURABILITY;
 use super::recovery::RECOVERY_POINTS;
 use crate::driver::ShardShutdown;
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown};
@@ -35,6 +36,8 @@ pub(super) fn write_shutdown_files(
                 "unclean shutdown: the next start will recover from the write-ahead log");
             continue;
         }
+        // Apache Kafka or an earlier release may write next, and would not update the file. The next start does not need it.
+        drop(fs::remove_file(log_dir.join(DURABILITY)));
         let written = clean_shutdown_files(&shards, broker_epoch)
             .into_iter()
             .try_for_each(|(name, text)| replace_file(log_dir, name, &text));

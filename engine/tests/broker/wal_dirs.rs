@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, Sim};
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::meta_properties::MetaProperties;
 use millrace_engine::partition::AppendError;
@@ -197,6 +197,19 @@ fn snapshot_of_the_data_volume_from_the_same_run_stops_the_start() {
         expect_refusal(&sim, settings(), "the log directory is an old copy");
         swap(&sim, LOG_DIR, COPY);
         serve(&sim, settings(), 1, End::Crash);
+    }
+}
+
+#[test]
+fn start_that_cannot_void_a_wal_file_continues_only_if_the_disk_is_full() {
+    for (fault, starts) in [(Fault::Io, false), (Fault::NoSpace, true)] {
+        let sim = machine(12);
+        serve(&sim, with_wal_dirs(&[WAL]), 0, End::Clean);
+        sim.add_fault(FaultRule::Next(OpKind::Write, "millrace-wal-".to_owned(), fault));
+        let started = start_with_settings(&sim, with_wal_dirs(&[WAL]), |_| async {});
+        assert_eq!(started.is_ok(), starts);
+        sim.kill();
+        serve(&sim, with_wal_dirs(&[WAL]), 1, End::Crash);
     }
 }
 

@@ -196,7 +196,7 @@ class Failures:
                  self.cut_between_brokers, self.cut_from_controller, self.isolate_broker, self.isolate_controller,
                  self.cut_from_clients, self.move_partitions]
         if not IS_LONG and not count:
-            # One for processes, disks, links and administration each. The simulator has the other kinds in the gate.
+            # One for processes, disks, links and administration each.
             kinds = [self.kill_controller, self.lose_disk, self.isolate_broker, self.move_partitions]
         plan, count = [], max(count, len(kinds))
         while len(plan) < count:

@@ -161,6 +161,14 @@ fn end_offset_max(metadata: &PartitionMetadata) -> Offset {
     }
 }
 
+/// Whether a redo record belongs to the part of the log that stays.
+fn is_applicable(metadata: &PartitionMetadata, redo: &RedoRecord) -> bool {
+    // If a truncation is repeated, the file may already lack what is between the cut and a later redo record.
+    let is_removed = BatchHeader::parse_stored(&redo.bytes)
+        .is_ok_and(|first| first.base_offset >= end_offset_max(metadata));
+    metadata.is_redo_valid(redo.generation, redo.segment) && !is_removed
+}
+
 /// Recovers the log from the files that belong to it.
 async fn recover<E: Env>(
     storage: &Storage<E>,
@@ -172,16 +180,8 @@ async fn recover<E: Env>(
 ) -> Result<RecoveredLog, StorageError> {
     let end_offset_max = end_offset_max(metadata);
     let recorded = LogId { partition: open.partition, generation: metadata.recorded_generation() };
-    // If a truncation is repeated, the file may already lack what is between the cut and a later redo record.
-    let is_removed = |redo: &RedoRecord| {
-        BatchHeader::parse_stored(&redo.bytes)
-            .is_ok_and(|first| first.base_offset >= end_offset_max)
-    };
-    let is_valid = |redo: &RedoRecord| {
-        metadata.is_redo_valid(redo.generation, redo.segment) && !is_removed(redo)
-    };
     let log_start_offset = log_start(metadata, &open);
-    let redo = open.redo.into_iter().filter(is_valid).collect();
+    let redo = open.redo.into_iter().filter(|redo| is_applicable(metadata, redo)).collect();
     let recovery_point = storage.settings().recovery_points.get(&recorded).copied();
     // A copy was flushed completely.
     let recovery_point = recovery_point.max(open.copy.as_ref().map(|copy| copy.end_offset));

@@ -8,7 +8,7 @@ use rustls::pki_types::UnixTime;
 use x509_parser::asn1_rs::{Tag, ToDer};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
-use x509_parser::oid_registry::OID_PKCS1_RSASSAPSS;
+use x509_parser::oid_registry::{OID_PKCS1_RSASSAPSS, OID_X509_COMMON_NAME};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
 
 /// What a certificate says. Nothing of it has been verified.
@@ -41,7 +41,7 @@ impl Certificate {
             subject: distinguished_name(parsed.subject()),
             issuer: parsed.issuer().as_raw().to_vec(),
             alternative_names: names.iter().map(ToString::to_string).collect(),
-            fallback_host: common_name(&parsed).filter(|_| !has_dns_name),
+            fallback_host: common_name(parsed.subject()).filter(|_| !has_dns_name),
             public_key: parsed.public_key().raw.to_vec(),
             not_before: parsed.validity().not_before.timestamp(),
             not_after: parsed.validity().not_after.timestamp(),
@@ -75,9 +75,12 @@ pub(super) fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     certificate.version() != X509Version::V3 || (certificate.is_ca() && may_sign)
 }
 
-/// The most specific common name of the subject.
-pub(super) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
-    certificate.subject().iter_common_name().last().and_then(text)
+/// The most specific common name. Of several in one part of the name, Java takes the first.
+pub(super) fn common_name(name: &X509Name<'_>) -> Option<String> {
+    let parts = name.iter();
+    let names =
+        parts.filter_map(|part| part.iter().find(|it| *it.attr_type() == OID_X509_COMMON_NAME));
+    names.last().and_then(text)
 }
 
 /// A time in seconds since the epoch, for messages.
@@ -147,4 +150,22 @@ fn escape(text: &str) -> String {
         escaped.push(c);
     }
     escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use x509_parser::asn1_rs::FromDer;
+
+    use super::*;
+
+    #[test]
+    fn the_common_name_is_the_first_one_of_the_last_part() {
+        let attribute = |letter: u8| [0x30, 8, 6, 3, 0x55, 4, 3, 0x0c, 1, letter];
+        let (a, b, c) = (attribute(b'a'), attribute(b'b'), attribute(b'c'));
+        let pieces: [&[u8]; 5] = [&[0x30, 34, 0x31, 10], &a, &[0x31, 20], &b, &c];
+        let der = pieces.concat();
+        let (_, name) = X509Name::from_der(&der).unwrap();
+        assert_eq!(distinguished_name(&name), "CN=b+CN=c,CN=a");
+        assert_eq!(common_name(&name).as_deref(), Some("b"));
+    }
 }

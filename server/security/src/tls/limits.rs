@@ -32,7 +32,7 @@ pub(super) fn may_sign_handshake(holder: &X509Certificate<'_>, purpose: Purpose)
 pub(super) fn implied_name(holder: &X509Certificate<'_>, purpose: Purpose) -> Option<Vec<u8>> {
     const DNS_NAME: u32 = 2;
     const IP_ADDRESS: u32 = 7;
-    let name = common_name(holder)?;
+    let name = common_name(holder.subject())?;
     let (number, value) = match name.parse() {
         Ok(IpAddr::V4(address)) => (IP_ADDRESS, address.octets().to_vec()),
         Ok(IpAddr::V6(address)) => (IP_ADDRESS, address.octets().to_vec()),

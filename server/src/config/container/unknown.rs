@@ -3,7 +3,7 @@
 use crate::config::providers::PROVIDERS;
 use crate::config::settings::listener_setting;
 use crate::config::suggest::nearest;
-use crate::config::{authorizer, definitions};
+use crate::config::{authorizer, definitions, dynamic};
 use crate::deprecated::{self, Place};
 use crate::sasl::Mechanism;
 
@@ -53,7 +53,7 @@ pub(super) fn refusal(key: &str) -> Option<String> {
 
 /// Whether the broker applies the setting, or knows why it does not.
 fn is_understood(key: &str) -> bool {
-    let is_defined = |name| definitions::find(name).is_some();
+    let is_defined = |name| dynamic::find(name).is_some();
     let is_of_mechanism = |(mechanism, name)| is_mechanism(mechanism) && is_defined(name);
     is_defined(key)
         || listener_setting(key).is_some_and(|base| {

@@ -15,6 +15,8 @@ const MATCH_BYTES_MIN: usize = 4;
 const LAST_LITERALS_MIN: usize = 5;
 /// The last match has to start this many bytes before the end of liblz4's buffer, which has the size of the largest block.
 const LAST_MATCH_MARGIN: usize = 12;
+/// The size of liblz4's buffer does not affect its verdict if this many bytes of it stay free.
+const SPARE_BYTES: usize = 256;
 
 /// Reads a single, complete frame that nothing follows.
 pub(super) struct StrictLz4Reader<'a> {
@@ -49,7 +51,9 @@ impl<'a> StrictLz4Reader<'a> {
         } else if self.has_empty_block {
             return None;
         } else if size & STORED_FLAG == 0 && may_end_too_soon(block, plain, self.block_bytes_max) {
-            lz4::block::decompress(block, i32::try_from(self.block_bytes_max).ok()).ok()?;
+            // A frame can have very many small blocks, and a buffer of the largest size for each would take seconds.
+            let buffer_bytes = self.block_bytes_max.min(plain.len() + SPARE_BYTES);
+            lz4::block::decompress(block, i32::try_from(buffer_bytes).ok()).ok()?;
         }
         self.unread = plain.len();
         let rest = *self.decoder.get_ref();

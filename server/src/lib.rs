@@ -19,6 +19,7 @@ mod event;
 mod fanout;
 mod fetch_reader;
 mod fetch_sessions;
+mod handshake_memory;
 pub mod launch;
 #[cfg_attr(doc, doc(hidden))]
 pub mod limits;

@@ -20,9 +20,16 @@ pub const LARGE_FRAME_START_BYTES: u32 = 512;
 /// How much is received at a time from a client that is not authenticated. Larger frames and TLS handshakes need a reservation. Bytes.
 pub const HANDSHAKE_RECEIVE_BYTES: u32 = 8 * 1024;
 
-/// The memory of a listener on a shard for the large frames of clients that are not authenticated, and that for large TLS
-/// handshakes. Bytes.
+/// The memory of a listener on a shard for clients that are not authenticated. It has this much for each of large TLS handshakes, frames
+/// up to [`TOKEN_FRAME_BYTES`], and larger frames. Bytes.
 pub const HANDSHAKE_MEMORY_BYTES: usize = 4 << 20;
+
+/// A frame of this size has room for the largest OAuth token. Bytes.
+pub const TOKEN_FRAME_BYTES: usize = 72 * 1024;
+
+/// The memory of a shard for large requests of other brokers while clients hold all memory for requests. It suffices for fetches of
+/// 30,000 partitions. Bytes.
+pub const BROKER_REQUEST_RESERVE_BYTES: usize = 1 << 20;
 
 /// The time between two re-authentications of a connection, as in Kafka. Milliseconds.
 pub const REAUTHENTICATION_INTERVAL_MS_MIN: u64 = 1000;
@@ -75,8 +82,8 @@ pub const FOLLOWER_MEMORY_DIVISOR: usize = 4;
 /// disconnected after the first check without progress.
 pub const STALLED_MEMORY_DIVISOR: usize = 8;
 
-/// How long a client may leave a response unread while others wait for its memory. It is longer than a usual garbage collection pause.
-/// Milliseconds.
+/// How long a client may leave a response unread, or a large handshake incomplete, while others wait for its memory. It is longer than a
+/// usual garbage collection pause. Milliseconds.
 pub const STALL_TIMEOUT_MS: u64 = 1_000;
 
 /// A client that reads less than this within [`STALL_TIMEOUT_MS`] counts as stalled. Even slow links are faster. Bytes.
@@ -137,6 +144,9 @@ pub const ADMIN_PROTECTED_CONNECTIONS_MAX: usize = ADMIN_CONNECTIONS_MAX / 2;
 
 /// How long a new connection to the admin port is safe from being replaced. Milliseconds.
 pub const ADMIN_GRACE_MS: u64 = 250;
+
+/// The same while many connections wait to be accepted, because a probe may be the last of them. Milliseconds.
+pub const ADMIN_FLOOD_GRACE_MS: u64 = 10;
 
 /// Maximum size of the request line and headers of a request to the admin port. Bytes.
 pub const ADMIN_HEADER_BYTES_MAX: usize = 8 * 1024;

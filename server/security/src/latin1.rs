@@ -2,7 +2,8 @@
 //! sides are Java. millrace reads such files as UTF-8, and has to work with Java and with other programs, so it knows both forms.
 
 /// What Java reads where a file in UTF-8 has `text`.
-pub(crate) fn as_java_reads(text: &str) -> String {
+#[must_use]
+pub fn as_java_reads(text: &str) -> String {
     text.bytes().map(char::from).collect()
 }
 

@@ -89,7 +89,7 @@ async fn accept(
 ) -> Infallible {
     let mut connections = Connections::new();
     loop {
-        match listener.accept().await {
+        match connections.next(listener.accept()).await {
             Ok((stream, peer)) => {
                 let (router, tls) = (router.clone().layer(Extension(peer)), tls.clone());
                 let serve = |protection: Protection| async move {

@@ -34,6 +34,7 @@ use crate::config::BrokerConfig;
 use crate::config::admin::{
     ADMIN_LISTENER, AdminConfig, METRICS_PARTITIONS_MAX, RemoteAccess, TLS_NAME,
 };
+use crate::limits::LISTEN_BACKLOG;
 use crate::metrics::Counters;
 use crate::repeated_warnings::RepeatedWarnings;
 use queue::AdminQueue;
@@ -207,6 +208,8 @@ fn listen(address: (&String, u16), remote_access: RemoteAccess) -> io::Result<Ad
     let preferred = found.iter().find(|address| address.is_ipv4()).or(found.first());
     let preferred = preferred.ok_or(io::ErrorKind::AddrNotAvailable)?;
     let listener = TcpListener::bind(preferred)?;
+    // If the backlog is full, the kernel ignores a probe, which tries again only after a second.
+    rustix::net::listen(&listener, LISTEN_BACKLOG.cast_signed())?;
     listener.set_nonblocking(true)?;
     Ok(AdminListener { address: listener.local_addr()?, listener, remote_access })
 }

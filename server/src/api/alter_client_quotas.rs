@@ -2,18 +2,21 @@
 //!
 //! Sets and removes quotas. The response is sent when they are durable in the metadata log and known to every shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, ToSocketAddrs};
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::access::QuotaEntity;
 use millrace_engine::metadata::controller::client_quotas::{AlterClientQuotas, QuotaChanges};
+use millrace_engine::metadata::quota_kind::IP;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::describe_client_quotas::entity_parts;
 use super::forwarding::Forwarded;
 use super::{Broker, RequestContext};
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequestEntry, AlterClientQuotasResponseEntry,
 };
@@ -29,8 +32,15 @@ pub(super) async fn handle<E: Env>(
         return request.failed(context.version(), error.into());
     }
     let validate_only = request.validate_only;
-    let call =
-        AlterClientQuotas { changes: request.entries.iter().map(changes).collect(), validate_only };
+    let mut changes: Vec<_> = request.entries.iter().map(changes).collect();
+    let mut refused = BTreeMap::new();
+    for entity in changes.iter().map(|it| it.entity.clone()).collect::<BTreeSet<_>>() {
+        if let Err(error) = check_host(broker, &entity).await {
+            refused.insert(entity, error);
+        }
+    }
+    changes.retain(|it| !refused.contains_key(&it.entity));
+    let call = AlterClientQuotas { changes, validate_only };
     let results = match broker.client.call_controller(call).await {
         Ok(results) => results,
         Err(error) => return request.failed(context.version(), error.into()),
@@ -43,7 +53,24 @@ pub(super) async fn handle<E: Env>(
         }
         response_entry(entity_parts(entity), result.into())
     });
-    AlterClientQuotasResponse { entries: entries.collect(), ..AlterClientQuotasResponse::default() }
+    let refused = refused.into_iter().map(|(it, error)| response_entry(entity_parts(&it), error));
+    AlterClientQuotasResponse { entries: entries.chain(refused).collect(), ..Default::default() }
+}
+
+/// Like Kafka, accepts an address or a host name that resolves. A stored name stays changeable when it no longer does.
+async fn check_host<E: Env>(broker: &Broker<E>, entity: &QuotaEntity) -> Result<(), ApiError> {
+    let Some(Some(host)) = entity.get(IP) else { return Ok(()) };
+    if host.parse::<IpAddr>().is_ok() || broker.image().quotas.entities.get(entity).is_some() {
+        return Ok(());
+    }
+    let name = host.clone();
+    let resolves = move || (name.as_str(), 0).to_socket_addrs().is_ok();
+    let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    if is_name && broker.client.env().run_blocking(resolves).await.unwrap_or(false) {
+        return Ok(());
+    }
+    let message = format!("{host} is not a valid IP or resolvable host.");
+    Err(ApiError::with_message(ErrorCode::InvalidRequest, message))
 }
 
 fn entity(parts: &[ClientQuotaEntity]) -> QuotaEntity {

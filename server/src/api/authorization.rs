@@ -180,6 +180,14 @@ impl<E: Env> Broker<E> {
         authorizer.is_allowed(&context.peer, operation, resource)
     }
 
+    /// Whether the client may send the requests of brokers. This leaves no trace.
+    #[must_use]
+    pub fn may_act_as_broker(&self, client: &Peer) -> bool {
+        let authorizer = self.authorizer.as_ref();
+        authorizer
+            .is_none_or(|it| it.is_allowed(client, Operation::ClusterAction, Resource::Cluster))
+    }
+
     /// Like [`Self::authorize`], but the operation `on_cluster` is sufficient too.
     ///
     /// # Errors

@@ -27,8 +27,8 @@ use crate::cluster::throttle::ReplicationThrottle;
 use crate::config::BrokerConfig;
 use crate::config::dynamic::ServerProperties;
 use crate::fetch_sessions::FetchSessions;
-use crate::limits::RESPONSE_MEMORY_DIVISOR;
-use crate::memory_budget::ResponseMemory;
+use crate::limits::{BROKER_REQUEST_RESERVE_BYTES, RESPONSE_MEMORY_DIVISOR};
+use crate::memory_budget::{MemoryBudget, ResponseMemory};
 use crate::metrics::{Counters, Metrics};
 use crate::pacer::Pacer;
 use crate::protocol::RequestHeader;
@@ -62,6 +62,8 @@ pub struct Broker<E: Env> {
     /// The topics that Metadata requests to this shard are creating.
     pub(super) topics_in_creation: RefCell<BTreeSet<String>>,
     pub(super) transaction_requests: TransactionRequests,
+    /// The memory for requests of other brokers while clients hold all other memory for requests.
+    pub request_reserve: MemoryBudget,
     /// The memory budget for fetched records.
     pub response_memory: ResponseMemory,
     /// The throttle of what followers fetch.
@@ -115,6 +117,7 @@ impl<E: Env> Broker<E> {
             producer_ids: RefCell::default(),
             topics_in_creation: RefCell::default(),
             transaction_requests: TransactionRequests::default(),
+            request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
             response_memory: ResponseMemory::new(
                 usize::try_from(response_bytes).unwrap_or(usize::MAX),
                 has_followers,

@@ -85,7 +85,7 @@ kafka_apis! {
     46 ListPartitionReassignments 0 0 "";
     47 OffsetDelete 0 0 "";
     48 DescribeClientQuotas 0 1 "";
-    49 AlterClientQuotas 0 1 "a single node accepts addresses, but no host names";
+    49 AlterClientQuotas 0 1 "";
     50 DescribeUserScramCredentials 0 0 "";
     51 AlterUserScramCredentials 0 0 "";
     55 DescribeQuorum 0 2 "the response of a single node contains no controller listeners";

@@ -9,21 +9,21 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::net::Shutdown;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
 
 use millrace_engine::io::Env;
 use millrace_engine::io::network::StreamSocket;
 use millrace_engine::types::Nanos;
 
 use super::disconnect::CloseReason;
+use super::frame_memory::FrameMemory;
 use super::session::{NextStep, Session};
 use crate::api::{self, Broker, Peer};
-use crate::event::{Event, race, race_woken};
+use crate::event::{Event, race_woken};
 use crate::limits::{
-    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, MEMORY_WAIT_MS, SEND_BYTES,
-    STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
+    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, SEND_BYTES, STALL_CHECK_INTERVAL_MS,
+    STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
 };
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::metrics::AuthenticationResult;
@@ -115,7 +115,9 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
     }
 
     /// Receives and starts requests.
-    async fn receive(&self, mut frame_memory: Reservation) -> CloseReason {
+    async fn receive(&self, shared: Reservation) -> CloseReason {
+        let mut frame_memory =
+            FrameMemory { shared, reserve: self.broker.request_reserve.reservation() };
         loop {
             match self.receive_step(&mut frame_memory).await {
                 Ok(()) => {}
@@ -141,9 +143,10 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         }
     }
 
-    async fn receive_step(&self, frame_memory: &mut Reservation) -> Result<(), CloseReason> {
+    async fn receive_step(&self, frame_memory: &mut FrameMemory) -> Result<(), CloseReason> {
         if !self.peer.is_authenticated() {
-            frame_memory.release(usize::MAX);
+            frame_memory.shared.release(usize::MAX);
+            frame_memory.reserve.release(usize::MAX);
             return Box::pin(self.authenticate()).await;
         }
         // A frame that holds memory is completed first, because others may wait for that memory.
@@ -156,6 +159,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             self.last_progress.set(self.now());
             return Ok(());
         }
+        let api_key = self.session.borrow().announced_api_key();
         let next = self.session.borrow_mut().next_step()?;
         match next {
             NextStep::Begin { frame, is_pipelined } => {
@@ -166,9 +170,10 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 // for it. A connection has at most one of those.
                 let is_exempt = !is_pipelined && frame.len() < DIRECT_RECEIVE_BYTES;
                 let bytes = if is_exempt { 0 } else { frame.len() };
-                self.reserve(frame_memory, bytes).await?;
-                frame_memory.transfer(&mut self.request_memory.borrow_mut(), bytes);
-                frame_memory.release(usize::MAX);
+                self.reserve(frame_memory, bytes, frame.first_chunk().copied()).await?;
+                let bytes = bytes.min(frame_memory.shared.bytes());
+                frame_memory.shared.transfer(&mut self.request_memory.borrow_mut(), bytes);
+                frame_memory.shared.release(usize::MAX);
                 if is_pipelined {
                     self.pace(bytes);
                 } else {
@@ -176,26 +181,28 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 }
                 let queued_since = self.queue_clock.queued_since();
                 let response = api::dispatch(&self.broker, &self.peer, frame, queued_since)?;
+                let response = frame_memory.lend_reserve(response);
                 self.session.borrow_mut().push(response, bytes, is_pipelined);
             }
             NextStep::Wait => self.progress.wait().await,
-            NextStep::Receive => {
-                let bytes_max = self.session.borrow().receive_bytes_max();
-                let received = self.stream.recv_up_to(bytes_max).await?;
-                self.record_received(received.len())?;
-                self.session.borrow_mut().receive(&received);
-            }
-            NextStep::ReceiveDirect { frame_bytes } => {
+            // The API key decides which memory the frame may use.
+            NextStep::ReceiveDirect { frame_bytes } if api_key.is_some() => {
                 let mut capacity = self.session.borrow().capacity_for(frame_bytes, 0);
                 if capacity < frame_bytes {
                     let unread = self.stream.unread_bytes()?;
                     capacity = self.session.borrow().capacity_for(frame_bytes, unread);
                 }
-                self.reserve(frame_memory, capacity).await?;
+                self.reserve(frame_memory, capacity, api_key).await?;
                 let (buffer, len_min) = self.session.borrow_mut().take_buffer(capacity);
                 let (buffer, count) = self.stream.recv_into(buffer, len_min).await?;
                 self.session.borrow_mut().return_buffer(buffer);
                 self.record_received(count)?;
+            }
+            NextStep::Receive | NextStep::ReceiveDirect { .. } => {
+                let bytes_max = self.session.borrow().receive_bytes_max();
+                let received = self.stream.recv_up_to(bytes_max).await?;
+                self.record_received(received.len())?;
+                self.session.borrow_mut().receive(&received);
             }
         }
         Ok(())
@@ -250,34 +257,6 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             stages.record_response(request, now);
             self.queue_clock.record_completed(request);
         }
-    }
-
-    /// Waits until a reservation has at least `bytes`.
-    async fn reserve(&self, memory: &mut Reservation, bytes: usize) -> Result<(), CloseReason> {
-        let missing = bytes.saturating_sub(memory.bytes());
-        if missing == 0 {
-            return Ok(());
-        }
-        let mut reserve = memory.reserve(missing);
-        // Memory is nearly always free, so the first attempt does without a timer.
-        let is_reserved = poll_fn(|cx| {
-            let is_ready = Pin::new(&mut reserve).poll(cx).is_ready();
-            Poll::Ready(is_ready)
-        })
-        .await;
-        if is_reserved {
-            return Ok(());
-        }
-        let deadline = self.now().plus_ms(MEMORY_WAIT_MS);
-        let reserved = async {
-            reserve.await;
-            Ok(())
-        };
-        let timeout = async {
-            self.broker.client.env().sleep_until(deadline).await;
-            Err(CloseReason::MemoryTimeout)
-        };
-        race(reserved, timeout).await
     }
 
     /// Polls requests and sends their responses, several at once if they are ready.

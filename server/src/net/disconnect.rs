@@ -4,6 +4,7 @@ use std::io;
 
 use super::session::SessionError;
 use crate::api::{Peer, RequestError};
+use crate::handshake_memory::SlowHandshake;
 use crate::limits::MEMORY_WAIT_MS;
 
 /// Why a connection was closed.
@@ -35,6 +36,9 @@ pub enum CloseReason {
         "the client has not completed its handshake within {0} ms (millrace.handshake.timeout.ms)"
     )]
     HandshakeTimeout(u64),
+    /// The client has kept memory for a token that it did not send.
+    #[error(transparent)]
+    SlowHandshake(#[from] SlowHandshake),
     /// A request could not be received for lack of memory.
     #[error("no memory for the request within {MEMORY_WAIT_MS} ms (queued.max.request.bytes)")]
     MemoryTimeout,
@@ -59,6 +63,7 @@ impl CloseReason {
             | Self::RequestError(_)
             | Self::Tls(_)
             | Self::HandshakeTimeout(_)
+            | Self::SlowHandshake(_)
             | Self::MemoryTimeout
             | Self::Stalled(_) => true,
         }

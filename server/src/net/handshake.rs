@@ -7,6 +7,7 @@ use super::connection::Connection;
 use super::disconnect::CloseReason;
 use crate::api;
 use crate::event::race;
+use crate::handshake_memory::HandshakeMemory;
 use crate::limits::HANDSHAKE_RECEIVE_BYTES;
 
 impl<E: Env, S: StreamSocket> Connection<E, S> {
@@ -20,11 +21,10 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         race(self.receive_handshake(), timeout).await
     }
 
-    /// One frame at a time, because each changes what the next one may be. A large frame reserves all of its memory at once,
-    /// so that no connection waits while it holds some.
+    /// One frame at a time, because each changes what the next one may be.
     async fn receive_handshake(&self) -> Result<(), CloseReason> {
         let bytes_max = self.broker.sasl.frame_bytes_max(&self.peer);
-        let mut memory = self.broker.sasl.memory(&self.peer.listener).reservation();
+        let mut memory = None;
         loop {
             self.await_responses().await;
             if self.peer.is_authenticated() {
@@ -39,13 +39,18 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             // Small frames need no reservation, so that clients with large ones cannot lock others out.
             let buffered = self.session.borrow().received_bytes();
             if buffered < HANDSHAKE_RECEIVE_BYTES as usize {
-                memory.release(usize::MAX);
-            } else if memory.bytes() == 0 {
+                memory = None;
+            } else if memory.is_none() {
                 let frame_bytes = self.session.borrow().announced_bytes();
+                let budget = self.broker.sasl.memory(&self.peer.listener, frame_bytes);
                 // The buffer doubles when it grows.
-                memory.reserve(2 * frame_bytes).await;
+                memory = Some(HandshakeMemory::reserve(&budget, 2 * frame_bytes).await);
             }
-            let received = self.stream.recv_up_to(HANDSHAKE_RECEIVE_BYTES).await?;
+            let receive = self.stream.recv_up_to(HANDSHAKE_RECEIVE_BYTES);
+            let received = match &mut memory {
+                Some(memory) => memory.watch(self.broker.client.env(), receive).await??,
+                None => receive.await?,
+            };
             self.record_received(received.len())?;
             self.session.borrow_mut().receive(&received);
         }

@@ -14,6 +14,7 @@
 pub mod connection;
 mod connection_rate;
 pub mod disconnect;
+mod frame_memory;
 mod handshake;
 pub mod listener;
 pub mod session;

@@ -197,6 +197,12 @@ impl Session {
         size.map_or(0, |size| SIZE_BYTES + size)
     }
 
+    /// The API key of the frame that is being received, if it has arrived.
+    #[must_use]
+    pub fn announced_api_key(&self) -> Option<[u8; 2]> {
+        self.received.get(SIZE_BYTES..)?.first_chunk().copied()
+    }
+
     /// Takes the next frame of a client that is not authenticated, if it is complete.
     ///
     /// # Errors

@@ -11,8 +11,9 @@ use millrace_engine::io::network::StreamSocket;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use super::{RECORD_BYTES, Session, TlsStream};
+use crate::handshake_memory::{HandshakeMemory, SlowHandshake};
 use crate::limits::{HANDSHAKE_MEMORY_BYTES, HANDSHAKE_RECEIVE_BYTES};
-use crate::memory_budget::{MemoryBudget, Reservation};
+use crate::memory_budget::MemoryBudget;
 use crate::tls::{explain, server_name};
 
 /// How much a peer may send before its handshake is complete: a message of the largest size that rustls accepts, and the others. Bytes.
@@ -55,6 +56,9 @@ pub enum HandshakeError {
     /// The peer has sent too much.
     #[error("the handshake is larger than {HANDSHAKE_BYTES_MAX} bytes")]
     TooLarge,
+    /// The client has kept memory that others need.
+    #[error(transparent)]
+    Slow(#[from] SlowHandshake),
     /// One side has refused the other.
     #[error("{}", explain(.0))]
     Refused(#[from] rustls::Error),
@@ -106,7 +110,7 @@ struct Handshake<'a, E, S> {
     stream: S,
     /// `None` on the client's side.
     budget: Option<&'a HandshakeBudget>,
-    memory: Option<Reservation>,
+    memory: Option<HandshakeMemory>,
     input: Vec<u8>,
     received_bytes: usize,
 }
@@ -116,8 +120,7 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
         Self { env, stream, budget, memory: None, input: Vec::new(), received_bytes: 0 }
     }
 
-    /// Waits until more may be received, and returns how much. A large handshake reserves all of its memory at once, so that none waits
-    /// while it holds some.
+    /// Waits until more may be received, and returns how much.
     async fn allowance(&mut self) -> u32 {
         let Some(budget) = self.budget.filter(|_| self.memory.is_none()) else {
             return RECORD_BYTES as u32;
@@ -125,7 +128,8 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
         if self.received_bytes < HANDSHAKE_RECEIVE_BYTES as usize {
             return HANDSHAKE_RECEIVE_BYTES - self.received_bytes as u32;
         }
-        self.memory.insert(budget.memory.reservation()).reserve(LARGE_HANDSHAKE_MEMORY_BYTES).await;
+        self.memory =
+            Some(HandshakeMemory::reserve(&budget.memory, LARGE_HANDSHAKE_MEMORY_BYTES).await);
         RECORD_BYTES as u32
     }
 
@@ -139,7 +143,11 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
                 return Ok(());
             }
             let allowance = self.allowance().await;
-            let received = self.stream.recv_up_to(allowance).await?;
+            let receive = self.stream.recv_up_to(allowance);
+            let received = match &mut self.memory {
+                Some(memory) => memory.watch(self.env, receive).await??,
+                None => receive.await?,
+            };
             if received.is_empty() {
                 return Err(HandshakeError::Closed);
             }

@@ -109,7 +109,7 @@ fn corrupt_record_is_an_error() {
 }
 
 #[test]
-fn large_handshakes_share_a_budget_and_do_not_delay_small_ones() {
+fn large_handshakes_share_a_budget_that_stalled_ones_cannot_keep() {
     simulate(1, |env| async move {
         let (authority, budget) = (Authority::new("ca"), Rc::new(HandshakeBudget::default()));
         let own = authority.issue("localhost", &[]);
@@ -139,11 +139,13 @@ fn large_handshakes_share_a_budget_and_do_not_delay_small_ones() {
             stalled.push(client);
         }
         env.sleep_until(env.now().plus_ms(1_000)).await;
+        let start = env.now();
         assert!(budget.memory.has_waiters() && budget.memory.used() <= HANDSHAKE_MEMORY_BYTES);
         connect(1).await;
-        assert!(env.now() < deadline);
+        assert!(budget.memory.has_waiters());
         connect(1_000).await;
-        assert!(env.now() >= deadline);
+        assert!(env.now().ms_since(start) < 10_000);
+        env.sleep_until(deadline.plus_ms(1)).await;
         assert_eq!(budget.memory.used(), 0);
     });
 }

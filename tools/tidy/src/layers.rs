@@ -218,7 +218,8 @@ pub const SERVER: &[Layer] = &[
         &["protocol"],
         &["group", "metadata", "partition", "record", "shard", "transaction"],
     ),
-    layer("tls_stream", &["event", "limits", "memory_budget", "tls"], &["io"]),
+    layer("handshake_memory", &["event", "limits", "memory_budget"], &["io"]),
+    layer("tls_stream", &["event", "handshake_memory", "limits", "memory_budget", "tls"], &["io"]),
     layer(
         "config",
         &["deprecated", "limits", "sasl", "user_file", "tls"],
@@ -301,6 +302,7 @@ pub const SERVER: &[Layer] = &[
         "net",
         &[
             "api",
+            "handshake_memory",
             "memory_budget",
             "config",
             "event",

@@ -1,7 +1,6 @@
 //! Sets and removes client quotas (KIP-546).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
@@ -56,7 +55,7 @@ fn records(
     values: Vec<(String, Option<f64>)>,
 ) -> Result<Vec<ClientQuota>, String> {
     let current = batch.image().quotas.entities.get(entity);
-    // Kafka also stores host names, which have to stay changeable.
+    // Entities that Kafka has stored have to stay changeable.
     if current.is_none() {
         check_entity(entity)?;
     }
@@ -93,16 +92,13 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), String> {
             return Err(format!("Empty {kind} not supported"));
         }
     }
-    match entity.get(IP) {
-        Some(_) if entity.len() > 1 => Err(
+    if entity.contains_key(IP) && entity.len() > 1 {
+        return Err(
             "Invalid quota entity combination, IP entity should not be combined with User or ClientId"
                 .to_owned(),
-        ),
-        Some(Some(name)) if name.parse::<IpAddr>().is_err() => {
-            Err(format!("{name} is not a valid IP address."))
-        }
-        _ => Ok(()),
+        );
     }
+    Ok(())
 }
 
 fn check_value(entity: &QuotaEntity, key: &str, value: f64) -> Result<(), String> {

@@ -7,6 +7,8 @@ pub mod plain;
 pub mod scram;
 pub mod server;
 
+pub use crate::latin1::as_java_reads;
+
 use std::fmt;
 use std::sync::Arc;
 

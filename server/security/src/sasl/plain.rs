@@ -33,15 +33,15 @@ impl PlainUsers {
         self.0.is_empty()
     }
 
-    /// Returns the user's name in the configuration. Accepts the name and the password also as Java reads them from a properties file.
+    /// Accepts the name and the password also as Java reads them from a properties file.
     /// Takes the same time whether the user exists or not, and however much of the password is right.
-    pub fn check(&self, user: &str, password: &str) -> Result<&str, String> {
-        let found = self.0.get_key_value(user).or(self.0.get_key_value(&as_written(user)));
+    pub fn check(&self, user: &str, password: &str) -> Result<(), String> {
+        let found = self.0.get(user).or(self.0.get(&as_written(user)));
         let hash = |text: &str| digest(&SHA256, text.as_bytes());
-        let expected = hash(found.map_or("", |(_, password)| password.expose()));
+        let expected = hash(found.map_or("", Secret::expose));
         let is_right = |text: &str| verify_slices_are_equal(expected.as_ref(), hash(text).as_ref());
         match (is_right(password).or(is_right(&as_written(password))), found) {
-            (Ok(()), Some((name, _))) => Ok(name),
+            (Ok(()), Some(_)) => Ok(()),
             (_, Some(_)) => Err(format!("wrong password of user {}", quoted(user))),
             (_, None) => Err(format!("unknown user {}", quoted(user))),
         }
@@ -75,14 +75,15 @@ impl ServerExchange for PlainUsers {
         if password.is_empty() {
             return Err(Failure::told("Authentication failed: password not specified"));
         }
-        let name = self.check(user, password).map_err(|cause| Failure {
+        self.check(user, password).map_err(|cause| Failure {
             message: Some("Authentication failed: Invalid username or password".to_owned()),
             cause,
         })?;
         if !identity.is_empty() && identity != user {
             return Err(Failure::other_identity());
         }
-        Ok(Step::Done { token: Vec::new(), user: name.to_owned(), expires_ms: None })
+        // As in Kafka, the principal is the name that the client has sent, so ACLs that Kafka has stored match it.
+        Ok(Step::Done { token: Vec::new(), user: user.to_owned(), expires_ms: None })
     }
 }
 
@@ -110,16 +111,16 @@ mod tests {
     fn credentials_are_accepted_as_written_and_as_java_reads_them() {
         let users = [("jürgen", "gehäim"), ("escaped", "gehÃ¤im")];
         let users: PlainUsers = users.into_iter().map(|(a, b)| (a.to_owned(), b.into())).collect();
-        for (user, password, name) in [
-            ("jürgen", "gehäim", Some("jürgen")),
-            ("jÃ¼rgen", "gehÃ¤im", Some("jürgen")),
-            ("escaped", "gehÃ¤im", Some("escaped")),
-            ("escaped", "gehäim", None),
-            ("jürgen", "gehÃ¶im", None),
-            ("jürgen", "geh?im", None),
-            ("unknown", "", None),
+        for (user, password, is_accepted) in [
+            ("jürgen", "gehäim", true),
+            ("jÃ¼rgen", "gehÃ¤im", true),
+            ("escaped", "gehÃ¤im", true),
+            ("escaped", "gehäim", false),
+            ("jürgen", "gehÃ¶im", false),
+            ("jürgen", "geh?im", false),
+            ("unknown", "", false),
         ] {
-            assert_eq!(users.check(user, password).ok(), name, "{user} {password}");
+            assert_eq!(users.check(user, password).is_ok(), is_accepted, "{user} {password}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Limits the connections to the admin port. New ones replace old ones, so that no client can lock probes out by staying.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -7,23 +8,33 @@ use axum::Extension;
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
+use futures_lite::future::poll_once;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{Sleep, sleep};
 
-use crate::limits::{ADMIN_CONNECTIONS_MAX, ADMIN_GRACE_MS, ADMIN_PROTECTED_CONNECTIONS_MAX};
+use crate::limits::{
+    ADMIN_CONNECTIONS_MAX, ADMIN_FLOOD_GRACE_MS, ADMIN_GRACE_MS, ADMIN_PROTECTED_CONNECTIONS_MAX,
+};
 
 /// The open connections, from the oldest to the newest.
 pub(super) struct Connections {
     open: Vec<OpenConnection>,
     protections: Arc<Semaphore>,
+    /// How many connections in a row were already waiting when their turn came.
+    queued: usize,
 }
 
 struct OpenConnection {
     task: JoinHandle<()>,
-    /// Ends when the client has had its time for a first request.
-    grace: Option<Sleep>,
+    grace: Option<Grace>,
     protection: Protection,
+}
+
+/// Timers that end when the client has had its time for a first request.
+struct Grace {
+    usual: Sleep,
+    in_flood: Sleep,
 }
 
 /// Whether a connection stays open when others need room.
@@ -54,7 +65,18 @@ pub(super) async fn protect(
 impl Connections {
     pub(super) fn new() -> Self {
         let protections = Arc::new(Semaphore::new(ADMIN_PROTECTED_CONNECTIONS_MAX));
-        Self { open: Vec::new(), protections }
+        Self { open: Vec::new(), protections, queued: 0 }
+    }
+
+    /// Waits for `accept`, and notes whether connections are queueing up.
+    pub(super) async fn next<T>(&mut self, accept: impl Future<Output = T>) -> T {
+        let mut accept = pin!(accept);
+        if let Some(accepted) = poll_once(accept.as_mut()).await {
+            self.queued = self.queued.saturating_add(1);
+            return accepted;
+        }
+        self.queued = 0;
+        accept.await
     }
 
     /// Makes room for a connection, and runs its task.
@@ -66,7 +88,10 @@ impl Connections {
         let protection =
             Protection { available: Arc::clone(&self.protections), granted: Arc::default() };
         let task = tokio::spawn(serve(protection.clone()));
-        let grace = Some(sleep(Duration::from_millis(ADMIN_GRACE_MS)));
+        let grace = Some(Grace {
+            usual: sleep(Duration::from_millis(ADMIN_GRACE_MS)),
+            in_flood: sleep(Duration::from_millis(ADMIN_FLOOD_GRACE_MS)),
+        });
         self.open.push(OpenConnection { task, grace, protection });
     }
 
@@ -78,7 +103,10 @@ impl Connections {
                 return;
             };
             if let Some(grace) = self.open[index].grace.take() {
-                grace.await;
+                let is_flood = self.queued >= ADMIN_CONNECTIONS_MAX;
+                (if is_flood { grace.in_flood } else { grace.usual }).await;
+                // A request that has arrived is answered even if this thread was late.
+                yield_now().await;
                 continue;
             }
             tracing::debug!("closing a connection to the admin port to make room for a new one");
@@ -119,6 +147,26 @@ mod tests {
                 .filter(|index| clients[*index].try_recv() == Err(TryRecvError::Closed))
                 .collect();
             assert_eq!(closed, [0, ADMIN_PROTECTED_CONNECTIONS_MAX + 1]);
+        });
+    }
+
+    #[test]
+    fn a_long_queue_of_idle_connections_is_drained_quickly() {
+        const ROUNDS: usize = 100;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(async {
+            let mut connections = Connections::new();
+            let drain = async {
+                for _ in 0..ROUNDS * ADMIN_CONNECTIONS_MAX {
+                    connections.next(std::future::ready(())).await;
+                    connections.add(|_| std::future::pending()).await;
+                }
+            };
+            // With the usual grace, the last connection would wait longer than this.
+            let limit = Duration::from_millis((ROUNDS as u64 - 2) * ADMIN_GRACE_MS);
+            tokio::time::timeout(limit, drain).await.unwrap();
+            connections.next(futures_lite::future::yield_now()).await;
+            assert_eq!(connections.queued, 0);
         });
     }
 }

@@ -16,7 +16,7 @@ pub(super) use self::interruption::interrupt;
 use super::stage::Stage;
 use super::{Broker, Outcome, Peer, Principal, RequestError, ResponseFuture};
 use crate::config::sasl::{MechanismConfig, SaslConfig, SaslListener};
-use crate::limits::{HANDSHAKE_MEMORY_BYTES, REAUTHENTICATION_INTERVAL_MS_MIN};
+use crate::limits::{HANDSHAKE_MEMORY_BYTES, REAUTHENTICATION_INTERVAL_MS_MIN, TOKEN_FRAME_BYTES};
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::AuthenticationResult;
 use crate::protocol::ApiKey;
@@ -34,6 +34,8 @@ struct Listener {
     verifiers: Vec<Rc<dyn Verifier>>,
     /// Each listener has its own, so that clients do not delay the logins of other brokers.
     memory: MemoryBudget,
+    /// For frames above [`TOKEN_FRAME_BYTES`], a few of which would take all of `memory`.
+    oversize_memory: MemoryBudget,
 }
 
 impl Authenticator {
@@ -42,7 +44,12 @@ impl Authenticator {
             let verifier = |of: &MechanismConfig| verifiers::verifier(env, &of.users, cluster_id);
             let verifiers = config.mechanisms.iter().map(verifier).collect();
             let bytes = HANDSHAKE_MEMORY_BYTES.max(config.frame_bytes_max.saturating_mul(4));
-            Listener { config: config.clone(), verifiers, memory: MemoryBudget::new(bytes) }
+            Listener {
+                config: config.clone(),
+                verifiers,
+                memory: MemoryBudget::new(HANDSHAKE_MEMORY_BYTES),
+                oversize_memory: MemoryBudget::new(bytes),
+            }
         };
         let listeners = config.listeners.iter();
         Self {
@@ -50,10 +57,14 @@ impl Authenticator {
         }
     }
 
-    /// The memory for large frames of a listener's clients while they authenticate. They never use that of requests.
+    /// The memory for frames of this size from a listener's clients while they authenticate. They never use that of requests.
     #[must_use]
-    pub fn memory(&self, listener: &str) -> MemoryBudget {
-        self.listeners.get(listener).map_or_else(|| MemoryBudget::new(0), |it| it.memory.clone())
+    pub fn memory(&self, listener: &str, frame_bytes: usize) -> MemoryBudget {
+        match self.listeners.get(listener) {
+            Some(listener) if frame_bytes > TOKEN_FRAME_BYTES => listener.oversize_memory.clone(),
+            Some(listener) => listener.memory.clone(),
+            None => MemoryBudget::new(0),
+        }
     }
 
     /// The largest frame that a client may send while it authenticates. Bytes.

@@ -361,3 +361,12 @@ fn quota_usage_survives_any_number_of_client_ids() {
         assert_eq!(usage.clone().within_limit_at(1, now, u64::MAX), greedy);
     });
 }
+
+#[test]
+fn quota_of_an_address_can_name_its_host() {
+    with_broker("", |client| async move {
+        client.set_quota(&[("ip", Some("localhost"))], QuotaKind::Connection, 3.0).await;
+        let values = client.quota_values(&[("ip", 0, Some("localhost"))], true).await;
+        assert_eq!(values, Ok(vec![3.0]));
+    });
+}

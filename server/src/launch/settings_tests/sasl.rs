@@ -26,6 +26,11 @@ listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.secu
 millrace.initial.scram.credentials=SCRAM-SHA-512=[name=alice,password=s]
 ";
 
+const PLAIN_MODULE: &str = "listener.name.sasl_plaintext.plain.sasl.jaas.config=\
+    org.apache.kafka.common.security.plain.PlainLoginModule required";
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+
 fn with_listener<F>(properties: &str, test: impl FnOnce(Client) -> F + 'static)
 where
     F: Future<Output = ()> + 'static,
@@ -261,7 +266,7 @@ fn handshakes_are_limited_in_time_and_memory() {
             wires[wires.len() - 1].send(400_000_u32.to_be_bytes().to_vec()).await;
         }
         client.sleep_ms(100).await;
-        let handshake_memory = client.broker.sasl.memory("SASL_PLAINTEXT");
+        let handshake_memory = client.broker.sasl.memory("SASL_PLAINTEXT", 400_000);
         assert_eq!(handshake_memory.used(), 0);
         for wire in wires.drain(..10) {
             client.broker.client.env().spawn(async move {
@@ -269,7 +274,7 @@ fn handshakes_are_limited_in_time_and_memory() {
                 future::pending::<()>().await;
             });
         }
-        client.sleep_ms(1000).await;
+        client.sleep_ms(500).await;
         assert!(handshake_memory.has_waiters() && handshake_memory.used() <= 4 << 20);
         assert_eq!(request_memory.used(), 0);
         let mut user = client.connect().await;
@@ -459,10 +464,7 @@ fn settings_without_effect_can_be_changed_at_run_time() {
 fn logins_with_large_tokens_do_not_wait_for_each_other_forever() {
     const CLIENTS: u64 = 300;
     let password = "p".repeat(19_000);
-    let users = format!(
-        "listener.name.sasl_plaintext.plain.sasl.jaas.config=\
-         org.apache.kafka.common.security.plain.PlainLoginModule required user_bob=\"{password}\";"
-    );
+    let users = format!("{PLAIN_MODULE} user_bob=\"{password}\";");
     with_listener(&users, move |client| async move {
         let token = format!("\0bob\0{password}");
         let frame = Bytes::from([&(token.len() as u32).to_be_bytes(), token.as_bytes()].concat());
@@ -487,10 +489,88 @@ fn logins_with_large_tokens_do_not_wait_for_each_other_forever() {
 }
 
 #[test]
-fn small_requests_do_not_wait_for_the_memory_of_producers() {
-    with_broker("", |client| async move {
+fn slow_clients_lose_the_memory_for_tokens_when_others_need_it() {
+    let password = "p".repeat(19_000);
+    let users = format!("{PLAIN_MODULE} user_bob=\"{password}\";");
+    // The size that the slow clients announce, and the pause between their bytes.
+    for (bytes, pause_ms, delay_ms) in
+        [(500_000_u32, 60_000, 0..500), (60_000, 60_000, 500..2000), (60_000, 100, 500..2000)]
+    {
+        let login = plain("bob", &password);
+        with_listener(&users, move |client| async move {
+            let env = client.broker.client.env();
+            for _ in 0..40 {
+                let (wire, clock) = (client.connect().await, env.clone());
+                env.spawn(async move {
+                    wire.send([&bytes.to_be_bytes()[..], &[0; 9000]].concat()).await;
+                    for _ in 0..30 {
+                        clock.sleep_until(clock.now().plus_ms(pause_ms)).await;
+                        wire.send(vec![0]).await;
+                    }
+                });
+            }
+            client.sleep_ms(100).await;
+            let start = client.now();
+            assert!(client.accepts(&login).await);
+            let waited_ms = client.now().ms_since(start);
+            assert!(delay_ms.contains(&waited_ms), "{bytes} {pause_ms}: {waited_ms}");
+        });
+    }
+}
+
+#[test]
+fn slow_client_keeps_the_memory_for_its_token_while_no_other_needs_it() {
+    let password = "p".repeat(19_000);
+    let users = format!("{PLAIN_MODULE} user_bob=\"{password}\";");
+    with_listener(&users, move |client| async move {
+        let (mut wire, token) = (client.connect().await, format!("\0bob\0{password}"));
+        wire.call_version(&handshake("PLAIN"), 0).await.unwrap();
+        wire.send([&(token.len() as u32).to_be_bytes(), &token.as_bytes()[..9000]].concat()).await;
+        client.sleep_ms(5000).await;
+        wire.send(token.as_bytes()[9000..].to_vec()).await;
+        assert!(wire.receive().await.is_some() && wire.is_served().await);
+    });
+}
+
+#[test]
+fn principal_is_the_name_that_the_client_sends() {
+    let properties =
+        format!("{PLAIN_MODULE} user_jürgen=\"j\";\n{AUTHORIZER}super.users=User:jürgen");
+    with_listener(&properties, |client| async move {
+        // Kafka reads the second form from the same file.
+        for name in ["jürgen", "jÃ¼rgen"] {
+            let mut wire = client.connect().await;
+            assert_eq!(wire.log_in(&plain(name, "j")).await, Ok(None));
+            assert_eq!(wire.user().await, name);
+            let response = wire.call(&m::DescribeClientQuotasRequest::default()).await.unwrap();
+            assert_eq!(code(response.error_code), ErrorCode::None);
+        }
+    });
+}
+
+#[test]
+fn small_requests_and_fetches_of_brokers_do_not_wait_for_the_memory_of_producers() {
+    let properties = format!("{LISTENER}{AUTHORIZER}super.users=User:bob");
+    with_broker(&properties, |client| async move {
         let mut of_producers = client.listen().await.reservation();
         of_producers.reserve(1 << 20).await;
-        assert!(client.connect().await.call(&m::FetchRequest::default()).await.is_some());
+        for (user, password, partitions, is_served) in [
+            ("alice", "a", 1, true),
+            ("alice", "a", 1000, false),
+            ("bob", "b", 1000, true),
+            ("bob", "b", 5000, true),
+        ] {
+            let partitions = vec![m::fetch::FetchRequestPartition::default(); partitions];
+            let topics = vec![m::fetch::FetchRequestTopic { partitions, ..Default::default() }];
+            let request = m::FetchRequest { topics, ..Default::default() };
+            let mut wire = client.connect().await;
+            assert_eq!(wire.log_in(&plain(user, password)).await, Ok(None));
+            assert_eq!(wire.call(&request).await.is_some(), is_served, "{user}");
+            assert_eq!(client.broker.request_reserve.used(), 0);
+        }
+        let mut wire = client.connect().await;
+        assert_eq!(wire.log_in(&plain("bob", "b")).await, Ok(None));
+        let produce = m::ProduceRequest { acks: 1, ..Default::default() };
+        assert!(wire.call(&produce).await.is_none());
     });
 }

@@ -3,6 +3,7 @@
 //! In a single node the handlers of these APIs call the embedded controller instead. The response is sent when this broker has applied the
 //! change, so that a client can use a new topic at once.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::call::{
-    AlterConfigResult, AlterConfigs, IncrementalAlterConfigs,
+    AlterConfigResult, AlterConfigs, ConfigOp, IncrementalAlterConfigs,
 };
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::metadata::controller::{
@@ -320,11 +321,12 @@ fail_as_a_whole! {
     UpdateFeaturesRequest UpdateFeaturesResponse;
 }
 
-/// Validates changes of the dynamic configuration of brokers. Only brokers know their settings, so the controllers accept any value.
-fn validate_broker_configs<E: Env>(
-    broker: &Broker<E>,
-    call: ControllerCall,
-) -> Vec<AlterConfigResult> {
+/// The resources whose settings the controllers validate. They accept any value for a broker, because only brokers know their settings.
+const VALIDATED_BY_CONTROLLERS: [ResourceKind; 3] =
+    [ResourceKind::TOPIC, ResourceKind::GROUP, ResourceKind::CLIENT_METRICS];
+
+/// Validates changes of settings as a single node does.
+fn validate_configs<E: Env>(broker: &Broker<E>, call: ControllerCall) -> Vec<AlterConfigResult> {
     let settings = ControllerSettings {
         node_id: broker.node_id(),
         partitions_default: 1,
@@ -344,7 +346,7 @@ fn validate_broker_configs<E: Env>(
 
 /// Implements [`Forwarded`] for a request with changes of configurations.
 macro_rules! config_requests {
-    ($($request:ident $response:ident $resource:ident $call:ident $changes:path;)*) => {
+    ($($request:ident $response:ident $resource:ident $call:ident $changes:path, $has_value:expr;)*) => {
         $(
             impl Forwarded for $request {
                 fn failed(&self, _version: i16, error: ApiError) -> $response {
@@ -358,23 +360,30 @@ macro_rules! config_requests {
                 }
 
                 fn take_rejected<E: Env>(&mut self, broker: &Broker<E>, context: &RequestContext) -> Option<Rejected<Self>> {
-                    let is_of_broker = |kind: i8| {
-                        [ResourceKind::BROKER, ResourceKind::BROKER_LOGGER].contains(&ResourceKind(kind))
-                    };
-                    let resources = self.resources.iter().filter(|r| is_of_broker(r.resource_type));
-                    let resources: Vec<_> = resources.map($changes).collect();
-                    if resources.is_empty() {
-                        return None;
-                    }
+                    let checked = self.resources.iter().filter(|resource| {
+                        let mut keys = BTreeSet::new();
+                        // The controllers would take a null value for a deletion, and the last of two values of a key.
+                        let is_well_formed = resource.configs.iter().all($has_value)
+                            && resource.configs.iter().all(|config| keys.insert(config.name.as_str()));
+                        !(is_well_formed && VALIDATED_BY_CONTROLLERS.contains(&ResourceKind(resource.resource_type)))
+                    });
+                    let (mut of_brokers, mut resources): (Vec<_>, Vec<_>) = checked.map($changes).partition(|it| {
+                        [ResourceKind::BROKER, ResourceKind::BROKER_LOGGER].contains(&ResourceKind(it.kind))
+                    });
+                    let mut errors = Vec::new();
                     // The validation opens the files that the client names, so it cannot wait for the decision of the controllers.
-                    let errors: Vec<_> = match broker.authorize(context, Operation::AlterConfigs, Resource::Cluster) {
-                        Err(denied) => resources.into_iter().map(|it| (it.kind, it.name, ApiError::from(denied))).collect(),
-                        Ok(()) => {
-                            let call = ControllerCall::$call($call { resources, validate_only: true });
-                            let results = validate_broker_configs(broker, call).into_iter();
-                            results.map(|it| (it.kind, it.name, ApiError::from(&it.result))).collect()
-                        }
-                    };
+                    if !of_brokers.is_empty()
+                        && let Err(denied) = broker.authorize(context, Operation::AlterConfigs, Resource::Cluster)
+                    {
+                        errors.extend(of_brokers.into_iter().map(|it| (it.kind, it.name, ApiError::from(denied))));
+                    } else {
+                        resources.append(&mut of_brokers);
+                    }
+                    if !resources.is_empty() {
+                        let call = ControllerCall::$call($call { resources, validate_only: true });
+                        let results = validate_configs(broker, call).into_iter();
+                        errors.extend(results.map(|it| (it.kind, it.name, ApiError::from(&it.result))));
+                    }
                     let mut responses = Vec::new();
                     for (kind, name, error) in errors {
                         if error == ApiError::NONE {
@@ -401,7 +410,71 @@ macro_rules! config_requests {
 
 config_requests! {
     AlterConfigsRequest AlterConfigsResponse AlterConfigsResponseResource AlterConfigs
-        alter_configs::values_of;
+        alter_configs::values_of, |config| config.value.is_some();
     IncrementalAlterConfigsRequest IncrementalAlterConfigsResponse IncrementalAlterConfigsResponseResource
-        IncrementalAlterConfigs incremental_alter_configs::changes_of;
+        IncrementalAlterConfigs incremental_alter_configs::changes_of,
+        |config| config.value.is_some() || ConfigOp::from_id(config.config_operation) == Some(ConfigOp::Delete);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::simulated_broker;
+    use crate::protocol::header::RequestHeader;
+    use crate::protocol::messages::alter_configs::{
+        AlterConfigsRequestConfig, AlterConfigsRequestResource,
+    };
+    use crate::protocol::messages::incremental_alter_configs::{
+        IncrementalAlterConfigsRequestConfig, IncrementalAlterConfigsRequestResource,
+    };
+
+    const TOPIC: i8 = ResourceKind::TOPIC.0;
+    const INVALID: i16 = ErrorCode::InvalidRequest.code();
+
+    #[test]
+    fn malformed_changes_of_settings_do_not_reach_the_controllers() {
+        simulated_broker::run_with_defaults(None, |client| async move {
+            let api = ApiKey::IncrementalAlterConfigs;
+            let header = RequestHeader { api, version: 1, correlation_id: 7, client_id: None };
+            let context = RequestContext { header, peer: Rc::clone(&client.peer) };
+            let (set, delete) = (0, 1);
+            for (resource_type, config_operation, values, error) in [
+                (TOPIC, set, &[Some("1")][..], None),
+                (TOPIC, delete, &[None], None),
+                (TOPIC, set, &[None], Some(INVALID)),
+                (ResourceKind::GROUP.0, set, &[None], Some(INVALID)),
+                (TOPIC, set, &[Some("1"), Some("2")], Some(INVALID)),
+                (99, set, &[Some("1")], Some(INVALID)),
+            ] {
+                let configs = values.iter().map(|value| IncrementalAlterConfigsRequestConfig {
+                    name: "retention.ms".into(),
+                    config_operation,
+                    value: value.map(Into::into),
+                });
+                let resources = vec![IncrementalAlterConfigsRequestResource {
+                    resource_type,
+                    resource_name: "orders".into(),
+                    configs: configs.collect(),
+                }];
+                let mut request =
+                    IncrementalAlterConfigsRequest { resources, validate_only: false };
+                let rejected = request.take_rejected(&client.broker, &context);
+                assert_eq!(rejected.map(|it| it.response.responses[0].error_code), error);
+                assert_eq!(request.resources.is_empty(), error.is_some());
+            }
+            let resource = |name: &str, value: Option<&str>| AlterConfigsRequestResource {
+                resource_type: TOPIC,
+                resource_name: name.into(),
+                configs: vec![AlterConfigsRequestConfig {
+                    name: "retention.ms".into(),
+                    value: value.map(Into::into),
+                }],
+            };
+            let resources = vec![resource("orders", None), resource("logs", Some("1"))];
+            let mut request = AlterConfigsRequest { resources, validate_only: false };
+            let rejected = request.take_rejected(&client.broker, &context).unwrap();
+            assert_eq!(rejected.response.responses[0].error_code, INVALID);
+            assert_eq!(request.resources, [resource("logs", Some("1"))]);
+        });
+    }
 }

@@ -86,6 +86,23 @@ groups:
           summary: "{{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
           description: The oldest record that the group has not read is older than 10 minutes.
 
+      - alert: KafkaConsumerLagOnOtherBrokers
+        # A coordinator has no lag for partitions of which it has no replica, so this compares the committed offset with the end of
+        # the log 10 minutes ago. Idle partitions are left out, because a log can end with a transaction marker that no group commits.
+        expr: >-
+          count by (instance, consumergroup, topic) (
+            (kafka_consumergroup_current_offset unless kafka_consumergroup_lag)
+            < on (cluster, namespace, job, topic, partition) group_left ()
+            max by (cluster, namespace, job, topic, partition) (
+              kafka_topic_partition_current_offset offset 10m < kafka_topic_partition_current_offset
+            )
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is behind in {{ $value }} partitions of {{ $labels.topic }}"
+          description: The group has not read records that were appended more than 10 minutes ago.
+
       - alert: KafkaConsumerStuck
         expr: >-
           kafka_consumergroup_lag > 0

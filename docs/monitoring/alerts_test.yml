@@ -206,6 +206,34 @@ tests:
           - labels: ALERTS{alertname="KafkaConsumerGroupRebalancing", alertstate="firing", severity="warning", instance="a", consumergroup="slow"}
             value: 1
 
+  - name: consumers that fall behind in partitions of which their coordinator has no replica
+    interval: 1m
+    input_series:
+      - series: kafka_topic_partition_current_offset{instance="b", topic="t", partition="0"}
+        values: 0+100x30
+      - series: kafka_topic_partition_current_offset{instance="c", topic="t", partition="0"}
+        values: 0+100x30
+      - series: kafka_consumergroup_current_offset{instance="a", consumergroup="slow", topic="t", partition="0"}
+        values: 0+10x30
+      - series: kafka_consumergroup_current_offset{instance="a", consumergroup="fast", topic="t", partition="0"}
+        values: 0+90x30
+      # The coordinator of this group has a replica, so the other alerts watch it.
+      - series: kafka_consumergroup_current_offset{instance="b", consumergroup="local", topic="t", partition="0"}
+        values: 0+10x30
+      - series: kafka_consumergroup_lag{instance="b", consumergroup="local", topic="t", partition="0"}
+        values: 0+90x30
+      # This log ends with a transaction marker.
+      - series: kafka_topic_partition_current_offset{instance="b", topic="idle", partition="0"}
+        values: 10x30
+      - series: kafka_consumergroup_current_offset{instance="a", consumergroup="fast", topic="idle", partition="0"}
+        values: 9x30
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 30m
+        exp_samples:
+          - labels: ALERTS{alertname="KafkaConsumerLagOnOtherBrokers", alertstate="firing", severity="warning", instance="a", consumergroup="slow", topic="t"}
+            value: 1
+
   - name: transactions that stay open
     interval: 1m
     input_series:

@@ -11,7 +11,7 @@ use millrace_engine::topic_config::value::ConfigValue;
 use super::markdown;
 use super::probe::{CLUSTER, SETUPS, load, other_values};
 use crate::config::definitions::{self, Definition};
-use crate::config::dynamic::ServerProperties;
+use crate::config::dynamic::{self, ServerProperties, UpdateMode};
 use crate::config::quotas::QuotaWindows;
 use crate::config::{BrokerConfig, Level};
 
@@ -164,6 +164,21 @@ fn settings_change_at_run_time_as_documented() {
         }
     }
     assert_none(&mismatches);
+}
+
+#[test]
+fn settings_without_effect_change_at_run_time_wherever_kafka_allows_it() {
+    let properties = ServerProperties(Arc::new(load(CLUSTER, &[]).unwrap().config));
+    for definition in definitions::all().filter(|it| dynamic::without_effect(it.name).is_some()) {
+        let (name, values) = (definition.name, other_values(definition));
+        let is_cluster_wide = dynamic::update_mode(name) == UpdateMode::ClusterWide;
+        let other = if is_cluster_wide { ("", true) } else { ("listener.name.plaintext.", false) };
+        for scope in [("", false), other] {
+            let results: Vec<_> =
+                values.iter().map(|text| alter(&properties, name, scope, text)).collect();
+            assert!(results.contains(&Ok(())), "{name} in {scope:?}: {results:?}");
+        }
+    }
 }
 
 #[test]

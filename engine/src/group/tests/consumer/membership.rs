@@ -154,6 +154,17 @@ fn a_fenced_static_member_joins_again_and_releases_what_it_had_to_revoke() {
 }
 
 #[test]
+fn a_member_that_changes_its_instance_id_releases_the_old_one() {
+    let mut host = Host::new();
+    for (member_id, instance_id) in [("a", "i"), ("a", "j"), ("b", "i")] {
+        host.beat(Consumer::with_instance(member_id, instance_id).call()).unwrap();
+    }
+    assert_eq!(host.member_ids(), ["a", "b"]);
+    let rival = Consumer::with_instance("c", "j");
+    assert_eq!(host.beat(rival.call()), Err(GroupError::UnreleasedInstanceId));
+}
+
+#[test]
 fn an_administrator_removes_a_static_member() {
     let mut host = Host::new();
     host.settle([&mut Consumer::with_instance("a", "i"), &mut Consumer::new("b")]);

@@ -3,9 +3,12 @@
 use std::pin::pin;
 
 use millrace_engine::io::Env;
+use millrace_engine::types::Nanos;
 
 use crate::event::race;
-use crate::limits::{STALL_CHECK_INTERVAL_MS, STALL_TIMEOUT_MS};
+use crate::limits::{
+    HANDSHAKE_LAST_POLL_MS, HANDSHAKE_RECEIVE_BYTES, STALL_CHECK_INTERVAL_MS, STALL_TIMEOUT_MS,
+};
 use crate::memory_budget::{MemoryBudget, Reservation};
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -15,6 +18,8 @@ pub(crate) struct HandshakeMemory {
     reservation: Reservation,
     /// How long the broker has waited for the client in total, so that sending a few bytes at a time does not help.
     waited_ns: u64,
+    /// How many receives may still complete after the client's time. They suffice for a handshake that has arrived, but not for a trickle.
+    last_polls: usize,
 }
 
 /// A client has used up its time.
@@ -29,10 +34,15 @@ impl HandshakeMemory {
     pub(crate) async fn reserve(budget: &MemoryBudget, bytes: usize) -> Self {
         let mut reservation = budget.reservation();
         reservation.reserve(bytes).await;
-        Self { reservation, waited_ns: 0 }
+        Self {
+            reservation,
+            waited_ns: 0,
+            last_polls: bytes.div_ceil(HANDSHAKE_RECEIVE_BYTES as usize),
+        }
     }
 
-    /// Waits for `receive`, unless the client has used up its time and others wait for memory.
+    /// Waits for `receive`, unless the client has used up its time and others wait for memory. Even then, bytes that have arrived are
+    /// received, because the shard may have been late.
     pub(crate) async fn watch<E: Env, T>(
         &mut self,
         env: &E,
@@ -44,17 +54,24 @@ impl HandshakeMemory {
         {
             let start = env.now();
             let next_check = start.plus_ms(STALL_CHECK_INTERVAL_MS);
-            let check = async {
-                env.sleep_until(next_check).await;
-                None
-            };
-            let received = race(async { Some(receive.as_mut().await) }, check).await;
-            // A shard that is late does not blame the client.
+            let received = until(env, next_check, receive.as_mut()).await;
+            // A shard that is late charges the client at most one interval.
             self.waited_ns += env.now().0.min(next_check.0).saturating_sub(start.0);
             if let Some(received) = received {
                 return Ok(received);
             }
         }
-        Err(SlowHandshake)
+        self.last_polls = self.last_polls.checked_sub(1).ok_or(SlowHandshake)?;
+        // The first poll only submits the receive, so it needs a turn of the event loop.
+        until(env, env.now().plus_ms(HANDSHAKE_LAST_POLL_MS), receive).await.ok_or(SlowHandshake)
     }
+}
+
+/// Polls `receive` before it looks at the deadline.
+async fn until<T>(env: &impl Env, deadline: Nanos, receive: impl Future<Output = T>) -> Option<T> {
+    let timeout = async {
+        env.sleep_until(deadline).await;
+        None
+    };
+    race(async { Some(receive.await) }, timeout).await
 }

@@ -86,6 +86,9 @@ pub const STALLED_MEMORY_DIVISOR: usize = 8;
 /// usual garbage collection pause. Milliseconds.
 pub const STALL_TIMEOUT_MS: u64 = 1_000;
 
+/// How long a receive of bytes that have already arrived may take, for a handshake that has used up its time. Milliseconds.
+pub const HANDSHAKE_LAST_POLL_MS: u64 = 5;
+
 /// A client that reads less than this within [`STALL_TIMEOUT_MS`] counts as stalled. Even slow links are faster. Bytes.
 pub const STALL_PROGRESS_BYTES_MIN: u64 = 32 * 1024;
 

@@ -65,8 +65,16 @@ struct Inner {
     /// The part of `used` that belongs to clients that have stopped reading.
     stalled: Cell<usize>,
     reserve_calls: Cell<u64>,
-    waiters: RefCell<VecDeque<(u64, Waker)>>,
+    waiters: RefCell<VecDeque<Waiter>>,
     next_waiter_id: Cell<u64>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    id: u64,
+    /// What its reservation has already.
+    held_bytes: usize,
+    waker: Waker,
 }
 
 impl MemoryBudget {
@@ -137,9 +145,16 @@ impl MemoryBudget {
         used == 0 || used.saturating_add(bytes) <= self.0.max
     }
 
-    fn wake_first(&self) {
-        if let Some((_, waker)) = self.0.waiters.borrow().front() {
-            waker.wake_by_ref();
+    /// Whether a reservation of this size is the only one. It grows ahead of the waiters, because they wait for its memory.
+    fn is_held_by(&self, bytes: usize) -> bool {
+        bytes > 0 && bytes == self.used()
+    }
+
+    fn wake_next(&self) {
+        let waiters = self.0.waiters.borrow();
+        let only_holder = waiters.iter().find(|waiter| self.is_held_by(waiter.held_bytes));
+        if let Some(waiter) = only_holder.or_else(|| waiters.front()) {
+            waiter.waker.wake_by_ref();
         }
     }
 }
@@ -177,7 +192,8 @@ impl Reservation {
         }
     }
 
-    /// Adds `bytes` to the reservation. Waits until they are free and all earlier waiters have been served.
+    /// Adds `bytes` to the reservation. Waits until they are free and all earlier waiters have been served, unless this
+    /// reservation holds all memory that is in use.
     pub fn reserve(&mut self, bytes: usize) -> ReserveFuture<'_> {
         let calls = &self.budget.0.reserve_calls;
         calls.set(calls.get() + 1);
@@ -208,7 +224,7 @@ impl Reservation {
             self.bytes -= bytes;
             let inner = &self.budget.0;
             inner.used.set(inner.used.get() - bytes);
-            self.budget.wake_first();
+            self.budget.wake_next();
         }
     }
 
@@ -241,29 +257,32 @@ impl Future for ReserveFuture<'_> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let inner = Rc::clone(&self.reservation.budget.0);
         let mut waiters = inner.waiters.borrow_mut();
-        let is_first = waiters.front().is_none_or(|(id, _)| Some(*id) == self.id);
-        if is_first && self.reservation.budget.fits(self.bytes) {
-            if self.id.take().is_some() {
-                waiters.pop_front();
+        let is_first = waiters.front().is_none_or(|first| Some(first.id) == self.id);
+        let (budget, held_bytes) = (&self.reservation.budget, self.reservation.bytes);
+        if (is_first && budget.fits(self.bytes)) || budget.is_held_by(held_bytes) {
+            if let Some(id) = self.id.take()
+                && let Some(index) = waiters.iter().position(|waiter| waiter.id == id)
+            {
+                waiters.remove(index);
             }
             drop(waiters);
             inner.used.set(inner.used.get() + self.bytes);
             self.reservation.bytes += self.bytes;
             // The next waiter may fit as well.
-            self.reservation.budget.wake_first();
+            self.reservation.budget.wake_next();
             return Poll::Ready(());
         }
         let waker = cx.waker().clone();
         match self.id {
             Some(id) => {
-                if let Some(waiter) = waiters.iter_mut().find(|(waiter_id, _)| *waiter_id == id) {
-                    waiter.1 = waker;
+                if let Some(waiter) = waiters.iter_mut().find(|waiter| waiter.id == id) {
+                    waiter.waker = waker;
                 }
             }
             None => {
                 let id = inner.next_waiter_id.get();
                 inner.next_waiter_id.set(id + 1);
-                waiters.push_back((id, waker));
+                waiters.push_back(Waiter { id, held_bytes, waker });
                 self.id = Some(id);
             }
         }
@@ -274,13 +293,8 @@ impl Future for ReserveFuture<'_> {
 impl Drop for ReserveFuture<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.reservation
-                .budget
-                .0
-                .waiters
-                .borrow_mut()
-                .retain(|(waiter_id, _)| *waiter_id != id);
-            self.reservation.budget.wake_first();
+            self.reservation.budget.0.waiters.borrow_mut().retain(|waiter| waiter.id != id);
+            self.reservation.budget.wake_next();
         }
     }
 }

@@ -20,7 +20,9 @@ use millrace_engine::rpc::ShardClient;
 
 use super::{Broker, Peer, RequestContext, permissions};
 use crate::config::BrokerConfig;
-use crate::protocol::ErrorCode;
+use crate::config::sasl::Users;
+use crate::protocol::{ApiKey, ErrorCode};
+use crate::sasl::as_java_reads;
 
 /// An operation that a client performs on a resource. The number is that of Kafka's `AclOperation`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,6 +84,11 @@ pub type Permission = (Operation, ResourceType);
 pub trait Authorizer {
     /// Whether the client may perform `operation` on `resource`.
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool;
+
+    /// Whether a denial that concerns this API names only the client's alias. The controllers of a cluster would not apply it.
+    fn denies_only_alias(&self, _client: &Peer, _api: ApiKey) -> bool {
+        false
+    }
 }
 
 /// The authorizer of `authorizer.class.name` for the shard of `client`.
@@ -89,7 +96,16 @@ pub(super) fn configured_authorizer<E: Env>(
     client: &ShardClient<E>,
     config: &BrokerConfig,
 ) -> Option<Box<dyn Authorizer>> {
-    Some(Box::new(standard::StandardAuthorizer::new(client.clone(), config.authorizer.clone()?)))
+    let mut own = config.authorizer.clone()?;
+    // A name in the file also stands for what Java reads, unless that is another user.
+    let is_separate = |name: &str| {
+        let mut mechanisms = config.sasl.listeners.values().flat_map(|it| &it.mechanisms);
+        mechanisms.any(|it| matches!(&it.users, Users::Plain(all) if all.separates_forms_of(name)))
+    };
+    let names = own.super_users.iter().filter(|name| !is_separate(name));
+    let of_java: Vec<_> = names.map(|name| as_java_reads(name)).collect();
+    own.super_users.extend(of_java);
+    Some(Box::new(standard::StandardAuthorizer::new(client.clone(), own)))
 }
 
 impl<'a> Resource<'a> {

@@ -149,6 +149,14 @@ fn forward<E: Env, R: Forwarded>(
     let mut request: R = decode_body(&context.header, reader.clone())?;
     let (broker, context, frame) = (Rc::clone(broker), context.clone(), reader.input().clone());
     Ok(Box::pin(async move {
+        let authorizer = broker.authorizer.as_ref();
+        if authorizer.is_some_and(|it| it.denies_only_alias(&context.peer, R::API)) {
+            broker.metrics.count_denial();
+            let message = "An ACL denies this only to the other form of the user's name, which the controllers do not know. Add it for both forms.";
+            let error =
+                ApiError::with_message(ErrorCode::ClusterAuthorizationFailed, message.to_owned());
+            return respond::<E, R>(&broker, &context, request.failed(context.version(), error));
+        }
         let rejected = request.take_rejected(&broker, &context);
         let outcome = match rejected {
             None => forward_frame(&broker, &context, &request, frame).await,

@@ -45,6 +45,8 @@ pub struct Peer {
     /// Its Produce requests that wait for the coordinator of a transaction.
     pub waiting_produces: WaitingProduces,
     pub(super) principal: OnceCell<Principal>,
+    /// The user's name as it is written and as Java reads it, if its password of PLAIN is valid with both. One is the principal.
+    pub(super) name_forms: OnceCell<[String; 2]>,
     pub(super) grants: RefCell<Grants>,
     pub(super) stage: Cell<Stage>,
     pub(super) sasl: SaslSession,
@@ -67,6 +69,7 @@ impl Peer {
             is_reading: Cell::new(false),
             waiting_produces: WaitingProduces::default(),
             principal: principal.map_or_else(OnceCell::new, OnceCell::from),
+            name_forms: OnceCell::new(),
             grants: RefCell::default(),
             stage: Cell::new(stage),
             sasl: SaslSession::default(),
@@ -80,6 +83,12 @@ impl Peer {
     pub fn principal(&self) -> &Principal {
         static ANONYMOUS: Principal = Principal::ANONYMOUS;
         self.principal.get().unwrap_or(&ANONYMOUS)
+    }
+
+    /// The other name with which the client could have logged in.
+    pub(super) fn alias(&self) -> Option<&str> {
+        let mut forms = self.name_forms.get()?.iter().map(String::as_str);
+        forms.find(|form| *form != self.principal().name.as_str())
     }
 
     /// Whether the client may send requests other than those of an authentication.

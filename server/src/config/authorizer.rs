@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::settings::Settings;
 use super::{Notice, Problem};
-use crate::sasl::as_java_reads;
 
 pub(super) const CLASS_NAME: &str = "authorizer.class.name";
 pub(super) const STANDARD_AUTHORIZER: &str =
@@ -18,8 +17,7 @@ pub(super) const SETTINGS: [&str; 2] = [SUPER_USERS, ALLOW_EVERYONE];
 /// What the authorizer allows without an ACL.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuthorizerConfig {
-    /// The names of the principals in `super.users` whose type is `User`. Clients have no other type. A name that is not ASCII is
-    /// also there as Java reads it.
+    /// The names of the principals in `super.users` whose type is `User`. Clients have no other type.
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_unprotected: bool,
@@ -57,6 +55,5 @@ pub(super) fn read(
             false
         });
     let users = principals.filter_map(|principal| principal.strip_prefix("User:"));
-    let super_users = users.flat_map(|user| [user.to_owned(), as_java_reads(user)]).collect();
-    Some(AuthorizerConfig { super_users, allows_unprotected })
+    Some(AuthorizerConfig { super_users: users.map(str::to_owned).collect(), allows_unprotected })
 }

@@ -170,7 +170,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 // for it. A connection has at most one of those.
                 let is_exempt = !is_pipelined && frame.len() < DIRECT_RECEIVE_BYTES;
                 let bytes = if is_exempt { 0 } else { frame.len() };
-                self.reserve(frame_memory, bytes, frame.first_chunk().copied()).await?;
+                self.reserve(frame_memory, bytes, bytes, frame.first_chunk().copied()).await?;
                 let bytes = bytes.min(frame_memory.shared.bytes());
                 frame_memory.shared.transfer(&mut self.request_memory.borrow_mut(), bytes);
                 frame_memory.shared.release(usize::MAX);
@@ -192,7 +192,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                     let unread = self.stream.unread_bytes()?;
                     capacity = self.session.borrow().capacity_for(frame_bytes, unread);
                 }
-                self.reserve(frame_memory, capacity, api_key).await?;
+                self.reserve(frame_memory, capacity, frame_bytes, api_key).await?;
                 let (buffer, len_min) = self.session.borrow_mut().take_buffer(capacity);
                 let (buffer, count) = self.stream.recv_into(buffer, len_min).await?;
                 self.session.borrow_mut().return_buffer(buffer);

@@ -53,17 +53,20 @@ impl FrameMemory {
 }
 
 impl<E: Env, S: StreamSocket> Connection<E, S> {
-    /// Waits until a frame with this API key has at least `bytes`.
+    /// Waits until a frame with this API key has at least `bytes`. The reserve gives all that is missing of `frame_bytes` at once,
+    /// so that no frame waits for it while it holds some.
     pub(super) async fn reserve(
         &self,
         memory: &mut FrameMemory,
         bytes: usize,
+        frame_bytes: usize,
         api_key: Option<[u8; 2]>,
     ) -> Result<(), CloseReason> {
         let missing = bytes.saturating_sub(memory.bytes());
         if missing == 0 {
             return Ok(());
         }
+        let rest = frame_bytes.saturating_sub(memory.bytes());
         let mut shared = pin!(memory.shared.reserve(missing));
         // Memory is nearly always free, so the first attempt does without a timer.
         if poll_once(shared.as_mut()).await.is_some() {
@@ -72,7 +75,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         let deadline = self.now().plus_ms(MEMORY_WAIT_MS);
         let reserved = async {
             if self.may_use_reserve(api_key) {
-                race(shared, memory.reserve.reserve(missing)).await;
+                race(shared, memory.reserve.reserve(rest)).await;
             } else {
                 shared.await;
             }

@@ -218,7 +218,7 @@ pub const SERVER: &[Layer] = &[
         &["protocol"],
         &["group", "metadata", "partition", "record", "shard", "transaction"],
     ),
-    layer("handshake_memory", &["event", "limits", "memory_budget"], &["io"]),
+    layer("handshake_memory", &["event", "limits", "memory_budget"], &["io", "types"]),
     layer("tls_stream", &["event", "handshake_memory", "limits", "memory_budget", "tls"], &["io"]),
     layer(
         "config",

@@ -10,7 +10,7 @@ use super::client::{ClientExchange, LoginError, Password};
 use super::jaas::LoginModule;
 use super::server::{Failure, ServerContext, ServerExchange, Step, Verifier, quoted};
 use super::{Mechanism, Secret};
-use crate::latin1::as_written;
+use crate::latin1::{as_java_reads, as_written};
 
 /// The passwords of users by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +31,20 @@ impl PlainUsers {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether this name and what Java reads for it are two users.
+    #[must_use]
+    pub fn separates_forms_of(&self, name: &str) -> bool {
+        !name.is_ascii() && self.0.contains_key(name) && self.0.contains_key(&as_java_reads(name))
+    }
+
+    /// The name of a user who has logged in, as it is written and as Java reads it, if those are two names for one password.
+    #[must_use]
+    pub fn name_forms(&self, user: &str) -> Option<[String; 2]> {
+        let written = if self.0.contains_key(user) { user.to_owned() } else { as_written(user) };
+        let of_java = as_java_reads(&written);
+        (!self.0.contains_key(&of_java)).then_some([written, of_java])
     }
 
     /// Accepts the name and the password also as Java reads them from a properties file.

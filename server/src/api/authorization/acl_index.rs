@@ -16,6 +16,8 @@ use super::{Operation, ResourceType};
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Question<'a> {
     pub(super) user: &'a str,
+    /// Another name for the same password. Its denials apply too, but not its permissions.
+    pub(super) alias: Option<&'a str>,
     pub(super) address: SocketAddr,
     pub(super) operation: Operation,
 }
@@ -149,13 +151,22 @@ impl AclIndex {
         }
     }
 
+    fn of_principal(&self, user: &str, kind: ResourceType) -> Option<&Patterns> {
+        self.by_user.get(user)?.0.get(&kind.code())
+    }
+
     fn of_user(&self, user: &str, kind: ResourceType) -> impl Iterator<Item = &Patterns> + Clone {
-        let own = [user, acl::WILDCARD].map(|user| self.by_user.get(user)?.0.get(&kind.code()));
+        let own = [user, acl::WILDCARD].map(|user| self.of_principal(user, kind));
         own.into_iter().flatten()
     }
 
     /// Whether an entry allows the operation, and none denies it.
     pub(super) fn allows(&self, question: Question<'_>, kind: ResourceType, name: &str) -> bool {
+        if let Some(of_alias) = question.alias.and_then(|alias| self.of_principal(alias, kind))
+            && of_alias.of_name(name.as_bytes()).any(|rules| decides(rules, question, false))
+        {
+            return false;
+        }
         let own = self.of_user(question.user, kind);
         let mut is_allowed = false;
         for rules in own.flat_map(|patterns| patterns.of_name(name.as_bytes())) {
@@ -176,10 +187,11 @@ impl AclIndex {
     /// Whether an entry allows the operation on a pattern that no denial covers completely.
     pub(super) fn allows_any(&self, question: Question<'_>, kind: ResourceType) -> bool {
         let own = self.of_user(question.user, kind);
+        let of_alias = question.alias.and_then(|alias| self.of_principal(alias, kind));
         let denies = |rules: &Rules| decides(rules, question, false);
         let wildcard = acl::WILDCARD.as_bytes();
         let is_denied = |name: &[u8], is_literal: bool| {
-            own.clone().any(|patterns| {
+            own.clone().chain(of_alias).any(|patterns| {
                 let mut by_prefix = patterns.of_prefixes(name);
                 (is_literal && patterns.literal.get(name).is_some_and(denies))
                     || (!(is_literal && name == wildcard) && by_prefix.any(denies))

@@ -1,15 +1,18 @@
 //! The authorizer that decides as Kafka's `StandardAuthorizer` does, from the ACLs in the metadata of its shard.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_engine::io::Env;
+use millrace_engine::metadata::acl;
+use millrace_engine::metadata::record::AccessControlEntry;
 use millrace_engine::rpc::ShardClient;
 
 use super::acl_index::{AclIndex, Question};
 use super::{Authorizer, Operation, Resource, ResourceType};
-use crate::api::Peer;
+use crate::api::{Peer, permissions};
 use crate::config::authorizer::AuthorizerConfig;
+use crate::protocol::ApiKey;
 
 /// Limits the memory of a connection's [`Grants`].
 const GRANTS_MAX: usize = 128;
@@ -63,7 +66,7 @@ impl<E: Env> Authorizer for StandardAuthorizer<E> {
         });
         // A denial for an address could not be applied to a client whose address is unknown.
         let Some(address) = client.address.filter(|_| is_loaded) else { return false };
-        let question = Question { user, address, operation };
+        let question = Question { user, alias: client.alias(), address, operation };
         let (Resource::Topic(topic), Operation::Read | Operation::Write) = (resource, operation)
         else {
             return self.decide(&index, question, resource);
@@ -80,5 +83,34 @@ impl<E: Env> Authorizer for StandardAuthorizer<E> {
             *grants.topics.entry(topic.into()).or_default() |= bit;
         }
         is_allowed
+    }
+
+    fn denies_only_alias(&self, client: &Peer, api: ApiKey) -> bool {
+        let user = client.principal().name.as_str();
+        let Some(alias) = client.alias().filter(|_| !self.config.super_users.contains(user)) else {
+            return false;
+        };
+        let concerns_api = |entry: &AccessControlEntry| {
+            permissions(api).iter().any(|(operation, kind)| {
+                kind.code() == entry.resource_type
+                    && [acl::ALL, *operation as i8].contains(&entry.operation)
+            })
+        };
+        self.client.with_image(|image| {
+            let denials_of = |name: &str| -> BTreeSet<_> {
+                let entries = image.access.acls.values().filter(|entry| {
+                    entry.permission_type == acl::DENY
+                        && entry.principal.strip_prefix("User:") == Some(name)
+                        && concerns_api(entry)
+                });
+                entries
+                    .map(|it| {
+                        let codes = [it.resource_type, it.pattern_type, it.operation];
+                        (codes, it.resource_name.as_str(), it.host.as_str())
+                    })
+                    .collect()
+            };
+            !denials_of(alias).is_subset(&denials_of(user))
+        })
     }
 }

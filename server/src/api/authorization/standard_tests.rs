@@ -19,9 +19,9 @@ use crate::api::simulated_broker::{self, Client};
 use crate::api::{Peer, Principal, dispatch};
 use crate::config::dynamic::ServerProperties;
 use crate::config::{HostEnvironment, load};
-use crate::protocol::ErrorCode;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::messages as m;
+use crate::protocol::{ApiKey, ErrorCode};
 
 type Acl = m::create_acls::CreateAclsRequestCreation;
 
@@ -329,5 +329,22 @@ fn one_request_can_have_ten_thousand_small_acls_or_filters() {
         assert_eq!(admin.broker.image().access.acls.len(), 0);
         let deleted = admin.send(&m::DeleteAclsRequest { filters: vec![any_acl(); 10_000] }).await;
         assert_eq!(deleted.filter_results.iter().filter(|it| it.error_code == 0).count(), 10_000);
+    });
+}
+
+#[test]
+fn denial_of_an_alias_is_found_for_the_controllers_until_both_names_have_it() {
+    run(&Sim::new(1), "", |admin| async move {
+        let client = admin.as_user("é");
+        client.peer.name_forms.set(["é", "Ã©"].map(str::to_owned)).unwrap();
+        let authorizer = admin.broker.authorizer.as_ref().unwrap();
+        let is_refused = |api| authorizer.denies_only_alias(&client.peer, api);
+        admin.create_acls(vec![topic_acl(ALLOW, "é", ALL, "a")]).await;
+        assert!(client.may(Operation::Write, Resource::AnyTopic));
+        admin.create_acls(vec![topic_acl(DENY, "Ã©", ALL, "a")]).await;
+        assert!(!client.may(Operation::Write, Resource::AnyTopic));
+        assert!(is_refused(ApiKey::DeleteTopics) && !is_refused(ApiKey::CreateAcls));
+        admin.create_acls(vec![topic_acl(DENY, "é", ALL, "a")]).await;
+        assert!(!is_refused(ApiKey::DeleteTopics));
     });
 }

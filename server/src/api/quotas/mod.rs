@@ -81,7 +81,10 @@ impl<E: Env> Broker<E> {
             *index = (Arc::clone(&image.quotas), QuotaIndex::new(&image.quotas));
         }
         let user = context.peer.principal().name.as_str();
-        let (owner, value) = index.1.find(kind, user, context.client_id())?;
+        let (owner, value) = match context.peer.name_forms.get() {
+            Some(forms) => index.1.find_for_forms(kind, forms, context.client_id()),
+            None => index.1.find(kind, user, context.client_id()),
+        }?;
         let windows = &self.quotas.windows;
         let traffic = |per_second| {
             Rate::new(kind, owner, per_second, windows.traffic_ms)

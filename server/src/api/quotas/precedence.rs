@@ -65,6 +65,21 @@ impl QuotaIndex {
             Some(((user, client_id), *value))
         })
     }
+
+    /// The quota of a user with two names, whichever the client has sent. If each has a quota of its own, the lower one applies.
+    pub(super) fn find_for_forms<'a>(
+        &'a self,
+        kind: QuotaKind,
+        forms: &'a [String; 2],
+        client_id: &'a str,
+    ) -> Option<(Owner<'a>, f64)> {
+        let own = forms.iter().filter_map(|user| {
+            let clients = self.0[kind as usize].named.get(user)?;
+            let (client_id, value) = clients.matches(client_id).next()?;
+            Some(((Some(user.as_str()), client_id), *value))
+        });
+        own.min_by(|a, b| a.1.total_cmp(&b.1)).or_else(|| self.find(kind, &forms[0], client_id))
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use millrace_engine::types::Nanos;
 pub(super) use self::interruption::interrupt;
 use super::stage::Stage;
 use super::{Broker, Outcome, Peer, Principal, RequestError, ResponseFuture};
-use crate::config::sasl::{MechanismConfig, SaslConfig, SaslListener};
+use crate::config::sasl::{MechanismConfig, SaslConfig, SaslListener, Users};
 use crate::limits::{HANDSHAKE_MEMORY_BYTES, REAUTHENTICATION_INTERVAL_MS_MIN, TOKEN_FRAME_BYTES};
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::AuthenticationResult;
@@ -234,6 +234,12 @@ fn step<E: Env>(
             )));
         }
     };
+    let used = broker.sasl.mechanisms(peer).find(|(it, _)| it.mechanism == exchange.mechanism);
+    if let Some((MechanismConfig { users: Users::Plain(users), .. }, _)) = used
+        && let Some(forms) = users.name_forms(peer.principal().name.as_str())
+    {
+        peer.name_forms.get_or_init(|| forms);
+    }
     let left_ms =
         expires_ms.map(|ms| u64::try_from(ms.saturating_sub(context.now_ms)).unwrap_or(0));
     let lifetime_ms = left_ms.into_iter().chain(exchange.lifetime_ms_max).min();

@@ -35,7 +35,7 @@ impl Client {
         code(self.send(&request).await.entries[0].error_code)
     }
 
-    async fn set_quota(&self, entity: Entity<'_>, kind: QuotaKind, value: f64) {
+    pub(super) async fn set_quota(&self, entity: Entity<'_>, kind: QuotaKind, value: f64) {
         assert_eq!(self.alter_quota(entity, kind.name(), Some(value)).await, ErrorCode::None);
     }
 
@@ -99,7 +99,7 @@ impl Client {
     }
 }
 
-fn produce_request(acks: i16) -> m::ProduceRequest {
+pub(super) fn produce_request(acks: i16) -> m::ProduceRequest {
     let records = Some(Records::from(batch(-1, 9900)));
     let topic = m::produce::ProduceRequestTopic {
         name: TOPIC.into(),

@@ -1,5 +1,8 @@
 //! SASL on the connections of a simulated broker.
 
+mod memory;
+mod name_forms;
+
 use std::rc::Rc;
 
 use millrace_engine::io::network::{ListenSocket, Network};

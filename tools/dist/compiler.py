@@ -22,9 +22,9 @@ class Compiler:
     def compile(self, profile: str) -> Path:
         """Returns the directory of the programs."""
         target = rust_target(self.architecture)
-        # Asked to remove debug information, Zig also removes the symbols.
-        unstripped = f"--config=profile.{profile}.strip='none'"
-        run(["cargo", "zigbuild", "--locked", "--profile", profile, "--target", f"{target}.{GLIBC_MAX}", unstripped, *self.flags,
+        # Asked to remove debug information, Zig also removes the symbols. A package with settings of its own ignores that of its profile.
+        unstripped = [f"--config=profile.{profile}.package.{name}.strip='none'" for name in NAMES]
+        run(["cargo", "zigbuild", "--locked", "--profile", profile, "--target", f"{target}.{GLIBC_MAX}", *unstripped, *self.flags,
              *(f"--{flag}={name}" for name in NAMES for flag in ("package", "bin"))], capture=False, environment=self.environment)
         return self.project.target_directory / target / PROFILE_DIRECTORIES.get(profile, profile)
 

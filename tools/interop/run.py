@@ -34,7 +34,7 @@ def options():
     parser.add_argument("--jobs", type=int, default=2, metavar="N",
                         help="run N checks at once (default: 2, because many checks mostly wait)")
     parser.add_argument("--list", action="store_true", help="list the checks and exit")
-    parser.add_argument("--keep", action="store_true", help="keep data directories and logs")
+    parser.add_argument("--keep", action="store_true", help="keep the data directories and logs of checks that pass")
     return parser.parse_args()
 
 
@@ -45,6 +45,7 @@ class Run:
         self.target = targets.TARGETS[arguments.target]
         self.selected, self.jobs = selected, max(1, arguments.jobs)
         self.work = provision.CACHE / "run" / f"{arguments.target}-{os.getpid()}"
+        self.keeps = arguments.keep
         self.results = []
         self.missing, self.unsupported = {}, {}
         self.not_run = []
@@ -79,7 +80,11 @@ class Run:
         context = Context(self.target, self.work / slug)
         if each.stage != FRESH:
             context.broker, context.data = self.shared, self.shared.data
-        self.report(check.run(each, context, self.jobs))
+        result = check.run(each, context, self.jobs)
+        # Together, the directories of all checks take many gigabytes.
+        if result.error is None and not self.keeps:
+            shutil.rmtree(context.work, ignore_errors=True)
+        self.report(result)
 
     def stage(self, stage):
         return [each for each in self.selected if each.stage == stage]

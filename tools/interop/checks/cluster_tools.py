@@ -69,11 +69,13 @@ def change_settings(context):
     setting = "log.cleaner.backoff.ms"
     one, every = ("--entity-type", "brokers", "--entity-name", 1), ("--entity-type", "brokers", "--entity-default")
     topic = ("--entity-type", "topics", "--entity-name", THROTTLED)
+    # With eligible leader replicas, Kafka's controller sets a default for min.insync.replicas.
+    defaults = configured(context, *every) | {setting: "9000"}
     run(context, (CONFIGS, "--alter", *every, "--add-config", f"{setting}=9000"),
         (CONFIGS, "--alter", *one, "--add-config", f"{setting}=8000"),
         (CONFIGS, "--alter", *topic, "--add-config", "retention.ms=7200000"))
     found = [configured(context, *entity) for entity in (every, one, topic)]
-    expect(found == [{setting: "9000"}, {setting: "8000"}, {"retention.ms": "7200000"}], f"kafka-configs: {found}")
+    expect(found == [defaults, {setting: "8000"}, {"retention.ms": "7200000"}], f"kafka-configs: {found}")
     [out] = run(context, (CONFIGS, "--describe", "--all", "--entity-type", "brokers", "--entity-name", 2))
     expect(re.search(rf"{setting}=9000 .*DYNAMIC_DEFAULT_BROKER_CONFIG", out), "broker 2 does not have the default of all brokers")
 

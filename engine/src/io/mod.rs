@@ -62,6 +62,9 @@ pub trait Env: Network + Clone + 'static {
     /// An open file.
     type File: File;
 
+    /// Whether the kernel may take back the memory of caches. A simulation must not depend on when it does.
+    const OFFERS_MEMORY: bool = true;
+
     /// Returns the monotonic time.
     fn now(&self) -> Nanos;
     /// Returns the wall-clock time in milliseconds since the Unix epoch.

@@ -67,6 +67,7 @@ struct Frame {
     len: usize,
     /// Set from before a [`Lease`] is created until its `MADV_FREE` is complete.
     is_leased: AtomicBool,
+    is_offered: bool,
     unused: Arc<SegQueue<Place>>,
 }
 
@@ -92,6 +93,9 @@ impl Frame {
     /// # Safety
     /// No reference to the frame's bytes may exist.
     unsafe fn offer(&self) -> io::Result<()> {
+        if !self.is_offered {
+            return Ok(());
+        }
         // SAFETY: whole pages of this frame only, whose content may change as the caller guarantees.
         match unsafe { libc::madvise(self.address(0).cast(), self.len, libc::MADV_FREE) } {
             0 => Ok(()),
@@ -143,16 +147,18 @@ impl Drop for Lease {
 pub struct DiscardablePool {
     block_bytes: usize,
     unmapped_blocks: usize,
+    is_offered: bool,
     unused: Arc<SegQueue<Place>>,
 }
 
 impl DiscardablePool {
-    /// A pool of `blocks` blocks, which maps memory when it is needed. It is empty unless a block consists of whole pages.
+    /// A pool of `blocks` blocks, which maps memory when it is needed. It is empty unless a block consists of whole pages. Unless
+    /// it `is_offered`, the kernel never takes it back.
     #[must_use]
-    pub fn new(block_bytes: usize, blocks: usize) -> Self {
+    pub fn new(block_bytes: usize, blocks: usize, is_offered: bool) -> Self {
         let is_usable = block_bytes > 0 && block_bytes.is_multiple_of(rustix::param::page_size());
         let unmapped_blocks = if is_usable { blocks } else { 0 };
-        Self { block_bytes, unmapped_blocks, unused: Arc::default() }
+        Self { block_bytes, unmapped_blocks, is_offered, unused: Arc::default() }
     }
 
     /// Returns a block, or `None` if all are in use.
@@ -172,7 +178,7 @@ impl DiscardablePool {
         }
         Ok(self.unused.pop().map(|place| {
             let (is_leased, unused) = (AtomicBool::new(false), Arc::clone(&self.unused));
-            EmptyBlock(Frame { place, len, is_leased, unused })
+            EmptyBlock(Frame { place, len, is_leased, is_offered: self.is_offered, unused })
         }))
     }
 }
@@ -320,7 +326,7 @@ mod tests {
 
     #[test]
     fn discarded_pages_are_never_returned() {
-        let mut block = filled(&mut DiscardablePool::new(3 * PART, 1));
+        let mut block = filled(&mut DiscardablePool::new(3 * PART, 1, true));
         block.discard(PART);
         assert_eq!(block.get(0..3 * PART).unwrap(), content(), "zeros cannot be lost");
         block.discard(2 * PART);
@@ -331,7 +337,7 @@ mod tests {
 
     #[test]
     fn kernel_does_not_reclaim_bytes_that_are_in_use() {
-        let mut block = filled(&mut DiscardablePool::new(3 * PART, 1));
+        let mut block = filled(&mut DiscardablePool::new(3 * PART, 1, true));
         let first = block.get(0..PART).unwrap();
         drop(block.get(0..10));
         reclaim(&block);
@@ -342,12 +348,19 @@ mod tests {
     }
 
     #[test]
+    fn kernel_does_not_reclaim_memory_that_is_not_offered() {
+        let mut block = filled(&mut DiscardablePool::new(3 * PART, 1, false));
+        reclaim(&block);
+        assert_eq!(block.get(0..3 * PART).unwrap(), content());
+    }
+
+    #[test]
     fn block_is_reused_only_after_its_last_reader() {
-        let mut pool = DiscardablePool::new(3 * PART, 1);
+        let mut pool = DiscardablePool::new(3 * PART, 1, true);
         let bytes = filled(&mut pool).get(0..10).unwrap();
         assert!(pool.take().unwrap().is_none());
         drop(bytes);
         assert!(pool.take().unwrap().is_some());
-        assert!(DiscardablePool::new(100, 1).take().unwrap().is_none());
+        assert!(DiscardablePool::new(100, 1, true).take().unwrap().is_none());
     }
 }

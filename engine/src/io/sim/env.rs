@@ -368,6 +368,8 @@ impl Network for SimEnv {
 impl Env for SimEnv {
     type File = SimFile;
 
+    const OFFERS_MEMORY: bool = false;
+
     fn now(&self) -> Nanos {
         self.world.time()
     }

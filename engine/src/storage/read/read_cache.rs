@@ -59,7 +59,11 @@ impl<E: Env> ReadCache<E> {
             block_bytes,
             // The pool limits their number.
             entries: RefCell::new(LruCache::new(usize::MAX)),
-            pool: RefCell::new(DiscardablePool::new(block_bytes, bytes_max / block_bytes)),
+            pool: RefCell::new(DiscardablePool::new(
+                block_bytes,
+                bytes_max / block_bytes,
+                E::OFFERS_MEMORY,
+            )),
             prefaulted: RefCell::default(),
             is_prefaulting: Cell::new(false),
             loaded_bytes: Cell::new(0),

@@ -90,7 +90,9 @@ impl<E: Env> Driver<E> {
             }
         }
         self.stop().await;
-        if let Some((files, sequence)) = self.shard.spent_wal_files() {
+        if let Some((files, sequence)) = self.shard.spent_wal_files()
+            && !inject_fault!(KeepWalAfterShutdown)
+        {
             self.storage.void_wal_files(&files, sequence).await;
         }
         ShardShutdown {

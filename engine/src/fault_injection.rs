@@ -8,6 +8,8 @@ use std::cell::Cell;
 
 /// Whether a fault is active.
 #[cfg(feature = "injected_faults")]
+#[doc(hidden)]
+#[macro_export]
 macro_rules! inject_fault {
     ($name:ident) => {
         $crate::fault_injection::is_active($crate::fault_injection::InjectedFault::$name)
@@ -16,6 +18,8 @@ macro_rules! inject_fault {
 
 /// Whether a fault is active: never.
 #[cfg(not(feature = "injected_faults"))]
+#[doc(hidden)]
+#[macro_export]
 macro_rules! inject_fault {
     ($name:ident) => {
         false
@@ -109,6 +113,20 @@ define_faults! {
     AdvanceLastStableEarly = "advance-last-stable-early",
     /// A transaction coordinator lets a producer with an earlier epoch end the current transaction.
     SkipProducerFencing = "skip-producer-fencing",
+    /// WAL entries stay valid after a clean shutdown, and after a repair.
+    KeepWalAfterShutdown = "keep-wal-after-shutdown",
+    /// A log keeps its generation although recovery has discarded its end.
+    KeepGeneration = "keep-generation",
+    /// Recovery follows the present `millrace.durability`, not the one with which the logs were written.
+    RecoverBySetting = "recover-by-setting",
+    /// A snapshot of the data volume is accepted beside a newer WAL volume.
+    AcceptOldLogDir = "accept-old-log-dir",
+    /// Metadata are committed to a write-ahead log that may be lost.
+    MetadataInWal = "metadata-in-wal",
+    /// A backup leaves its transactions as they were when each log was copied.
+    BackupWithoutCut = "backup-without-cut",
+    /// A follower joins the in-sync replicas although it has missed a deletion of records.
+    MissLogStart = "miss-log-start",
 }
 
 #[cfg(feature = "injected_faults")]

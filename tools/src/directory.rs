@@ -20,16 +20,14 @@ use millrace_engine::log::missing_partitions::{
     MISSING_PARTITIONS, MissingPartition, parse_missing_partitions,
 };
 use millrace_engine::log::offset_checkpoint::{
-    LogOffsets, PartitionOffset, RECOVERY_POINTS, parse_offsets,
+    LogOffsets, PartitionOffset, RECOVERY_POINTS, merge_offsets, parse_offsets,
 };
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::log::text_file::TextFileError;
 use millrace_engine::log::wal_identity::check_progress;
 use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
-use millrace_engine::storage::write::checkpoint_files::{
-    is_offsets_file_name, merge_offsets, parse_checkpoint,
-};
+use millrace_engine::storage::write::checkpoint_files::{is_offsets_file_name, parse_checkpoint};
 use millrace_engine::storage::write::wal_file::parse_wal_file_name;
 use millrace_engine::types::{Generation, LogId, Offset, TopicId, TopicPartition};
 use millrace_engine::wal::format::{FormatError, read_superblock};

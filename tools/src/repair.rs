@@ -8,6 +8,7 @@ mod generation;
 mod missing;
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -51,6 +52,16 @@ pub struct Summary {
 /// # Errors
 /// If the directory is in use or cannot be read or written, or if writing to `out` fails.
 pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result<Summary> {
+    repair_with_seed(path, is_accepted, RandomState::new().hash_one(path), out)
+}
+
+/// The same. The generations of logs that are created again follow from `seed`.
+pub(crate) fn repair_with_seed(
+    path: &Path,
+    is_accepted: bool,
+    seed: u64,
+    out: &mut dyn Write,
+) -> io::Result<Summary> {
     // Locking would create the directory if it is not a log directory. Until it is locked, a broker may still change it.
     LogDirectory::read(path)?;
     let _lock = DirLock::acquire(path).map_err(|error| lock_error(&error))?;
@@ -61,7 +72,7 @@ pub fn repair(path: &Path, is_accepted: bool, out: &mut dyn Write) -> io::Result
     };
     let image = metadata::load(&dir, &redo).ok().flatten().map(|loaded| loaded.image);
     let points = dir.recovery_points();
-    let mut summary = missing::repair_missing(&dir, &redo, is_accepted, out)?;
+    let mut summary = missing::repair_missing(&dir, &redo, is_accepted, seed, out)?;
     for files in &dir.partitions {
         let redo = files.id().and_then(|id| redo.get(&id));
         let mut surveyed = find_corruption(files, image.as_deref(), points.get(files))?;

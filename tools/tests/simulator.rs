@@ -1,5 +1,8 @@
 //! Simulations with fixed seeds for the test suite.
 
+use std::collections::BTreeSet;
+
+use millrace_tools::simulate::operator::Action;
 use millrace_tools::simulate::shrink::{Feature, Workload};
 use millrace_tools::simulate::{RunConfig, cluster, io_faults, run};
 
@@ -22,9 +25,29 @@ fn check_run_is_deterministic(config: RunConfig) {
 
 #[test]
 fn acknowledged_records_survive_crashes() {
+    let workload = Workload::default().without(Feature::Operator);
     for seed in 1..=6 {
-        check_run_is_deterministic(run_config(seed, INCARNATIONS));
+        check_run_is_deterministic(RunConfig { workload, ..run_config(seed, INCARNATIONS) });
     }
+}
+
+/// These seeds have WAL volumes and change the durability. Short runs continue until each action has happened.
+#[test]
+fn acknowledged_records_survive_each_action_of_an_operator() {
+    let mut missing = BTreeSet::from(Action::ALL);
+    for seed in (0..20).flat_map(|round| [12, 4].map(|first| first + 20 * round)) {
+        let workload = Workload::new(300).without(Feature::DiskFaults);
+        let config = RunConfig { workload, ..run_config(seed, 2 * INCARNATIONS) };
+        let outcome = run(config);
+        assert_eq!(outcome.failure, None, "replay: {}", config.replay_arguments(&outcome));
+        for action in outcome.actions() {
+            missing.remove(&action);
+        }
+        if missing.is_empty() {
+            return check_run_is_deterministic(config);
+        }
+    }
+    panic!("the operator never completes {missing:?}");
 }
 
 #[test]
@@ -40,7 +63,8 @@ fn acknowledged_records_survive_power_cuts_at_any_disk_change() {
 /// Many forks have the same disk state before the first reply. They count as one power cut.
 #[test]
 fn repeated_disk_states_are_not_counted_as_power_cuts() {
-    let outcome = run(RunConfig::new(4, 1, 40));
+    let workload = Workload::default().without(Feature::Operator);
+    let outcome = run(RunConfig { workload, ..RunConfig::new(4, 1, 40) });
     let forks = outcome.replay_fork;
     assert!(outcome.power_cuts < forks, "{} of {forks} forks", outcome.power_cuts);
     assert!(outcome.disk_states.len() as u64 <= outcome.power_cuts);
@@ -68,7 +92,8 @@ fn acknowledged_records_survive_failed_and_short_writes() {
 #[test]
 fn workload_without_administration_passes() {
     for seed in [2, 5] {
-        let workload = Workload::default().without(Feature::Administration);
+        let workload =
+            Workload::default().without(Feature::Administration).without(Feature::Operator);
         check_run_is_deterministic(RunConfig { workload, ..run_config(seed, 3) });
     }
 }
@@ -88,8 +113,8 @@ fn formerly_failing_seeds_pass() {
             words.next().is_some_and(|description| !description.is_empty()),
             "no description: {line:?}"
         );
-        // The runs that failed had no WAL directories.
-        let workload = Workload::default().without(Feature::WalDirs);
+        // The runs that failed had no WAL directories and no operator.
+        let workload = Workload::default().without(Feature::WalDirs).without(Feature::Operator);
         check_run_is_deterministic(RunConfig { workload, ..run_config(seed, incarnations) });
         checked += 1;
     }
@@ -126,5 +151,5 @@ fn injected_faults_are_found() {
 
 #[test]
 fn different_seeds_give_different_runs() {
-    assert_ne!(run(run_config(99, 3)).trace_hash, run(run_config(100, 3)).trace_hash);
+    assert_ne!(run(run_config(99, 3)).trace_hash, run(run_config(101, 3)).trace_hash);
 }

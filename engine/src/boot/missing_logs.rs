@@ -21,14 +21,14 @@ use crate::log::file_names::{
 use crate::log::missing_partitions::{
     MISSING_PARTITIONS, MissingPartition, format_missing_partitions, parse_missing_partitions,
 };
-use crate::log::offset_checkpoint::{LogOffsets, RECOVERY_POINTS};
+use crate::log::offset_checkpoint::{LogOffsets, RECOVERY_POINTS, merge_offsets};
 use crate::log::partition_metadata::PARTITION_METADATA;
 use crate::metadata::MetadataImage;
 use crate::record::batches::whole_batches;
 use crate::storage::limits::{CONCURRENT_OPENS_MAX, SMALL_FILE_BYTES_MAX};
 use crate::storage::recovery::read_redo::RedoReader;
 use crate::storage::write::checkpoint_files::{
-    CLEAN_SHUTDOWN_RECOVERY_POINTS, OffsetsByName, merge_offsets, read_offsets_by_name,
+    CLEAN_SHUTDOWN_RECOVERY_POINTS, OffsetsByName, read_offsets_by_name,
 };
 use crate::types::{Generation, LogId, Offset, TopicPartition, Uuid};
 use crate::wal::replay::RedoRecord;

@@ -18,7 +18,7 @@ use crate::io::{DirEntry, Env};
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
 use crate::log::meta_properties::MetaProperties;
 use crate::log::offset_checkpoint::{
-    CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, LogOffsets,
+    CLEANER_OFFSETS, HIGH_WATERMARKS, LOG_START_OFFSETS, LogOffsets, merge_offsets,
 };
 use crate::log::wal_identity::WalLink;
 use crate::metadata::MetadataImage;
@@ -34,7 +34,6 @@ use crate::storage::recovery::segment_checkpoints::remove_segment_checkpoints;
 use crate::storage::write::checkpoint_files::CLEAN_SHUTDOWN_RECOVERY_POINTS;
 use crate::storage::write::checkpoint_files::OffsetsByName;
 use crate::storage::write::checkpoint_files::format_checkpoint;
-use crate::storage::write::checkpoint_files::merge_offsets;
 use crate::storage::write::checkpoint_files::offsets_file_name;
 use crate::storage::write::checkpoint_files::read_offsets;
 use crate::storage::write::checkpoint_files::read_offsets_by_name;
@@ -110,6 +109,12 @@ impl LogDirContents {
             || self.entries.iter().any(|entry| !entry.is_dir && is_own(&entry.name))
     }
 
+    /// Whether its records were flushed before they were acknowledged, if that is known. Those of Apache Kafka were not.
+    fn is_flushed(&self) -> Option<bool> {
+        let is_from_kafka = self.contains(RECOVERY_POINTS) && !self.has_own_files();
+        self.is_flushed.or(is_from_kafka.then_some(false))
+    }
+
     fn is_clean(&self) -> bool {
         self.contains(CLEAN_SHUTDOWN) || self.is_new()
     }
@@ -148,10 +153,12 @@ pub(super) async fn recover_state<E: Env>(
     let seen = prepare_log_dirs(env, settings, seen, &mut failed).await?;
     let cluster_id = identify(known, &seen).await?;
     let was_clean = seen.iter().all(LogDirContents::is_clean);
-    let recorded = seen.iter().map(|directory| directory.is_flushed);
+    let recorded = seen.iter().map(LogDirContents::is_flushed);
+    let recorded = recorded.filter(|_| !inject_fault!(RecoverBySetting));
     let may_have_holes = !was_clean && may_have_holes(recorded, settings.fsync);
     // In all directories, before the first of them loses its marker.
-    let seen = if was_clean { void_wal(env, settings, seen, &mut failed).await? } else { seen };
+    let voids_wal = was_clean && !inject_fault!(KeepWalAfterShutdown);
+    let seen = if voids_wal { void_wal(env, settings, seen, &mut failed).await? } else { seen };
     let mut inherited = RecoveredBrokerState {
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),

@@ -462,6 +462,7 @@ async fn open_metadata_log<E: Env>(
         is_leader: true,
         redo: std::mem::take(&mut broker.metadata_redo),
         log_start_offsets: LogOffsets::new(),
+        reached_offsets: LogOffsets::new(),
         segment_checkpoint: None,
         truncation: None,
         copy: None,

@@ -66,7 +66,9 @@ pub(super) async fn read_wal_dir<E: Env>(
         let used = files.iter().filter_map(|file| Some((file.shard, file.sequence?)));
         check_progress(link, &points.unwrap_or_default(), &used.collect::<Vec<_>>())
             .map_err(refusal)?;
-        if is_log_dir_behind(env, log_dir, link.id, &entries).await? {
+        if is_log_dir_behind(env, log_dir, link.id, &entries).await?
+            && !inject_fault!(AcceptOldLogDir)
+        {
             return Err(refusal(WalMismatch::OldLogDir));
         }
     }

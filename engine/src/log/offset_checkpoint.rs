@@ -97,6 +97,14 @@ fn parse_entries<T>(
         .collect()
 }
 
+/// Adds offsets to others. Where both have one for the same log, the larger one wins.
+pub fn merge_offsets(known: &mut LogOffsets, more: LogOffsets) {
+    for (log, offset) in more {
+        let known = known.entry(log).or_insert(offset);
+        *known = offset.max(*known);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -268,7 +268,8 @@ impl Followers {
     /// again as a leader. Returns whether there is a new proposal.
     pub fn propose_to_add(&mut self, id: NodeId, leader_start: Offset, committed: Offset) -> bool {
         let is_ready = |follower: &Follower| {
-            let has_deleted_records = (0..leader_start).contains(&follower.log_start);
+            let has_deleted_records =
+                (0..leader_start).contains(&follower.log_start) && !inject_fault!(MissLogStart);
             follower.is_eligible && follower.log_end >= committed && !has_deleted_records
         };
         if self.proposed.is_some()

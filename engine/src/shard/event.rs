@@ -429,6 +429,8 @@ pub struct Open {
     pub redo: Vec<RedoRecord>,
     /// Log start offsets from the checkpoint, of whichever generations of the log it has.
     pub log_start_offsets: LogOffsets,
+    /// How far they have reached, according to their high watermark and the log cleaner.
+    pub reached_offsets: LogOffsets,
     /// Its segment checkpoint, if the previous run wrote one.
     pub segment_checkpoint: Option<Arc<SegmentCheckpoint>>,
     /// Set if records are to be removed from the end of the log first.

@@ -6,7 +6,12 @@ use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::Sim;
 use millrace_engine::limits::WAL_FILE_BYTES;
+use millrace_engine::log::offset_checkpoint::RECOVERY_POINTS;
+use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, ReadError};
+use millrace_engine::shard::event::CheckpointFile;
+use millrace_engine::storage::write::checkpoint_files::{format_checkpoint, offsets_file_name};
+use millrace_engine::types::{LogId, TopicPartition};
 
 use crate::broker::hard_links::{contents_now, sleep};
 use crate::broker::harness::{
@@ -193,4 +198,54 @@ fn flushed_log_continues_after_corruption_whatever_the_setting_says() {
     log[LARGE_BYTES / 2] ^= 1;
     write_file(&sim, path(SEGMENT), log);
     assert_eq!(next_offset(&sim, false), 3);
+}
+
+#[test]
+fn log_of_a_crashed_kafka_ends_at_its_hole() {
+    let sim = Sim::new(3);
+    let ((), signals, ended) = run_broker(&sim, settings(1), async |client: SimClient| {
+        create_topics(&client).await;
+        assert_eq!(append(&client, "t", LARGE_BYTES).await, Ok(1));
+        assert_eq!(append(&client, "t", 10).await, Ok(2));
+    });
+    stop(&sim, &signals, &ended, 1);
+    sim.kill();
+    remove_files(&sim, "millrace-");
+    remove_files(&sim, "cleanshutdown");
+    write_file(&sim, path(RECOVERY_POINTS), b"0\n1\nt 0 1\n".to_vec());
+    let mut log = read_file(&sim, path(SEGMENT));
+    log[4096..8192].fill(0);
+    write_file(&sim, path(SEGMENT), log);
+    assert_eq!(next_offset(&sim, true), 1);
+}
+
+#[test]
+fn high_watermark_or_cleaned_offset_beyond_the_lost_end_becomes_void() {
+    for file in [CheckpointFile::HighWatermarks, CheckpointFile::CleanOffsets] {
+        let sim = machine_with_hole(0);
+        remove_files(&sim, "millrace-wal-");
+        let log = || {
+            let text = read_file(&sim, path("t-0").join(PARTITION_METADATA));
+            let metadata = PartitionMetadata::from_text(&String::from_utf8(text).unwrap()).unwrap();
+            let partition = TopicPartition { topic_id: metadata.topic_id, partition: 0 };
+            LogId { partition, generation: metadata.generation }
+        };
+        let before = log();
+        let text = format_checkpoint(&[(before, 3)].into());
+        write_file(&sim, path(&offsets_file_name(file, 0)), text.into());
+        assert_eq!(next_offset(&sim, false), 1);
+        assert_ne!(log(), before, "{file:?}");
+    }
+}
+
+#[test]
+fn topics_survive_a_power_failure_although_records_are_not_flushed() {
+    for seed in 0..8 {
+        let sim = Sim::new(seed);
+        run(&sim, false, async |client: SimClient| create_topics(&client).await);
+        sim.power_cut();
+        run(&sim, false, async |client: SimClient| {
+            assert!(["t", "other"].iter().all(|name| client.image().topics.id_of(name).is_some()));
+        });
+    }
 }

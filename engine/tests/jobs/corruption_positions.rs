@@ -247,6 +247,7 @@ fn check_metadata_log((begin, step): (usize, usize)) {
             is_leader: true,
             redo: Vec::new(),
             log_start_offsets: LogOffsets::new(),
+            reached_offsets: LogOffsets::new(),
             segment_checkpoint: None,
             truncation: None,
             copy: None,

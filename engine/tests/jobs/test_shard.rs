@@ -87,6 +87,7 @@ pub fn open_job(leader_epoch: i32, redo: Vec<RedoRecord>, segment_bytes: i32) ->
         is_leader: true,
         redo,
         log_start_offsets: LogOffsets::new(),
+        reached_offsets: LogOffsets::new(),
         segment_checkpoint: None,
         truncation: None,
         copy: None,

@@ -98,6 +98,7 @@ async fn open(
         is_leader: true,
         redo,
         log_start_offsets: LogOffsets::new(),
+        reached_offsets: LogOffsets::new(),
         segment_checkpoint: None,
         truncation,
         copy: None,

@@ -15,12 +15,11 @@ use millrace_engine::log::file_names::{
     DirectoryKind, PartitionDirectoryName, renamed_directory_name,
 };
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::log::offset_checkpoint::LogOffsets;
+use millrace_engine::log::offset_checkpoint::{LogOffsets, merge_offsets};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::metadata::placement::LogDirs;
 use millrace_engine::partition::epochs;
 use millrace_engine::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
-use millrace_engine::storage::write::checkpoint_files::merge_offsets;
 use millrace_engine::storage::write::wal_file::{is_reserve_file_name, parse_wal_file_name};
 use millrace_engine::types::{NodeId, TopicPartition, Uuid};
 use rustix::fs::OFlags;

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 
 use millrace_engine::boot::replace_file;
+use millrace_engine::inject_fault;
 use millrace_engine::log::file_names::METADATA_TOPIC;
 use millrace_engine::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
 use millrace_engine::shard::event::CheckpointFile;
@@ -40,7 +41,7 @@ pub(super) fn begin_generation(
         || (metadata.is_new_from_kafka()
             && !metadata.is_compacted
             && files.topic != METADATA_TOPIC);
-    if is_truncated || is_unopened {
+    if is_truncated || is_unopened || inject_fault!(KeepWalAfterShutdown) {
         return Ok(());
     }
     let log = LogId { partition, generation: metadata.generation };

@@ -1,7 +1,6 @@
 //! Gives up partitions whose directory or segments are missing. Each starts again without records, at the offset that it had reached.
 
 use std::fs::{self, File};
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -21,6 +20,7 @@ pub(super) fn repair_missing(
     dir: &LogDirectory,
     redo: &RedoByPartition,
     is_accepted: bool,
+    seed: u64,
     out: &mut dyn Write,
 ) -> io::Result<Summary> {
     let mut summary = Summary::default();
@@ -44,7 +44,7 @@ pub(super) fn repair_missing(
             writeln!(out, "{name}: {text}")?;
             continue;
         }
-        create_empty_log(&path, &missing).map_err(|error| with_path(&path, &error))?;
+        create_empty_log(&path, &missing, seed).map_err(|error| with_path(&path, &error))?;
         File::open(&dir.path)?.sync_all()?;
         writeln!(out, "{name}: created an empty log that continues at offset {end}")?;
         summary.repaired_ranges += 1;
@@ -68,14 +68,13 @@ fn without_segments(dir: &LogDirectory, redo: &RedoByPartition) -> Vec<MissingPa
 }
 
 /// The segment comes first, because its name holds the offset: without it, the new generation would start at 0.
-fn create_empty_log(path: &Path, missing: &MissingPartition) -> io::Result<()> {
+fn create_empty_log(path: &Path, missing: &MissingPartition, seed: u64) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let segment = LogFileName::live(missing.end_offset, FileKind::Log);
     File::create(path.join(segment.to_string()))?.sync_all()?;
     File::open(path)?.sync_all()?;
     // Redo records and checkpoints of the lost log do not apply to another generation. 0 is that of Kafka's logs.
-    let random = RandomState::new().hash_one(missing.log.generation) >> 32;
-    let generation = Generation::try_from(random).unwrap_or_default() | 1;
+    let generation = Generation::try_from(seed >> 32).unwrap_or_default() | 1;
     let metadata = PartitionMetadata::new(missing.log.partition.topic_id, generation);
     replace_file(path, PARTITION_METADATA, &metadata.to_text())
 }

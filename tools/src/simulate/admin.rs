@@ -66,7 +66,7 @@ pub async fn run_admin_client(context: Rc<SimContext>, client: SimClient) {
             4 => add_partition(&context, &client).await,
             5..7 => alter_config(&context, &client).await,
             7 => delete_records(&context, &client).await,
-            8 if context.log_dir_count > 1 => move_partition(&context, &client).await,
+            8 if context.log_dir_count.get() > 1 => move_partition(&context, &client).await,
             _ => sleep(&client, context.rng.log_uniform(5_000_000)).await,
         }
         sleep(&client, context.rng.log_uniform(30_000_000)).await;
@@ -139,12 +139,7 @@ pub async fn create_offsets_topic(context: &Rc<SimContext>, client: &SimClient) 
 
 /// Returns the index of `__consumer_offsets` in the model, once it exists.
 pub fn offsets_topic(context: &Rc<SimContext>) -> Option<TopicIndex> {
-    let model = context.model.borrow();
-    let is_it = |index: &usize| {
-        let topic = model.topic(*index);
-        topic.name == CONSUMER_OFFSETS && topic.state == TopicState::Live
-    };
-    (0..model.topics.len()).find(is_it)
+    context.model.borrow().live_topic(CONSUMER_OFFSETS)
 }
 
 pub async fn send_create_topic(

@@ -8,11 +8,16 @@ use millrace_engine::types::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 /// Identifies a batch. It is the key of the batch's first record.
 pub type BatchId = u64;
 
+/// The id of a batch without records, which a repair has left.
+pub const NO_BATCH: BatchId = 0;
+
 const LENGTH_AT: usize = 8;
 const PREFIX_BYTES: usize = 12;
 const MAGIC_AT: usize = 16;
 const LAST_DELTA_AT: usize = 23;
-const RECORDS_AT: usize = 61;
+const PRODUCER_AT: usize = 43;
+/// The size of the header.
+pub const RECORDS_AT: usize = 61;
 /// Length of the key, 8, as a varint.
 const KEY_LENGTH: u8 = 16;
 
@@ -69,6 +74,13 @@ pub struct ParsedBatch<'a> {
     pub bytes: &'a [u8],
 }
 
+impl ParsedBatch<'_> {
+    /// Whether an idempotent producer has sent it.
+    pub fn has_producer(&self) -> bool {
+        read_array(self.bytes, PRODUCER_AT).is_some_and(|id| i64::from_be_bytes(id) >= 0)
+    }
+}
+
 fn read_array<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..at + N)?.try_into().ok()
 }
@@ -99,18 +111,22 @@ fn parse_batch(batch: &[u8]) -> Option<ParsedBatch<'_>> {
         return None;
     }
     let records = batch.get(RECORDS_AT..)?;
-    // Skips the length of the record. The attributes and both deltas have one byte each.
-    let at = records.iter().position(|byte| byte & 0x80 == 0)? + 4;
-    if records.get(at) != Some(&KEY_LENGTH) {
-        return None;
-    }
-    let id = u64::from_be_bytes(read_array(records, at + 1)?);
+    let id = if records.is_empty() { NO_BATCH } else { parse_id(records)? };
     Some(ParsedBatch {
         base_offset,
         next_offset: base_offset + i64::from(delta) + 1,
         id,
         bytes: batch,
     })
+}
+
+fn parse_id(records: &[u8]) -> Option<BatchId> {
+    // Skips the length of the record. The attributes and both deltas have one byte each.
+    let at = records.iter().position(|byte| byte & 0x80 == 0)? + 4;
+    if records.get(at) != Some(&KEY_LENGTH) {
+        return None;
+    }
+    read_array(records, at + 1).map(u64::from_be_bytes)
 }
 
 /// Returns whether two batches are equal except for the base offset and the leader epoch, which the

@@ -28,8 +28,7 @@ use millrace_engine::types::{Nanos, ShardId};
 use super::admin::NODE_ID;
 use super::clients;
 use super::context::SimContext;
-use super::rng::Rng;
-use super::wal_dirs;
+use super::shrink::Feature;
 
 /// Paths of the log directories. A broker uses the first one, or both.
 pub const LOG_DIRS: [&str; 2] = ["/data/millrace", "/second/millrace"];
@@ -45,17 +44,19 @@ pub struct BrokerConfig {
     pub memory_bytes: usize,
     /// Size limit of the write-ahead log in bytes.
     pub wal_bytes: u64,
+    pub fsync: bool,
 }
 
 impl BrokerConfig {
     /// Chooses random settings. There is at least one shard per log directory.
-    pub fn random(rng: &Rng, log_dir_count: usize, is_small: bool) -> Self {
+    pub fn random(context: &SimContext) -> Self {
+        let (rng, log_dir_count) = (&context.rng, context.log_dir_count.get());
         let drawn = rng.between(1, 4);
-        let shards = if is_small { 1 } else { drawn };
+        let shards = if context.workload.has(Feature::Shards) { drawn } else { 1 };
         let shards = ShardId::try_from(shards.max(log_dir_count as u64)).unwrap_or(1);
         let memory_bytes = if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 };
         let wal_bytes = rng.between(2, 5) * WAL_FILE_BYTES;
-        Self { shards, log_dir_count, memory_bytes, wal_bytes }
+        Self { shards, log_dir_count, memory_bytes, wal_bytes, fsync: context.fsync.get() }
     }
 }
 
@@ -68,6 +69,7 @@ fn settings(setup: BrokerConfig) -> EngineSettings {
         memory_bytes: setup.memory_bytes,
         read_cache_bytes: READ_CACHE_BYTES,
         wal_bytes: setup.wal_bytes,
+        fsync: setup.fsync,
         metadata_segment_ms: 50,
         // Only the end of the metadata log is kept.
         metadata_snapshots: SnapshotSettings {
@@ -101,8 +103,12 @@ pub struct Broker {
 
 impl Broker {
     /// Starts a single node whose clients are those of the simulation.
-    pub fn start_single_node(sim: &Sim, context: &Rc<SimContext>, config: BrokerConfig) -> Self {
-        let wal_dirs = wal_dirs::choose(sim, context);
+    pub fn start_single_node(
+        sim: &Sim,
+        context: &Rc<SimContext>,
+        config: BrokerConfig,
+        wal_dirs: Vec<PathBuf>,
+    ) -> Self {
         context.trace(|| format!("WAL directories {wal_dirs:?}"));
         Self::start(sim, EngineSettings { wal_dirs, ..settings(config) }, None, || {
             let context = Rc::clone(context);

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use millrace_engine::boot::BrokerIdentity;
 use millrace_engine::io::Env;
 
-use super::context::{Phase, SimClient, SimContext, sleep};
+use super::context::{DiskFault, Phase, SimClient, SimContext, sleep};
 use super::shrink::Feature;
+use super::transactions::{TransactionalProducer, deliver_markers};
 use super::{admin, compaction, groups, moves, produce, read};
 
 const PRODUCERS: usize = 4;
@@ -19,6 +20,10 @@ pub async fn run_shard_clients(
     client: SimClient,
     identity: BrokerIdentity,
 ) {
+    let has_transactions = context.has_transactions();
+    if has_transactions {
+        client.env().spawn(deliver_markers(client.clone()));
+    }
     if client.shard() == context.lead_shard.get() {
         let known = context
             .model
@@ -42,6 +47,15 @@ pub async fn run_shard_clients(
         while context.model.borrow().idempotent_producers.producers.len() < PRODUCERS {
             let Some(id) = admin::allocate_producer_id(&context, &client).await else { break };
             context.model.borrow_mut().idempotent_producers.add(id);
+        }
+        if has_transactions
+            && let Some(producer) = TransactionalProducer::start(&context, &client).await
+        {
+            client.env().spawn(producer.run());
+        }
+        // A broker that flushes has shown these records to consumers.
+        if context.fsync.get() && context.disk_fault.get() == DiskFault::None {
+            context.model.borrow_mut().record_flush();
         }
         context.phase.set(Phase::Working);
         if context.workload.has(Feature::Administration) {

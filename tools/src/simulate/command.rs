@@ -301,15 +301,16 @@ fn run_clusters(
 
 /// Prints the summary of one run.
 fn print_run_summary(seed: u64, outcome: &Outcome, out: &mut dyn Write) -> io::Result<()> {
-    let RunStats { incarnations, crashes, startup_crashes, clean_stops, disk_faults } =
+    let RunStats { incarnations, crashes, startup_crashes, clean_stops, disk_faults, actions } =
         outcome.stats;
+    let actions: u64 = actions.iter().sum();
     let Outcome { power_cuts, acked_batches, trace_hash, .. } = outcome;
     let (disks, simulated_ms) = (outcome.disk_states.len(), outcome.simulated_ns / 1_000_000);
     writeln!(
         out,
         "seed {seed}: {incarnations} incarnations, {crashes} crashes ({startup_crashes} during startup), {clean_stops} clean shutdowns, \
          {disk_faults} with disk faults, {power_cuts} power cuts ({disks} disk states), {acked_batches} batches acknowledged, \
-         {simulated_ms} ms, trace {trace_hash:016x}",
+         {actions} actions of an operator, {simulated_ms} ms, trace {trace_hash:016x}",
     )
 }
 

@@ -12,6 +12,8 @@ struct GroupOffset {
     acked: Option<Offset>,
     /// Offsets of later commits without an acknowledgement.
     requested: Vec<Offset>,
+    /// Whether acknowledged commits may have been lost since.
+    may_be_older: bool,
 }
 
 /// The expected offsets by group and partition.
@@ -33,8 +35,13 @@ impl CommittedOffsets {
     /// Records the acknowledgement of a commit. There is one commit at a time for a group and partition.
     pub fn record_ack(&mut self, group: &str, key: PartitionKey, offset: Offset) {
         if let Some(commit) = self.by_group_and_partition.get_mut(&(group.to_owned(), key)) {
-            *commit = GroupOffset { acked: Some(offset), requested: Vec::new() };
+            *commit = GroupOffset { acked: Some(offset), ..GroupOffset::default() };
         }
+    }
+
+    /// Records that any commits may have been lost.
+    pub fn record_loss(&mut self) {
+        self.by_group_and_partition.values_mut().for_each(|commit| commit.may_be_older = true);
     }
 
     /// Returns all groups and partitions that have commits.
@@ -59,14 +66,14 @@ impl CommittedOffsets {
         };
         let is_none = commit.acked.is_none() && offset == -1;
         let is_known = commit.acked == Some(offset) || commit.requested.contains(&offset);
-        if !(is_none || is_known) {
+        if !(is_none || is_known || commit.may_be_older) {
             return Err(format!(
                 "group {group} {key:?}: the committed offset is {offset}, expected {commit:?}"
             ));
         }
         if is_after_crash {
             *commit =
-                GroupOffset { acked: (offset != -1).then_some(offset), requested: Vec::new() };
+                GroupOffset { acked: (offset != -1).then_some(offset), ..GroupOffset::default() };
         }
         Ok(())
     }

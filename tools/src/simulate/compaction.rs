@@ -15,7 +15,7 @@ use millrace_engine::types::Offset;
 
 use super::context::{DiskFault, SimClient, SimContext, call_owner, sleep};
 use super::expected_keys::{Key, KeyedLog, Version, is_tombstone};
-use super::model::{PartitionKey, TopicState};
+use super::model::PartitionKey;
 use super::{admin, read};
 
 /// The name of the topic.
@@ -29,12 +29,7 @@ const READ_ATTEMPTS: usize = 4;
 
 /// The partition, once it exists.
 fn partition(context: &SimContext) -> Option<PartitionKey> {
-    let model = context.model.borrow();
-    let is_it = |index: &usize| {
-        let topic = model.topic(*index);
-        topic.name == TOPIC && topic.state == TopicState::Live
-    };
-    let topic = (0..model.topics.len()).find(is_it)?;
+    let topic = context.model.borrow().live_topic(TOPIC)?;
     Some(PartitionKey { topic, partition: 0 })
 }
 

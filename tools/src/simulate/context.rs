@@ -64,7 +64,9 @@ pub struct SimContext {
     pub model: RefCell<Model>,
     pub phase: Cell<Phase>,
     pub disk_fault: Cell<DiskFault>,
-    pub log_dir_count: usize,
+    pub log_dir_count: Cell<usize>,
+    /// Whether the broker flushes records before it acknowledges them.
+    pub fsync: Cell<bool>,
     /// Whether incarnations may have their write-ahead logs on other volumes.
     pub has_wal_dirs: bool,
     /// The shard whose clients run the work that is needed only once.
@@ -93,6 +95,9 @@ impl SimContext {
             limits.has(Feature::LogDirs) && seed.is_multiple_of(TWO_LOG_DIRS_SEED_INTERVAL);
         let log_dirs = if has_two { 2 } else { 1 };
         let has_wal_dirs = limits.has(Feature::WalDirs) && WAL_DIRS_SEEDS.contains(&(seed % 5));
+        // An operator acts in every second run.
+        let limits =
+            if seed.is_multiple_of(2) { limits } else { limits.without(Feature::Operator) };
         Self::with_model(
             seed ^ 0x6d69_6c6c_7261_6365,
             is_verbose,
@@ -106,7 +111,8 @@ impl SimContext {
     pub fn fork(&self, seed: u64, is_verbose: bool) -> Rc<Self> {
         let mut model = self.model.borrow().clone();
         model.on_crash();
-        let known = (model, self.log_dir_count, self.has_wal_dirs);
+        model.lose_unflushed();
+        let known = (model, self.log_dir_count.get(), self.has_wal_dirs);
         Self::with_model(seed, is_verbose && self.is_verbose, (self.workload, None), known)
     }
 
@@ -121,7 +127,8 @@ impl SimContext {
             model: RefCell::new(model),
             phase: Cell::new(Phase::Starting),
             disk_fault: Cell::new(DiskFault::None),
-            log_dir_count,
+            log_dir_count: Cell::new(log_dir_count),
+            fsync: Cell::new(true),
             has_wal_dirs,
             lead_shard: Cell::new(0),
             pending_calls: RefCell::default(),
@@ -132,6 +139,11 @@ impl SimContext {
             crash_explorer,
             is_verbose,
         })
+    }
+
+    pub fn has_transactions(&self) -> bool {
+        [Feature::Operator, Feature::Transactions].into_iter().all(|it| self.workload.has(it))
+            && !self.model.borrow().transactions.is_abandoned
     }
 
     /// Runs up to `steps` simulation steps and stops at the first failure. Returns the number of
@@ -188,6 +200,7 @@ impl SimContext {
                 let image = client.image();
                 let directory = |partition| client.log_dirs().index_for_partition(partition);
                 image.topics.partition(partition).and_then(|it| directory(it)) != Some(0)
+                    || self.model.borrow().moved_by_hand.contains(&partition)
             }
         }
     }

@@ -51,7 +51,7 @@ async fn read_directories(env: &SimEnv, log_dirs: usize) -> io::Result<Directory
 /// Checks all log directories after a clean shutdown. `ends` are the end offsets that the broker
 /// reported.
 pub fn check_clean_stop(sim: &Sim, context: &SimContext, ends: &[PartitionOffset]) {
-    let (env, log_dirs) = (sim.env(0), context.log_dir_count);
+    let (env, log_dirs) = (sim.env(0), context.log_dir_count.get());
     let tree = match sim.run(async move { read_directories(&env, log_dirs).await }) {
         Ok(Ok(tree)) => tree,
         Ok(Err(error)) => {
@@ -153,7 +153,7 @@ fn check_unowned_directory(context: &SimContext, name: &str) -> Result<(), Strin
 
 /// Removes the WAL files. The broker must not need them after a clean shutdown.
 pub fn remove_wal_files(sim: &Sim, context: &SimContext) {
-    let (env, log_dirs) = (sim.env(0), context.log_dir_count);
+    let (env, log_dirs) = (sim.env(0), context.log_dir_count.get());
     let has_wal_dirs = context.has_wal_dirs;
     let removed = sim.run(async move {
         let wal_dirs = WAL_DIRS.into_iter().take(log_dirs).flatten().filter(|_| has_wal_dirs);

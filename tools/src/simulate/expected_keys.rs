@@ -77,6 +77,11 @@ impl ExpectedKeys {
         }
     }
 
+    /// Records that any writes may have been lost.
+    pub fn record_loss(&mut self) {
+        self.possible.values_mut().for_each(|possible| possible.extend(ABSENT..=self.last_version));
+    }
+
     /// Compares the whole log with the model.
     ///
     /// # Errors

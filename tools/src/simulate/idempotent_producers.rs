@@ -21,7 +21,10 @@ pub struct ProducerPartition {
     pub next_sequence: i32,
     /// Batches without an acknowledgement, in order.
     pub unacked: VecDeque<BatchId>,
+    pub first_acked: Option<BatchId>,
     pub last_acked: Option<BatchId>,
+    /// The last batch that was rejected because the partition was moving.
+    pub last_misdirected: Option<BatchId>,
     pub in_flight: usize,
     /// A request failed. All of `unacked` is sent again before any new batch.
     pub is_resending: bool,
@@ -71,6 +74,7 @@ impl IdempotentProducers {
     pub fn record_ack(&mut self, producer: ProducerIndex, key: PartitionKey, id: BatchId) {
         let stream = self.partition_mut(producer, key);
         stream.unacked.retain(|unacked| *unacked != id);
+        stream.first_acked = Some(stream.first_acked.unwrap_or(id).min(id));
         stream.last_acked = stream.last_acked.max(Some(id));
     }
 

@@ -1,5 +1,6 @@
 //! One incarnation of the broker, from its start to a crash or a clean stop.
 
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
@@ -7,8 +8,10 @@ use millrace_engine::types::Nanos;
 
 use super::broker::{Broker, BrokerConfig, SECOND_LOG_DIR_PREFIX, deadline_after};
 use super::context::{DiskFault, Phase, SimContext};
-use super::disk_check;
+use super::operator::Action;
+use super::rng::Rng;
 use super::shrink::Feature;
+use super::{disk_check, wal_dirs};
 
 /// Maximum number of simulation steps for a start or a stop.
 const STEPS_MAX: u64 = 4_000_000;
@@ -24,7 +27,7 @@ const RESUME_TIMEOUT_NS: u64 = STALL_TIMEOUT_NS / 4;
 const IO_FAULT_RUN_STEPS: u64 = 3_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Termination {
+pub enum Termination {
     /// The power fails. Any part of the writes that were not flushed may survive.
     PowerCut,
     /// The process is killed. Everything written to the file system survives.
@@ -82,17 +85,30 @@ pub struct RunStats {
     pub clean_stops: u64,
     /// Incarnations with a disk fault.
     pub disk_faults: u64,
+    /// How often the operator has completed each [`Action`].
+    pub actions: [u64; Action::ALL.len()],
 }
 
-/// Runs the broker for one incarnation, and counts the events in `stats`.
-pub fn run_incarnation(sim: &Sim, context: &Rc<SimContext>, stats: &mut RunStats) {
+impl Termination {
+    pub fn random(rng: &Rng) -> Self {
+        match rng.below(100) {
+            0..60 => Self::PowerCut,
+            60..75 => Self::Kill,
+            75..90 => Self::CleanStop,
+            _ => Self::PowerCutDuringStop,
+        }
+    }
+}
+
+/// Runs the broker for one incarnation, and counts the events in `stats`. `meanwhile` is called while clients work. Returns whether they did.
+pub fn run_incarnation(
+    sim: &Sim,
+    context: &Rc<SimContext>,
+    end: Termination,
+    stats: &mut RunStats,
+    meanwhile: impl FnOnce(),
+) -> bool {
     let rng = &context.rng;
-    let end = match rng.below(100) {
-        0..60 => Termination::PowerCut,
-        60..75 => Termination::Kill,
-        75..90 => Termination::CleanStop,
-        _ => Termination::PowerCutDuringStop,
-    };
     let planned_fault = match rng.below(100) {
         _ if !context.workload.has(Feature::DiskFaults) => PlannedDiskFault::None,
         0..70 => PlannedDiskFault::None,
@@ -102,7 +118,7 @@ pub fn run_incarnation(sim: &Sim, context: &Rc<SimContext>, stats: &mut RunStats
     };
     // Replaces half of the failing operations in simulations with two log directories.
     let is_log_dir_failure = planned_fault == PlannedDiskFault::IoError
-        && context.log_dir_count > 1
+        && context.log_dir_count.get() > 1
         && rng.chance_percent(50);
     let planned_fault =
         if is_log_dir_failure { PlannedDiskFault::LogDirFailure } else { planned_fault };
@@ -119,6 +135,7 @@ pub fn run_incarnation(sim: &Sim, context: &Rc<SimContext>, stats: &mut RunStats
     let has_served = start_or_crash(sim, context, &broker, end);
     if has_served {
         run_clients(sim, context, planned_fault);
+        meanwhile();
         if matches!(
             planned_fault,
             PlannedDiskFault::None | PlannedDiskFault::IoError | PlannedDiskFault::LogDirFailure
@@ -130,6 +147,7 @@ pub fn run_incarnation(sim: &Sim, context: &Rc<SimContext>, stats: &mut RunStats
     sim.clear_faults();
     sim.set_disk_capacity(None);
     context.on_crash();
+    has_served
 }
 
 /// Runs an incarnation in which disk operation `number` fails, and a clean stop. Without a fault,
@@ -164,14 +182,20 @@ pub fn run_incarnation_with_io_fault(
 
 /// Starts a broker with random settings.
 fn start_broker(sim: &Sim, context: &Rc<SimContext>) -> Broker {
-    let setup = BrokerConfig::random(
-        &context.rng,
-        context.log_dir_count,
-        !context.workload.has(Feature::Shards),
-    );
+    let setup = BrokerConfig::random(context);
+    if !setup.fsync {
+        context.model.borrow_mut().record_unflushed_start();
+    }
     context.choose_lead_shard(setup.shards);
     context.trace(|| format!("{setup:?}"));
-    Broker::start_single_node(sim, context, setup)
+    Broker::start_single_node(sim, context, setup, wal_dirs::choose(sim, context))
+}
+
+/// Returns whether a broker with these WAL directories reports that it cannot start.
+pub fn is_start_refused(sim: &Sim, context: &Rc<SimContext>, wal_dirs: Vec<PathBuf>) -> bool {
+    let broker = Broker::start_single_node(sim, context, BrokerConfig::random(context), wal_dirs);
+    wait_until_serving(sim, context, &broker, STEPS_MAX);
+    broker.startup_error().inspect(|error| context.trace(|| format!("refused: {error}"))).is_some()
 }
 
 /// Waits for the replies to all calls made so far.
@@ -282,7 +306,7 @@ fn run_clients(sim: &Sim, context: &Rc<SimContext>, planned_fault: PlannedDiskFa
     run_steps(sim, context, steps);
 }
 
-fn run_steps(sim: &Sim, context: &SimContext, steps: u64) {
+pub fn run_steps(sim: &Sim, context: &SimContext, steps: u64) {
     for _ in 0..steps.div_ceil(64) {
         if context.run_steps(sim, 64) == 0 || context.failure().is_some() {
             return;
@@ -349,6 +373,10 @@ fn end_incarnation(
     } else {
         context.trace(|| "POWER CUT".to_owned());
         sim.power_cut();
+        context.model.borrow_mut().lose_unflushed();
+    }
+    if matches!(context.disk_fault.get(), DiskFault::IoErrors | DiskFault::LogDirFailure) {
+        context.model.borrow_mut().lose_unflushed();
     }
 }
 
@@ -371,6 +399,7 @@ fn stop_cleanly(sim: &Sim, context: &SimContext, broker: &Broker) -> bool {
     sim.clear_faults();
     sim.set_disk_capacity(None);
     context.trace(|| "stopped".to_owned());
+    context.model.borrow_mut().record_clean_stop();
     disk_check::check_clean_stop(sim, context, &broker.end_offsets());
     if let Err(stalled) = broker.write_clean_shutdown_files(sim) {
         context.fail(stalled.to_string());

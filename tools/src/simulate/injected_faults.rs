@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::num::NonZero;
 
+use clap::ValueEnum;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use millrace_engine::fault_injection::{InjectedFault, active_fault, set_active_fault};
 
@@ -21,6 +22,8 @@ enum Detector {
     IoFaults,
     /// Crashes after few client steps, on a disk that does not fail.
     QuickRestarts,
+    /// Crashes between which an operator acts. The function returns the run with a number from 1 on.
+    Operator(fn(u64) -> RunConfig),
     /// Clusters of several brokers, with the seeds of this scenario.
     Clusters(Scenario),
 }
@@ -35,6 +38,9 @@ const POWER_CUTS: u64 = 1_000;
 const POWER_CUT_STEPS: u64 = 200;
 /// The same in runs with quick restarts.
 const QUICK_RESTART_STEPS: u64 = 400;
+/// The same in runs with an operator.
+const OPERATOR_STEPS: u64 = 2_000;
+const REPAIR_STEPS: u64 = 3_000;
 /// One in this many disk operations fails.
 const IO_FAULT_INTERVAL: usize = 7;
 
@@ -62,7 +68,15 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::ReorderWhileOpening
         | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
         InjectedFault::ReleaseLockEarly => &[Detector::QuickRestarts],
+        InjectedFault::KeepWalAfterShutdown => &[Detector::Operator(with_repairs)],
+        InjectedFault::BackupWithoutCut => &[Detector::Operator(with_transactions)],
+        InjectedFault::KeepGeneration => &[Detector::Operator(with_unflushed_records)],
+        InjectedFault::RecoverBySetting => &[Detector::Operator(with_unflushed_power_cuts)],
+        InjectedFault::AcceptOldLogDir | InjectedFault::MetadataInWal => {
+            &[Detector::Operator(with_wal_volumes)]
+        }
         InjectedFault::KeepLaggingInSync
+        | InjectedFault::MissLogStart
         | InjectedFault::AppendAsFollower
         | InjectedFault::LoseMarker
         | InjectedFault::WriteMarkerTwice
@@ -78,6 +92,41 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::AssumeInSyncChange => &[Detector::Clusters(Scenario::LostShrink)],
         InjectedFault::ReplicateBeforeFlush => &[Detector::Clusters(Scenario::PowerCutDuringStall)],
     }
+}
+
+fn operator_run(seed: u64, steps: u64, without: &[Feature]) -> RunConfig {
+    let all = Workload::new(steps).without(Feature::DiskFaults);
+    let workload = without.iter().fold(all, |workload, feature| workload.without(*feature));
+    RunConfig { workload, ..RunConfig::new(seed, INCARNATIONS, 0) }
+}
+
+/// The operator only repairs, and one shard fills several WAL files with the records of few partitions.
+fn with_repairs(number: u64) -> RunConfig {
+    let needed = [Feature::Appends, Feature::Operator];
+    let mut without = Feature::value_variants().to_vec();
+    without.retain(|feature| !needed.contains(feature));
+    operator_run(4 * number - 2, REPAIR_STEPS, &without)
+}
+
+/// These seeds lose no records, so their transactional producer never stops.
+fn with_transactions(number: u64) -> RunConfig {
+    operator_run(20 * number - 14, OPERATOR_STEPS, &[])
+}
+
+/// These seeds change the durability, and have two log directories.
+fn with_unflushed_records(number: u64) -> RunConfig {
+    operator_run(12 * number, OPERATOR_STEPS, &[])
+}
+
+/// Each fork recovers with `fsync`.
+fn with_unflushed_power_cuts(number: u64) -> RunConfig {
+    let config =
+        operator_run(4 * number, OPERATOR_STEPS, &[Feature::Backups, Feature::Transactions]);
+    RunConfig { incarnations: 3, power_cuts_max: POWER_CUTS / 5, ..config }
+}
+
+fn with_wal_volumes(number: u64) -> RunConfig {
+    operator_run(10 * number - 8, OPERATOR_STEPS, &[Feature::Backups, Feature::Transactions])
 }
 
 /// A failure that does not occur without the injected fault.
@@ -169,6 +218,7 @@ fn search(fault: InjectedFault) -> SearchResult {
 fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
     match detector {
         Detector::Crashes => detect_with_run("crashes", RunConfig::new(seed, INCARNATIONS, 0)),
+        Detector::Operator(config) => detect_with_run("an operator", config(seed)),
         Detector::PowerCuts => {
             let workload = Workload::new(POWER_CUT_STEPS);
             let config = RunConfig::new(seed, POWER_CUT_INCARNATIONS, POWER_CUTS);

@@ -7,7 +7,7 @@ use millrace_engine::io::sim::{Fault, OpKind, Sim};
 
 use super::context::SimContext;
 use super::incarnation::{self, RunStats};
-use super::shrink::Workload;
+use super::shrink::{Feature, Workload};
 use super::{Outcome, run_catching_panics};
 
 /// An operation in the run of a seed, and how it fails.
@@ -21,7 +21,8 @@ pub struct IoFaultPoint {
 /// Lists all faults that are possible in the run of a seed.
 pub fn io_fault_points(seed: u64) -> Vec<IoFaultPoint> {
     let sim = Sim::new(seed);
-    let context = SimContext::new(seed, false, Workload::default(), None);
+    let context =
+        SimContext::new(seed, false, Workload::default().without(Feature::Operator), None);
     incarnation::run_incarnation_with_io_fault(&sim, &context, None, &mut RunStats::default());
     let kinds = sim.op_kinds();
     let points = (0..).zip(kinds).flat_map(|(number, kind)| {
@@ -36,7 +37,8 @@ pub fn io_fault_points(seed: u64) -> Vec<IoFaultPoint> {
 pub fn run_with_io_fault(point: IoFaultPoint, is_verbose: bool) -> Outcome {
     let IoFaultPoint { seed, number, fault } = point;
     let sim = Sim::new(seed);
-    let context = SimContext::new(seed, is_verbose, Workload::default(), None);
+    let context =
+        SimContext::new(seed, is_verbose, Workload::default().without(Feature::Operator), None);
     let outcome = run_catching_panics(&sim, &context, |stats| {
         incarnation::run_incarnation_with_io_fault(&sim, &context, Some((number, fault)), stats);
         if context.failure().is_none() {

@@ -4,9 +4,10 @@
 //!
 //! * [`broker`]: the broker on a simulated machine; [`incarnation`]: one run of it from start to
 //!   crash or stop.
-//! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`], [`moves`]: the clients; [`wal_dirs`]: an operator.
-//! * [`model`], [`idempotent_producers`], [`committed_offsets`], [`expected_keys`]: the expected state; [`clients`],
-//!   [`disk_check`]: compare it with the broker and its files.
+//! * [`produce`], [`read`], [`groups`], [`compaction`], [`admin`], [`moves`], [`transactions`]: the clients; [`operator`],
+//!   [`wal_dirs`]: what happens between incarnations.
+//! * [`model`], [`idempotent_producers`], [`committed_offsets`], [`expected_keys`], [`expected_transactions`]: the expected
+//!   state; [`clients`], [`disk_check`]: compare it with the broker and its files.
 //! * [`crash_explorer`]: cuts the power at every change of the disk; [`io_faults`]: makes every
 //!   disk operation fail once.
 //! * `injected_faults`: injects known bugs into the broker to prove that the simulation finds them.
@@ -30,6 +31,7 @@ mod context;
 mod crash_explorer;
 mod disk_check;
 mod expected_keys;
+mod expected_transactions;
 mod groups;
 mod idempotent_producers;
 mod incarnation;
@@ -39,12 +41,14 @@ pub mod io_faults;
 mod ledger;
 mod model;
 mod moves;
+pub mod operator;
 mod parallel;
 mod produce;
 mod read;
 mod rng;
 pub mod shrink;
 mod soak;
+mod transactions;
 mod wal_dirs;
 
 use std::collections::BTreeSet;
@@ -57,6 +61,7 @@ pub use command::{Args, run_command};
 use context::SimContext;
 use crash_explorer::CrashExplorer;
 use incarnation::RunStats;
+use operator::{Action, Operator};
 use shrink::Workload;
 
 #[derive(Debug, Clone, Copy)]
@@ -88,6 +93,13 @@ pub struct Outcome {
     pub failure: Option<String>,
 }
 
+impl Outcome {
+    /// The kinds of actions that the operator has completed.
+    pub fn actions(&self) -> impl Iterator<Item = Action> {
+        Action::ALL.into_iter().filter(|action| self.stats.actions[*action as usize] > 0)
+    }
+}
+
 /// Runs a broker for all its incarnations.
 pub fn run(config: RunConfig) -> Outcome {
     let RunConfig { seed, incarnations, is_verbose, .. } = config;
@@ -98,12 +110,13 @@ pub fn run(config: RunConfig) -> Outcome {
         |explorer: &Option<Rc<CrashExplorer>>| explorer.as_ref().is_some_and(|it| it.is_done());
     let context = SimContext::new(seed, is_verbose, config.workload, explorer.clone());
     let outcome = run_catching_panics(&sim, &context, |stats| {
+        let mut operator = Operator::new(&sim, &context, seed);
         for incarnation in 0..incarnations {
             // Some seeds start with an empty disk, others with one that has been used.
             if incarnation == seed % incarnations.max(1) {
                 explorer.iter().for_each(|explorer| explorer.enable());
             }
-            incarnation::run_incarnation(&sim, &context, stats);
+            operator.run_incarnation(stats);
             if context.failure().is_some() || is_over(&explorer) {
                 break;
             }

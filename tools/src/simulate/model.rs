@@ -1,14 +1,18 @@
 //! The expected state of the broker: what clients have sent, what was acknowledged and what they
 //! have read. It survives all crashes and does not depend on any state of the engine.
 
+mod losses;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use millrace_engine::types::{Offset, ShardId, TopicId};
+use millrace_engine::types::{Offset, ShardId, TopicId, TopicPartition};
 
-use super::batch::{BatchId, ParsedBatch, is_same_batch};
+use self::losses::Losses;
+use super::batch::{BatchId, NO_BATCH, ParsedBatch, is_same_batch};
 use super::committed_offsets::CommittedOffsets;
 use super::expected_keys::ExpectedKeys;
+use super::expected_transactions::ExpectedTransactions;
 use super::idempotent_producers::IdempotentProducers;
 
 /// Index of a topic in the model. Names are reused, indexes are not.
@@ -94,9 +98,13 @@ pub struct Model {
     pub idempotent_producers: IdempotentProducers,
     pub committed_offsets: CommittedOffsets,
     pub compacted_keys: ExpectedKeys,
+    pub transactions: ExpectedTransactions,
+    losses: Losses,
     /// Partitions that may be moving to another log directory, and reject requests for a moment. The value counts the requests whose
     /// move has not been seen to end.
     pub moving_partitions: BTreeMap<PartitionKey, u64>,
+    /// Partitions that an operator has moved, so that the metadata may name the wrong log directory.
+    pub moved_by_hand: BTreeSet<TopicPartition>,
     /// The end of the producer ids allocated so far.
     pub producer_ids_end: i64,
     /// The cluster id, once known.
@@ -139,6 +147,11 @@ impl Model {
 
     pub fn topic_mut(&mut self, index: TopicIndex) -> &mut Topic {
         &mut self.topics[index]
+    }
+
+    /// Returns the topic with this name, if it certainly exists.
+    pub fn live_topic(&self, name: &str) -> Option<TopicIndex> {
+        self.topics.iter().position(|it| it.name == name && it.state == TopicState::Live)
     }
 
     /// Returns whether no earlier topic had the same name. Otherwise, files may belong to the
@@ -265,6 +278,9 @@ impl Model {
         key: PartitionKey,
         found: &ParsedBatch<'_>,
     ) -> Result<(), String> {
+        if found.id == NO_BATCH {
+            return self.check_empty_batch(key, found);
+        }
         let Some(attempt) = self.sent_batches.get(&found.id) else {
             let name = &self.topic(key.topic).name;
             return Err(format!("{name} {key:?}: batch {found:?} was never sent there"));
@@ -378,6 +394,10 @@ impl Model {
                 "{at}: the log starts at {start}, the highest requested start is {}",
                 log.requested_log_start
             ));
+        }
+        // The end of the log was lost, and the request must not apply to the records that take its place.
+        if log.requested_log_start > end {
+            log.requested_log_start = start;
         }
         log.stored_batches.retain(|base, _| *base >= start || bases.contains(base));
         for (base, (next, id)) in &log.stored_batches {

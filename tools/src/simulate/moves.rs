@@ -19,7 +19,7 @@ const CHECK_INTERVAL_NS: u64 = 5_000_000;
 pub async fn move_partition(context: &Rc<SimContext>, client: &SimClient) {
     let Some(key) = context.random_partition() else { return };
     let Some(partition) = context.topic_partition(key) else { return };
-    let log_dir = context.rng.below(context.log_dir_count as u64) as usize;
+    let log_dir = context.rng.below(context.log_dir_count.get() as u64) as usize;
     let path = Arc::from(Path::new(LOG_DIRS[log_dir]));
     *context.model.borrow_mut().moving_partitions.entry(key).or_default() += 1;
     context.trace(|| format!("  moving {key:?} to log directory {log_dir}"));

@@ -287,6 +287,9 @@ fn send_next_batch(
             let stream = model.idempotent_producers.partition_mut(producer, key);
             stream.in_flight -= stream.in_flight.min(1);
             stream.is_resending |= result.is_err();
+            if result == Err(AppendError::NotLeader) {
+                stream.last_misdirected = stream.last_misdirected.max(Some(id));
+            }
             stream.is_resending
         };
         match result {
@@ -375,11 +378,19 @@ async fn resend_unacked(
                 context.model.borrow_mut().idempotent_producers.record_ack(producer, key, id);
             }
             Some(Err(AppendError::Producer(ProducerError::OutOfOrderSequence { .. })))
-                if is_followed_by_stored_batch(context, producer, key, id) =>
+                if context.model.borrow().offset_of(id).is_some()
+                    && is_followed_by_stored_batch(context, producer, key, id) =>
             {
                 // Like Kafka's, a producer snapshot holds only the last batch of a producer. That
                 // this batch is in the log is known from reading it.
                 context.model.borrow_mut().idempotent_producers.record_ack(producer, key, id);
+            }
+            Some(Err(AppendError::Producer(ProducerError::OutOfOrderSequence { .. })))
+                if is_overtaken_at_first(context, producer, key, id) =>
+            {
+                let mut model = context.model.borrow_mut();
+                model.record_rejection(id);
+                model.idempotent_producers.partition_mut(producer, key).unacked.pop_front();
             }
             Some(Err(error)) => {
                 if !context.is_live(key) || client.is_stopping() {
@@ -415,7 +426,7 @@ async fn resend_batch(
     client.call(client.owner(partition), call).await.results.pop()
 }
 
-/// Returns whether a batch and a later one of its producer are both stored in the log.
+/// Returns whether a later batch of the same producer is stored in the log.
 fn is_followed_by_stored_batch(
     context: &Rc<SimContext>,
     producer: ProducerIndex,
@@ -423,12 +434,24 @@ fn is_followed_by_stored_batch(
     id: BatchId,
 ) -> bool {
     let mut model = context.model.borrow_mut();
-    let stream = model.idempotent_producers.partition_mut(producer, key);
-    let last = stream.last_acked;
-    let later: Vec<_> = stream.unacked.iter().copied().collect();
-    let is_known = |id: BatchId| model.offset_of(id).is_some();
-    let is_later = |later: BatchId| later > id && is_known(later);
-    is_known(id) && later.into_iter().chain(last).any(is_later)
+    let stream = model.idempotent_producers.partition_mut(producer, key).clone();
+    let mut others = stream.unacked.into_iter().chain(stream.last_acked);
+    others.any(|later| later > id && model.offset_of(later).is_some())
+}
+
+/// Returns whether a move has rejected one of the first batches of a producer, and a later one was accepted. As in Kafka, a partition
+/// that has records takes any sequence from a producer that it does not know (`docs/concepts/durability.md`).
+fn is_overtaken_at_first(
+    context: &Rc<SimContext>,
+    producer: ProducerIndex,
+    key: PartitionKey,
+    id: BatchId,
+) -> bool {
+    let stream =
+        context.model.borrow_mut().idempotent_producers.partition_mut(producer, key).clone();
+    stream.last_misdirected >= Some(id)
+        && stream.first_acked.is_none_or(|first| first > id)
+        && is_followed_by_stored_batch(context, producer, key, id)
 }
 
 /// Sends the last acknowledged batch of a partition again. The broker must recognise the duplicate.

@@ -30,6 +30,12 @@ pub enum Feature {
     Compaction,
     /// Write-ahead logs on other volumes.
     WalDirs,
+    /// Repairs, backups, old copies of volumes, and changes of the durability and of the log directories.
+    Operator,
+    /// The operator's backups and copies of volumes.
+    Backups,
+    /// A transactional producer, in the runs that have an operator.
+    Transactions,
 }
 
 /// The enabled parts of the workload, and its length.

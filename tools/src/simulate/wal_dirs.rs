@@ -22,7 +22,7 @@ pub fn choose(sim: &Sim, context: &SimContext) -> Vec<PathBuf> {
         return Vec::new();
     }
     let wants_any = context.rng.chance_percent(70);
-    let wanted = WAL_DIRS.iter().take(context.log_dir_count);
+    let wanted = WAL_DIRS.iter().take(context.log_dir_count.get());
     let wanted = wanted.map(|dirs| dirs[usize::from(context.rng.chance_percent(30))].into());
     match sim.run(prepare(sim.env(0), wanted.collect(), wants_any)) {
         Ok(Ok(dirs)) => return dirs,
@@ -62,8 +62,8 @@ async fn prepare(
             env.remove_dir(dir).await?;
         }
         env.create_dir(dir).await?;
-        for parent in dir.ancestors().skip(1) {
-            env.sync_dir(parent).await?;
+        for changed in dir.ancestors() {
+            env.sync_dir(changed).await?;
         }
     }
     Ok(if wants_any { dirs } else { Vec::new() })

@@ -363,6 +363,10 @@ impl Disk {
         Ok(self.file(inode)?.live.len())
     }
 
+    pub(super) fn content(&self, inode: Inode) -> SparseFile {
+        self.files.get(&inode).map(|file| file.live.clone()).unwrap_or_default()
+    }
+
     pub(super) fn modified_ms(&mut self, inode: Inode) -> io::Result<TimestampMs> {
         Ok(self.file(inode)?.modified_ms)
     }

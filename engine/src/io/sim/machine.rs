@@ -12,8 +12,10 @@ use super::env::SimEnv;
 use super::fault::{FaultRule, OpKind};
 use super::prng::Prng;
 use super::socket::Interface;
+use super::tree::{self, TreeCopy};
 use super::wire::Wire;
 use super::world::World;
+use crate::io::Env;
 use crate::types::{Nanos, ShardId};
 
 /// A run with more steps than this counts as endless.
@@ -147,6 +149,21 @@ impl Sim {
     /// Copies a directory with everything below it as hard links, like `cp -al`, in an instant and durably.
     pub fn link_tree(&self, from: &Path, to: &Path) {
         self.world.disk.borrow_mut().link_tree(from, to);
+    }
+
+    /// Copies a directory in an instant, as programs see it. The copy is empty if there is no such directory.
+    #[must_use]
+    pub fn copy_tree(&self, dir: &Path) -> TreeCopy {
+        tree::copy(&self.world.disk.borrow(), dir)
+    }
+
+    /// Replaces a directory other than the root with what a copy has in its place, and flushes the whole disk.
+    ///
+    /// # Errors
+    /// If a file is in the place of a directory.
+    pub fn replace_tree(&self, dir: &Path, copy: &TreeCopy) -> std::io::Result<()> {
+        let now_ms = self.env(0).wall_ms();
+        tree::replace(&mut self.world.disk.borrow_mut(), dir, copy, now_ms)
     }
 
     /// Runs all tasks until `future` completes, and returns its output.

@@ -3,7 +3,7 @@
 //! * `world`: tasks, which run in an order that the seed determines; time, which passes only when no task can
 //!   run; and disk operations in flight.
 //! * `disk`: files and directories, and what a power failure would leave of them. `sparse_file` holds the
-//!   content of a file, `namespace` the directory tree.
+//!   content of a file, `namespace` the directory tree. `tree` copies directories.
 //! * `fault`: operations that fail, stall, or return wrong data. `descriptors`: the limit of open files.
 //! * `socket`: TCP connections; `wire`: the network between machines.
 //! * `machine`: the [`Sim`] that tests control. `env`: the [`Env`](crate::io::Env) that shards use.
@@ -41,6 +41,7 @@ mod oneshot;
 pub mod prng;
 mod socket;
 mod sparse_file;
+mod tree;
 mod wire;
 mod world;
 
@@ -49,6 +50,7 @@ pub use self::env::{SimEnv, SimFile};
 pub use self::fault::{Fault, FaultRule, OpKind};
 pub use self::machine::{Sim, Stalled};
 pub use self::socket::{SimListener, SimStream};
+pub use self::tree::{FileCopy, TreeCopy};
 pub use self::wire::{Link, Wire};
 
 #[cfg(test)]

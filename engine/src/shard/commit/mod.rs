@@ -215,8 +215,10 @@ impl Shard {
                 continue;
             }
             let bytes = partition.unscheduled_bytes();
-            // The loss of a WAL volume must not take topics, users or producer ids with it.
-            let avoids_wal = self.commits.has_wal_volume() && id == METADATA_PARTITION;
+            // The loss of a WAL volume, or of entries that were not flushed, must not take topics, users or producer ids with it.
+            let avoids_wal = id == METADATA_PARTITION
+                && (self.commits.has_wal_volume() || !self.settings.fsync)
+                && !inject_fault!(MetadataInWal);
             let direct_bytes = if avoids_wal { 1 } else { direct_bytes };
             let is_delayed = (delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX)
                 || (avoids_wal && !partition.can_write())
@@ -328,7 +330,8 @@ impl Shard {
         writes: Vec<SegmentWrite>,
         priority: WritePriority,
     ) -> Effect {
-        let fsync = self.settings.fsync;
+        // Apache Kafka flushes its metadata log, too.
+        let fsync = self.settings.fsync || partition == METADATA_PARTITION;
         let truncate_to_content = false;
         Effect::Run(Job::Flush { partition, dir, writes, truncate_to_content, fsync, priority })
     }

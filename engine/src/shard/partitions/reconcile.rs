@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::log::file_names::directory_name;
+use crate::log::offset_checkpoint::{LogOffsets, merge_offsets};
 use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::configs::ResourceKind;
 use crate::metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
@@ -145,6 +146,11 @@ impl Shard {
     ) {
         self.recovery.opens.begin(id);
         self.partitions.insert(id, PartitionState::Opening(Vec::new()));
+        let of_partition = |offsets: &LogOffsets| -> LogOffsets {
+            offsets.range(LogId::generations_of(id)).map(|(log, offset)| (*log, *offset)).collect()
+        };
+        let mut reached_offsets = of_partition(self.replication.saved_high_watermarks());
+        merge_offsets(&mut reached_offsets, of_partition(self.cleaner.clean_offsets()));
         let open = Open {
             partition: id,
             dir: self.dir_of(topic, id),
@@ -153,12 +159,8 @@ impl Shard {
             is_leader: partition.leader == self.settings.node_id,
             // Kept until the partition is open, because opening is retried if the disk is full.
             redo: self.recovery.redo.get(&id).cloned().unwrap_or_default(),
-            log_start_offsets: self
-                .log_starts
-                .offsets()
-                .range(LogId::generations_of(id))
-                .map(|(log, start)| (*log, *start))
-                .collect(),
+            log_start_offsets: of_partition(self.log_starts.offsets()),
+            reached_offsets,
             segment_checkpoint: self.recovery.segment_checkpoints.get(&id).cloned(),
             truncation: self.pending_truncation(id),
             copy: self.moves.copy_to_open(id),

@@ -139,6 +139,11 @@ impl Replication {
         Self { high_watermarks, ..Self::default() }
     }
 
+    /// The high watermarks that are on disk.
+    pub fn saved_high_watermarks(&self) -> &LogOffsets {
+        &self.high_watermarks
+    }
+
     /// When the high watermarks are written to disk.
     #[must_use]
     pub fn next(&self) -> Nanos {
@@ -381,7 +386,9 @@ impl Shard {
     ) {
         let result = match result {
             Ok(()) => {
-                self.follow_log_start(now, id, effects);
+                if !inject_fault!(MissLogStart) {
+                    self.follow_log_start(now, id, effects);
+                }
                 self.replica_position(id)
             }
             Err(AppendError::Storage) => Err(ReplicationError::Storage),

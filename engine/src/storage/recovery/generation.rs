@@ -21,20 +21,24 @@ pub(super) fn log_start(metadata: &PartitionMetadata, open: &Open) -> Option<Off
 pub(super) struct StatedLog {
     /// The segment and the position at which its redo records end.
     redo_end: Option<(Offset, u64)>,
-    log_start: Option<Offset>,
+    /// The highest of its log start offset, its high watermark, and the offset up to which it is compacted.
+    offset: Option<Offset>,
 }
 
 impl StatedLog {
     pub(super) fn new(metadata: &PartitionMetadata, open: &Open) -> Self {
         let redo = open.redo.iter().filter(|it| metadata.is_redo_valid(it.generation, it.segment));
         let redo_end = redo.map(|redo| (redo.segment, redo.end())).max();
-        Self { redo_end, log_start: log_start(metadata, open) }
+        let log = LogId { partition: open.partition, generation: metadata.recorded_generation() };
+        let reached = open.reached_offsets.get(&log).copied();
+        Self { redo_end, offset: log_start(metadata, open).max(reached) }
     }
 
     /// Whether the recovered log ends earlier, as it may if its records were not flushed.
     pub(super) fn exceeds(&self, log: &RecoveredLog) -> bool {
-        self.redo_end > Some((log.active.base_offset, log.active.bytes()))
-            || self.log_start > Some(log.active.next_offset)
+        (self.redo_end > Some((log.active.base_offset, log.active.bytes()))
+            || self.offset > Some(log.active.next_offset))
+            && !inject_fault!(KeepGeneration)
     }
 }
 

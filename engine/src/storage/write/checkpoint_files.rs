@@ -12,7 +12,8 @@ use bytes::Bytes;
 
 use crate::io::Env;
 use crate::log::offset_checkpoint::{
-    LogOffsets, PartitionOffset, format_log_offsets, parse_log_offsets, parse_offsets,
+    LogOffsets, PartitionOffset, format_log_offsets, merge_offsets, parse_log_offsets,
+    parse_offsets,
 };
 use crate::log::text_file::{TextFileError, verify_checksum, with_checksum};
 use crate::partition::epochs;
@@ -164,14 +165,6 @@ pub async fn read_offsets<E: Env>(
         }
     }
     Ok(offsets)
-}
-
-/// Adds offsets to others. Where both have one for the same log, the larger one wins.
-pub fn merge_offsets(known: &mut LogOffsets, more: LogOffsets) {
-    for (log, offset) in more {
-        let known = known.entry(log).or_insert(offset);
-        *known = offset.max(*known);
-    }
 }
 
 /// Reads one of Kafka's files of offsets. None if it does not exist.

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 
+use millrace_engine::inject_fault;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
 use millrace_engine::types::{ProducerId, TimestampMs};
@@ -52,6 +53,9 @@ pub(super) fn examine(
     files: &BTreeMap<FileName, Checksum>,
     cut: Option<&Cut>,
 ) -> io::Result<Option<Repairs>> {
+    if inject_fault!(BackupWithoutCut) {
+        return Ok(None);
+    }
     let metadata = logs::load_metadata(log_dirs);
     let image = metadata.as_ref().map(|(image, _)| &**image);
     let dirs = partition_dirs(files);

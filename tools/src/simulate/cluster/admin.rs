@@ -15,8 +15,10 @@ use millrace::protocol::messages::offset_fetch::{
 };
 use millrace::protocol::messages::{DeleteRecordsRequest, OffsetCommitRequest, OffsetFetchRequest};
 use millrace_engine::group::partition_for;
+use millrace_engine::io::Env;
 use millrace_engine::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
+use super::super::batch::build_batch;
 use super::clients::{Clients, Route, Target};
 
 /// The number of partitions of `__consumer_offsets`.
@@ -135,18 +137,38 @@ impl Clients {
     /// Deletes the records that a consumer has read, from time to time.
     pub async fn delete_records(self: Rc<Self>, target: Target, consumed: Rc<Cell<Offset>>) {
         let mut route = Route::default();
-        let name = self.context.model.borrow().topic(target.key.topic).name.clone();
         while !self.is_ending.get() {
             self.pause(self.context.rng.log_uniform(3_000)).await;
-            route.leader = None;
-            let Some(leader) = self.find_leader(&mut route, target.id).await else { continue };
-            let (partition_index, offset) = (target.id.partition, consumed.get());
-            self.context.model.borrow_mut().record_log_start_request(target.key, offset);
-            let partitions = vec![DeleteRecordsRequestPartition { partition_index, offset }];
-            let topics = vec![DeleteRecordsRequestTopic { name: name.as_str().into(), partitions }];
-            self.call(&mut route, leader, &DeleteRecordsRequest { topics, timeout_ms: 1_000 })
-                .await;
+            self.delete_before(&mut route, target, consumed.get()).await;
         }
         self.running_producers.set(self.running_producers.get() - 1);
+    }
+
+    /// Appends a batch, and deletes everything before its second record. Returns that offset.
+    pub async fn delete_within_new_batch(&self, target: Target) -> Option<Offset> {
+        let (mut route, id) = (Route::default(), self.context.model.borrow_mut().next_batch_id());
+        // The producer makes a repetition harmless. Those of the workload have higher ids.
+        let batch = build_batch(id, 3, 100, self.env.wall_ms(), Some((1, 0, 0)));
+        self.context.model.borrow_mut().record_sent(id, target.key, 3, batch.clone(), None);
+        self.send_until_stored(&mut route, target, id, &batch).await;
+        let offset = self.context.model.borrow().offset_of(id)? + 1;
+        while self.delete_before(&mut route, target, offset).await.is_none() {
+            self.back_off().await;
+        }
+        Some(offset)
+    }
+
+    /// Sends one request to delete records. Returns `None` unless it succeeds.
+    async fn delete_before(&self, route: &mut Route, target: Target, offset: Offset) -> Option<()> {
+        route.leader = None;
+        let leader = self.find_leader(route, target.id).await?;
+        let name = self.context.model.borrow().topic(target.key.topic).name.clone();
+        self.context.model.borrow_mut().record_log_start_request(target.key, offset);
+        let partitions =
+            vec![DeleteRecordsRequestPartition { partition_index: target.id.partition, offset }];
+        let topics = vec![DeleteRecordsRequestTopic { name: name.as_str().into(), partitions }];
+        let response =
+            self.call(route, leader, &DeleteRecordsRequest { topics, timeout_ms: 1_000 }).await?;
+        (response.topics[0].partitions[0].error_code == 0).then_some(())
     }
 }

@@ -174,7 +174,7 @@ impl Clients {
     }
 
     /// Repeats a batch until it is acknowledged. Returns false if the broker rejects it.
-    async fn send_until_stored(
+    pub async fn send_until_stored(
         &self,
         route: &mut Route,
         to: Target,

@@ -37,7 +37,7 @@ use coverage::{Coverage, FailureKind};
 use failures::Failures;
 use machine::{Crash, Machine};
 use network::{CLIENTS, CONTROLLER};
-use scenarios::SCENARIOS;
+use scenarios::{SCENARIOS, Scenario};
 
 use super::context::SimContext;
 use super::incarnation::RunStats;
@@ -227,6 +227,9 @@ impl Cluster {
             self.check_replicas(&targets, &positions);
             self.check_members(&members, targets.len());
             self.check_transactions(&transactions);
+        }
+        if self.context.failure().is_none() && seed % SCENARIOS == Scenario::Isolation as u64 {
+            self.check_missed_deletion(&clients, targets[0]);
         }
     }
 

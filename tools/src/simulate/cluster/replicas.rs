@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use millrace_engine::io::Env;
 use millrace_engine::metadata::topics::PartitionImage;
 use millrace_engine::shard::call::{
     GetReplicaPositions, Isolation, Read, ReadError, ReadItem, ReadPart, Reader,
@@ -11,9 +12,9 @@ use millrace_engine::types::{NodeId, Offset, TopicPartition};
 
 use super::super::batch::parse_batches;
 use super::super::context::SimClient;
-use super::Cluster;
-use super::clients::{Target, check_records};
-use super::machine::Machine;
+use super::clients::{Clients, Target, check_records};
+use super::machine::{Crash, Machine};
+use super::{Cluster, RECOVERY_MS_MAX};
 
 /// How long followers may take to learn the last high watermark, and consumers to read the last records. Milliseconds.
 const SETTLE_MS_MAX: u64 = 5_000;
@@ -64,6 +65,30 @@ impl Cluster {
                 self.wait(CHECK_INTERVAL_MS);
             }
         }
+    }
+
+    /// Deletes records while a follower is down, and nothing else is appended. Once it is in sync again, it must not have them.
+    pub fn check_missed_deletion(&self, clients: &Rc<Clients>, target: Target) -> Option<()> {
+        let (_, follower) = self.leader_and_follower(target.id)?;
+        follower.crash(Crash::Kill);
+        let start = Rc::new(Cell::new(None));
+        let (client, deleted) = (Rc::clone(clients), Rc::clone(&start));
+        clients.env.spawn(async move { deleted.set(client.delete_within_new_batch(target).await) });
+        self.run_until(RECOVERY_MS_MAX, || start.get().is_some());
+        self.start_broker(follower.id);
+        let is_back = || follower.client().is_some() && !self.has_lagging_replica();
+        let Some(start) = start.get().filter(|_| self.run_until(RECOVERY_MS_MAX, is_back)) else {
+            self.context.fail("the cluster does not recover from a deletion without a follower");
+            return None;
+        };
+        let found = follower.sim.run(read(follower.client()?, target.id, start - 1));
+        if !matches!(found, Ok(Err(ReadError::OutOfRange { .. }))) {
+            let id = follower.id;
+            self.context.fail(format!(
+                "{target:?}: broker {id} is in sync, but has the records before {start}"
+            ));
+        }
+        Some(())
     }
 
     fn compare_replicas(&self, target: Target, consumed: Offset) -> Result<(), String> {

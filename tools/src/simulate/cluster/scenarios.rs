@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// The leader of a partition, and the machine of one of its followers.
-    fn leader_and_follower(&self, id: TopicPartition) -> Option<(NodeId, &Machine)> {
+    pub(super) fn leader_and_follower(&self, id: TopicPartition) -> Option<(NodeId, &Machine)> {
         let partition = self.controller.borrow().image().topics.partition(id).cloned()?;
         let mut followers = partition.replicas.clone();
         followers.retain(|replica| *replica != partition.leader);

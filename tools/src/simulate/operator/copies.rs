@@ -20,8 +20,10 @@ use crate::simulate::wal_dirs::WAL_DIRS;
 const STEPS_PER_BACKUP_MAX: u64 = 5_000;
 const STEPS_PER_FILE_MAX: u64 = 1_000;
 /// How often to look whether the recovery points have been written, and after how many steps.
-const SNAPSHOT_LOOKS: usize = 30;
-const STEPS_PER_LOOK: u64 = 500;
+const SNAPSHOT_LOOKS: usize = 6;
+const STEPS_PER_LOOK: u64 = 1_500;
+/// After this time they are due. The machine is suspended meanwhile, because clients would take many steps for it.
+const CHECKPOINT_MS: u64 = 60_000;
 
 /// The volumes of a broker at an earlier time, or what a restore makes of a backup.
 pub(super) struct SavedCopy {
@@ -146,6 +148,7 @@ impl Operator<'_> {
         let snapshot = self.sim.copy_tree(dir);
         let mut versions = vec![version(&snapshot)];
         for _ in 0..SNAPSHOT_LOOKS {
+            self.sim.suspend_until(self.sim.now().plus_ms(CHECKPOINT_MS));
             run_steps(self.sim, self.context, STEPS_PER_LOOK);
             versions.push(version(&self.sim.copy_tree(dir)));
             versions.dedup();

@@ -60,6 +60,8 @@ pub(super) struct RecoveredBrokerState {
     pub(super) common: RecoveredState,
     /// Redo records of the metadata log.
     pub(super) metadata_redo: Vec<replay::RedoRecord>,
+    /// Only releases that did not record their durability left the metadata log unflushed.
+    pub(super) may_metadata_have_holes: bool,
     pub(super) redo: RedoByPartition,
     wal_files: Vec<WalFileFound>,
     /// Segment checkpoints, with the index of the log directory that each was found in.
@@ -171,6 +173,7 @@ pub(super) async fn recover_state<E: Env>(
             ..RecoveredState::default()
         },
         metadata_redo: Vec::new(),
+        may_metadata_have_holes: may_have_holes && seen.iter().all(|it| it.is_flushed().is_none()),
         redo: RedoByPartition::new(),
         wal_files: Vec::new(),
         segment_checkpoints: Vec::new(),

@@ -249,7 +249,8 @@ pub async fn run_shard<E: Env>(
     let mut metadata = match metadata_of_cluster {
         Some(loaded) => Metadata::Cluster(Box::new(loaded)),
         None => {
-            let storage = storage_for(&broker.common);
+            let may_have_holes = broker.may_metadata_have_holes;
+            let storage = storage_for(&RecoveredState { may_have_holes, ..broker.common.clone() });
             let log = open_metadata_log(&env, &settings, &storage, &mut broker).await?;
             Metadata::Local(Box::new(log))
         }

@@ -45,6 +45,8 @@ use crate::types::{Generation, LeaderEpoch, LogId, Nanos, Offset, TopicPartition
 pub struct RecoveredLog {
     /// Generation of the log.
     pub generation: Generation,
+    /// The generation that this recovery has ended. Its high watermark holds for the records that are left.
+    pub ended_generation: Option<Generation>,
     /// Whether the log was ever compacted, so that offsets may be missing.
     pub is_compacted: bool,
     /// Offset of the first record.
@@ -67,6 +69,7 @@ impl RecoveredLog {
     pub fn empty(next_offset: Offset, config: &TopicConfig) -> Self {
         Self {
             generation: 0,
+            ended_generation: None,
             is_compacted: false,
             log_start_offset: next_offset,
             sealed: Vec::new(),
@@ -165,6 +168,7 @@ impl<W> Partition<W> {
         recovered: RecoveredLog,
     ) -> Self {
         let RecoveredLog {
+            ended_generation: _,
             generation,
             is_compacted,
             log_start_offset,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use millrace_engine::boot::EngineSettings;
+use millrace_engine::boot::{EngineSettings, METADATA_DIR};
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::Sim;
 use millrace_engine::limits::WAL_FILE_BYTES;
@@ -15,7 +15,8 @@ use millrace_engine::types::{LogId, TopicPartition};
 
 use crate::broker::hard_links::{contents_now, sleep};
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, create_topic, partition, read, run_broker, settings, stop,
+    LOG_DIR, SimClient, append, create_topic, partition, read, run_broker, settings,
+    start_with_settings, stop,
 };
 
 const SEGMENT: &str = "t-0/00000000000000000000.log";
@@ -248,4 +249,20 @@ fn topics_survive_a_power_failure_although_records_are_not_flushed() {
             assert!(["t", "other"].iter().all(|name| client.image().topics.id_of(name).is_some()));
         });
     }
+}
+
+#[test]
+fn corrupt_metadata_are_refused_although_records_are_not_flushed() {
+    let sim = Sim::new(4);
+    run(&sim, false, async |client: SimClient| {
+        create_topics(&client).await;
+        sleep(&client, 70_000).await;
+    });
+    let segment = path(METADATA_DIR).join("00000000000000000000.log");
+    let mut log = read_file(&sim, segment.clone());
+    let at = log.windows(5).position(|name| name == b"other").unwrap();
+    log[at] ^= 1;
+    write_file(&sim, segment, log);
+    let unflushed = EngineSettings { fsync: false, ..settings(1) };
+    assert!(start_with_settings(&sim, unflushed, async |_: SimClient| ()).is_err());
 }

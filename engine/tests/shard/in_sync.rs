@@ -1,7 +1,10 @@
 //! A partition that this broker leads, with followers on two other brokers.
 
+use std::sync::Arc;
+
 use millrace_engine::metadata::record;
-use millrace_engine::partition::AppendError;
+use millrace_engine::partition::{AppendError, RecoveredLog};
+use millrace_engine::shard::RecoveredState;
 use millrace_engine::shard::call::{
     DeleteRecords, DeleteRecordsItem, FollowerId, GetStats, Isolation, Read, ReadError, ReadItem,
     ReadPart, Reader, Reply,
@@ -12,9 +15,9 @@ use millrace_engine::shard::in_sync::{
 };
 use millrace_engine::shard::replica_changes::GetReplicaChanges;
 use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{Nanos, Offset, TopicPartition, Uuid};
+use millrace_engine::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
 
-use crate::shard::harness::{TestShard, partition, topic_record};
+use crate::shard::harness::{TestShard, empty_log, partition, topic_record};
 
 /// One second.
 const S: u64 = 1_000_000_000;
@@ -575,5 +578,33 @@ fn the_statistics_show_what_the_alerts_watch() {
             (it.under_replicated, it.under_min_in_sync, it.leaderless, it.is_fenced),
             expected
         );
+    }
+}
+
+#[test]
+fn high_watermark_of_a_generation_holds_only_in_the_recovery_that_ends_it() {
+    for (ended_generation, expected) in [(Some(0), 50), (None, 0)] {
+        let log = LogId { partition: partition(0), generation: 0 };
+        let high_watermarks = Arc::new([(log, 80)].into());
+        let mut shard = TestShard::after_restart(
+            0,
+            RecoveredState { high_watermarks, ..RecoveredState::default() },
+        );
+        apply(&mut shard, &ALL_IN_SYNC);
+        let result =
+            Ok(Box::new(RecoveredLog { generation: 1, ended_generation, ..empty_log(50) }));
+        shard.event(0, Event::Opened { partition: partition(0), result });
+        shard.call(
+            1,
+            1,
+            Read {
+                items: vec![item(50, -1)],
+                bytes_max: 1,
+                isolation: Isolation::Uncommitted,
+                reader: Reader::default(),
+            },
+        );
+        let Some(Reply::Read(parts)) = shard.replies.remove(&1) else { panic!("no reply") };
+        assert_eq!(parts[0].as_ref().unwrap().high_watermark, expected);
     }
 }

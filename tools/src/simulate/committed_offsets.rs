@@ -12,8 +12,8 @@ struct GroupOffset {
     acked: Option<Offset>,
     /// Offsets of later commits without an acknowledgement.
     requested: Vec<Offset>,
-    /// Whether acknowledged commits may have been lost since.
-    may_be_older: bool,
+    /// The offsets of all commits, in their order.
+    history: Vec<Offset>,
 }
 
 /// The expected offsets by group and partition.
@@ -25,23 +25,26 @@ pub struct CommittedOffsets {
 impl CommittedOffsets {
     /// Records a commit before it is sent.
     pub fn record_request(&mut self, group: &str, key: PartitionKey, offset: Offset) {
-        self.by_group_and_partition
-            .entry((group.to_owned(), key))
-            .or_default()
-            .requested
-            .push(offset);
+        let commit = self.by_group_and_partition.entry((group.to_owned(), key)).or_default();
+        commit.requested.push(offset);
+        commit.history.push(offset);
     }
 
     /// Records the acknowledgement of a commit. There is one commit at a time for a group and partition.
     pub fn record_ack(&mut self, group: &str, key: PartitionKey, offset: Offset) {
         if let Some(commit) = self.by_group_and_partition.get_mut(&(group.to_owned(), key)) {
-            *commit = GroupOffset { acked: Some(offset), ..GroupOffset::default() };
+            (commit.acked, commit.requested) = (Some(offset), Vec::new());
         }
     }
 
-    /// Records that any commits may have been lost.
-    pub fn record_loss(&mut self) {
-        self.by_group_and_partition.values_mut().for_each(|commit| commit.may_be_older = true);
+    /// Records that any commits may have been lost that came after the state `safe`.
+    pub fn record_loss(&mut self, safe: &Self) {
+        for (key, commit) in &mut self.by_group_and_partition {
+            let safe = safe.by_group_and_partition.get(key).cloned().unwrap_or_default();
+            let later = commit.history.iter().skip(safe.history.len());
+            commit.requested = safe.requested.iter().chain(later).copied().collect();
+            commit.acked = safe.acked;
+        }
     }
 
     /// Returns all groups and partitions that have commits.
@@ -66,14 +69,14 @@ impl CommittedOffsets {
         };
         let is_none = commit.acked.is_none() && offset == -1;
         let is_known = commit.acked == Some(offset) || commit.requested.contains(&offset);
-        if !(is_none || is_known || commit.may_be_older) {
+        if !(is_none || is_known) {
             return Err(format!(
-                "group {group} {key:?}: the committed offset is {offset}, expected {commit:?}"
+                "group {group} {key:?}: the committed offset is {offset}, expected {:?} or one of {:?}",
+                commit.acked, commit.requested
             ));
         }
         if is_after_crash {
-            *commit =
-                GroupOffset { acked: (offset != -1).then_some(offset), ..GroupOffset::default() };
+            (commit.acked, commit.requested) = ((offset != -1).then_some(offset), Vec::new());
         }
         Ok(())
     }
@@ -101,6 +104,20 @@ mod tests {
         commits.check_fetched("g", key, 7, true).unwrap();
         assert!(commits.check_fetched("g", key, 6, true).is_err());
         assert!(commits.check_fetched("g", key, -1, true).is_err());
+    }
+
+    #[test]
+    fn only_commits_after_the_safe_state_may_be_lost() {
+        let key = PartitionKey { topic: 0, partition: 0 };
+        let mut commits = CommittedOffsets::default();
+        let states = [5, 6, 7, 8].map(|offset| {
+            commits.record_request("g", key, offset);
+            commits.record_ack("g", key, offset);
+            commits.clone()
+        });
+        commits.record_loss(&states[1]);
+        let accepted = (-1..10).filter(|it| commits.check_fetched("g", key, *it, false).is_ok());
+        assert_eq!(accepted.collect::<Vec<_>>(), [6, 7, 8]);
     }
 
     #[test]

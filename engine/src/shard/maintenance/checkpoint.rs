@@ -17,6 +17,7 @@ use crate::limits::{
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::partition::append::Clock;
 use crate::partition::segment_checkpoint;
+use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{CheckpointFile, Effect, Job, StorageError};
 use crate::shard::{PartitionState, Shard};
 use crate::types::{LogId, Nanos};
@@ -133,8 +134,7 @@ impl Shard {
         if !checkpointing.is_stale || (checkpointing.at.is_some() && !checkpointing.is_urgent) {
             return;
         }
-        // Without flushes, no offset is known to be durable. But the file also tells an old snapshot of the data volume from the current one.
-        if !(self.settings.fsync || self.commits.has_wal_volume()) || self.is_offline {
+        if self.is_offline {
             return;
         }
         let soonest = checkpointing.last.map(|last| last.plus_ms(CHECKPOINT_INTERVAL_MS_MIN));
@@ -161,7 +161,8 @@ impl Shard {
         for (id, slot) in &self.partitions {
             if let PartitionState::Open(partition) = slot {
                 let log = partition.log_id();
-                let flushed = match self.settings.fsync {
+                // Without flushes, only the metadata are known to be durable.
+                let flushed = match self.settings.fsync || *id == METADATA_PARTITION {
                     true => partition.offsets.durable(),
                     false => self.checkpointing.recovered.get(&log).copied().unwrap_or(0),
                 };

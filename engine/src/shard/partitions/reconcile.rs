@@ -268,8 +268,8 @@ impl Shard {
                 let name = Arc::clone(&topic.name);
                 let dir = self.dir_of(&name, id);
                 let config = self.config_of(&name);
-                let high_watermark =
-                    self.recovered_high_watermark(id, partition, recovered.generation);
+                let generation = recovered.ended_generation.unwrap_or(recovered.generation);
+                let high_watermark = self.recovered_high_watermark(id, partition, generation);
                 let epochs = recovered.epochs.latest();
                 let mut opened =
                     Partition::replica(id, name, dir, config, high_watermark, *recovered);

@@ -59,6 +59,7 @@ pub(super) async fn begin_generation<E: Env>(
     }
     // Otherwise removed files could come back.
     sync_dir(storage, dir).await?;
+    log.ended_generation = Some(metadata.recorded_generation());
     let metadata = metadata.begin_generation(log.log_start_offset);
     log.generation = metadata.generation;
     write_metadata(storage, dir, &metadata).await

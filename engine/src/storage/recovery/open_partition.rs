@@ -257,6 +257,7 @@ async fn recover<E: Env>(
     let bases = sealed.iter().map(|segment| segment.base_offset).chain([active.base_offset]);
     remove_stale_snapshots(storage, dir, &listing.snapshots, &bases.collect(), end).await?;
     Ok(RecoveredLog {
+        ended_generation: None,
         generation: metadata.generation,
         is_compacted: metadata.is_compacted,
         log_start_offset,

@@ -395,7 +395,8 @@ impl<E: Env> Storage<E> {
         segment.end_offset_max = input.end_offset_max;
         segment.redo_reader = RedoReader::new(self.env());
         let redo = input.redo.get(&base).map(Vec::as_slice).unwrap_or_default();
-        if !input.may_have_holes {
+        // A segment is flushed before the file of the next one is created.
+        if !input.may_have_holes || next.is_some_and(|next| input.segments.contains(&next)) {
             segment.apply_redo_past_corruption(redo, next, state).await?;
         } else if segment.apply_redo(redo, state).await?.is_some() {
             self.report_unflushed_loss(dir, base, segment.next_offset);

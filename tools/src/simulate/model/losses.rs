@@ -7,10 +7,11 @@ use millrace_engine::types::Offset;
 
 use super::{BatchState, Model, PartitionKey};
 use crate::simulate::batch::{NO_BATCH, ParsedBatch};
+use crate::simulate::committed_offsets::CommittedOffsets;
 use crate::simulate::idempotent_producers::IdempotentProducers;
 
 /// The end offsets of the partitions at one moment. Those that are missing were empty.
-pub type LogEnds = BTreeMap<PartitionKey, Offset>;
+type LogEnds = BTreeMap<PartitionKey, Offset>;
 
 /// Beyond all logs.
 const ANY_LOG_START: Offset = Offset::MAX / 2;
@@ -28,7 +29,7 @@ pub(super) struct Losses {
 }
 
 impl Model {
-    pub fn log_ends(&self) -> LogEnds {
+    fn log_ends(&self) -> LogEnds {
         let keys = self.topics.iter().enumerate().flat_map(|(topic, of)| {
             of.logs.keys().map(move |&partition| PartitionKey { topic, partition })
         });
@@ -55,7 +56,7 @@ impl Model {
     /// Records that the power or the disk has failed.
     pub fn lose_unflushed(&mut self) {
         if let Some(flushed) = self.losses.flushed.clone() {
-            self.lose_after(&flushed);
+            self.lose_after(&flushed, &CommittedOffsets::default());
             self.losses.has_lost_unflushed = true;
             self.transactions.is_abandoned = true;
         }
@@ -68,7 +69,7 @@ impl Model {
     /// Records that a write-ahead log is gone, and that the loss was accepted.
     pub fn lose_wal(&mut self) {
         let in_segments = self.losses.in_segments.clone();
-        self.lose_after(&in_segments);
+        self.lose_after(&in_segments, &CommittedOffsets::default());
         self.transactions.is_abandoned = true;
         self.losses.is_repaired = true;
         // A log without segments starts again at the offset that it had reached.
@@ -78,8 +79,14 @@ impl Model {
         }
     }
 
-    /// Records that everything after these offsets may be lost, and with it any committed offsets and keys. Producers start again.
-    pub fn lose_after(&mut self, ends: &LogEnds) {
+    /// Records that everything may be lost that came after the state `safe`.
+    pub fn lose_since(&mut self, safe: &Self) {
+        self.lose_after(&safe.log_ends(), &safe.committed_offsets);
+        self.transactions.committed.clone_from(&safe.transactions.committed);
+    }
+
+    /// Records that everything after these ends and commits may be lost, and any write to the compacted topic. Producers start again.
+    fn lose_after(&mut self, ends: &LogEnds, commits: &CommittedOffsets) {
         for (topic, of) in self.topics.iter_mut().enumerate() {
             for (&partition, log) in &mut of.logs {
                 let key = PartitionKey { topic, partition };
@@ -99,7 +106,7 @@ impl Model {
             self.topics[topic].logs.entry(partition).or_default().unconfirmed_batches.insert(*id);
         }
         self.idempotent_producers = IdempotentProducers::default();
-        self.committed_offsets.record_loss();
+        self.committed_offsets.record_loss(commits);
         self.compacted_keys.record_loss();
     }
 

@@ -73,10 +73,10 @@ impl Operator<'_> {
     }
 
     fn expect_no_problems(&self, summary: &Summary) -> io::Result<()> {
-        // A power failure leaves holes in a write-ahead log that is not flushed.
+        // A power failure leaves holes in logs that are not flushed. The restored broker ends them there.
         let has_holes = self.context.model.borrow().has_lost_unflushed();
         let mut problems = summary.problems.iter();
-        let problem = problems.find(|text| !(has_holes && text.starts_with("millrace-wal-")));
+        let problem = problems.find(|text| !(has_holes && text.ends_with("missing")));
         problem.map_or(Ok(()), |text| Err(io::Error::other(text.clone())))
     }
 
@@ -107,8 +107,7 @@ impl Operator<'_> {
         )?)?;
         let mut model = self.context.model.borrow().clone();
         if is_live {
-            model.lose_after(&before.log_ends());
-            model.transactions.committed = before.transactions.committed;
+            model.lose_since(&before);
             // The backup may have a move that began and ended meanwhile.
             let moving = model.live_partitions().into_iter().filter(|_| from.len() > 1);
             model.moving_partitions.extend(moving.map(|key| (key, 1)));

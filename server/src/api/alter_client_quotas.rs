@@ -60,7 +60,7 @@ pub(super) async fn handle<E: Env>(
 /// Like Kafka, accepts an address or a host name that resolves. A stored name stays changeable when it no longer does.
 async fn check_host<E: Env>(broker: &Broker<E>, entity: &QuotaEntity) -> Result<(), ApiError> {
     let Some(Some(host)) = entity.get(IP) else { return Ok(()) };
-    if host.parse::<IpAddr>().is_ok() || broker.image().quotas.entities.get(entity).is_some() {
+    if host.parse::<IpAddr>().is_ok() || broker.image().quotas.entities.contains_key(entity) {
         return Ok(());
     }
     let name = host.clone();

@@ -73,10 +73,13 @@ impl Operator<'_> {
     }
 
     fn expect_no_problems(&self, summary: &Summary) -> io::Result<()> {
+        let model = self.context.model.borrow();
         // A power failure leaves holes in logs that are not flushed. The restored broker ends them there.
-        let has_holes = self.context.model.borrow().has_lost_unflushed();
-        let mut problems = summary.problems.iter();
-        let problem = problems.find(|text| !(has_holes && text.ends_with("missing")));
+        let is_explained = |text: &String| {
+            (model.has_lost_unflushed() && text.ends_with("missing"))
+                || (model.transactions.is_abandoned && text.contains("transactions may be"))
+        };
+        let problem = summary.problems.iter().find(|text| !is_explained(text));
         problem.map_or(Ok(()), |text| Err(io::Error::other(text.clone())))
     }
 

@@ -8,7 +8,7 @@ WORKDIR /source
 COPY . .
 ARG MILLRACE_COMMIT
 RUN cargo build --release --locked -p millrace -p millrace-tools \
-    && strip --strip-debug target/release/millrace target/release/millrace-tools \
+    && strip target/release/millrace target/release/millrace-tools \
     && tools/dist/image/rootfs.py --binaries target/release --output /rootfs.tar \
     && mkdir /rootfs \
     && tar --extract --numeric-owner --file /rootfs.tar --directory /rootfs

@@ -397,6 +397,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "boot",
             "rpc",
             "codec",
+            "coordinator",
             "group",
             "io",
             "storage",
@@ -409,6 +410,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "partition",
             // The simulation must detect these faults.
             "fault_injection",
+            "inject_fault",
             "record",
             "shard",
             "text",

@@ -50,6 +50,13 @@ fn acknowledged_records_survive_each_action_of_an_operator() {
     panic!("the operator never completes {missing:?}");
 }
 
+/// In this run, the scrub rebuilds the index of a segment that is being sealed.
+#[test]
+fn rebuilt_index_does_not_fail_the_log_directory() {
+    let workload = Workload::new(2_000).without(Feature::DiskFaults);
+    assert_eq!(run(RunConfig { workload, ..run_config(312, 3) }).failure, None);
+}
+
 #[test]
 fn acknowledged_records_survive_power_cuts_at_any_disk_change() {
     let config = RunConfig::new(7, INCARNATIONS, 60);

@@ -113,9 +113,9 @@ fn with_transactions(number: u64) -> RunConfig {
     operator_run(20 * number - 14, OPERATOR_STEPS, &[])
 }
 
-/// These seeds change the durability, and have two log directories.
+/// These seeds change the durability, and have two log directories. Few show the fault, so the search begins with one that does.
 fn with_unflushed_records(number: u64) -> RunConfig {
-    operator_run(12 * number, OPERATOR_STEPS, &[])
+    operator_run(1_188 + 12 * number, OPERATOR_STEPS, &[])
 }
 
 /// Each fork recovers with `fsync`.

@@ -1,6 +1,8 @@
 //! Verifies a whole segment after a read has found something invalid in it: records its corrupt ranges, and
 //! rebuilds its index if that was the cause.
 
+use std::path::Path;
+
 use bytes::Bytes;
 
 use crate::io::Env;
@@ -119,10 +121,18 @@ impl<E: Env> Storage<E> {
             "the index of a segment does not match its log: rebuilding it");
         for (path, content) in files {
             // The index is cached already. If it is not on disk, it will be rebuilt after the next start.
-            if let Err(error) = replace_file(self, &path, content).await {
+            if let Err(error) = self.write_rebuilt_index(&path, content).await {
                 tracing::warn!(%error, "cannot write a rebuilt index");
                 return;
             }
         }
+    }
+
+    /// The job that seals the segment may be writing the same index. It would fail if its temporary file were taken away.
+    async fn write_rebuilt_index(&self, path: &Path, content: Bytes) -> Result<(), StorageError> {
+        let rebuilt = path.with_added_extension("rebuilt.tmp");
+        replace_file(self, &rebuilt, content).await?;
+        let renamed = self.env().rename(&rebuilt, path).await;
+        renamed.map_err(|error| storage_error("rename", &rebuilt, error))
     }
 }

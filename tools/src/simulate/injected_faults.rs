@@ -118,11 +118,14 @@ fn with_unflushed_records(number: u64) -> RunConfig {
     operator_run(1_188 + 12 * number, OPERATOR_STEPS, &[])
 }
 
-/// Each fork recovers with `fsync`.
+/// The fork recovers with `fsync`. Few power cuts leave a hole, so the search begins with one that does.
 fn with_unflushed_power_cuts(number: u64) -> RunConfig {
-    let config =
-        operator_run(4 * number, OPERATOR_STEPS, &[Feature::Backups, Feature::Transactions]);
-    RunConfig { incarnations: 3, power_cuts_max: POWER_CUTS / 5, ..config }
+    let config = operator_run(
+        1_364 + 12 * number,
+        OPERATOR_STEPS,
+        &[Feature::Backups, Feature::Transactions],
+    );
+    RunConfig { incarnations: 3, power_cuts_max: 1, ..config }
 }
 
 fn with_wal_volumes(number: u64) -> RunConfig {

@@ -97,7 +97,7 @@ pub(super) fn configured_authorizer<E: Env>(
     config: &BrokerConfig,
 ) -> Option<Box<dyn Authorizer>> {
     let mut own = config.authorizer.clone()?;
-    // A name in the file also stands for what Java reads, unless that is another user.
+    // A configured name also matches its ISO 8859-1 spelling, unless that spelling is a separate user.
     let is_separate = |name: &str| {
         let mut mechanisms = config.sasl.listeners.values().flat_map(|it| &it.mechanisms);
         mechanisms.any(|it| matches!(&it.users, Users::Plain(all) if all.separates_forms_of(name)))

@@ -39,7 +39,7 @@ impl PlainUsers {
         !name.is_ascii() && self.0.contains_key(name) && self.0.contains_key(&as_java_reads(name))
     }
 
-    /// The name of a user who has logged in, as it is written and as Java reads it, if those are two names for one password.
+    /// Returns the UTF-8 and the ISO 8859-1 spelling of a logged-in user, if they differ and belong to the same account.
     #[must_use]
     pub fn name_forms(&self, user: &str) -> Option<[String; 2]> {
         let written = if self.0.contains_key(user) { user.to_owned() } else { as_written(user) };

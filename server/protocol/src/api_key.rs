@@ -147,6 +147,9 @@ apis! {
     AlterClientQuotas = 49, (0, 1), Some(1);
     DescribeUserScramCredentials = 50, (0, 0), Some(0);
     AlterUserScramCredentials = 51, (0, 0), Some(0);
+    Vote = 52, (0, 2), Some(0);
+    BeginQuorumEpoch = 53, (0, 1), Some(1);
+    EndQuorumEpoch = 54, (0, 1), Some(1);
     DescribeQuorum = 55, (0, 2), Some(0);
     AlterPartition = 56, (2, 3), Some(0);
     UpdateFeatures = 57, (0, 2), Some(0);
@@ -165,7 +168,10 @@ apis! {
     AssignReplicasToDirs = 73, (0, 0), Some(0);
     ListConfigResources = 74, (0, 1), Some(0);
     DescribeTopicPartitions = 75, (0, 0), Some(0);
+    AddRaftVoter = 80, (0, 1), Some(0);
+    RemoveRaftVoter = 81, (0, 0), Some(0);
     UnregisterController = 94, (0, 0), Some(0);
+    MillraceQuorum = 19000, (0, 0), Some(0);
 }
 
 impl ApiKey {

@@ -17,7 +17,10 @@ use super::error::CommandError;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// APIs that only controllers offer.
-const CONTROLLER_APIS: [ApiKey; 7] = [
+const CONTROLLER_APIS: [ApiKey; 11] = [
+    ApiKey::Vote,
+    ApiKey::BeginQuorumEpoch,
+    ApiKey::EndQuorumEpoch,
     ApiKey::AlterPartition,
     ApiKey::Envelope,
     ApiKey::FetchSnapshot,
@@ -25,18 +28,17 @@ const CONTROLLER_APIS: [ApiKey; 7] = [
     ApiKey::BrokerHeartbeat,
     ApiKey::AllocateProducerIds,
     ApiKey::AssignReplicasToDirs,
+    ApiKey::MillraceQuorum,
 ];
 
 /// Key, name and versions of the APIs of Kafka's brokers that [`ApiKey`] lacks.
-const OTHER_APIS: [(i16, &str, (i16, i16)); 19] = [
+const OTHER_APIS: [(i16, &str, (i16, i16)); 17] = [
     (71, "GetTelemetrySubscriptions", (0, 0)),
     (72, "PushTelemetry", (0, 0)),
     (76, "ShareGroupHeartbeat", (1, 1)),
     (77, "ShareGroupDescribe", (1, 1)),
     (78, "ShareFetch", (1, 2)),
     (79, "ShareAcknowledge", (1, 2)),
-    (80, "AddRaftVoter", (0, 1)),
-    (81, "RemoveRaftVoter", (0, 0)),
     (83, "InitializeShareGroupState", (0, 0)),
     (84, "ReadShareGroupState", (0, 0)),
     (85, "WriteShareGroupState", (0, 1)),

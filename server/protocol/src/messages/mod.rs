@@ -2,6 +2,7 @@
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+pub mod add_raft_voter;
 pub mod allocate_producer_ids;
 pub mod alter_client_quotas;
 pub mod alter_configs;
@@ -11,6 +12,7 @@ pub mod alter_replica_log_dirs;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod assign_replicas_to_dirs;
+pub mod begin_quorum_epoch;
 pub mod broker_heartbeat;
 pub mod broker_registration;
 pub mod consumer_group_describe;
@@ -36,6 +38,7 @@ pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
+pub mod end_quorum_epoch;
 pub mod end_txn;
 pub mod envelope;
 pub mod expire_delegation_token;
@@ -53,11 +56,13 @@ pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
 pub mod metadata;
+pub mod millrace_quorum;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
@@ -66,6 +71,7 @@ pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod unregister_controller;
 pub mod update_features;
+pub mod vote;
 pub mod write_txn_markers;
 
 use super::ApiKey;
@@ -85,10 +91,14 @@ pub trait Request: Message {
 }
 
 macro_rules! throttle_time {
+    (BeginQuorumEpoch) => {};
     (DescribeQuorum) => {};
+    (EndQuorumEpoch) => {};
     (Envelope) => {};
+    (MillraceQuorum) => {};
     (SaslAuthenticate) => {};
     (SaslHandshake) => {};
+    (Vote) => {};
     (WriteTxnMarkers) => {};
     ($api:ident) => {
         fn throttle_time_ms(response: &mut Self::Response) -> Option<&mut i32> {
@@ -168,6 +178,9 @@ requests! {
     AlterClientQuotas alter_client_quotas AlterClientQuotasRequest AlterClientQuotasResponse,
     DescribeUserScramCredentials describe_user_scram_credentials DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse,
     AlterUserScramCredentials alter_user_scram_credentials AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse,
+    Vote vote VoteRequest VoteResponse,
+    BeginQuorumEpoch begin_quorum_epoch BeginQuorumEpochRequest BeginQuorumEpochResponse,
+    EndQuorumEpoch end_quorum_epoch EndQuorumEpochRequest EndQuorumEpochResponse,
     DescribeQuorum describe_quorum DescribeQuorumRequest DescribeQuorumResponse,
     AlterPartition alter_partition AlterPartitionRequest AlterPartitionResponse,
     UpdateFeatures update_features UpdateFeaturesRequest UpdateFeaturesResponse,
@@ -186,5 +199,8 @@ requests! {
     AssignReplicasToDirs assign_replicas_to_dirs AssignReplicasToDirsRequest AssignReplicasToDirsResponse,
     ListConfigResources list_config_resources ListConfigResourcesRequest ListConfigResourcesResponse,
     DescribeTopicPartitions describe_topic_partitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
+    AddRaftVoter add_raft_voter AddRaftVoterRequest AddRaftVoterResponse,
+    RemoveRaftVoter remove_raft_voter RemoveRaftVoterRequest RemoveRaftVoterResponse,
     UnregisterController unregister_controller UnregisterControllerRequest UnregisterControllerResponse,
+    MillraceQuorum millrace_quorum MillraceQuorumRequest MillraceQuorumResponse,
 }

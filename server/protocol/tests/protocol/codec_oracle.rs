@@ -28,6 +28,7 @@ const NOT_IN_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::DeleteGroups, 3),
     (ApiKey::BrokerHeartbeat, 2),
     (ApiKey::UnregisterController, 0),
+    (ApiKey::MillraceQuorum, 0),
 ];
 
 fn oracle_key(api: ApiKey) -> OracleKey {

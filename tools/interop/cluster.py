@@ -1,18 +1,21 @@
 #!/usr/bin/env python3
-"""Runs a cluster on this machine: Apache Kafka's controllers with brokers of millrace or Apache Kafka.
+"""Runs a cluster on this machine: controllers and brokers, each of millrace or Apache Kafka.
 
-    tools/cluster                     three controllers and three millrace brokers, data in ./millrace-cluster
+    tools/cluster                     three controllers and three brokers of millrace, data in ./millrace-cluster
     tools/cluster --brokers 5         more brokers, also for a cluster that exists
-    tools/cluster --broker kafka      brokers of Apache Kafka
+    tools/cluster --controller kafka  controllers of Apache Kafka
+    tools/cluster --broker kafka      brokers and controllers of Apache Kafka
 
 It prints the addresses of the brokers when they serve clients, and stops the cluster on Ctrl-C. The next start continues with
-the same data. Apache Kafka 4.3.1 is fetched from Maven Central. INTEROP_CONTROLLERS selects another version of the controllers.
+the same data and the same kind of controllers. Only Apache Kafka needs Java. Its version 4.3.1 is fetched from Maven Central, and
+INTEROP_CONTROLLERS selects another version of its controllers.
 """
 
 import argparse
 import base64
 import fcntl
 import json
+import os
 import re
 import shutil
 import signal
@@ -45,18 +48,35 @@ def random_id():
             return text
 
 
+def storage_tool() -> Path:
+    """Returns the program that formats controllers of millrace."""
+    path = Path(targets.Millrace.binary).with_name("millrace-tools")
+    if not path.is_file():
+        raise Failed(f"{path} is missing, and formats the controllers: build it, or copy it there")
+    return path
+
+
 class Node(targets.Broker):
-    """A node that can be stopped, killed, frozen, and started again with the same data."""
+    """A node that can be stopped, killed, frozen, and started again with the same data. `kind` can be changed while it is stopped:
+    both kinds use the same configuration and the same data."""
 
     # Many JVMs that start at once need long.
     start_seconds = 150
 
-    def __init__(self, cluster, role, node_id, port):
+    def __init__(self, cluster, role, node_id, port, kind):
         super().__init__(cluster.directory, f"{role}-{node_id}")
-        self.cluster, self.id, self.port = cluster, node_id, port
+        self.cluster, self.id, self.port, self.kind = cluster, node_id, port, kind
         self.file = self.work / f"{role}-{node_id}.properties"
         if cluster.network:
             self.host, self.prefix = cluster.network.add_host()
+
+    @property
+    def name(self):
+        return self.kind
+
+    @property
+    def admin_listener(self) -> str:
+        return f"127.0.0.1:{self.port + ADMIN_PORTS}" if self.cluster.has_admin_ports else ""
 
     def properties(self):
         raise NotImplementedError
@@ -81,30 +101,28 @@ class Node(targets.Broker):
 
 
 class Controller(Node):
-    """A controller of Apache Kafka."""
+    """A node that is only a controller."""
 
-    name = "kafka"
-
-    def __init__(self, cluster, node_id, port):
-        super().__init__(cluster, "controller", node_id, port)
+    def __init__(self, cluster, node_id, port, kind="kafka"):
+        super().__init__(cluster, "controller", node_id, port, kind)
 
     def properties(self):
-        return {"process.roles": "controller", "listeners": f"CONTROLLER://{self.bootstrap}"}
+        values = {"process.roles": "controller", "listeners": f"CONTROLLER://{self.bootstrap}"}
+        if self.kind == "millrace":
+            values |= {"millrace.cluster.id": self.cluster.id, "millrace.admin.listener": self.admin_listener}
+        return values
 
     def command(self):
+        if self.kind == "millrace":
+            return [str(targets.Millrace.binary), str(self.file)]
         return self.kafka_command("INFO", jars=provision.CONTROLLER_JARS)
 
 
 class BrokerNode(Node):
-    """A broker. `kind` can be changed while it is stopped: both kinds use the same configuration and the same data."""
+    """A node that is only a broker."""
 
     def __init__(self, cluster, node_id, port, kind):
-        super().__init__(cluster, "broker", node_id, port)
-        self.kind = kind
-
-    @property
-    def name(self):
-        return self.kind
+        super().__init__(cluster, "broker", node_id, port, kind)
 
     def properties(self):
         replicas = self.cluster.replicas
@@ -113,7 +131,7 @@ class BrokerNode(Node):
             "process.roles": "broker",
             "listeners": f"PLAINTEXT://{self.bootstrap}",
             "inter.broker.listener.name": "PLAINTEXT",
-            "millrace.admin.listener": f"127.0.0.1:{self.port + ADMIN_PORTS}" if self.cluster.has_admin_ports else "",
+            "millrace.admin.listener": self.admin_listener,
             **{f"{prefix}.replication.factor": replicas for prefix in internal},
         }
 
@@ -131,7 +149,7 @@ class BrokerNode(Node):
 class Cluster:
     """Controllers and brokers by node id. `overrides` are settings of all nodes. `ports` are those of the brokers, then those
     of the controllers. `features` are levels that differ from Kafka's defaults, as NAME=LEVEL. In a `network`, each node has its own
-    address, otherwise all listen on loopback."""
+    address, otherwise all listen on loopback. `kind` is that of the brokers."""
 
     has_admin_ports = False
     # The heap of Kafka's brokers, which then have the options of its start script. Without it, they start faster and run slower.
@@ -140,14 +158,14 @@ class Cluster:
     format_options = ()
 
     def __init__(self, directory, kind="millrace", brokers=3, controllers=3, overrides=None, ports=None, features=(),
-                 network=None):
+                 network=None, controller_kind="kafka"):
         self.directory, self.overrides = Path(directory), dict(overrides or {})
         self.features, self.network = features, network
         self.directory.mkdir(parents=True, exist_ok=True)
         self.id = random_id()
         ports = ports or kafka_node.free_ports(brokers + controllers)
         self.brokers = {1 + n: BrokerNode(self, 1 + n, ports[n], kind) for n in range(brokers)}
-        self.controllers = {FIRST_CONTROLLER + n: Controller(self, FIRST_CONTROLLER + n, ports[brokers + n])
+        self.controllers = {FIRST_CONTROLLER + n: Controller(self, FIRST_CONTROLLER + n, ports[brokers + n], controller_kind)
                             for n in range(controllers)}
 
     @property
@@ -175,7 +193,7 @@ class Cluster:
         return max(self.controllers.values(), key=epoch)
 
     def format(self):
-        """Formats the data directories of new controllers with Kafka's tool."""
+        """Formats the data directories of new controllers with the tool of their kind."""
         ids = {node.id: random_id() for node in self.controllers.values()}
         voters = ",".join(f"{node.id}@{node.bootstrap}:{ids[node.id]}" for node in self.controllers.values())
         first, *others = self.controllers.values()
@@ -183,9 +201,12 @@ class Cluster:
         file.write_text(f"node.id={first.id}\nlog.dirs={first.data}\nprocess.roles=controller\n"
                         f"listeners=CONTROLLER://{first.bootstrap}\ncontroller.listener.names=CONTROLLER\n"
                         f"controller.quorum.bootstrap.servers={self.controller_addresses}\n")
-        features = [f"--feature={feature}" for feature in self.features]
-        client.tool("kafka.tools.StorageTool", "format", "--cluster-id", self.id, "--initial-controllers", voters,
-                    *features, *self.format_options, "--config", file, seconds=60, jars=provision.CONTROLLER_JARS)
+        arguments = ["format", "--cluster-id", self.id, "--initial-controllers", voters,
+                     *(f"--feature={feature}" for feature in self.features), *self.format_options, "--config", file]
+        if first.kind == "millrace":
+            client.run([storage_tool(), "storage", *arguments], seconds=60)
+        else:
+            client.tool("kafka.tools.StorageTool", *arguments, seconds=60, jars=provision.CONTROLLER_JARS)
         file.unlink()
         first.write_meta_properties(ids[first.id])
         # The directories of controllers differ only in this file, and copies save the time to start more JVMs.
@@ -193,9 +214,16 @@ class Cluster:
             shutil.copytree(first.data, node.data)
             node.write_meta_properties(ids[node.id])
 
+    def needs_format(self) -> bool:
+        """Controllers of millrace need it only for other levels or options. An empty one among others joins them."""
+        are_new = [not (node.data / "meta.properties").exists() for node in self.controllers.values()]
+        if all(node.kind == "millrace" for node in self.controllers.values()):
+            return all(are_new) and bool(self.features or self.format_options)
+        return any(are_new)
+
     def start(self):
         """Starts all nodes at once, and waits until the brokers accept connections."""
-        if not all((node.data / "meta.properties").exists() for node in self.controllers.values()):
+        if self.needs_format():
             self.format()
         for node in self.nodes:
             node.launch()
@@ -238,11 +266,12 @@ def options():
     parser.add_argument("--brokers", type=int, default=3, metavar="N", help="number of brokers (default: 3)")
     parser.add_argument("--controllers", type=int, default=3, metavar="N", help="number of controllers (default: 3)")
     parser.add_argument("--broker", choices=KINDS, default="millrace", help="kind of the brokers (default: millrace)")
+    parser.add_argument("--controller", choices=KINDS, help="kind of the controllers of a new cluster (default: that of the brokers)")
     parser.add_argument("--port", type=int, default=9092,
                         help=f"port of the first broker; the others follow, and controllers listen from {CONTROLLER_PORTS} "
                              "ports above on (default: 9092)")
     parser.add_argument("--binary", type=Path, metavar="FILE",
-                        help="the program of the brokers (default: build it from this checkout)")
+                        help="the program millrace (default: build it from this checkout)")
     parser.add_argument("--override", action="append", default=[], metavar="KEY=VALUE",
                         help="a setting for all nodes (can be repeated)")
     parser.add_argument("--feature", action="append", default=[], metavar="NAME=LEVEL",
@@ -271,7 +300,8 @@ def binary(arguments):
     if not shutil.which("cargo"):
         raise Failed("cargo is missing: install Rust (https://rustup.rs), or choose a built broker with --binary")
     say("building millrace")
-    if subprocess.run(["cargo", "build", "--release", "--locked", "--bin", "millrace"], cwd=provision.ROOT).returncode:
+    programs = ["--bin=millrace", *(["--bin=millrace-tools"] if arguments.feature else [])]
+    if subprocess.run(["cargo", "build", "--release", "--locked", *programs], cwd=provision.ROOT).returncode:
         raise Failed("millrace could not be built")
     return provision.ROOT / "target/release/millrace"
 
@@ -288,18 +318,30 @@ def lock(directory):
     return file
 
 
-def load_identity(cluster, arguments):
+def controller_kind(arguments: argparse.Namespace) -> str:
+    """Returns the kind of the controllers, which a cluster keeps."""
+    file = arguments.data / "cluster.json"
+    if not file.exists():
+        return arguments.controller or ("kafka" if "INTEROP_CONTROLLERS" in os.environ else arguments.broker)
+    known = json.loads(file.read_text()).get("controller", "kafka")
+    if arguments.controller not in (None, known):
+        raise Failed(f"{arguments.data} has a cluster with --controller {known}: use the same option, or choose another "
+                     "directory with --data")
+    return known
+
+
+def load_identity(cluster, arguments, kind):
     """Continues the cluster in this directory, if there is one. The addresses of its controllers are part of its data."""
     file = cluster.directory / "cluster.json"
     shape = {"port": arguments.port, "controllers": arguments.controllers}
     if file.exists():
         known = json.loads(file.read_text())
         cluster.id = known.pop("id")
-        if known != shape:
+        if {key: known[key] for key in shape} != shape:
             raise Failed(f"{cluster.directory} has a cluster with --port {known['port']} --controllers "
                          f"{known['controllers']}: use the same options, or choose another directory with --data")
     else:
-        file.write_text(json.dumps({"id": cluster.id, **shape}))
+        file.write_text(json.dumps({"id": cluster.id, "controller": kind, **shape}))
 
 
 def watch(cluster):
@@ -329,22 +371,22 @@ def handle_signals():
 
 
 def run(arguments):
-    missing, _ = provision.provide(["jars"])
-    if missing:
-        raise Failed(f"Apache Kafka's controllers cannot run: {missing['jars']}")
-    if arguments.broker == "millrace" and arguments.brokers:
-        targets.Millrace.binary = binary(arguments)
     held = lock(arguments.data)
-    count = arguments.brokers
+    count, controller = arguments.brokers, controller_kind(arguments)
+    kinds = [arguments.broker] * count + [controller] * arguments.controllers
+    if "kafka" in kinds and (missing := provision.provide(["jars"])[0]):
+        raise Failed(f"Apache Kafka cannot run: {missing['jars']}")
+    if "millrace" in kinds:
+        targets.Millrace.binary = binary(arguments)
     ports = [*range(arguments.port, arguments.port + count)]
     ports += range(arguments.port + CONTROLLER_PORTS, arguments.port + CONTROLLER_PORTS + arguments.controllers)
-    admin_ports = [port + ADMIN_PORTS for port in ports[:count] if arguments.broker == "millrace"]
+    admin_ports = [port + ADMIN_PORTS for port, kind in zip(ports, kinds) if kind == "millrace"]
     if used := [str(port) for port in ports + admin_ports if not kafka_node.is_free(port)]:
         raise Failed(f"port {', '.join(used)} is in use: stop the program that uses it, or choose other ports with --port")
     cluster = Cluster(arguments.data.resolve(), arguments.broker, count, arguments.controllers,
-                      dict(each.split("=", 1) for each in arguments.override), ports, arguments.feature)
+                      dict(each.split("=", 1) for each in arguments.override), ports, arguments.feature, controller_kind=controller)
     cluster.has_admin_ports, cluster.heap = True, arguments.heap
-    load_identity(cluster, arguments)
+    load_identity(cluster, arguments, controller)
     try:
         say(f"starting {arguments.controllers} controllers and {count} brokers")
         cluster.start()

@@ -172,7 +172,7 @@ fn remove_segment_checkpoints(dir: &LogDirectory) -> io::Result<()> {
 
 /// With the epoch of its clean shutdown, the broker would tell the controllers that it still has all records (KIP-966).
 fn forget_broker_epoch(dir: &LogDirectory) -> io::Result<()> {
-    replace_file(&dir.path, CLEAN_SHUTDOWN, &format_clean_shutdown(-1))
+    replace_file(&dir.path, CLEAN_SHUTDOWN, format_clean_shutdown(-1))
 }
 
 fn remove_if_present(path: &Path) -> io::Result<()> {

@@ -1,23 +1,23 @@
-//! The SCRAM credentials that the metadata log of a single node begins with.
+//! The features and SCRAM credentials that the metadata log of a single node begins with.
 
 use std::io::ErrorKind;
 
 use super::{BootError, EngineSettings};
 use crate::io::Env;
+use crate::metadata::bootstrap::{self, BOOTSTRAP_FILE};
+use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::loader::LoadedMetadata;
-use crate::metadata::record::UserScramCredential;
+use crate::metadata::record::FeatureLevel;
 use crate::metadata::snapshot::{self, SnapshotId};
 
-/// The file in which `kafka-storage format` has left its records before Kafka 4.3.
-const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 const BOOTSTRAP_BYTES_MAX: usize = 16 << 20;
 
-/// Those of `kafka-storage format --add-scram`, and then those of the settings. A log with records gets none.
-pub(super) async fn initial_credentials<E: Env>(
+/// Adds the features and users of `kafka-storage format`, and then the users of the settings. A log with records gets none.
+pub(super) async fn add_initial_records<E: Env>(
     env: &E,
     settings: &EngineSettings,
-    loaded: &LoadedMetadata,
-) -> Result<Vec<UserScramCredential>, BootError> {
+    loaded: &mut LoadedMetadata,
+) -> Result<(), BootError> {
     if !loaded.needs_bootstrap() {
         let stored = &loaded.image.access.credentials;
         for user in &settings.initial_credentials {
@@ -26,9 +26,9 @@ pub(super) async fn initial_credentials<E: Env>(
                     "not creating an initial SCRAM user, because this is not the first start (add users with kafka-configs)");
             }
         }
-        return Ok(Vec::new());
+        return Ok(());
     }
-    let mut credentials = Vec::new();
+    let credentials = &mut loaded.initial_credentials;
     let id = SnapshotId::BOOTSTRAP;
     for path in
         [settings.log_dir(0).join(BOOTSTRAP_FILE), settings.metadata_dir().join(id.file_name())]
@@ -40,12 +40,25 @@ pub(super) async fn initial_credentials<E: Env>(
         };
         match snapshot::read(id, &bytes) {
             Ok(read) => {
+                let unsupported = bootstrap::unsupported_features(&read.image);
+                if !unsupported.is_empty() {
+                    return Err(BootError::UnsupportedFeatures {
+                        features: unsupported.join(", "),
+                    });
+                }
+                if loaded.initial_features.is_empty() {
+                    let features = read.image.features.iter();
+                    loaded.initial_features.extend(features.map(|(name, feature_level)| {
+                        FeatureLevel { name: name.into(), feature_level }
+                    }));
+                    loaded.initial_features.sort_by_key(|it| it.name != *METADATA_VERSION);
+                }
                 credentials.extend(read.image.access.credentials.values().map(|it| (**it).clone()));
             }
             Err(error) => tracing::warn!(path = %path.display(), %error,
-                "cannot read the records of kafka-storage format: the users of --add-scram are not created"),
+                "cannot read the records of kafka-storage format: its features and the users of --add-scram are not applied"),
         }
     }
     credentials.extend_from_slice(&settings.initial_credentials);
-    Ok(credentials)
+    Ok(())
 }

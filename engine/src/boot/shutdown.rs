@@ -40,7 +40,7 @@ pub(super) fn write_shutdown_files(
         drop(fs::remove_file(log_dir.join(DURABILITY)));
         let written = clean_shutdown_files(&shards, broker_epoch)
             .into_iter()
-            .try_for_each(|(name, text)| replace_file(log_dir, name, &text));
+            .try_for_each(|(name, text)| replace_file(log_dir, name, text));
         match written {
             Ok(()) => {
                 tracing::info!(log_dir = %log_dir_shown, "log directory closed: all partitions are complete on disk");
@@ -84,12 +84,12 @@ pub fn clean_shutdown_files(
 ///
 /// # Errors
 /// If it cannot be written.
-pub fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()> {
+pub fn replace_file(dir: &Path, name: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     // A leftover may have another name, so it is not overwritten. If it cannot be removed, the creation fails.
     drop(fs::remove_file(&temporary));
     let mut file = File::create_new(&temporary)?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(content.as_ref())?;
     file.sync_all()?;
     fs::rename(&temporary, dir.join(name))?;
     File::open(dir)?.sync_all()

@@ -14,7 +14,7 @@ use futures_lite::future::BoxedLocal;
 
 use super::cluster::{ClusterMember, ClusterMetadata, JoinContext};
 use super::identity::new_id;
-use super::initial_users::initial_credentials;
+use super::initial_users::add_initial_records;
 use super::load_metadata::load_metadata_log;
 use super::missing_logs::find_missing_logs;
 use super::old_wal::retire_old_wal_files;
@@ -475,7 +475,7 @@ async fn open_metadata_log<E: Env>(
             "cannot disable copy-on-write for the metadata log: deleting topics may fail while the disk is full");
     }
     let mut loaded = load_metadata_log(env, storage, &dir, &recovered).await?;
-    loaded.initial_credentials = initial_credentials(env, settings, &loaded).await?;
+    add_initial_records(env, settings, &mut loaded).await?;
     let unsupported = bootstrap::unsupported_features(&loaded.image);
     if !unsupported.is_empty() {
         return Err(BootError::UnsupportedFeatures { features: unsupported.join(", ") });
@@ -490,7 +490,8 @@ async fn open_metadata_log<E: Env>(
     let new_epoch = bootstrap::begin_epoch(&loaded, state, settings.node_id, now_ms)
         .map_err(|error| BootError::MetadataLog(error.to_string()))?;
     if is_new {
-        let snapshot = bootstrap::snapshot_with(&loaded.initial_credentials, now_ms)
+        // It repeats the first records, because it replaces the snapshot that they may come from.
+        let snapshot = bootstrap::snapshot_with(&[], &bootstrap::first_records(&loaded), now_ms)
             .map_err(|error| BootError::MetadataLog(error.to_string()))?;
         write_file(env, &dir.join(SnapshotId::BOOTSTRAP.file_name()), snapshot).await?;
     }

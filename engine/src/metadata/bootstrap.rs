@@ -20,7 +20,10 @@ use crate::record::control::{self, ControlRecord, LeaderChange, VoterKey};
 use crate::types::{LeaderEpoch, NodeId, Offset, TimestampMs, Uuid};
 
 /// The `metadata.version` of a new cluster: 4.3-IV0, so that Apache Kafka 4.3 can open its directories too.
-const INITIAL_METADATA_VERSION: i16 = 30;
+pub const INITIAL_METADATA_VERSION: i16 = 30;
+
+/// The file beside `meta.properties` in which formatting leaves the first records, in the format of a snapshot.
+pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
 /// The `metadata.version` of Kafka 4.0. A lower one may be meant for a release of Kafka that lacks the other initial features.
 const KAFKA_4_0_METADATA_VERSION: i16 = 25;
@@ -108,28 +111,35 @@ fn records_with(credentials: &[UserScramCredential]) -> Vec<MetadataRecord> {
     records().into_iter().chain(credentials.iter().cloned().map(Into::into)).collect()
 }
 
+/// The records that a log without any begins with.
+pub(crate) fn first_records(loaded: &LoadedMetadata) -> Vec<MetadataRecord> {
+    if loaded.initial_features.is_empty() {
+        return records_with(&loaded.initial_credentials);
+    }
+    let features = loaded.initial_features.iter().cloned().map(MetadataRecord::from);
+    features.chain(loaded.initial_credentials.iter().cloned().map(Into::into)).collect()
+}
+
 /// Encodes the [bootstrap snapshot](SnapshotId::BOOTSTRAP).
 ///
 /// # Errors
 /// As [`snapshot::write`].
 pub fn snapshot(now_ms: TimestampMs) -> Result<Bytes, SnapshotWriteError> {
-    snapshot_with(&[], now_ms)
+    snapshot_with(&[], &records(), now_ms)
 }
 
-/// The bootstrap snapshot repeats the initial credentials, because it replaces the one that they may come from.
-pub(crate) fn snapshot_with(
-    credentials: &[UserScramCredential],
+/// Encodes a bootstrap snapshot with the control records that describe the quorum, and with features and credentials.
+///
+/// # Errors
+/// As [`snapshot::write`].
+pub fn snapshot_with(
+    quorum: &[ControlRecord],
+    records: &[MetadataRecord],
     now_ms: TimestampMs,
 ) -> Result<Bytes, SnapshotWriteError> {
     let header = [ControlRecord::SnapshotHeader { last_contained_log_timestamp: 0 }];
-    let id = SnapshotId::BOOTSTRAP;
-    snapshot::write_records(
-        id,
-        &header,
-        &records_with(credentials),
-        INITIAL_METADATA_VERSION,
-        now_ms,
-    )
+    let (id, header) = (SnapshotId::BOOTSTRAP, [&header, quorum].concat());
+    snapshot::write_records(id, &header, records, INITIAL_METADATA_VERSION, now_ms)
 }
 
 /// A leader epoch cannot start.
@@ -244,7 +254,7 @@ fn missing_records(loaded: &LoadedMetadata) -> Vec<MetadataRecord> {
         missing.push(record::AbortTransaction { reason }.into());
     }
     if loaded.needs_bootstrap() {
-        missing.extend(records_with(&loaded.initial_credentials));
+        missing.extend(first_records(loaded));
     }
     missing
 }

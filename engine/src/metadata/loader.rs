@@ -7,7 +7,7 @@ use super::delta::MetadataUpdate;
 use super::features::METADATA_VERSION;
 use super::image::{MetadataImage, Provenance};
 use super::image_builder::{ApplyError, ImageBuilder};
-use super::record::UserScramCredential;
+use super::record::{FeatureLevel, UserScramCredential};
 use super::snapshot::{Snapshot, SnapshotId};
 use crate::record::control::{ControlRecord, Voter};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
@@ -80,6 +80,8 @@ pub struct LoadedMetadata {
     pub bytes: u64,
     /// The credentials that the log gets with the bootstrap records.
     pub initial_credentials: Vec<UserScramCredential>,
+    /// The features that the log begins with if the node was formatted, `metadata.version` first.
+    pub initial_features: Vec<FeatureLevel>,
 }
 
 impl LoadedMetadata {
@@ -267,6 +269,7 @@ impl MetadataLoader {
             voters: self.voters,
             bytes: self.bytes,
             initial_credentials: Vec::new(),
+            initial_features: Vec::new(),
         }
     }
 }

@@ -51,7 +51,7 @@ pub(super) fn begin_generation(
         let text = fs::read_to_string(dir.path.join(CLEAN_SHUTDOWN_RECOVERY_POINTS));
         let mut points = dir.parse_checkpoint(&text.unwrap_or_default()).unwrap_or_default();
         points.insert(LogId { generation: next.generation, ..log }, point);
-        replace_file(&dir.path, CLEAN_SHUTDOWN_RECOVERY_POINTS, &format_checkpoint(&points))?;
+        replace_file(&dir.path, CLEAN_SHUTDOWN_RECOVERY_POINTS, format_checkpoint(&points))?;
     }
-    replace_file(&files.path, PARTITION_METADATA, &next.to_text())
+    replace_file(&files.path, PARTITION_METADATA, next.to_text())
 }

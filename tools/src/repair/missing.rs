@@ -76,5 +76,5 @@ fn create_empty_log(path: &Path, missing: &MissingPartition, seed: u64) -> io::R
     // Redo records and checkpoints of the lost log do not apply to another generation. 0 is that of Kafka's logs.
     let generation = Generation::try_from(seed >> 32).unwrap_or_default() | 1;
     let metadata = PartitionMetadata::new(missing.log.partition.topic_id, generation);
-    replace_file(path, PARTITION_METADATA, &metadata.to_text())
+    replace_file(path, PARTITION_METADATA, metadata.to_text())
 }

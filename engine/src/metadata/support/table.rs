@@ -105,8 +105,8 @@ const FILES: &[Row] = &[
         Honoured("The interrupted deletion, compaction or move is completed or begins again.")),
     (&["*-stray"], Honoured("The directory is kept, and not served.")),
     (&["bootstrap.checkpoint"],
-        Honoured("It only seeds an empty metadata log. A single node begins one with the SCRAM users of `kafka-storage format`, and \
-                  with the features that it supports.")),
+        Honoured("It only seeds an empty metadata log. A single node begins one with the features and the SCRAM users of \
+                  `kafka-storage format`.")),
     (&["remote-log-index-cache"], NoEffect("It caches indexes of tiered topics, which are refused.")),
     (&[ANY_OTHER], NoEffect("It is left as it is.")),
 ];

@@ -199,6 +199,14 @@ impl ToErrorCode for ControllerError {
             ControllerError::UnsupportedVersion(_) => ErrorCode::UnsupportedVersion,
             ControllerError::InvalidUpdateVersion(_) => ErrorCode::InvalidUpdateVersion,
             ControllerError::NoReassignmentInProgress(_) => ErrorCode::NoReassignmentInProgress,
+            ControllerError::DuplicateBrokerRegistration(_) => {
+                ErrorCode::DuplicateBrokerRegistration
+            }
+            ControllerError::NotController(_) => ErrorCode::NotController,
+            ControllerError::FencedLeaderEpoch(_) => ErrorCode::FencedLeaderEpoch,
+            ControllerError::IneligibleReplica(_) => ErrorCode::IneligibleReplica,
+            ControllerError::NewLeaderElected(_) => ErrorCode::NewLeaderElected,
+            ControllerError::NotReplica(_) => ErrorCode::NotLeaderOrFollower,
             ControllerError::ElectionNotNeeded(_) => ErrorCode::ElectionNotNeeded,
             ControllerError::PreferredLeaderNotAvailable(_) => {
                 ErrorCode::PreferredLeaderNotAvailable

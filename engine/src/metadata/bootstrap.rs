@@ -108,6 +108,29 @@ fn records_with(credentials: &[UserScramCredential]) -> Vec<MetadataRecord> {
     records().into_iter().chain(credentials.iter().cloned().map(Into::into)).collect()
 }
 
+/// The first records of a new cluster with a quorum of controllers. It also has eligible leader replicas.
+#[must_use]
+pub fn cluster_records(credentials: &[UserScramCredential]) -> Vec<MetadataRecord> {
+    let elr = record::FeatureLevel { name: ELR_VERSION.into(), feature_level: 1 };
+    let mut records = records_with(credentials);
+    records.insert(INITIAL_FEATURES.len(), elr.into());
+    records
+}
+
+/// Returns the metadata of the single node `node_id` with its [implied](super::features::Features::is_implied) features as ordinary ones,
+/// so that a snapshot of the result has them. A cluster implies no features.
+#[must_use]
+pub fn store_implied_features(image: &MetadataImage, node_id: NodeId) -> MetadataImage {
+    let mut image = image.clone();
+    imply_new_features(&mut image, node_id);
+    for &(name, level) in INITIAL_FEATURES {
+        if image.features.is_implied(name) {
+            Arc::make_mut(&mut image.features).set(name, level);
+        }
+    }
+    image
+}
+
 /// Encodes the [bootstrap snapshot](SnapshotId::BOOTSTRAP).
 ///
 /// # Errors

@@ -90,6 +90,16 @@ impl BrokerImage {
         }
     }
 
+    /// The log directory that the controller of a cluster records for a new replica. A broker with several chooses one itself.
+    #[must_use]
+    pub fn default_dir(&self) -> Uuid {
+        match self.log_dirs[..] {
+            [] => DIRECTORY_MIGRATING,
+            [only] => only,
+            _ => DIRECTORY_UNASSIGNED,
+        }
+    }
+
     /// Looks up a listener by name.
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {

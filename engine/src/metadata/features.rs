@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::record::LEVEL_ELR;
+
 /// The feature whose level determines the versions of metadata records.
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature of the Raft protocol. Its level is in control records, see [`Features::kraft_version`].
@@ -53,6 +55,12 @@ impl Features {
     #[must_use]
     pub fn group_version(&self) -> i16 {
         self.level(GROUP_VERSION)
+    }
+
+    /// Whether controllers keep eligible leader replicas (KIP-966).
+    #[must_use]
+    pub fn has_eligible_leader_replicas(&self) -> bool {
+        self.level(ELR_VERSION) > 0 && self.metadata_version() >= LEVEL_ELR
     }
 
     /// The level of `kraft.version`, which the other methods do not know.

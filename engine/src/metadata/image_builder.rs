@@ -253,9 +253,10 @@ impl ImageBuilder {
     }
 
     fn clear_elr(&mut self, topic_name: &str) {
-        let named = |name: &str| topic_name.is_empty() || name == topic_name;
+        let topics = &self.image.topics;
+        let all = topics.iter().take_while(|_| topic_name.is_empty());
         let mut cleared = Vec::new();
-        for topic in self.image.topics.iter().filter(|topic| named(&topic.name)) {
+        for topic in all.chain(topics.by_name(topic_name)) {
             for old in &topic.partitions {
                 if !old.elr.is_empty() || !old.last_known_elr.is_empty() {
                     let new = PartitionImage {

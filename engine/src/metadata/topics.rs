@@ -69,6 +69,12 @@ impl PartitionImage {
         }
     }
 
+    /// Whether a reassignment is in progress.
+    #[must_use]
+    pub const fn is_reassigning(&self) -> bool {
+        !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
+    }
+
     /// Whether a broker other than this one has an in-sync replica.
     #[must_use]
     pub fn is_in_sync_elsewhere(&self, node_id: NodeId) -> bool {
@@ -111,7 +117,11 @@ impl PartitionImage {
     #[must_use]
     pub fn with_change(&self, change: record::PartitionChange) -> Self {
         let replicas = change.replicas.unwrap_or_else(|| self.replicas.clone());
-        let directories = change.directories.unwrap_or_else(|| self.directories.clone());
+        let directories = change.directories.unwrap_or_else(|| {
+            // Before KIP-858, the number of replicas changes without a list of directories.
+            let has_ids = self.directories.iter().any(|id| *id != DIRECTORY_MIGRATING);
+            if has_ids { self.directories.clone() } else { Vec::new() }
+        });
         let names_leader = change.leader != NO_LEADER_CHANGE;
         Self {
             index: self.index,

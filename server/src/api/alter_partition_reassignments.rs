@@ -28,7 +28,7 @@ pub(super) async fn handle<E: Env>(
         allow_replication_factor_change: request.allow_replication_factor_change,
         ..AlterPartitionReassignmentsResponse::default()
     };
-    match reassign(broker, context, &request.topics).await {
+    match reassign(broker, context, &request).await {
         Ok(results) => {
             let responses = responses(request.topics, results.iter().map(ApiError::from));
             AlterPartitionReassignmentsResponse { responses, ..response }
@@ -44,14 +44,15 @@ pub(super) async fn handle<E: Env>(
 async fn reassign<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
-    topics: &[AlterPartitionReassignmentsRequestTopic],
+    request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Vec<Result<(), ControllerError>>, ApiError> {
     broker.authorize(context, Operation::Alter, Resource::Cluster)?;
-    let partitions = topics.iter().flat_map(|topic| {
+    let partitions = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| PartitionReassignment {
             topic: topic.name.to_string(),
             partition: partition.partition_index,
             replicas: partition.replicas.clone(),
+            allow_replication_factor_change: request.allow_replication_factor_change,
         })
     });
     let call = ReassignPartitions(partitions.collect());

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::Controller;
 use super::call::{AlterConfigResult, ConfigChange, ConfigOp, ResourceChanges, ResourceValues};
+use super::cluster::configs;
 use super::error::ControllerError;
+use super::min_isr::{self, MIN_ISR};
 use super::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use super::topic_name;
 use super::write_batch::WriteBatch;
@@ -13,7 +15,7 @@ use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates, ResourceCon
 use crate::metadata::configs::{ConfigMap, ConfigResource, ResourceKind};
 use crate::metadata::record;
 use crate::topic_config::value::ConfigType;
-use crate::topic_config::{self, TopicConfig};
+use crate::topic_config::{self, TopicConfig, TopicConfigError};
 use crate::types::NodeId;
 
 /// The maximum length of a value in UTF-16 code units, as in Kafka.
@@ -101,7 +103,7 @@ impl Controller {
             };
         }
         match resource.kind {
-            ResourceKind::TOPIC => self.check_topic_values(&values)?,
+            ResourceKind::TOPIC => self.check_topic_values(batch, name, &values)?,
             ResourceKind::BROKER => {
                 self.check_broker_changes(batch, &resource, &changes, values)?
             }
@@ -112,6 +114,9 @@ impl Controller {
         let always = resource.kind == ResourceKind::BROKER;
         let needs_record =
             |name: &str, value: &Option<String>| always || current.get(name) != value.as_ref();
+        let sets_min_isr = changes.get(MIN_ISR).is_some_and(|value| needs_record(MIN_ISR, value));
+        let clear_elr = min_isr::clear_elr(batch.image(), &resource)
+            .filter(|_| sets_min_isr && !self.is_embedded);
         let records = changes.into_iter().filter(|(name, value)| needs_record(name, value));
         let records = records.map(|(name, value)| {
             record::Config {
@@ -122,7 +127,7 @@ impl Controller {
             }
             .into()
         });
-        batch.push(records.collect())
+        batch.push(records.chain(clear_elr).collect())
     }
 
     fn check_resource(&self, resource: &ConfigResource) -> Result<(), ControllerError> {
@@ -136,6 +141,8 @@ impl Controller {
                 let (expected, name) = (self.settings.node_id, &resource.name);
                 match name.parse::<NodeId>() {
                     Ok(id) if id == expected => Ok(()),
+                    Ok(..0) if !self.is_embedded => Err(invalid("Invalid negative broker ID.")),
+                    Ok(_) if !self.is_embedded => Ok(()),
                     Ok(_) => Err(invalid(&format!(
                         "Unexpected broker id, expected {expected}, but received {name}"
                     ))),
@@ -164,7 +171,15 @@ impl Controller {
         changes: &ConfigUpdates,
         values: ConfigMap,
     ) -> Result<(), ControllerError> {
-        super::min_isr::check_changes(batch.image(), resource, changes)?;
+        min_isr::check_changes(batch.image(), resource, changes)?;
+        if !self.is_embedded {
+            return configs::check_broker_changes(
+                batch.image(),
+                &self.cluster.voters,
+                resource,
+                changes,
+            );
+        }
         let mut overrides = BrokerOverrides::of(&batch.image().configs, self.settings.node_id);
         let is_default = resource.name.is_empty();
         *(if is_default { &mut overrides.default } else { &mut overrides.broker }) =
@@ -191,10 +206,21 @@ impl Controller {
         )
     }
 
-    pub(super) fn check_topic_values(&self, values: &ConfigMap) -> Result<(), ControllerError> {
-        TopicConfig::parse(values, &self.topic_defaults)
-            .map(drop)
-            .map_err(|error| ControllerError::InvalidConfig(error.to_string()))
+    pub(super) fn check_topic_values(
+        &self,
+        batch: &WriteBatch,
+        topic: &str,
+        values: &ConfigMap,
+    ) -> Result<(), ControllerError> {
+        let (config, mut errors) = TopicConfig::parse_lenient(values, &self.topic_defaults);
+        let may_tier = !self.is_embedded && configs::has_tiered_storage(batch.image(), topic);
+        errors.retain(|error| !may_tier || *error != TopicConfigError::TieredStorage);
+        let result = match errors.first() {
+            Some(error) => Err(error.to_string()),
+            None if may_tier => configs::check_tiering(batch.image(), topic, &config),
+            None => Ok(()),
+        };
+        result.map_err(ControllerError::InvalidConfig)
     }
 
     /// Returns the value after a change; `None` if it is removed.

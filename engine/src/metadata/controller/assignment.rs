@@ -1,29 +1,69 @@
 //! Assigns the replicas of new partitions to brokers and log directories.
 
 use super::error::ControllerError;
-use crate::metadata::cluster::Cluster;
+use super::racks::Racks;
+use super::{Controller, Random};
+use crate::metadata::cluster::{BrokerImage, Cluster};
 use crate::metadata::placement::LogDirLoads;
 use crate::metadata::record;
 use crate::metadata::topics::DIRECTORY_MIGRATING;
 use crate::types::{NodeId, TopicId};
 
-/// Spreads the replicas of `count` partitions, whose indexes start at `first`, over the active
-/// brokers. Each partition starts with the next broker.
+impl Controller {
+    /// Where the placement of partitions begins whose indexes start at `first`. In a cluster it is random, so that small topics do not all
+    /// get the same brokers.
+    pub(super) fn placement_start(&self, first: i32, random: Random<'_>) -> usize {
+        if self.is_embedded {
+            return usize::try_from(first).unwrap_or_default();
+        }
+        usize::try_from(random() % 1_000_003).unwrap_or_default()
+    }
+
+    /// Returns the record of a new partition; `None` if no replica can lead it. The brokers of a cluster choose their log directories
+    /// themselves.
+    pub(super) fn new_partition(
+        &self,
+        cluster: &Cluster,
+        loads: &mut LogDirLoads<'_>,
+        topic_id: TopicId,
+        partition_id: i32,
+        replicas: Vec<NodeId>,
+    ) -> Option<record::Partition> {
+        let mut directory = |id: &NodeId| {
+            let chosen = cluster.broker(*id).and_then(|broker| match self.is_embedded {
+                true => loads.choose(broker.uncordoned_dirs()),
+                false => Some(broker.default_dir()),
+            });
+            chosen.unwrap_or(DIRECTORY_MIGRATING)
+        };
+        let isr: Vec<NodeId> =
+            replicas.iter().copied().filter(|id| cluster.is_active(*id)).collect();
+        Some(record::Partition {
+            partition_id,
+            topic_id,
+            leader: *isr.first()?,
+            isr,
+            directories: replicas.iter().map(&mut directory).collect(),
+            replicas,
+            leader_epoch: 0,
+            partition_epoch: 0,
+            ..record::Partition::default()
+        })
+    }
+}
+
+/// Spreads the replicas of `count` partitions over the brokers, see [`Racks`].
 ///
 /// # Errors
 /// The reason why there are not enough brokers, as part of a sentence.
 pub(super) fn place_replicas(
     cluster: &Cluster,
-    first: i32,
+    start: usize,
     count: i32,
     replication_factor: i16,
 ) -> Result<Vec<Vec<NodeId>>, String> {
-    let usable = cluster.brokers.values().filter(|broker| broker.has_uncordoned_dir()).count();
-    let active: Vec<NodeId> = cluster
-        .active_brokers()
-        .filter(|broker| broker.has_uncordoned_dir())
-        .map(|broker| broker.id)
-        .collect();
+    let racks = Racks::new(usable_brokers(cluster));
+    let usable = racks.broker_count();
     let replicas = usize::try_from(replication_factor).unwrap_or_default();
     if replicas == 0 {
         return Err(format!(
@@ -31,7 +71,7 @@ pub(super) fn place_replicas(
             positive."
         ));
     }
-    if active.is_empty() {
+    if !racks.has_active_broker() {
         return Err("All brokers are currently fenced.".to_owned());
     }
     if replicas > usable {
@@ -40,20 +80,19 @@ pub(super) fn place_replicas(
             only {usable} broker(s) are registered."
         ));
     }
-    // As in Kafka, fenced brokers get replicas only if there are not enough active ones.
-    let fenced = cluster.brokers.values().filter(|broker| !broker.is_active());
-    let fenced: Vec<NodeId> = fenced.map(|broker| broker.id).collect();
-    let assign = |index: i32| {
-        let start = usize::try_from(index).unwrap_or_default() % active.len();
-        let rotated = active.iter().cycle().skip(start).take(active.len());
-        rotated.chain(&fenced).copied().take(replicas).collect()
-    };
-    Ok((first..first.saturating_add(count)).map(assign).collect())
+    let indexes = 0..usize::try_from(count).unwrap_or_default();
+    Ok(indexes.map(|index| racks.place(start, index, replicas)).collect())
+}
+
+/// As in Kafka, fenced brokers can get new replicas, but a broker that is handing over its partitions cannot.
+fn usable_brokers(cluster: &Cluster) -> impl Iterator<Item = &BrokerImage> {
+    let brokers = cluster.brokers.values().map(|broker| &**broker);
+    brokers.filter(|broker| broker.has_uncordoned_dir() && (broker.fenced || broker.is_active()))
 }
 
 /// Returns `wanted`, or the number of brokers if there are fewer.
 pub(super) fn reachable_replication_factor(cluster: &Cluster, wanted: i16) -> i16 {
-    let usable = cluster.brokers.values().filter(|broker| broker.has_uncordoned_dir()).count();
+    let usable = usable_brokers(cluster).count();
     wanted.min(i16::try_from(usable.max(1)).unwrap_or(i16::MAX))
 }
 
@@ -94,30 +133,4 @@ pub(super) fn validate_manual_assignment(
         )),
         _ => Ok(()),
     }
-}
-
-/// Returns the record of a new partition; `None` if no replica can lead it.
-pub(super) fn new_partition(
-    cluster: &Cluster,
-    loads: &mut LogDirLoads<'_>,
-    topic_id: TopicId,
-    partition_id: i32,
-    replicas: Vec<NodeId>,
-) -> Option<record::Partition> {
-    let mut directory = |id: &NodeId| {
-        let chosen = cluster.broker(*id).and_then(|broker| loads.choose(broker.uncordoned_dirs()));
-        chosen.unwrap_or(DIRECTORY_MIGRATING)
-    };
-    let isr: Vec<NodeId> = replicas.iter().copied().filter(|id| cluster.is_active(*id)).collect();
-    Some(record::Partition {
-        partition_id,
-        topic_id,
-        leader: *isr.first()?,
-        isr,
-        directories: replicas.iter().map(&mut directory).collect(),
-        replicas,
-        leader_epoch: 0,
-        partition_epoch: 0,
-        ..record::Partition::default()
-    })
 }

@@ -1,12 +1,19 @@
 //! The calls of the controller and their replies.
 
+use std::sync::Arc;
+
 use super::acls::{CreateAcls, DeleteAcls, DeletedAcls};
 use super::client_quotas::AlterClientQuotas;
+use super::cluster_calls::{
+    Activate, AlterPartitions, AssignReplicasToDirs, BrokerHeartbeat, EndSession, HeartbeatReply,
+    JoinBroker, ListReassignments, Tick, WriteNoOp,
+};
 use super::error::ControllerError;
 use super::scram::AlterScramCredentials;
 use crate::metadata::access::QuotaEntity;
 use crate::metadata::configs::ConfigMap;
-use crate::metadata::record::{Endpoint, FeatureRange};
+use crate::metadata::record::{Endpoint, FeatureRange, RegisterController};
+use crate::metadata::topics::PartitionImage;
 use crate::typed_call::typed_calls;
 use crate::types::{NodeId, ProducerId, TopicId, TopicPartition, Uuid};
 
@@ -39,7 +46,7 @@ typed_calls! {
     DeleteAcls(DeleteAcls) -> Vec<DeletedAcls>,
     /// Allocates a block of producer ids to a broker.
     AllocateProducerIds(AllocateProducerIds) -> Result<ProducerIdBlock, ControllerError>,
-    /// Registers a broker that starts, and unfences it. The reply is the broker epoch.
+    /// Registers the broker of a single node, and unfences it. The reply is the broker epoch.
     RegisterBroker(Box<BrokerRegistration>) -> Result<i64, ControllerError>,
     /// Removes failed log directories from a broker, so that they get no new partitions.
     ReportOfflineLogDirs(ReportOfflineLogDirs) -> (),
@@ -59,6 +66,40 @@ typed_calls! {
     UnregisterBroker(UnregisterBroker) -> Result<(), ControllerError>,
     /// Removes the registration of a controller that was shut down for good.
     UnregisterController(UnregisterController) -> Result<(), ControllerError>,
+    /// Writes what is missing in the log when a controller of a quorum becomes active.
+    Activate(Activate) -> (),
+    /// Ends expired sessions and runs the periodic elections.
+    Tick(Tick) -> (),
+    /// Writes a record without effect.
+    WriteNoOp(WriteNoOp) -> (),
+    /// Registers a controller. Without effect below `metadata.version` 3.7-IV0.
+    RegisterController(Box<RegisterController>) -> (),
+    /// Registers a broker of a cluster. The reply is the broker epoch.
+    JoinBroker(Box<JoinBroker>) -> Result<i64, ControllerError>,
+    /// Extends the session of a broker, and fences or unfences it.
+    BrokerHeartbeat(BrokerHeartbeat) -> Result<HeartbeatReply, ControllerError>,
+    /// Ends the session of a broker as if it had expired.
+    EndSession(EndSession) -> (),
+    /// Changes in-sync replicas. The results are the partitions after the changes.
+    AlterPartitions(AlterPartitions) -> Result<Vec<Result<Arc<PartitionImage>, ControllerError>>, ControllerError>,
+    /// Records the log directories of replicas.
+    AssignReplicasToDirs(AssignReplicasToDirs) -> Result<Vec<Result<(), ControllerError>>, ControllerError>,
+    /// Lists the partitions that are being reassigned, with the names of their topics.
+    ListReassignments(ListReassignments) -> Vec<(Arc<str>, Arc<PartitionImage>)>,
+}
+
+impl ControllerCall {
+    pub(super) const fn is_validate_only(&self) -> bool {
+        match self {
+            Self::CreateTopics(call) => call.validate_only,
+            Self::CreatePartitions(call) => call.validate_only,
+            Self::IncrementalAlterConfigs(call) => call.validate_only,
+            Self::AlterConfigs(call) => call.validate_only,
+            Self::AlterClientQuotas(call) => call.validate_only,
+            Self::UpdateFeatures(call) => call.validate_only,
+            _ => false,
+        }
+    }
 }
 
 /// Creates topics.
@@ -176,6 +217,8 @@ pub struct PartitionReassignment {
     pub partition: i32,
     /// The brokers with the replicas; `None` cancels the reassignment in progress.
     pub replicas: Option<Vec<NodeId>>,
+    /// Whether the number of replicas may change.
+    pub allow_replication_factor_change: bool,
 }
 
 /// A topic to create.

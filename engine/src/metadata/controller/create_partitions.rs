@@ -4,76 +4,84 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::call::NewPartitions;
-use super::create_topics::{check_partition_limit, no_leader_error};
+use super::create_topics::no_leader_error;
 use super::error::ControllerError;
 use super::offsets_topic::OffsetsTopic;
 use super::write_batch::WriteBatch;
-use super::{CALL_PARTITIONS_MAX, assignment};
+use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment};
 use crate::metadata::placement::LogDirLoads;
 use crate::metadata::topics::TopicImage;
 use crate::types::NodeId;
 
-pub(super) fn create(
-    batch: &mut WriteBatch,
-    topics: Vec<NewPartitions>,
-) -> Vec<(String, Result<(), ControllerError>)> {
-    let mut seen = BTreeSet::new();
-    let duplicates: BTreeSet<String> = topics
-        .iter()
-        .filter(|topic| !seen.insert(topic.name.as_str()))
-        .map(|topic| topic.name.clone())
-        .collect();
-    let mut processed = BTreeSet::new();
-    let mut results = Vec::with_capacity(topics.len());
-    for topic in topics {
-        if !processed.insert(topic.name.clone()) {
-            continue;
+impl Controller {
+    pub(super) fn create_partitions(
+        &self,
+        batch: &mut WriteBatch,
+        topics: Vec<NewPartitions>,
+        random: Random<'_>,
+    ) -> Vec<(String, Result<(), ControllerError>)> {
+        let mut seen = BTreeSet::new();
+        let duplicates: BTreeSet<String> = topics
+            .iter()
+            .filter(|topic| !seen.insert(topic.name.as_str()))
+            .map(|topic| topic.name.clone())
+            .collect();
+        let mut processed = BTreeSet::new();
+        let mut results = Vec::with_capacity(topics.len());
+        for topic in topics {
+            if !processed.insert(topic.name.clone()) {
+                continue;
+            }
+            let result = if duplicates.contains(&topic.name) {
+                Err(ControllerError::InvalidRequest("Duplicate topic name.".to_owned()))
+            } else {
+                self.add_partitions(batch, &topic, random)
+            };
+            results.push((topic.name, result));
         }
-        let result = if duplicates.contains(&topic.name) {
-            Err(ControllerError::InvalidRequest("Duplicate topic name.".to_owned()))
-        } else {
-            add_partitions(batch, &topic)
-        };
-        results.push((topic.name, result));
+        results
     }
-    results
-}
 
-fn add_partitions(
-    batch: &mut WriteBatch,
-    requested: &NewPartitions,
-) -> Result<(), ControllerError> {
-    let topic = batch.image().topics.by_name(&requested.name);
-    let topic = Arc::clone(topic.ok_or_else(ControllerError::unknown_topic)?);
-    let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    if requested.count == count {
-        let message = format!("Topic already has {count} partition(s).");
-        return Err(ControllerError::InvalidPartitions(message));
+    fn add_partitions(
+        &self,
+        batch: &mut WriteBatch,
+        requested: &NewPartitions,
+        random: Random<'_>,
+    ) -> Result<(), ControllerError> {
+        let topic = batch.image().topics.by_name(&requested.name);
+        let topic = Arc::clone(topic.ok_or_else(ControllerError::unknown_topic)?);
+        let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        if requested.count == count {
+            let message = format!("Topic already has {count} partition(s).");
+            return Err(ControllerError::InvalidPartitions(message));
+        }
+        if requested.count < count {
+            return Err(ControllerError::InvalidPartitions(format!(
+                "The topic {} currently has {count} partition(s); {} would not be an increase.",
+                requested.name, requested.count
+            )));
+        }
+        let additional = requested.count - count;
+        if i64::from(additional) > CALL_PARTITIONS_MAX {
+            let message = "Excessively large number of partitions per request.";
+            return Err(ControllerError::PolicyViolation(message.to_owned()));
+        }
+        self.check_partition_limit(batch, usize::try_from(additional).unwrap_or(usize::MAX))?;
+        let start = self.placement_start(count, random);
+        let replicas = assign_replicas(batch, &topic, requested, additional, start)?;
+        let mut records = Vec::with_capacity(replicas.len());
+        let (cluster, mut loads) =
+            (&batch.image().cluster, LogDirLoads::new(&batch.image().topics));
+        for (index, replicas) in (count..).zip(replicas) {
+            let len = replicas.len();
+            let partition = self.new_partition(cluster, &mut loads, topic.id, index, replicas);
+            let manual = requested.assignments.is_some();
+            records.push(partition.ok_or_else(|| no_leader_error(manual, index, len))?.into());
+        }
+        let offsets = OffsetsTopic::of(batch.image()).filter(|offsets| offsets.id == topic.id);
+        records.extend(offsets.map(OffsetsTopic::to_record));
+        batch.push(records)
     }
-    if requested.count < count {
-        return Err(ControllerError::InvalidPartitions(format!(
-            "The topic {} currently has {count} partition(s); {} would not be an increase.",
-            requested.name, requested.count
-        )));
-    }
-    let additional = requested.count - count;
-    if i64::from(additional) > CALL_PARTITIONS_MAX {
-        let message = "Excessively large number of partitions per request.";
-        return Err(ControllerError::PolicyViolation(message.to_owned()));
-    }
-    check_partition_limit(batch, usize::try_from(additional).unwrap_or(usize::MAX))?;
-    let replicas = assign_replicas(batch, &topic, requested, additional)?;
-    let mut records = Vec::with_capacity(replicas.len());
-    let (cluster, mut loads) = (&batch.image().cluster, LogDirLoads::new(&batch.image().topics));
-    for (index, replicas) in (count..).zip(replicas) {
-        let len = replicas.len();
-        let partition = assignment::new_partition(cluster, &mut loads, topic.id, index, replicas);
-        let manual = requested.assignments.is_some();
-        records.push(partition.ok_or_else(|| no_leader_error(manual, index, len))?.into());
-    }
-    let offsets = OffsetsTopic::of(batch.image()).filter(|offsets| offsets.id == topic.id);
-    records.extend(offsets.map(OffsetsTopic::to_record));
-    batch.push(records)
 }
 
 /// Returns the replicas of each new partition.
@@ -82,12 +90,12 @@ fn assign_replicas(
     topic: &TopicImage,
     requested: &NewPartitions,
     additional: i32,
+    start: usize,
 ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
     let cluster = &batch.image().cluster;
     let replication_factor = topic.replication_factor();
     let Some(assignments) = &requested.assignments else {
-        let first = requested.count - additional;
-        return assignment::place_replicas(cluster, first, additional, replication_factor)
+        return assignment::place_replicas(cluster, start, additional, replication_factor)
             .map_err(ControllerError::InvalidReplicationFactor);
     };
     if i32::try_from(assignments.len()) != Ok(additional) {

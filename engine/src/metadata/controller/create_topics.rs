@@ -59,9 +59,9 @@ impl Controller {
         random: Random<'_>,
     ) -> Result<CreatedTopic, ControllerError> {
         self.check_name(batch, &topic.name, keys)?;
-        let configs = self.check_configs(&topic)?;
-        let replicas = self.assign_replicas(batch, &topic)?;
-        check_partition_limit(batch, replicas.len())?;
+        let configs = self.check_configs(batch, &topic)?;
+        let replicas = self.assign_replicas(batch, &topic, random)?;
+        self.check_partition_limit(batch, replicas.len())?;
         let topic_id = new_topic_id(batch, random);
         let created = CreatedTopic {
             topic_id,
@@ -88,8 +88,7 @@ impl Controller {
             (&batch.image().cluster, LogDirLoads::new(&batch.image().topics));
         for (index, replicas) in (0..).zip(replicas) {
             let count = replicas.len();
-            let partition =
-                assignment::new_partition(cluster, &mut loads, topic_id, index, replicas);
+            let partition = self.new_partition(cluster, &mut loads, topic_id, index, replicas);
             let partition = partition.ok_or_else(|| no_leader_error(manual, index, count))?;
             records.push(partition.into());
         }
@@ -98,6 +97,22 @@ impl Controller {
             keys.insert(key, topic.name);
         }
         Ok(created)
+    }
+
+    /// The limit is that of one broker, so in a cluster it grows with the number of brokers.
+    pub(super) fn check_partition_limit(
+        &self,
+        batch: &WriteBatch,
+        additional: usize,
+    ) -> Result<(), ControllerError> {
+        let brokers = if self.is_embedded { 1 } else { batch.image().cluster.brokers.len().max(1) };
+        let limit = usize::try_from(PARTITIONS_MAX).unwrap_or(usize::MAX).saturating_mul(brokers);
+        let total = batch.image().topics.partition_count().saturating_add(additional);
+        if total > limit {
+            let message = format!("There would be {total} partitions, more than {limit}.");
+            return Err(ControllerError::PolicyViolation(message));
+        }
+        Ok(())
     }
 
     fn check_name(
@@ -124,7 +139,11 @@ impl Controller {
         })
     }
 
-    fn check_configs(&self, topic: &NewTopic) -> Result<ConfigMap, ControllerError> {
+    fn check_configs(
+        &self,
+        batch: &WriteBatch,
+        topic: &NewTopic,
+    ) -> Result<ConfigMap, ControllerError> {
         let nulls = topic.configs.iter().filter(|(_, value)| value.is_none());
         let nulls: Vec<&str> = nulls.map(|(name, _)| name.as_str()).collect();
         if !nulls.is_empty() {
@@ -137,7 +156,7 @@ impl Controller {
             .iter()
             .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
             .collect();
-        self.check_topic_values(&configs)?;
+        self.check_topic_values(batch, &topic.name, &configs)?;
         Ok(configs)
     }
 
@@ -146,6 +165,7 @@ impl Controller {
         &self,
         batch: &WriteBatch,
         topic: &NewTopic,
+        random: Random<'_>,
     ) -> Result<Vec<Vec<NodeId>>, ControllerError> {
         let cluster = &batch.image().cluster;
         if !topic.assignments.is_empty() {
@@ -163,21 +183,26 @@ impl Controller {
         let defaults = &self.settings;
         let replication_factor = match topic.replication_factor {
             // `default.replication.factor` is often that of a larger cluster.
-            -1 => assignment::reachable_replication_factor(
+            -1 if self.is_embedded => assignment::reachable_replication_factor(
                 cluster,
                 defaults.replication_factor_default,
             ),
+            -1 => defaults.replication_factor_default,
             replicas => replicas,
         };
         let partitions = match topic.partitions {
             -1 => defaults.partitions_default,
             partitions => partitions,
         };
-        assignment::place_replicas(cluster, 0, partitions, replication_factor).map_err(|reason| {
-            let message =
-                format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
-            ControllerError::InvalidReplicationFactor(message)
-        })
+        let start = self.placement_start(0, random);
+        assignment::place_replicas(cluster, start, partitions, replication_factor).map_err(
+            |reason| {
+                let message = format!(
+                    "Unable to replicate the partition {replication_factor} time(s): {reason}"
+                );
+                ControllerError::InvalidReplicationFactor(message)
+            },
+        )
     }
 }
 
@@ -194,18 +219,6 @@ pub(super) fn no_leader_error(manual: bool, index: i32, replicas: usize) -> Cont
             fenced or in controlled shutdown."
         ))
     }
-}
-
-pub(super) fn check_partition_limit(
-    batch: &WriteBatch,
-    additional: usize,
-) -> Result<(), ControllerError> {
-    let total = batch.image().topics.partition_count().saturating_add(additional);
-    if total > usize::try_from(PARTITIONS_MAX).unwrap_or(usize::MAX) {
-        let message = format!("There would be {total} partitions, more than {PARTITIONS_MAX}.");
-        return Err(ControllerError::PolicyViolation(message));
-    }
-    Ok(())
 }
 
 /// Separates the topics with unique names from the names that occur more than once.

@@ -79,6 +79,24 @@ pub enum ControllerError {
     /// No replica can become the leader.
     #[error("{0}")]
     EligibleLeadersNotAvailable(String),
+    /// Another process of the broker has a session.
+    #[error("{0}")]
+    DuplicateBrokerRegistration(String),
+    /// The broker knows later metadata than this controller, which is therefore not the active one.
+    #[error("{0}")]
+    NotController(String),
+    /// The partition has a later leader epoch.
+    #[error("{0}")]
+    FencedLeaderEpoch(String),
+    /// A replica cannot join the ISR.
+    #[error("{0}")]
+    IneligibleReplica(String),
+    /// The change was made, and has ended the leadership of the broker.
+    #[error("{0}")]
+    NewLeaderElected(String),
+    /// The broker has no replica of the partition.
+    #[error("{0}")]
+    NotReplica(String),
 }
 
 impl ControllerError {

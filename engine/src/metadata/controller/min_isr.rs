@@ -10,7 +10,7 @@ use crate::metadata::configs::{ConfigResource, ResourceKind};
 use crate::metadata::features::ELR_VERSION;
 use crate::metadata::record::{self, MetadataRecord};
 
-const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
 impl Controller {
     /// The records that give the cluster a value, and remove those of single brokers.
@@ -32,6 +32,21 @@ impl Controller {
         let removed = brokers.into_iter().map(|broker| record(broker, None));
         added.into_iter().chain(removed).map(Into::into).collect()
     }
+}
+
+/// The record that has to follow a change of the value for `resource`: with a lower one, the high watermark can pass the eligible leader
+/// replicas.
+pub(super) fn clear_elr(
+    image: &MetadataImage,
+    resource: &ConfigResource,
+) -> Option<MetadataRecord> {
+    let topic = match resource.kind {
+        ResourceKind::TOPIC => &*resource.name,
+        ResourceKind::BROKER => "",
+        _ => return None,
+    };
+    let has_elr = image.features.has_eligible_leader_replicas();
+    has_elr.then(|| record::ClearElr { topic_name: topic.into() }.into())
 }
 
 /// Validates changes to the configuration of a broker, or of all brokers.

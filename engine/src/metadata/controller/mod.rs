@@ -1,5 +1,6 @@
-//! The embedded controller of a node that is the only voter of its metadata quorum. It validates
-//! changes of the metadata and produces the records for them.
+//! The controller, which validates changes of the metadata and produces the records for them. It is
+//! either embedded in a single node or the active controller of a quorum, which also manages the
+//! brokers of its cluster.
 //!
 //! The controller does no I/O. Each call returns the records of a batch, the metadata after them,
 //! and a reply. The host appends the batch to `__cluster_metadata-0`, publishes the update when the
@@ -15,6 +16,8 @@ mod alter_configs;
 mod assignment;
 pub mod call;
 pub mod client_quotas;
+mod cluster;
+pub mod cluster_calls;
 mod create_partitions;
 mod create_topics;
 mod delete_topics;
@@ -24,6 +27,7 @@ pub mod internal_topics;
 mod min_isr;
 pub mod offsets_topic;
 mod producer_ids;
+mod racks;
 mod reassign_partitions;
 mod register_broker;
 pub mod scram;
@@ -39,12 +43,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use call::{ControllerCall, ControllerReply};
+pub use cluster::ClusterSettings;
 pub use error::ControllerError;
 
+use self::cluster::{ClusterState, reassignment, registration};
 use self::write_batch::WriteBatch;
 use super::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 use super::delta::MetadataUpdate;
 use super::image::{MetadataImage, Provenance};
+use super::record;
 use crate::coordinator::CoordinatorRecord;
 use crate::topic_config::TopicConfig;
 use crate::types::{LeaderEpoch, NodeId, Offset, TimestampMs};
@@ -75,10 +82,15 @@ pub struct ControllerSettings {
 /// Returns 128 random bits.
 pub type Random<'a> = &'a mut dyn FnMut() -> u128;
 
-/// The embedded controller.
+/// The controller.
 pub struct Controller {
     settings: ControllerSettings,
     broker_config: Arc<dyn DynamicBrokerConfig>,
+    /// Whether this is the controller of a single node, whose broker needs no session.
+    is_embedded: bool,
+    cluster: ClusterState,
+    /// The dynamic configuration of this node, as of `image`.
+    overrides: BrokerOverrides,
     /// The default configuration of topics, as of `image`.
     topic_defaults: Arc<TopicConfig>,
     /// The metadata after all calls, including those that are not durable yet.
@@ -94,7 +106,7 @@ pub struct Controller {
 pub struct ControllerResult {
     /// The offset of the first record.
     pub base_offset: Offset,
-    /// The records to append as one batch; empty if nothing changes.
+    /// The records to append; empty if nothing changes. Those of a client's call fit into one batch.
     pub records: Vec<CoordinatorRecord>,
     /// The update to publish when the batch is durable; `None` without records.
     pub update: Option<MetadataUpdate>,
@@ -103,7 +115,7 @@ pub struct ControllerResult {
 }
 
 impl Controller {
-    /// Creates the controller that leads `epoch`. `image` and `next_offset` are the state after the
+    /// Creates the embedded controller that leads `epoch`. `image` and `next_offset` are the state after the
     /// first batches of the epoch, see [`bootstrap`](super::bootstrap).
     #[must_use]
     pub fn new(
@@ -118,6 +130,9 @@ impl Controller {
         let mut controller = Self {
             settings,
             broker_config,
+            is_embedded: true,
+            cluster: ClusterState::default(),
+            overrides,
             topic_defaults,
             image,
             next_offset,
@@ -142,7 +157,7 @@ impl Controller {
         self.next_offset
     }
 
-    /// Processes a call. `random` provides the ids of new topics.
+    /// Processes a call. `random` provides the ids of new topics, and varies their placement.
     #[must_use]
     pub fn call(
         &mut self,
@@ -151,106 +166,94 @@ impl Controller {
         random: Random<'_>,
     ) -> ControllerResult {
         let mut batch = WriteBatch::new(&self.image, self.next_offset);
-        let (reply, validate_only) = self.decide(&mut batch, call, random);
+        let validate_only = call.is_validate_only();
+        let reply = self.decide(&mut batch, call, random);
         if validate_only {
             batch = WriteBatch::new(&self.image, self.next_offset);
         }
         self.apply_batch(batch, now_ms, reply)
     }
 
-    /// Adds the records of a call to `batch`. Returns the reply, and whether the call only validates.
+    /// Adds the records of a call to `batch`.
     fn decide(
-        &self,
+        &mut self,
         batch: &mut WriteBatch,
         call: ControllerCall,
         random: Random<'_>,
-    ) -> (ControllerReply, bool) {
+    ) -> ControllerReply {
+        use {ControllerCall as C, ControllerReply as R};
         match call {
-            ControllerCall::CreateTopics(call::CreateTopics { topics, validate_only }) => {
-                let results = self.create_topics(batch, topics, random);
-                (ControllerReply::CreateTopics(results), validate_only)
+            C::CreateTopics(call) => {
+                R::CreateTopics(self.create_topics(batch, call.topics, random))
             }
-            ControllerCall::DeleteTopics(call::DeleteTopics { topics }) => {
-                let results = self.delete_topics(batch, topics);
-                (ControllerReply::DeleteTopics(results), false)
+            C::DeleteTopics(call) => R::DeleteTopics(self.delete_topics(batch, call.topics)),
+            C::CreatePartitions(call) => {
+                R::CreatePartitions(self.create_partitions(batch, call.topics, random))
             }
-            ControllerCall::CreatePartitions(call::CreatePartitions { topics, validate_only }) => {
-                let results = create_partitions::create(batch, topics);
-                (ControllerReply::CreatePartitions(results), validate_only)
+            C::IncrementalAlterConfigs(call) => {
+                R::IncrementalAlterConfigs(self.incremental_alter_configs(batch, call.resources))
             }
-            ControllerCall::IncrementalAlterConfigs(call::IncrementalAlterConfigs {
-                resources,
-                validate_only,
-            }) => {
-                let results = self.incremental_alter_configs(batch, resources);
-                (ControllerReply::IncrementalAlterConfigs(results), validate_only)
+            C::AlterConfigs(call) => R::AlterConfigs(self.alter_configs(batch, call.resources)),
+            C::AlterClientQuotas(call) => {
+                R::AlterClientQuotas(client_quotas::alter(batch, call.changes))
             }
-            ControllerCall::AlterConfigs(call::AlterConfigs { resources, validate_only }) => {
-                let results = self.alter_configs(batch, resources);
-                (ControllerReply::AlterConfigs(results), validate_only)
+            C::AllocateProducerIds(call) => {
+                R::AllocateProducerIds(producer_ids::allocate(batch, &call))
             }
-            ControllerCall::AlterClientQuotas(call) => {
-                let results = client_quotas::alter(batch, call.changes);
-                (ControllerReply::AlterClientQuotas(results), call.validate_only)
+            C::RegisterBroker(call) => R::RegisterBroker(register_broker::register(batch, *call)),
+            C::ReportOfflineLogDirs(call) => {
+                register_broker::remove_offline_log_dirs(batch, call.broker_id, &call.log_dirs);
+                R::ReportOfflineLogDirs(())
             }
-            ControllerCall::AllocateProducerIds(call::AllocateProducerIds {
-                broker_id,
-                broker_epoch,
-            }) => {
-                let result = producer_ids::allocate(batch, broker_id, broker_epoch);
-                (ControllerReply::AllocateProducerIds(result), false)
+            C::AssignLogDir(call::AssignLogDir { partition, log_dir }) => {
+                register_broker::assign_log_dir(batch, partition, self.settings.node_id, log_dir);
+                R::AssignLogDir(())
             }
-            ControllerCall::RegisterBroker(registration) => {
-                let result = register_broker::register(batch, *registration);
-                (ControllerReply::RegisterBroker(result), false)
+            C::UpdateFeatures(it) => R::UpdateFeatures(self.update_features(batch, &it.updates)),
+            C::StoreFeature(call) => {
+                self.store_feature(batch, call.name);
+                R::StoreFeature(())
             }
-            ControllerCall::ReportOfflineLogDirs(call::ReportOfflineLogDirs {
-                broker_id,
-                log_dirs,
-            }) => {
-                register_broker::remove_offline_log_dirs(batch, broker_id, &log_dirs);
-                (ControllerReply::ReportOfflineLogDirs(()), false)
+            C::ElectLeaders(call) => R::ElectLeaders(self.elect_leaders(batch, call)),
+            C::ReassignPartitions(call) => {
+                R::ReassignPartitions(call.0.iter().map(|it| self.reassign(batch, it)).collect())
             }
-            ControllerCall::AssignLogDir(call::AssignLogDir { partition, log_dir }) => {
-                let id = self.settings.node_id;
-                register_broker::assign_log_dir(batch, partition, id, log_dir);
-                (ControllerReply::AssignLogDir(()), false)
+            C::UnregisterController(call) => {
+                R::UnregisterController(self.unregister_controller(batch, call.controller_id))
             }
-            ControllerCall::UpdateFeatures(call::UpdateFeatures { updates, validate_only }) => {
-                let result = self.update_features(batch, &updates);
-                (ControllerReply::UpdateFeatures(result), validate_only)
+            C::AlterScramCredentials(call) => R::AlterScramCredentials(scram::alter(batch, call)),
+            C::CreateAcls(call) => R::CreateAcls(acls::create(batch, &call, random)),
+            C::DeleteAcls(call) => R::DeleteAcls(acls::delete(batch, &call)),
+            C::UnregisterBroker(call) => {
+                R::UnregisterBroker(self.unregister_broker(batch, call.broker_id))
             }
-            ControllerCall::StoreFeature(call::StoreFeature { name }) => {
-                self.store_feature(batch, name);
-                (ControllerReply::StoreFeature(()), false)
+            C::Activate(call) => {
+                self.activate(batch, call.bootstrap);
+                R::Activate(())
             }
-            ControllerCall::ElectLeaders(call::ElectLeaders { election_type, partitions }) => {
-                let result = elect_leaders::elect(batch, election_type, partitions);
-                (ControllerReply::ElectLeaders(result), false)
+            C::Tick(_) => {
+                self.tick(batch);
+                R::Tick(())
             }
-            ControllerCall::ReassignPartitions(call::ReassignPartitions(partitions)) => {
-                let partitions = partitions.iter();
-                let results = partitions.map(|at| reassign_partitions::reassign(&self.image, at));
-                (ControllerReply::ReassignPartitions(results.collect()), false)
+            C::WriteNoOp(_) => {
+                batch.push_unbounded(vec![record::NoOp::default().into()]);
+                R::WriteNoOp(())
             }
-            ControllerCall::UnregisterController(call::UnregisterController { controller_id }) => {
-                let own_id = self.settings.node_id;
-                let result = unregister_controller::unregister(batch, controller_id, own_id);
-                (ControllerReply::UnregisterController(result), false)
+            C::RegisterController(record) => {
+                registration::register_controller(batch, *record);
+                R::RegisterController(())
             }
-            ControllerCall::AlterScramCredentials(call) => {
-                (ControllerReply::AlterScramCredentials(scram::alter(batch, call)), false)
+            C::JoinBroker(call) => R::JoinBroker(self.join_broker(batch, *call)),
+            C::BrokerHeartbeat(call) => R::BrokerHeartbeat(self.heartbeat(batch, call)),
+            C::EndSession(call) => {
+                self.end_session(batch, call);
+                R::EndSession(())
             }
-            ControllerCall::CreateAcls(call) => {
-                (ControllerReply::CreateAcls(acls::create(batch, &call, random)), false)
+            C::AlterPartitions(call) => R::AlterPartitions(self.alter_partitions(batch, &call)),
+            C::AssignReplicasToDirs(call) => {
+                R::AssignReplicasToDirs(self.assign_replicas_to_dirs(batch, &call))
             }
-            ControllerCall::DeleteAcls(call) => {
-                (ControllerReply::DeleteAcls(acls::delete(batch, &call)), false)
-            }
-            ControllerCall::UnregisterBroker(call::UnregisterBroker { broker_id }) => {
-                let result = register_broker::unregister(batch, broker_id, self.settings.node_id);
-                (ControllerReply::UnregisterBroker(result), false)
-            }
+            C::ListReassignments(it) => R::ListReassignments(reassignment::list(&self.image, &it)),
         }
     }
 
@@ -261,6 +264,7 @@ impl Controller {
         reply: ControllerReply,
     ) -> ControllerResult {
         let base_offset = self.next_offset;
+        batch.log_unclean_elections();
         let (state, values) = batch.into_parts();
         if values.is_empty() {
             return ControllerResult { base_offset, records: Vec::new(), update: None, reply };
@@ -277,10 +281,11 @@ impl Controller {
         for topic in update.delta.topics_created() {
             self.add_collision_key(&topic.name);
         }
+        self.cluster.schedule.on_change(&self.image, &update.delta);
         self.image = Arc::clone(&update.image);
         if update.delta.has_broker_configs() {
-            let overrides = BrokerOverrides::of(&self.image.configs, self.settings.node_id);
-            self.topic_defaults = self.broker_config.settings(&overrides).topic_defaults;
+            self.overrides = BrokerOverrides::of(&self.image.configs, self.settings.node_id);
+            self.topic_defaults = self.broker_config.settings(&self.overrides).topic_defaults;
         }
         ControllerResult { base_offset, records, update: Some(update), reply }
     }

@@ -1,4 +1,4 @@
-//! Registers brokers.
+//! Registers the broker of a single node, and tracks its log directories.
 
 use std::collections::BTreeSet;
 
@@ -56,25 +56,6 @@ pub(super) fn register(
     records.extend(moved.filter_map(|(at, directory)| directory_change(batch, at, id, directory)));
     batch.push_unbounded(records);
     Ok(broker_epoch)
-}
-
-/// Removes the registration of a broker that was shut down for good. Unlike Kafka, this fails for broker `own_id`, which is
-/// running: without a registration, it could not serve clients any more.
-pub(super) fn unregister(
-    batch: &mut WriteBatch,
-    broker_id: NodeId,
-    own_id: NodeId,
-) -> Result<(), ControllerError> {
-    let Some(broker) = batch.image().cluster.broker(broker_id) else {
-        let message = format!("Broker ID {broker_id} is not currently registered");
-        return Err(ControllerError::BrokerNotRegistered(message));
-    };
-    if broker_id == own_id {
-        let message = format!("Broker {broker_id} is running, so it cannot be unregistered.");
-        return Err(ControllerError::InvalidRequest(message));
-    }
-    let broker_epoch = broker.epoch;
-    batch.push(vec![record::UnregisterBroker { broker_id, broker_epoch }.into()])
 }
 
 /// Records that broker `id` has moved its replica of a partition to another log directory.
@@ -154,21 +135,27 @@ fn elect_leaderless(partition: &PartitionImage, id: NodeId) -> Option<record::Pa
     })
 }
 
-fn check(batch: &WriteBatch, registration: &BrokerRegistration) -> Result<(), ControllerError> {
+pub(super) fn check_log_dirs(log_dirs: &[Uuid]) -> Result<(), ControllerError> {
     let invalid = |message: &str| Err(ControllerError::InvalidRegistration(message.to_owned()));
-    if registration.broker_id < 0 {
-        return invalid("A broker's number cannot be negative.");
-    }
-    if registration.log_dirs.is_empty() {
+    if log_dirs.is_empty() {
         return invalid("No directories specified in request");
     }
     let mut seen = BTreeSet::new();
-    if !registration.log_dirs.iter().all(|directory| seen.insert(*directory)) {
+    if !log_dirs.iter().all(|directory| seen.insert(*directory)) {
         return invalid("Duplicate directory ids in request");
     }
-    if registration.log_dirs.iter().any(|directory| directory.0 < DIRECTORY_IDS_RESERVED) {
+    if log_dirs.iter().any(|directory| directory.0 < DIRECTORY_IDS_RESERVED) {
         return invalid("Reserved directory id in request");
     }
+    Ok(())
+}
+
+fn check(batch: &WriteBatch, registration: &BrokerRegistration) -> Result<(), ControllerError> {
+    if registration.broker_id < 0 {
+        let message = "A broker's number cannot be negative.";
+        return Err(ControllerError::InvalidRegistration(message.to_owned()));
+    }
+    check_log_dirs(&registration.log_dirs)?;
     for (name, level) in batch.image().features.iter() {
         let range = registration.features.iter().find(|range| range.name == *name);
         let fits = range.is_some_and(|range| {

@@ -8,7 +8,7 @@ use super::error::ControllerError;
 use super::write_batch::WriteBatch;
 use crate::metadata::MetadataImage;
 use crate::metadata::features::{ELR_VERSION, KRAFT_VERSION, METADATA_VERSION};
-use crate::metadata::record::{self, FeatureRange, MetadataRecord};
+use crate::metadata::record::{self, FeatureRange, LEVEL_CONTROLLERS, LEVEL_ELR, MetadataRecord};
 
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
@@ -16,8 +16,6 @@ const UNSAFE_DOWNGRADE: i8 = 3;
 
 /// The levels of `metadata.version` that have changed the records. There is no way back from them.
 const LEVELS_WITH_NEW_RECORDS: [i16; 10] = [8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
-/// The `metadata.version` that has the records of eligible leader replicas: 4.0-IV1.
-const ELR_RECORDS_LEVEL: i16 = 23;
 
 impl Controller {
     pub(super) fn update_features(
@@ -100,11 +98,7 @@ impl Controller {
         let mut supported = self.settings.supported_features.iter();
         let local = supported.find(|(known, ..)| known == name).map(|(_, min, max)| (*min, *max));
         check_range(&format!("Local controller {node_id}"), local, *level)?;
-        for broker in image.cluster.brokers.values().filter(|broker| broker.id != node_id) {
-            let range = broker.features.iter().find(|range| range.name == **name);
-            let range = range.map(|it| (it.min_supported_version, it.max_supported_version));
-            check_range(&format!("Broker {}", broker.id), range, *level)?;
-        }
+        self.check_other_nodes(image, name, *level)?;
         if name == KRAFT_VERSION {
             return Err("Can't downgrade the version of this feature.".to_owned());
         }
@@ -120,13 +114,43 @@ impl Controller {
         if local.is_none() {
             return Err(format!("Feature {name} not found."));
         }
-        if name == ELR_VERSION && *level > 0 && metadata_version < ELR_RECORDS_LEVEL {
+        if name == ELR_VERSION && *level > 0 && metadata_version < LEVEL_ELR {
             return Err(format!(
                 "{name} could not be set to {level} because it depends on {METADATA_VERSION} \
-                level {ELR_RECORDS_LEVEL}"
+                level {LEVEL_ELR}"
             ));
         }
         Ok(())
+    }
+
+    fn check_other_nodes(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        level: i16,
+    ) -> Result<(), String> {
+        let range_in = |ranges: &[FeatureRange]| {
+            let range = ranges.iter().find(|range| range.name == *name);
+            range.map(|it| (it.min_supported_version, it.max_supported_version))
+        };
+        let (cluster, own_id) = (&image.cluster, self.settings.node_id);
+        // The registration of a single node lacks the implied features.
+        for broker in cluster.brokers.values().filter(|it| !self.is_embedded || it.id != own_id) {
+            check_range(&format!("Broker {}", broker.id), range_in(&broker.features), level)?;
+        }
+        if self.is_embedded || image.features.metadata_version() < LEVEL_CONTROLLERS {
+            return Ok(());
+        }
+        for (id, controller) in cluster.controllers.iter().filter(|(id, _)| **id != own_id) {
+            check_range(&format!("Controller {id}"), range_in(&controller.features), level)?;
+        }
+        let mut voters = self.cluster.voters.iter();
+        match voters.find(|id| **id != own_id && !cluster.controllers.contains_key(id)) {
+            Some(id) => Err(format!(
+                "Controller {id} has not registered, and may not support this feature."
+            )),
+            None => Ok(()),
+        }
     }
 }
 

@@ -7,18 +7,25 @@ use super::{CALL_BYTES_MAX, CALL_RECORDS_MAX};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::image_builder::ImageBuilder;
 use crate::metadata::record::MetadataRecord;
-use crate::types::Offset;
+use crate::types::{Offset, TopicPartition};
 
 pub(super) struct WriteBatch {
     state: ImageBuilder,
     base_offset: Offset,
     values: Vec<Bytes>,
     bytes: usize,
+    unclean_elections: Vec<TopicPartition>,
 }
 
 impl WriteBatch {
     pub(super) fn new(image: &MetadataImage, base_offset: Offset) -> Self {
-        Self { state: ImageBuilder::new(image), base_offset, values: Vec::new(), bytes: 0 }
+        Self {
+            state: ImageBuilder::new(image),
+            base_offset,
+            values: Vec::new(),
+            bytes: 0,
+            unclean_elections: Vec::new(),
+        }
     }
 
     /// The metadata after the records so far.
@@ -48,7 +55,7 @@ impl WriteBatch {
         Ok(())
     }
 
-    /// Adds records that the broker itself needs, without a limit.
+    /// Adds records that brokers need, without a limit.
     pub(super) fn push_unbounded(&mut self, records: Vec<MetadataRecord>) {
         let values = self.encode(&records);
         self.apply(records, values);
@@ -58,6 +65,12 @@ impl WriteBatch {
         self.bytes += values.iter().map(Bytes::len).sum::<usize>();
         self.values.extend(values);
         for record in records {
+            if let MetadataRecord::PartitionChange(change) = &record
+                && change.leader_recovery_state == 1
+            {
+                let (topic_id, partition) = (change.topic_id, change.partition_id);
+                self.unclean_elections.push(TopicPartition { topic_id, partition });
+            }
             self.state.apply(record).expect("the records were created for this state");
         }
     }
@@ -72,6 +85,22 @@ impl WriteBatch {
                     .expect("version_at returns supported versions")
             })
             .collect()
+    }
+
+    pub(super) fn log_unclean_elections(&self) {
+        let name = |at: &TopicPartition| {
+            let topic = self.image().topics.by_id(at.topic_id)?;
+            Some(format!("{}-{}", topic.name, at.partition))
+        };
+        if !self.unclean_elections.is_empty() {
+            let first: Vec<_> = self.unclean_elections.iter().take(10).filter_map(name).collect();
+            let partitions = self.unclean_elections.len();
+            tracing::warn!(
+                partitions,
+                ?first,
+                "unclean leader election: committed records may be lost"
+            );
+        }
     }
 
     pub(super) fn into_parts(self) -> (ImageBuilder, Vec<Bytes>) {

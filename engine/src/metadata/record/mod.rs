@@ -179,12 +179,14 @@ records! {
     29 UnregisterController,
 }
 
+/// The first `metadata.version` level with registrations of controllers (3.7-IV0, KIP-919).
+pub(super) const LEVEL_CONTROLLERS: i16 = 15;
 /// The first `metadata.version` level with several log directories (3.7-IV2, KIP-858).
 pub(super) const LEVEL_DIRECTORIES: i16 = 17;
 /// The first `metadata.version` level with eligible leader replicas (4.0-IV1, KIP-966).
-const LEVEL_ELR: i16 = 23;
+pub(super) const LEVEL_ELR: i16 = 23;
 /// The first `metadata.version` level with cordoned log directories (4.3-IV0).
-const LEVEL_CORDONED: i16 = 30;
+pub(super) const LEVEL_CORDONED: i16 = 30;
 /// The first `metadata.version` level with ZooKeeper migrations in registrations (3.4-IV0).
 const LEVEL_MIGRATION: i16 = 8;
 

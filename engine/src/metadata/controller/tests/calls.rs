@@ -508,7 +508,12 @@ fn partitions_can_only_be_reassigned_to_their_replicas() {
         ("b", 0, None, "UnknownTopicOrPartition: Unable to find a topic named b.".to_owned()),
     ] {
         let topic = topic.to_owned();
-        let call = ReassignPartitions(vec![PartitionReassignment { topic, partition, replicas }]);
+        let call = ReassignPartitions(vec![PartitionReassignment {
+            topic,
+            partition,
+            replicas,
+            allow_replication_factor_change: true,
+        }]);
         let result = host.call(call).remove(0);
         assert_eq!(result.as_ref().map_or_else(describe, |()| "ok".to_owned()), expected);
     }

@@ -1,0 +1,109 @@
+//! Moves a broker between its states: fenced, unfenced, and in controlled shutdown (KIP-631).
+
+use super::{current_broker, log_dirs};
+use crate::metadata::MetadataImage;
+use crate::metadata::cluster::BrokerImage;
+use crate::metadata::controller::cluster_calls::{BrokerHeartbeat, EndSession, HeartbeatReply};
+use crate::metadata::controller::write_batch::WriteBatch;
+use crate::metadata::controller::{Controller, ControllerError};
+use crate::types::{NodeId, Offset};
+
+/// The state of a broker after a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Fenced,
+    Unfenced,
+    /// The broker has handed its partitions over, and waits until the others have applied that.
+    ShuttingDown,
+    Stopped,
+}
+
+impl Controller {
+    pub(in crate::metadata::controller) fn heartbeat(
+        &mut self,
+        batch: &mut WriteBatch,
+        mut call: BrokerHeartbeat,
+    ) -> Result<HeartbeatReply, ControllerError> {
+        let broker = current_broker(batch.image(), call.broker_id, call.broker_epoch)?;
+        // Failed directories come first, so that this heartbeat cannot make a replica in one of them a leader.
+        let has_log_dir = self.remove_failed_dirs(batch, &broker, &call.offline_log_dirs);
+        call.want_fence |= !has_log_dir;
+        if let Some(cordoned) = &call.cordoned_log_dirs {
+            log_dirs::cordon(batch, &broker, cordoned);
+        }
+        let session = self.cluster.sessions.get(broker.id);
+        let waits_for = session.and_then(|session| session.shutdown_offset);
+        // The broker epoch is the offset of the registration.
+        let is_caught_up = call.metadata_offset >= broker.epoch;
+        let state = match waits_for {
+            Some(offset) if self.all_have_applied(batch.image(), offset) => State::Stopped,
+            Some(_) => State::ShuttingDown,
+            None => requested_state(batch.image(), &broker, &call, is_caught_up),
+        };
+        match state {
+            State::Fenced => self.fence(batch, &broker, "it is not ready to serve partitions"),
+            State::Unfenced if broker.fenced => self.unfence(batch, &broker),
+            State::ShuttingDown if waits_for.is_none() => self.begin_shutdown(batch, &broker),
+            State::Stopped => self.fence(batch, &broker, "it shuts down"),
+            State::Unfenced | State::ShuttingDown => {}
+        }
+        let sessions = &mut self.cluster.sessions;
+        if state == State::Stopped {
+            // The next process of this broker can register at once.
+            sessions.end(broker.id);
+        } else {
+            let begins = (state == State::ShuttingDown).then(|| batch.next_offset() - 1);
+            sessions.renew(broker.id, self.cluster.now, call.metadata_offset, waits_for.or(begins));
+        }
+        Ok(HeartbeatReply {
+            is_caught_up,
+            is_fenced: matches!(state, State::Fenced | State::Stopped),
+            should_shut_down: state == State::Stopped,
+        })
+    }
+
+    pub(in crate::metadata::controller) fn end_session(
+        &mut self,
+        batch: &mut WriteBatch,
+        call: EndSession,
+    ) {
+        if current_broker(batch.image(), call.broker_id, call.broker_epoch).is_ok() {
+            self.expire(batch, call.broker_id, "its process is gone");
+        }
+    }
+
+    /// Ends the session of a broker and fences it.
+    pub(super) fn expire(&mut self, batch: &mut WriteBatch, id: NodeId, reason: &str) {
+        self.cluster.sessions.end(id);
+        if let Some(broker) = batch.image().cluster.brokers.get(&id).cloned() {
+            self.fence(batch, &broker, reason);
+        }
+    }
+
+    /// Whether all active brokers have applied the record at `offset`.
+    fn all_have_applied(&self, image: &MetadataImage, offset: Offset) -> bool {
+        let active = image.cluster.active_brokers();
+        let mut sessions = active.filter_map(|broker| self.cluster.sessions.get(broker.id));
+        sessions.all(|session| session.metadata_offset >= offset)
+    }
+}
+
+fn requested_state(
+    image: &MetadataImage,
+    broker: &BrokerImage,
+    call: &BrokerHeartbeat,
+    is_caught_up: bool,
+) -> State {
+    let leads = || {
+        let mut partitions = image.topics.iter_by_id().flat_map(|topic| &topic.partitions);
+        partitions.any(|partition| partition.leader == broker.id)
+    };
+    if call.want_shut_down {
+        let hands_over = !broker.fenced && !call.want_fence && leads();
+        return if hands_over { State::ShuttingDown } else { State::Stopped };
+    }
+    if call.want_fence || (broker.fenced && !is_caught_up) {
+        return State::Fenced;
+    }
+    State::Unfenced
+}

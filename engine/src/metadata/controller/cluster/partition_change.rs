@@ -1,0 +1,241 @@
+//! Derives the record that changes a partition: it completes a reassignment, elects a leader, and keeps the eligible leader replicas.
+
+use super::topic_rules::TopicRules;
+use crate::metadata::MetadataImage;
+use crate::metadata::cluster::BrokerImage;
+use crate::metadata::record::{self, LEVEL_DIRECTORIES};
+use crate::metadata::topics::{DIRECTORY_UNASSIGNED, NO_LEADER, NO_LEADER_CHANGE, PartitionImage};
+use crate::types::{NodeId, Uuid};
+
+/// The first `metadata.version` at which the leader epoch stays the same when the ISR shrinks: 3.6-IV0.
+const LEVEL_SHRINK_KEEPS_EPOCH: i16 = 12;
+
+/// How the leader is chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Election {
+    /// The leader stays if it can. Otherwise the first replica with all committed records leads.
+    Clean,
+    /// Like `Clean`, but the first replica takes over if it is in sync.
+    Preferred,
+    /// Like `Clean`, but any replica leads if no replica with all committed records can.
+    Unclean,
+}
+
+/// The wanted state of a partition. It begins as the current one.
+#[derive(Debug)]
+pub struct Target<'a> {
+    image: &'a MetadataImage,
+    rules: TopicRules,
+    current: &'a PartitionImage,
+    elr: Vec<NodeId>,
+    pub election: Election,
+    pub isr: Vec<NodeId>,
+    pub replicas: Vec<NodeId>,
+    pub removing: Vec<NodeId>,
+    pub adding: Vec<NodeId>,
+    pub is_recovering: bool,
+    /// A replica that has moved to another log directory.
+    pub moved: Option<(NodeId, Uuid)>,
+    /// A broker that must not lead, although the image does not say so yet.
+    pub leaving: Option<NodeId>,
+    /// A broker that may have lost committed records.
+    pub crashed: Option<NodeId>,
+}
+
+impl<'a> Target<'a> {
+    pub fn new(image: &'a MetadataImage, rules: TopicRules, current: &'a PartitionImage) -> Self {
+        Self {
+            image,
+            rules,
+            current,
+            elr: current.elr.clone(),
+            election: Election::Clean,
+            isr: current.isr.clone(),
+            replicas: current.replicas.clone(),
+            removing: current.removing_replicas.clone(),
+            adding: current.adding_replicas.clone(),
+            is_recovering: current.leader_recovering,
+            moved: None,
+            leaving: None,
+            crashed: None,
+        }
+    }
+
+    /// Allows an unclean election if the topic does.
+    pub const fn with_configured_election(mut self) -> Self {
+        if self.rules.allows_unclean_election {
+            self.election = Election::Unclean;
+        }
+        self
+    }
+
+    /// Removes a broker from the ISR, and from the leadership.
+    pub fn without(mut self, id: NodeId) -> Self {
+        self.isr.retain(|replica| *replica != id);
+        self.leaving = Some(id);
+        self
+    }
+
+    /// Returns `None` if nothing changes.
+    pub fn into_record(mut self) -> Option<record::PartitionChange> {
+        let current = self.current;
+        let has_elr = self.image.features.has_eligible_leader_replicas();
+        let unchanged = record::PartitionChange {
+            topic_id: self.rules.topic_id,
+            partition_id: current.index,
+            ..record::PartitionChange::default()
+        };
+        let mut change = unchanged.clone();
+        if self.is_recovering != current.leader_recovering {
+            change.leader_recovery_state = i8::from(self.is_recovering);
+        }
+        self.complete_reassignment();
+        if has_elr {
+            self.update_elr();
+        }
+        self.elect(&mut change);
+        if !has_elr {
+            self.elr.clear();
+            // The last member stays, because nothing else records that it has all committed records.
+            if self.isr.is_empty() {
+                self.isr.clone_from(&current.isr);
+            }
+        }
+        if change.leader == NO_LEADER_CHANGE && self.needs_new_leader_epoch() {
+            change.leader = current.leader;
+        }
+        if has_elr {
+            change.last_known_elr = last_known_leader(current, change.leader);
+        }
+        if self.image.features.metadata_version() >= LEVEL_DIRECTORIES {
+            change.directories = if_changed(self.directories(), &current.directories);
+        }
+        change.isr = if_changed(self.isr, &current.isr);
+        change.eligible_leader_replicas = if_changed(self.elr, &current.elr);
+        change.replicas = if_changed(self.replicas, &current.replicas);
+        change.removing_replicas = if_changed(self.removing, &current.removing_replicas);
+        change.adding_replicas = if_changed(self.adding, &current.adding_replicas);
+        (change != unchanged).then_some(change)
+    }
+
+    /// A reassignment ends when all new replicas are in sync. If it lowers the replication factor, all remaining ones must be.
+    fn complete_reassignment(&mut self) {
+        if self.removing.is_empty() && self.adding.is_empty() {
+            return;
+        }
+        let isr = difference(&self.isr, &self.removing);
+        let replicas = difference(&self.replicas, &self.removing);
+        let shrinks = self.adding.len() < self.removing.len();
+        if isr.is_empty()
+            || !contains_all(&isr, &self.adding)
+            || (shrinks && !contains_all(&isr, &replicas))
+        {
+            return;
+        }
+        (self.isr, self.replicas) = (isr, replicas);
+        self.removing.clear();
+        self.adding.clear();
+    }
+
+    /// The high watermark stands still while the ISR is below its minimum, so a replica that leaves it then keeps all committed records
+    /// (KIP-966). That does not hold for one that has crashed, or that a reassignment has removed.
+    fn update_elr(&mut self) {
+        if self.isr.len() >= self.rules.min_isr {
+            self.elr.clear();
+            return;
+        }
+        self.elr.extend(&self.current.isr);
+        self.elr.retain(|id| {
+            !self.isr.contains(id) && self.crashed != Some(*id) && self.replicas.contains(id)
+        });
+        self.elr.sort_unstable();
+        self.elr.dedup();
+    }
+
+    fn elect(&mut self, change: &mut record::PartitionChange) {
+        let clean = self.clean_leader();
+        let leader = clean.or_else(|| self.unclean_leader()).unwrap_or(NO_LEADER);
+        if leader == self.current.leader {
+            return;
+        }
+        change.leader = leader;
+        if leader == NO_LEADER {
+            return;
+        }
+        if clean.is_none() {
+            self.isr = vec![leader];
+            self.elr.clear();
+            change.leader_recovery_state = 1;
+        } else if self.isr.is_empty() {
+            self.isr = vec![leader];
+            self.elr.retain(|id| *id != leader);
+        }
+    }
+
+    fn clean_leader(&self) -> Option<NodeId> {
+        let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
+        let preferred = self.replicas.first().filter(|_| self.election == Election::Preferred);
+        let candidates = preferred.into_iter().chain([&self.current.leader]).chain(&self.replicas);
+        candidates.copied().find(|id| complete.contains(id) && self.can_lead(*id))
+    }
+
+    /// If all replicas with the committed records have crashed, the last leader is the best choice, whatever the topic allows.
+    fn unclean_leader(&self) -> Option<NodeId> {
+        let all_crashed = self.image.features.has_eligible_leader_replicas()
+            && self.isr.is_empty()
+            && self.elr.is_empty();
+        let last_known = match self.current.last_known_elr[..] {
+            [id] if all_crashed => Some(id),
+            _ => None,
+        };
+        let any = self.replicas.iter().copied().filter(|_| self.election == Election::Unclean);
+        last_known.into_iter().chain(any).find(|id| self.can_lead(*id))
+    }
+
+    fn can_lead(&self, id: NodeId) -> bool {
+        let replica = self.image.cluster.broker(id).zip(self.current.directory_on(id));
+        self.leaving != Some(id)
+            && self.replicas.contains(&id)
+            && replica.is_some_and(|(broker, dir)| broker.is_active() && broker.is_online(dir))
+    }
+
+    /// Brokers need a new leader epoch to notice that a replica is gone, and in old releases that it has left the ISR.
+    fn needs_new_leader_epoch(&self) -> bool {
+        !contains_all(&self.replicas, &self.current.replicas)
+            || (self.image.features.metadata_version() < LEVEL_SHRINK_KEEPS_EPOCH
+                && !contains_all(&self.isr, &self.current.isr))
+    }
+
+    fn directories(&self) -> Vec<Uuid> {
+        let directory = |id: &NodeId| {
+            let moved = self.moved.filter(|(moved, _)| moved == id).map(|(_, dir)| dir);
+            moved.or_else(|| self.current.directory_on(*id)).unwrap_or_else(|| {
+                let broker = self.image.cluster.broker(*id);
+                broker.map_or(DIRECTORY_UNASSIGNED, BrokerImage::default_dir)
+            })
+        };
+        self.replicas.iter().map(directory).collect()
+    }
+}
+
+/// As in Kafka, `last_known_elr` holds the last leader while the partition has none.
+fn last_known_leader(current: &PartitionImage, leader: NodeId) -> Option<Vec<NodeId>> {
+    if current.last_known_elr.is_empty() {
+        (leader == NO_LEADER && current.leader != NO_LEADER).then(|| vec![current.leader])
+    } else {
+        (leader >= 0).then(Vec::new)
+    }
+}
+
+fn if_changed<T: PartialEq>(new: Vec<T>, old: &[T]) -> Option<Vec<T>> {
+    (new != old).then_some(new)
+}
+
+fn contains_all(all: &[NodeId], part: &[NodeId]) -> bool {
+    part.iter().all(|id| all.contains(id))
+}
+
+/// The members of `all` that are not in `removed`, in their order.
+pub(super) fn difference(all: &[NodeId], removed: &[NodeId]) -> Vec<NodeId> {
+    all.iter().copied().filter(|id| !removed.contains(id)).collect()
+}

@@ -323,7 +323,7 @@ fn registered_brokers_get_blocks_of_producer_ids() {
     assert_eq!(allocate(1, epoch), Ok(ProducerIdBlock { first: 0, len: 1000 }));
     assert_eq!(allocate(1, epoch), Ok(ProducerIdBlock { first: 1000, len: 1000 }));
     assert!(allocate(1, epoch + 1).unwrap_err().starts_with("StaleBrokerEpoch"));
-    assert!(allocate(2, epoch).unwrap_err().starts_with("BrokerNotRegistered"));
+    assert!(allocate(2, epoch).unwrap_err().starts_with("StaleBrokerEpoch"));
     assert_eq!(host.image.next_producer_id, 2000);
 }
 

@@ -323,7 +323,7 @@ fn registered_brokers_get_blocks_of_producer_ids() {
     assert_eq!(allocate(1, epoch), Ok(ProducerIdBlock { first: 0, len: 1000 }));
     assert_eq!(allocate(1, epoch), Ok(ProducerIdBlock { first: 1000, len: 1000 }));
     assert!(allocate(1, epoch + 1).unwrap_err().starts_with("StaleBrokerEpoch"));
-    assert!(allocate(2, epoch).unwrap_err().starts_with("BrokerNotRegistered"));
+    assert!(allocate(2, epoch).unwrap_err().starts_with("StaleBrokerEpoch"));
     assert_eq!(host.image.next_producer_id, 2000);
 }
 
@@ -508,7 +508,12 @@ fn partitions_can_only_be_reassigned_to_their_replicas() {
         ("b", 0, None, "UnknownTopicOrPartition: Unable to find a topic named b.".to_owned()),
     ] {
         let topic = topic.to_owned();
-        let call = ReassignPartitions(vec![PartitionReassignment { topic, partition, replicas }]);
+        let call = ReassignPartitions(vec![PartitionReassignment {
+            topic,
+            partition,
+            replicas,
+            allow_replication_factor_change: true,
+        }]);
         let result = host.call(call).remove(0);
         assert_eq!(result.as_ref().map_or_else(describe, |()| "ok".to_owned()), expected);
     }

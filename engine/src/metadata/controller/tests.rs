@@ -1,6 +1,7 @@
 //! Each call of the controller, and random sequences of calls compared with a simple model.
 
 mod calls;
+mod cluster;
 mod configs;
 mod features;
 mod model;

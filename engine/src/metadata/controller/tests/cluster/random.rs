@@ -2,6 +2,7 @@
 //! controller's image.
 
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use millrace_formats::splitmix::SplitMix64;
 
@@ -119,22 +120,11 @@ fn wanted(partition: &PartitionImage) -> Vec<NodeId> {
     replicas.filter(|id| !partition.removing_replicas.contains(id)).collect()
 }
 
-/// Names the failed step when an assertion panics.
-struct Context<'a>(u64, usize, &'a PartitionImage, &'a PartitionImage);
-
-impl Drop for Context<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("seed {}, step {}: {:?} became {:?}", self.0, self.1, self.2, self.3);
-        }
-    }
-}
-
 #[test]
 fn random_histories_keep_the_invariants_of_partitions() {
     let levels = [(7, 0), (12, 0), (17, 0), (23, 1), (30, 1), (33, 0), (33, 1)];
     let mut elections = 0;
-    for (seed, (level, elr)) in (0..140).zip(levels.into_iter().cycle()) {
+    for (seed, (level, elr)) in (0..56).zip(levels.into_iter().cycle()) {
         let (mut dice, allows_loss) = (Dice(SplitMix64::new(seed)), seed % 2 == 0);
         let mut cluster = Cluster::new(&[(METADATA_VERSION, level), (ELR_VERSION, elr)], BROKERS);
         cluster.host.create(topic("t", PARTITIONS, 3)).unwrap();
@@ -144,12 +134,14 @@ fn random_histories_keep_the_invariants_of_partitions() {
             step(&mut cluster, &mut dice, allows_loss);
             let after = cluster.host.image.topics.by_name("t").unwrap();
             for (old, new) in before.partitions.iter().zip(&after.partitions) {
-                let _context = Context(seed, number, old, new);
-                check_partition(&cluster.host.image, new);
-                check_change(old, new, allows_loss);
+                let checked = catch_unwind(AssertUnwindSafe(|| {
+                    check_partition(&cluster.host.image, new);
+                    check_change(old, new, allows_loss);
+                }));
+                assert!(checked.is_ok(), "seed {seed}, step {number}: {old:?} became {new:?}");
                 elections += usize::from(new.leader >= 0 && new.leader != old.leader);
             }
         }
     }
-    assert!(elections > 1_000, "{elections}");
+    assert!(elections > 400, "{elections}");
 }

@@ -67,6 +67,8 @@ pub struct EngineSettings {
     pub node_id: NodeId,
     /// The cluster that the log directories have to belong to. `None` accepts any.
     pub cluster_id: Option<String>,
+    /// Whether this process also runs a controller of the cluster. [`METADATA_DIR`] then belongs to that controller.
+    pub has_controller: bool,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// The log directories, at least one. The metadata log is in the first.
@@ -141,6 +143,7 @@ impl EngineSettings {
         Self {
             node_id,
             cluster_id: None,
+            has_controller: false,
             rack: None,
             log_dirs: vec![log_dir],
             wal_dirs: Vec::new(),

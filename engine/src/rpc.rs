@@ -223,7 +223,7 @@ impl<E: Env> ShardClient<E> {
     }
 
     /// Keeps a shallow copy. Requests change its reference count, which would otherwise move between all cores.
-    pub(crate) fn set_image(&self, image: Arc<MetadataImage>) {
+    pub fn set_image(&self, image: Arc<MetadataImage>) {
         *self.0.image.borrow_mut() = Arc::new(Arc::unwrap_or_clone(image));
     }
 

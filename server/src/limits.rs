@@ -183,6 +183,9 @@ pub const CONTROLLER_RESPONSE_TIMEOUT_MS: u64 = 5_000;
 /// Delay before a request to the active controller is sent again. Milliseconds.
 pub const CONTROLLER_RETRY_MS: u64 = 50;
 
+/// The same after the first failure. The delay doubles with each further one. Milliseconds.
+pub const CONTROLLER_RETRY_MS_MIN: u64 = 10;
+
 /// How long the leader of the quorum may wait for new metadata before it replies. Milliseconds.
 pub const METADATA_FETCH_WAIT_MS: i32 = 500;
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -18,6 +17,7 @@ use crate::io::Env;
 use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::cluster::BrokerImage;
 use crate::metadata::dir_assignments::DirAssignments;
+use crate::metadata::loader::MetadataLoader;
 use crate::metadata::observer::{CommittedMetadata, Observer, ObserverFetch, ObserverReply};
 use crate::metadata::placement::LogDirs;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
@@ -161,6 +161,21 @@ async fn fetch_cluster_id<E: Env>(
     }
 }
 
+/// Loads the newest snapshot of this broker. It has none if a controller in the same process owns the directory.
+async fn load_own_snapshot<E: Env>(
+    env: &E,
+    settings: &EngineSettings,
+) -> Result<MetadataLoader, BootError> {
+    if settings.has_controller {
+        return Ok(MetadataLoader::default());
+    }
+    let dir = settings.metadata_dir();
+    let created = env.create_dir(&dir).await;
+    created.map_err(|source| BootError::Io { path: dir.clone(), source })?;
+    // An Apache Kafka broker may have left a log. Its end may not be committed, so the quorum has to confirm it anyway.
+    load_snapshot(env, &dir, 0, Offset::MAX).await
+}
+
 impl ClusterMetadata {
     /// Reads the newest snapshot and everything that the quorum has committed since. `cluster_id` is that of the log directories, if they
     /// have one, and `seen` is what they contain. Returns the id of the cluster too.
@@ -178,11 +193,7 @@ impl ClusterMetadata {
         let directory_id = seen.first().map(|directory| directory.id).unwrap_or_default();
         let identity = ObserverIdentity { cluster_id: cluster_id.clone(), directory_id };
         signals.disks.join_cluster();
-        let dir = settings.metadata_dir();
-        let created = env.create_dir(&dir).await;
-        created.map_err(|source| BootError::Io { path: dir.clone(), source })?;
-        // An Apache Kafka broker may have left a log. Its end may not be committed, so the quorum has to confirm it anyway.
-        let loader = load_snapshot(env, &dir, 0, Offset::MAX).await?;
+        let loader = load_own_snapshot(env, settings).await?;
         let saved = loader.next_offset() - 1;
         let mut observer = Observer::new(loader);
         let mut attempts = Attempts::new(env, signals);
@@ -263,7 +274,7 @@ impl ClusterMetadata {
 
     /// The part of shard 0 that publishes the metadata.
     pub(super) fn follower(&mut self, settings: &EngineSettings) -> MetadataFollower {
-        let dir: Arc<Path> = Arc::from(settings.metadata_dir());
+        let dir = (!settings.has_controller).then(|| Arc::from(settings.metadata_dir()));
         let schedule = SnapshotSchedule::of_observer(settings.metadata_snapshots);
         let assignments = self.assignments.take().unwrap_or_default();
         MetadataFollower::new(dir, schedule, self.saved, assignments)

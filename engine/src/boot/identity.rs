@@ -32,7 +32,8 @@ pub(super) fn find_cluster_id(
             return Err(BootError::OtherCluster { path: path(directory), found, configured });
         }
     }
-    if let Some(found) = seen.iter().find(|d| d.index > 0 && d.contains(METADATA_DIR)) {
+    let misplaced = seen.iter().find(|d| d.index > 0 && d.contains(METADATA_DIR));
+    if let Some(found) = misplaced.filter(|_| !settings.has_controller) {
         return Err(BootError::MetadataLogNotInFirstDirectory { found: path(found), first });
     }
     let of_first = seen.first().filter(|directory| directory.index == 0);

@@ -121,7 +121,7 @@ async fn list_partition_dirs<E: Env>(
         let entries = env.list_dir(dir).await.map_err(failed)?;
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let Some(name) = PartitionDirectoryName::parse(&entry.name) else { continue };
-            if name.kind != DirectoryKind::Current || entry.path == settings.metadata_dir() {
+            if name.kind != DirectoryKind::Current || entry.name == super::METADATA_DIR {
                 continue;
             }
             // Opening the partition detects a directory of an earlier topic with the same name.

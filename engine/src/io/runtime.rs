@@ -31,6 +31,8 @@ const GLOMMIO_MEMORY_BYTES: usize = 64 * 1024;
 pub struct ShardSpec {
     /// The shard's index.
     pub shard: ShardId,
+    /// The name of its thread.
+    pub thread_name: String,
     /// The core to pin its thread to. `None` lets the kernel schedule it.
     pub core: Option<usize>,
     /// How it waits for sockets and files.
@@ -53,6 +55,7 @@ impl ShardSpec {
     pub fn new(shard: ShardId, core: Option<usize>) -> io::Result<Self> {
         Ok(Self {
             shard,
+            thread_name: format!("shard-{shard}"),
             core,
             backend: Backend::default(),
             ring: RingOptions::default(),
@@ -97,7 +100,7 @@ impl Runtime {
             let (started, report) = mpsc::channel();
             let shard = spec.shard;
             let thread = thread::Builder::new()
-                .name(format!("shard-{shard}"))
+                .name(spec.thread_name.clone())
                 .spawn(move || run_shard(spec, main, &started, &released))
                 .map_err(|source| StartError::System { shard, source })?;
             match report.recv() {

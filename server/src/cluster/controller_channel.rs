@@ -10,7 +10,7 @@ use millrace_engine::types::{Nanos, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
 use crate::config::cluster::{ControllerTimeouts, NodeSecurity};
-use crate::limits::CONTROLLER_RETRY_MS;
+use crate::limits::{CONTROLLER_RETRY_MS, CONTROLLER_RETRY_MS_MIN};
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use crate::protocol::messages::{FetchRequest, Request};
 use crate::protocol::{ApiKey, ErrorCode};
@@ -73,12 +73,14 @@ impl<E: Env> ControllerChannel<E> {
     /// The last [`NodeError`] when the time is up, or one that cannot be retried.
     pub async fn call<R: Request>(&self, request: &R) -> Result<R::Response, NodeError> {
         let deadline = self.env.now().plus_ms(self.timeout_ms);
+        let mut delay_ms = CONTROLLER_RETRY_MS_MIN;
         loop {
             let error = match self.attempt(request, deadline).await {
                 Ok(response) => return Ok(response),
                 Err(error) => error,
             };
-            let retry_at = self.env.now().plus_ms(CONTROLLER_RETRY_MS);
+            let retry_at = self.env.now().plus_ms(delay_ms);
+            delay_ms = CONTROLLER_RETRY_MS.min(delay_ms * 2);
             if !error.cause.is_retriable() || retry_at >= deadline {
                 return Err(error);
             }
@@ -94,6 +96,12 @@ impl<E: Env> ControllerChannel<E> {
     pub async fn connect_in_advance(&self) -> Result<(), NodeError> {
         let deadline = self.env.now().plus_ms(self.timeout_ms);
         self.connection(deadline).await.map(drop)
+    }
+
+    /// Whether the connection of the last request is still open.
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        self.connection.borrow().as_ref().is_some_and(|connection| !connection.is_closed())
     }
 
     /// The lowest and the highest version that the controllers support, or `None` if that is unknown.
@@ -147,7 +155,7 @@ impl<E: Env> ControllerChannel<E> {
             if !self.is_searching.get() || self.env.now() >= deadline {
                 break;
             }
-            self.env.sleep_until(self.env.now().plus_ms(CONTROLLER_RETRY_MS)).await;
+            self.env.sleep_until(self.env.now().plus_ms(CONTROLLER_RETRY_MS_MIN)).await;
         }
         let _search = Search::start(&self.is_searching);
         let connection = Rc::new(self.find().await?);

@@ -5,17 +5,14 @@
 //! partitions first.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::boot::cluster::{JoinCluster, JoinContext};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::bootstrap::feature_ranges;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
-use millrace_engine::metadata::features::KRAFT_VERSION;
-use millrace_engine::metadata::record::{Endpoint, FeatureRange};
+use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::{CONTROLLER_SHARD, ShardClient};
 use millrace_engine::shard::call::{AwaitRecovery, GetLogDirAssignments};
 use millrace_engine::types::{NodeId, Uuid};
@@ -23,12 +20,13 @@ use millrace_engine::types::{NodeId, Uuid};
 use super::connection::NodeErrorCause;
 use super::controlled_shutdown::ShutdownRequest;
 use super::controller_channel::ControllerChannel;
+use super::features::{supported_features, unsupported_features};
 use super::full_disk::FullDisk;
 use super::log_dir_assignments;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
 use crate::config::dynamic::ServerProperties;
-use crate::event::Event;
+use crate::event::{Event, race};
 use crate::limits::{
     HEARTBEAT_CHECK_INTERVAL_MS, REGISTRATION_RETRY_MS, STARTING_HEARTBEAT_INTERVAL_MS,
 };
@@ -144,6 +142,7 @@ pub struct Member<E: Env> {
     shutdown: ShutdownRequest,
     /// Whether all partitions are open.
     is_recovered: Cell<bool>,
+    recovered: Event,
     is_fenced: Cell<bool>,
     unfenced: Event,
     full_disk: RefCell<FullDisk>,
@@ -184,6 +183,7 @@ impl<E: Env> Member<E> {
             controllers,
             shutdown,
             is_recovered: Cell::new(false),
+            recovered: Event::default(),
             is_fenced: Cell::new(true),
             unfenced: Event::default(),
             full_disk: RefCell::default(),
@@ -211,6 +211,7 @@ impl<E: Env> Member<E> {
             call.await;
         }
         self.is_recovered.set(true);
+        self.recovered.raise();
         while self.is_fenced.get() {
             self.check_running()?;
             self.unfenced.wait().await;
@@ -489,12 +490,18 @@ impl<E: Env> Member<E> {
         Some(if is_urgent { interval_ms.min(STARTING_HEARTBEAT_INTERVAL_MS) } else { interval_ms })
     }
 
-    /// Waits until the next heartbeat is due or there is something new to report.
+    /// Waits until the next heartbeat is due or there is something new to report. A new active controller learns at once which connection
+    /// carries the heartbeats, so that it notices when this process ends.
     async fn await_next_heartbeat(&self, sent: &Status, interval_ms: u64) {
         let env = self.client.env();
         let due = env.now().plus_ms(interval_ms);
         while env.now() < due && !self.client.is_stopping() && self.status() == *sent {
-            env.sleep_until(due.min(env.now().plus_ms(HEARTBEAT_CHECK_INTERVAL_MS))).await;
+            let was_connected = self.controllers.is_connected();
+            let check_at = due.min(env.now().plus_ms(HEARTBEAT_CHECK_INTERVAL_MS));
+            race(env.sleep_until(check_at), self.recovered.wait()).await;
+            if was_connected && !self.controllers.is_connected() {
+                return;
+            }
         }
     }
 
@@ -557,32 +564,6 @@ enum Retry {
     Duplicate,
     #[error("{0}")]
     Other(String),
-}
-
-/// The features that the controllers require of a broker. `kraft.version` only tells how the controllers find each other, and the broker
-/// understands both levels.
-fn supported_features() -> Vec<FeatureRange> {
-    let quorum = FeatureRange {
-        name: KRAFT_VERSION.into(),
-        min_supported_version: 0,
-        max_supported_version: 1,
-    };
-    feature_ranges().into_iter().chain([quorum]).collect()
-}
-
-/// The finalized features of a cluster that this release does not support.
-fn unsupported_features(finalized: &BTreeMap<String, i16>) -> String {
-    let supported = supported_features();
-    let range = |name: &str| {
-        let range = supported.iter().find(|range| range.name == *name);
-        range.map_or((0, 0), |range| (range.min_supported_version, range.max_supported_version))
-    };
-    let unsupported = finalized.iter().filter_map(|(name, level)| {
-        let (min, max) = range(name);
-        let is_supported = *level == 0 || (min..=max).contains(level);
-        (!is_supported).then(|| format!("{name}={level} (supported: {min} to {max})"))
-    });
-    unsupported.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ const KAFKA_4_METADATA_VERSION: i16 = 25;
 /// DescribeCluster: describe the controllers.
 const CONTROLLERS: i8 = 2;
 /// After this many failures in a row, the delay between attempts does not grow any more.
-const BACKOFF_DOUBLINGS_MAX: u32 = 5;
+const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 
 /// Speaks to the quorum. Clones share the connection.
 #[derive(Clone)]
@@ -54,6 +54,8 @@ type OpenConnection<E> = (HostPort, Rc<NodeConnection<E>>);
 struct State<E: Env> {
     env: E,
     node_id: NodeId,
+    /// The node id, or -1 beside a controller: the leader would take the fetches of this broker for the progress of that voter.
+    replica_id: NodeId,
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     config: QuorumConfig,
@@ -77,6 +79,7 @@ impl<E: Env> MetadataFetcher<E> {
         Self(Rc::new(State {
             env,
             node_id: config.node_id,
+            replica_id: if config.controller.is_some() { -1 } else { config.node_id },
             controllers: cluster.controllers.clone(),
             config: cluster.quorum,
             broker_security: cluster.broker_security.clone(),
@@ -246,8 +249,11 @@ impl<E: Env> State<E> {
         };
         let request = FetchRequest {
             cluster_id: Some(cluster_id.as_str().into()),
-            replica_id: self.node_id,
-            replica_state: FetchRequestReplicaState { replica_id: self.node_id, replica_epoch: -1 },
+            replica_id: self.replica_id,
+            replica_state: FetchRequestReplicaState {
+                replica_id: self.replica_id,
+                replica_epoch: -1,
+            },
             max_wait_ms: METADATA_FETCH_WAIT_MS,
             max_bytes: bytes_max,
             topics: vec![FetchRequestTopic {
@@ -293,7 +299,7 @@ impl<E: Env> State<E> {
         };
         let request = FetchSnapshotRequest {
             cluster_id: Some(cluster_id.as_str().into()),
-            replica_id: self.node_id,
+            replica_id: self.replica_id,
             max_bytes: i32::try_from(self.config.snapshot_bytes_max).unwrap_or(i32::MAX),
             topics: vec![FetchSnapshotRequestTopic {
                 name: TOPIC.into(),
@@ -334,7 +340,9 @@ fn to_leader(id: NodeId, epoch: i32, asked: QuorumLeader) -> QuorumLeader {
     QuorumLeader { id: (id >= 0).then_some(id), epoch }
 }
 
-fn fetched_records(partition: FetchResponsePartition) -> FetchedMetadata {
+/// Converts a response without an error.
+#[must_use]
+pub fn fetched_records(partition: FetchResponsePartition) -> FetchedMetadata {
     let (diverging, snapshot) = (partition.diverging_epoch, partition.snapshot_id);
     if diverging.epoch >= 0 {
         let (epoch, end_offset) = (diverging.epoch, diverging.end_offset);
@@ -348,7 +356,9 @@ fn fetched_records(partition: FetchResponsePartition) -> FetchedMetadata {
     FetchedMetadata::Records { records, high_watermark: partition.high_watermark }
 }
 
-fn snapshot_part(partition: &FetchSnapshotResponsePartition) -> FetchedMetadata {
+/// Converts a response without an error.
+#[must_use]
+pub fn snapshot_part(partition: &FetchSnapshotResponsePartition) -> FetchedMetadata {
     FetchedMetadata::SnapshotPart {
         size: u64::try_from(partition.size).unwrap_or_default(),
         position: u64::try_from(partition.position).unwrap_or_default(),

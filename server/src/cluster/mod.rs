@@ -12,6 +12,7 @@
 pub mod connection;
 pub mod controlled_shutdown;
 pub mod controller_channel;
+pub(crate) mod features;
 mod fetched_partitions;
 mod foreign_groups;
 pub mod forwarding;

@@ -154,6 +154,7 @@ impl<E: Env> Fetcher<E> {
     async fn run(self: Rc<Self>) {
         loop {
             while self.partitions.borrow().by_id.is_empty() {
+                self.failures.set(0);
                 self.has_changes.wait().await;
             }
             let end = match self.connect().await {

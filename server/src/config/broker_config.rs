@@ -13,8 +13,10 @@ use millrace_engine::topic_config::{TopicConfig, TopicConfigError};
 use super::admin::{self, AdminConfig};
 use super::authorizer::{self, AuthorizerConfig};
 use super::cluster::{self, ClusterConfig};
+use super::controller::{self, ControllerConfig, Mode};
 use super::directories::{cordoned_log_dirs, log_dirs, wal_dirs};
 use super::listeners::{self, Listener};
+use super::pin_cores::pin_cores;
 use super::sasl::{self, SaslConfig};
 use super::settings::Settings;
 use super::tls::{self, TlsConfig};
@@ -32,8 +34,10 @@ pub use super::released::broker_config::*;
 pub struct BrokerConfig {
     /// `node.id`.
     pub node_id: i32,
-    /// How the broker works in a cluster; `None` for a single node with an embedded controller.
+    /// How the broker works in a cluster; `None` for a single node with an embedded controller, and for a controller without a broker.
     pub cluster: Option<ClusterConfig>,
+    /// How the controller of this process works in its quorum; `None` if there is none, or it is embedded.
+    pub controller: Option<ControllerConfig>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `log.dirs` or `log.dir`. The metadata log is in the first directory.
@@ -42,7 +46,7 @@ pub struct BrokerConfig {
     pub wal_dirs: Vec<PathBuf>,
     /// `cordoned.log.dirs`, as indexes in `log_dirs`. Empty for a single node.
     pub cordoned_log_dirs: Vec<usize>,
-    /// `listeners` and `advertised.listeners`, without those of the controller. At least one.
+    /// `listeners` and `advertised.listeners`, without those of the controller. At least one, unless the process has no broker.
     pub listeners: Vec<Listener>,
     /// The certificates of listeners and of connections to other nodes.
     pub tls: TlsConfig,
@@ -264,6 +268,19 @@ fn groups_config(s: &Settings) -> GroupsConfig {
     }
 }
 
+fn metadata_config(s: &Settings) -> MetadataConfig {
+    MetadataConfig {
+        segment_bytes: s.count_u32("metadata.log.segment.bytes"),
+        segment_ms: s.count("metadata.log.segment.ms"),
+        snapshots: SnapshotSettings {
+            record_bytes_max: s.count("metadata.log.max.record.bytes.between.snapshots"),
+            interval_ms: s.count("metadata.log.max.snapshot.interval.ms"),
+            retention_bytes: s.integer("metadata.max.retention.bytes"),
+            retention_ms: s.integer("metadata.max.retention.ms"),
+        },
+    }
+}
+
 impl BrokerConfig {
     /// Validates combinations of settings and converts them to types. The result must not be used if there are problems.
     pub(super) fn build(
@@ -276,14 +293,18 @@ impl BrokerConfig {
         check_limits(&settings, notices, problems);
         consumer_groups::check(&settings, problems);
         log_cleaner::check(&settings, problems);
-        let listeners = listeners::read(&settings, environment, notices, problems);
-        let mut cluster = cluster::read(&settings, &listeners, notices, problems);
-        let tls = tls::read(&settings, &listeners, cluster.as_mut(), notices, problems);
-        let sasl = sasl::read(&settings, &listeners, notices, problems);
-        let authorizer = authorizer::read(&settings, notices, problems);
-        super::protection::check(&settings, &listeners, problems);
-        let admin = admin::read(&settings, &listeners, notices, problems);
+        let (listeners, of_controller) = listeners::read(&settings, environment, notices, problems);
+        let all = [&listeners[..], &of_controller].concat();
+        let mut cluster = cluster::read(&settings, (&listeners, &of_controller), notices, problems);
         let log_dirs = log_dirs(&settings, problems);
+        let dirs = log_dirs.as_deref().unwrap_or_default();
+        let mut controller = controller::read(&settings, of_controller, dirs, problems);
+        let nodes = (cluster.as_mut(), controller.as_mut());
+        let tls = tls::read(&settings, &listeners, nodes, notices, problems);
+        let sasl = sasl::read(&settings, &all, notices, problems);
+        let authorizer = authorizer::read(&settings, notices, problems);
+        super::protection::check(&settings, &all, problems);
+        let admin = admin::read(&settings, &all, notices, problems);
         let topic_defaults = topic_defaults(&settings, problems);
         let connections_per_ip_overrides = per_ip_overrides(&settings, problems);
         let dir_count = log_dirs.as_ref().map_or(1, Vec::len);
@@ -340,16 +361,7 @@ impl BrokerConfig {
             },
             transactions: transactions::read(s),
             verification: VerificationConfig::read(s),
-            metadata: MetadataConfig {
-                segment_bytes: s.count_u32("metadata.log.segment.bytes"),
-                segment_ms: s.count("metadata.log.segment.ms"),
-                snapshots: SnapshotSettings {
-                    record_bytes_max: s.count("metadata.log.max.record.bytes.between.snapshots"),
-                    interval_ms: s.count("metadata.log.max.snapshot.interval.ms"),
-                    retention_bytes: s.integer("metadata.max.retention.bytes"),
-                    retention_ms: s.integer("metadata.max.retention.ms"),
-                },
-            },
+            metadata: metadata_config(s),
             retention_check_interval_ms: s.count("log.retention.check.interval.ms"),
             checkpoint_interval_ms: s.count("log.flush.offset.checkpoint.interval.ms"),
             producer_id_expiration_ms: s.count("producer.id.expiration.ms"),
@@ -358,9 +370,16 @@ impl BrokerConfig {
             admin,
             millrace,
             cluster,
+            controller,
             settings,
             environment: environment.clone(),
         })
+    }
+
+    /// Whether the process runs a broker, and not only a controller.
+    #[must_use]
+    pub const fn has_broker(&self) -> bool {
+        self.cluster.is_some() || self.controller.is_none()
     }
 
     /// The configuration with dynamic values.
@@ -427,7 +446,7 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
         let message = "0 is allowed only together with max.connections.per.ip.overrides";
         refuse("max.connections.per.ip", message.to_owned());
     }
-    if cluster::is_cluster(s.list("process.roles")) {
+    if Mode::of(s) != Mode::Single {
         return;
     }
     // Every configuration for several brokers has these, so one warning is enough.
@@ -548,34 +567,4 @@ fn millrace(
             _ => WatchdogAction::Log,
         },
     })
-}
-
-/// Parses a list of cores and ranges of cores, such as `0-3,8`.
-fn pin_cores(s: &Settings, problems: &mut Vec<Problem>) -> Option<Vec<usize>> {
-    const KEY: &str = "millrace.pin.cores";
-    let mut cores = Vec::new();
-    for item in s.list(KEY) {
-        let (first, last) = item.split_once('-').unwrap_or((item, item));
-        let range = first.trim_ascii().parse::<usize>().ok().zip(last.trim_ascii().parse().ok());
-        match range {
-            Some((first, last)) if first <= last && last - first < SHARDS_MAX => {
-                cores.extend(first..=last);
-            }
-            _ => {
-                problems.push(Problem::new(
-                    KEY,
-                    item,
-                    "it must be the number of a core, or a range such as 0-3",
-                ));
-                return None;
-            }
-        }
-    }
-    let distinct: std::collections::BTreeSet<usize> = cores.iter().copied().collect();
-    if distinct.len() < cores.len() || cores.len() > SHARDS_MAX {
-        let message = format!("it must name at most {SHARDS_MAX} cores, each of them once");
-        problems.push(Problem::new(KEY, s.display_text(KEY), message));
-        return None;
-    }
-    Some(cores)
 }

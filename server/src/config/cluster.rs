@@ -1,7 +1,8 @@
-//! The settings of a broker that belongs to a cluster (`process.roles=broker`).
+//! The settings of a broker that belongs to a cluster of several nodes.
 
 use std::sync::Arc;
 
+use super::controller::Mode;
 use super::listeners::{self, Endpoint, Listener, SecurityProtocol};
 use super::sasl::{self, CONTROLLER_MECHANISM, INTER_BROKER_MECHANISM};
 use super::settings::Settings;
@@ -11,9 +12,9 @@ use crate::sasl::client::Login;
 use crate::tls::Reloading;
 
 pub(crate) const CLUSTER_ID: &str = "millrace.cluster.id";
-const VOTERS: &str = "controller.quorum.voters";
-const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
-const CONTROLLER_LISTENERS: &str = "controller.listener.names";
+pub(super) const VOTERS: &str = "controller.quorum.voters";
+pub(super) const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
+pub(super) const CONTROLLER_LISTENERS: &str = "controller.listener.names";
 const INTER_BROKER: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 const SELECTOR: &str = "replica.selector.class";
@@ -130,28 +131,17 @@ pub struct ReplicationConfig {
     pub rack_aware_reads: bool,
 }
 
-/// Whether the node is a broker whose controllers are other nodes.
-pub(super) fn is_cluster(roles: &[String]) -> bool {
-    matches!(roles, [role] if role == "broker")
-}
-
-/// Validates the roles and the controllers. Returns `None` for a single node with an embedded controller.
+/// Validates the controllers. Returns `None` for a single node with an embedded controller, and for a controller without a broker.
 pub(super) fn read(
     s: &Settings,
-    listeners: &[Listener],
+    (listeners, controller_listeners): (&[Listener], &[Listener]),
     notices: &mut Vec<Notice>,
     problems: &mut Vec<Problem>,
 ) -> Option<ClusterConfig> {
     check_cluster_id(s, problems);
-    let roles = s.list("process.roles");
-    if roles == ["controller"] {
-        let message = "millrace is a broker: run the controllers of a cluster with Apache Kafka, and set \
-                       process.roles=broker here (docs/operate/cluster.md)";
-        problems.push(Problem::new("process.roles", "controller", message));
-        return None;
-    }
-    if !is_cluster(roles) {
-        check_single_node(s, problems);
+    let mode = Mode::of(s);
+    if mode == Mode::Single {
+        voters(s, problems);
         return None;
     }
     if !s.is_explicit("node.id") && !s.is_explicit("broker.id") {
@@ -159,11 +149,18 @@ pub(super) fn read(
         problems.push(Problem::new("node.id", "", message));
     }
     let controller_security = controller_security(s, problems);
+    let mut controllers = controllers(s, mode, problems);
+    if mode == Mode::Controller {
+        return None;
+    }
+    // The controller of this process knows the leader, even when all configured ones have been replaced.
+    let own = controller_listeners.first().and_then(|listener| listener.advertised.clone());
+    controllers.extend(own.filter(|own| !controllers.contains(own)));
     let inter_broker_listener = inter_broker_listener(s, listeners, problems);
     let listener = listeners.iter().find(|listener| listener.name == inter_broker_listener);
     let protocol = listener.map(|listener| listener.protocol).unwrap_or_default();
     Some(ClusterConfig {
-        controllers: controllers(s, problems),
+        controllers,
         broker_security: node_security(
             s,
             (&inter_broker_listener, protocol),
@@ -211,79 +208,81 @@ fn check_cluster_id(s: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Rejects configurations of a single node with other controllers, because its embedded controller would not join them.
-fn check_single_node(s: &Settings, problems: &mut Vec<Problem>) {
-    let others = "a single node has no other controllers: name this node only, or set process.roles=broker \
-                  to join a cluster whose controllers run Apache Kafka (docs/operate/cluster.md)";
-    for key in [VOTERS, BOOTSTRAP] {
-        if s.list(key).len() > 1 {
-            problems.push(Problem::new(key, s.display_text(key), others));
-        }
-    }
-    if let [voter] = s.list(VOTERS) {
-        match parse_voter(voter) {
-            Some((id, _)) if id == s.integer("node.id") => {}
-            Some(_) => {
-                let message = format!(
-                    "the only voter of a single node must be the node itself, {}; set process.roles=broker \
-                     to join a cluster (docs/operate/cluster.md)",
-                    s.integer("node.id")
-                );
-                problems.push(Problem::new(VOTERS, voter, message));
-            }
-            None => problems.push(Problem::new(VOTERS, voter, VOTER_FORM)),
-        }
-    }
-}
-
 const VOTER_FORM: &str = "it must have the form id@host:port";
 
-fn parse_voter(text: &str) -> Option<(i64, Endpoint)> {
+pub(super) fn parse_voter(text: &str) -> Option<(i64, Endpoint)> {
     let (id, address) = text.split_once('@')?;
     Some((id.trim_ascii().parse().ok()?, parse_controller(address)?))
 }
 
-fn parse_controller(text: &str) -> Option<Endpoint> {
+pub(super) fn parse_controller(text: &str) -> Option<Endpoint> {
     listeners::parse_address(text.trim_ascii()).filter(|a| a.port != 0 && !a.is_wildcard())
 }
 
-fn controllers(s: &Settings, problems: &mut Vec<Problem>) -> Vec<Endpoint> {
-    let mut found: Vec<Endpoint> = Vec::new();
-    for text in s.list(BOOTSTRAP) {
-        match parse_controller(text) {
-            Some(address) => found.push(address),
-            None => {
-                let message = "it must have the form host:port";
-                problems.push(Problem::new(BOOTSTRAP, text, message));
-            }
-        }
-    }
+/// Parses `controller.quorum.voters`.
+pub(super) fn voters(s: &Settings, problems: &mut Vec<Problem>) -> Vec<(i32, Endpoint)> {
+    let mut found: Vec<(i32, Endpoint)> = Vec::new();
     for text in s.list(VOTERS) {
-        match parse_voter(text) {
-            Some((id, _)) if id == s.integer("node.id") => {
-                let message =
-                    "this id belongs to a controller: set node.id to an id that no other node has";
-                problems.push(Problem::new("node.id", id.to_string(), message));
-            }
-            Some((_, address)) if found.contains(&address) => {}
-            Some((_, address)) => found.push(address),
+        let voter =
+            parse_voter(text).and_then(|(id, address)| Some((i32::try_from(id).ok()?, address)));
+        match voter {
+            Some(voter) if found.contains(&voter) => {}
+            Some(voter) => found.push(voter),
             None => problems.push(Problem::new(VOTERS, text, VOTER_FORM)),
         }
     }
+    found
+}
+
+/// Parses `controller.quorum.bootstrap.servers`.
+pub(super) fn bootstrap_servers(s: &Settings, problems: &mut Vec<Problem>) -> Vec<Endpoint> {
+    let mut found: Vec<Endpoint> = Vec::new();
+    for text in s.list(BOOTSTRAP) {
+        match parse_controller(text) {
+            Some(address) if found.contains(&address) => {}
+            Some(address) => found.push(address),
+            None => problems.push(Problem::new(BOOTSTRAP, text, "it must have the form host:port")),
+        }
+    }
+    found
+}
+
+fn controllers(s: &Settings, mode: Mode, problems: &mut Vec<Problem>) -> Vec<Endpoint> {
+    let mut found = bootstrap_servers(s, problems);
+    let voters = voters(s, problems);
+    for (index, (id, address)) in voters.iter().enumerate() {
+        let is_repeated = |(other, at): &(i32, Endpoint)| other == id || at == address;
+        if mode == Mode::Broker && i64::from(*id) == s.integer("node.id") {
+            let message =
+                "this id belongs to a controller: set node.id to an id that no other node has";
+            problems.push(Problem::new("node.id", id.to_string(), message));
+        } else if mode.has_controller() && (*id < 0 || voters[..index].iter().any(is_repeated)) {
+            let message =
+                "each voter needs an id of at least 0 and an address that no other voter has";
+            problems.push(Problem::new(VOTERS, format!("{id}@{address}"), message));
+        } else if !found.contains(address) {
+            found.push(address.clone());
+        }
+    }
     if s.list(BOOTSTRAP).is_empty() && s.list(VOTERS).is_empty() {
-        let message = format!(
-            "a broker needs the addresses of its controllers: set {BOOTSTRAP}, or set \
-             process.roles=broker,controller for a single node"
-        );
-        problems.push(Problem::new("process.roles", "broker", message));
+        let message = if mode == Mode::Broker {
+            format!(
+                "a broker needs the addresses of its controllers: set {BOOTSTRAP}, or set \
+                 process.roles=broker,controller for a single node"
+            )
+        } else {
+            format!(
+                "a controller needs the addresses of all controllers, including its own: set {BOOTSTRAP}"
+            )
+        };
+        problems.push(Problem::new("process.roles", s.display_text("process.roles"), message));
     }
     found
 }
 
 /// Checks the listeners that the controllers have. The broker uses the security protocol of the first one.
-fn controller_security(s: &Settings, problems: &mut Vec<Problem>) -> NodeSecurity {
-    let names: Vec<String> =
-        s.list(CONTROLLER_LISTENERS).iter().map(|name| name.to_uppercase()).collect();
+pub(super) fn controller_security(s: &Settings, problems: &mut Vec<Problem>) -> NodeSecurity {
+    let names = listeners::controller_names(s);
     // Other problems of this setting have been reported with the listeners.
     let protocols = listeners::protocol_map(s, &names, &mut Vec::new());
     for name in names.iter().filter(|name| !protocols.contains_key(*name)) {

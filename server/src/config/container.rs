@@ -173,9 +173,10 @@ fn is_new(log_dir: &Path) -> bool {
     matches!(log_dir.join("meta.properties").try_exists(), Ok(false))
 }
 
-/// Whether this is a single node that has no id yet. A broker of a cluster gets the id of its controllers.
+/// Whether this is a single node that has no id yet. The nodes of a cluster get the id of its quorum.
 fn needs_cluster_id(config: &BrokerConfig) -> bool {
     config.cluster.is_none()
+        && config.controller.is_none()
         && !config.settings.is_explicit(CLUSTER_ID)
         && config.log_dirs.iter().all(|dir| is_new(dir))
 }
@@ -304,7 +305,8 @@ impl Variables {
     fn check_protocol(&self, loaded: LoadedConfig) -> Result<LoadedConfig, ConfigErrors> {
         let Some(variable) = self.by_setting.get(CLIENT_PROTOCOL) else { return Ok(loaded) };
         let wanted = variable.value.to_uppercase();
-        let is_met = loaded.config.listeners.iter().any(|listener| {
+        let of_controller = loaded.config.controller.iter().flat_map(|it| &it.listeners);
+        let is_met = loaded.config.listeners.iter().chain(of_controller).any(|listener| {
             (listener.protocol.has_tls() || !wanted.contains("SSL"))
                 && (listener.protocol.has_sasl() || !wanted.contains("SASL"))
         });

@@ -41,6 +41,8 @@ pub enum Status {
     /// The feature is missing, for the given reason, and ignoring the setting would be unsafe. The broker does not start with a value
     /// other than the default.
     Refused(&'static str),
+    /// The setting works on a controller of a quorum. Other nodes have nothing that it could change, for the given reason.
+    Controller(&'static str),
 }
 
 /// The definition of a broker setting.
@@ -137,6 +139,7 @@ macro_rules! definitions {
     (@default $default:literal) => { Some($default) };
     (@status supported $(internal)?) => { Status::Supported };
     (@status cluster $why:ident) => { Status::Cluster($why) };
+    (@status controller $why:ident $($internal:ident)?) => { Status::Controller($why) };
     (@status ignored $why:ident $($internal:ident)?) => { Status::Ignored($why) };
     (@status unsupported $why:ident $($internal:ident)?) => { Status::Unsupported($why) };
     (@status refused $why:ident) => { Status::Refused($why) };
@@ -175,7 +178,8 @@ const IN_FLIGHT: &str = "requests in flight are limited by size, see `queued.max
 const WAL: &str = "the write-ahead log makes these checkpoints unnecessary";
 const FENCED: &str = "the controllers fence a broker whose heartbeats do not reach them";
 const BUFFERS: &str = "buffers are part of `millrace.memory.bytes`";
-const METADATA_DIR: &str = "the metadata log is in the first of `log.dirs`";
+const METADATA_DIR: &str =
+    "only a controller of a quorum has its metadata log outside the first of `log.dirs`";
 const METRICS: &str = "metrics are available at `millrace.admin.listener`";
 const KERBEROS: &str = "Kerberos is not implemented yet";
 const ASSERTIONS: &str = "the broker gets its tokens with a client secret or from a file";
@@ -192,6 +196,10 @@ const TESTS: &str = "the setting exists for Kafka's tests";
 const THREADS: &str = "each shard has a single thread, see `millrace.shards`";
 const TIERED: &str = "tiered storage is not implemented";
 const TOKENS: &str = "delegation tokens are not implemented yet";
+const QUORUM_COMMIT: &str = "the active controller batches concurrent changes automatically";
+const ELECTION_BACKOFF: &str =
+    "each election waits for a random time, see `controller.quorum.election.timeout.ms`";
+const EVENT_LOG: &str = "the controller does not time its events";
 const GROUP_COMMIT: &str = "each shard batches concurrent writes automatically";
 const TWO_PHASE: &str = "as in Kafka, only an unstable version of InitProducerId can ask for it";
 const UNSTABLE: &str = "there are no unstable versions";

@@ -106,8 +106,11 @@ supported prevents the start if a listener would use it.
 ## Single node or cluster
 
 By default the controller is embedded in the broker, so the listeners in `controller.listener.names` are accepted but not opened.
-With `process.roles=broker`, the broker joins the cluster of the Apache Kafka controllers in `controller.quorum.bootstrap.servers` or
-`controller.quorum.voters`. Each node of a cluster needs its own `node.id`. Brokers connect to each other on the listener
+With `process.roles=broker`, the broker joins the cluster of the controllers in `controller.quorum.bootstrap.servers` or
+`controller.quorum.voters`, which can be those of millrace or of Apache Kafka. With `process.roles=controller`, the node is one of these
+controllers. With both roles it is a broker and a controller of a cluster if these settings name another node, or if
+`millrace.controller.quorum.enable=true`. A single bootstrap server counts as another node only if its port or IP address differs from those
+of the controller listeners. Each node of a cluster needs its own `node.id`. Brokers connect to each other on the listener
 `inter.broker.listener.name`. [cluster](../operate/cluster.md) has complete examples.
 ";
 
@@ -174,6 +177,7 @@ fn broker_row(definition: &Definition) -> Option<String> {
     let scope = match definition.status {
         Status::Supported if !definition.internal => "",
         Status::Cluster(_) => "*In a cluster.* ",
+        Status::Controller(_) if !definition.internal => "*On a controller.* ",
         _ => return None,
     };
     Some(format!(

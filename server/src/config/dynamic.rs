@@ -350,8 +350,12 @@ impl DynamicBrokerConfig for ServerProperties {
             || values().any(|(name, text)| name == PROVIDERS && !text.is_empty());
         let has_effect = |name: &str| {
             update_mode(name) == UpdateMode::ClusterWide
-                && find(name)
-                    .is_some_and(|it| matches!(it.status, Status::Supported | Status::Cluster(_)))
+                && find(name).is_some_and(|it| {
+                    matches!(
+                        it.status,
+                        Status::Supported | Status::Cluster(_) | Status::Controller(_)
+                    )
+                })
         };
         let reference =
             values().find(|(name, text)| has_providers && text.contains("${") && has_effect(name));

@@ -1,12 +1,13 @@
-//! The first SCRAM users of a single node, in the syntax of `kafka-storage format --add-scram`.
+//! The first SCRAM users of a single node or a new quorum, in the syntax of `kafka-storage format --add-scram`.
 
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace_engine::metadata::record::UserScramCredential;
 
+use super::Problem;
+use super::controller::Mode;
 use super::settings::Settings;
-use super::{Problem, cluster};
 use crate::sasl::scram::{ITERATIONS, ScramHash, random_text};
 use crate::sasl::{Mechanism, Secret};
 
@@ -52,9 +53,9 @@ pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<Init
     let text = settings.explicit(INITIAL_USERS).unwrap_or_default().trim_ascii();
     let users = if text.is_empty() {
         Ok(Vec::new())
-    } else if cluster::is_cluster(settings.list("process.roles")) {
+    } else if Mode::of(settings) == Mode::Broker {
         Err(
-            "the controllers of a cluster store its users: format them with kafka-storage format --add-scram",
+            "the controllers of a cluster store its users: set this there, or format them with kafka-storage format --add-scram",
         )
     } else {
         parse(text)
@@ -65,8 +66,11 @@ pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<Init
     })
 }
 
-/// As in Kafka, a value cannot contain a comma.
-fn parse(text: &str) -> Result<Vec<InitialUser>, &'static str> {
+/// Parses a list of users. As in Kafka, a value cannot contain a comma.
+///
+/// # Errors
+/// What is wrong, without any secret.
+pub fn parse(text: &str) -> Result<Vec<InitialUser>, &'static str> {
     let mut users: Vec<(ScramHash, Vec<&str>)> = Vec::new();
     for part in text.split(',') {
         let start = part.trim_ascii_start().split_once("=[");

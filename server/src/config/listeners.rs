@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use super::cluster;
+use super::controller::{Mode, QUORUM_ENABLE};
 use super::settings::Settings;
 use super::{HostEnvironment, Notice, Problem};
 
@@ -91,7 +92,7 @@ impl SecurityProtocol {
     }
 }
 
-/// A listener of the broker.
+/// A listener of the broker or of the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
     /// The name in upper case, such as `PLAINTEXT`.
@@ -108,74 +109,145 @@ pub struct Listener {
 const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 pub(super) const ALLOW_PLAINTEXT: &str = "millrace.allow.plaintext.non.loopback";
 
-/// Parses and validates all settings of listeners.
+/// `controller.listener.names` in upper case.
+pub(super) fn controller_names(settings: &Settings) -> Vec<String> {
+    settings.list(cluster::CONTROLLER_LISTENERS).iter().map(|name| name.to_uppercase()).collect()
+}
+
+/// Parses and validates all settings of listeners. Returns those of the broker, and those of a controller of a quorum.
 pub(super) fn read(
     settings: &Settings,
     environment: &HostEnvironment,
     notices: &mut Vec<Notice>,
     problems: &mut Vec<Problem>,
-) -> Vec<Listener> {
-    let controllers: Vec<String> =
-        settings.list("controller.listener.names").iter().map(|n| n.to_uppercase()).collect();
+) -> (Vec<Listener>, Vec<Listener>) {
+    let (mode, controllers) = (Mode::of(settings), controller_names(settings));
     let found = problems.len();
     let protocols = protocol_map(settings, &controllers, problems);
     let bound = parse_list(settings, "listeners", problems);
     let advertised = parse_list(settings, "advertised.listeners", problems);
     if problems.len() > found {
-        return Vec::new();
+        return (Vec::new(), Vec::new());
     }
     check_protocols(&bound, &protocols, problems);
     check_ports(settings, &bound, problems);
-    let in_cluster = cluster::is_cluster(settings.list("process.roles"));
-    for (name, endpoint) in bound.iter().filter(|(name, _)| controllers.contains(name)) {
+    let (of_controller, of_broker): (Vec<_>, Vec<_>) =
+        bound.into_iter().partition(|(name, _)| controllers.contains(name));
+    check_roles(settings, (&of_broker, &of_controller), notices, problems);
+    let explicit = settings.is_explicit("advertised.listeners");
+    if explicit && mode != Mode::Controller {
+        check_advertised(settings, &advertised, &of_broker, &controllers, problems);
+    }
+    let listener = |name: &String, bind: &Endpoint| Listener {
+        name: name.clone(),
+        // A missing entry has been reported.
+        protocol: protocols
+            .get(name)
+            .and_then(|name| SecurityProtocol::parse(name))
+            .unwrap_or_default(),
+        bind: bind.clone(),
+        advertised: advertised.iter().find(|(other, _)| other == name).map(|(_, it)| it.clone()),
+    };
+    let mut listeners = Vec::new();
+    for (name, bind) in of_broker.iter().filter(|_| mode != Mode::Controller) {
+        let mut listener = listener(name, bind);
+        check_access(settings, &listener, notices, problems);
+        if !explicit {
+            listener.advertised =
+                Some(default_advertised(settings, environment, name, bind, notices));
+        }
+        listeners.push(listener);
+    }
+    if mode != Mode::Controller {
+        check_inter_broker(settings, &listeners, problems);
+    }
+    let mut controller_listeners = Vec::new();
+    for name in controllers.iter().filter(|_| mode.has_controller()) {
+        let Some((_, bind)) = of_controller.iter().find(|(other, _)| other == name) else {
+            let message = format!("listeners does not contain it: add {name}://host:9093 there");
+            problems.push(Problem::new(cluster::CONTROLLER_LISTENERS, name, message));
+            continue;
+        };
+        let mut listener = listener(name, bind);
+        check_access(settings, &listener, notices, problems);
+        let of_voter = own_voter_address(settings).filter(|_| controller_listeners.is_empty());
+        let address = listener.advertised.take().or(of_voter);
+        let address = address
+            .unwrap_or_else(|| default_advertised(settings, environment, name, bind, notices));
+        if address.is_wildcard() || address.port == 0 || bind.port == 0 {
+            let message = "other nodes cannot connect to this controller: use a fixed port, and a host that they can reach";
+            problems.push(Problem::new(
+                "advertised.listeners",
+                format!("{name}://{address}"),
+                message,
+            ));
+        }
+        controller_listeners.push(Listener { advertised: Some(address), ..listener });
+    }
+    (listeners, controller_listeners)
+}
+
+/// The entry of this node in `controller.quorum.voters`.
+fn own_voter_address(settings: &Settings) -> Option<Endpoint> {
+    let mut voters = cluster::voters(settings, &mut Vec::new()).into_iter();
+    voters.find(|(id, _)| i64::from(*id) == settings.integer("node.id")).map(|(_, address)| address)
+}
+
+/// Names of listeners with their addresses.
+type Named = [(String, Endpoint)];
+
+/// Checks that the listeners fit `process.roles`.
+fn check_roles(
+    settings: &Settings,
+    (of_broker, of_controller): (&Named, &Named),
+    notices: &mut Vec<Notice>,
+    problems: &mut Vec<Problem>,
+) {
+    let mode = Mode::of(settings);
+    for (name, endpoint) in of_controller {
         let text = format!("{name}://{endpoint}");
-        if in_cluster {
+        if mode == Mode::Broker {
             let message = format!(
                 "controller.listener.names contains {name}, but this node is not a controller: remove the \
                  listener here, or there"
             );
             problems.push(Problem::new("listeners", text, message));
-        } else {
-            let message =
-                format!("not opening controller listener {text}: the controller is embedded");
+        } else if mode == Mode::Single {
+            let message = format!(
+                "not opening controller listener {text}: the controller is embedded (set {QUORUM_ENABLE}=true if other \
+                 nodes are to join this one)"
+            );
             notices.push(Notice::info("controller.listener.names", message));
         }
     }
-    let bound: Vec<_> = bound.into_iter().filter(|(n, _)| !controllers.contains(n)).collect();
-    if bound.is_empty() && !in_cluster {
-        let text = settings.display_text("listeners");
-        let message = "all listeners belong to the controller: add a listener for clients";
-        problems.push(Problem::new("listeners", text, message));
-    }
-    let explicit = settings.is_explicit("advertised.listeners");
-    if explicit {
-        check_advertised(settings, &advertised, &bound, &controllers, problems);
-    }
-    let mut listeners = Vec::with_capacity(bound.len());
-    for (name, bind) in bound {
-        // A missing entry has been reported.
-        let protocol = protocols.get(&name).and_then(|name| SecurityProtocol::parse(name));
-        let protocol = protocol.unwrap_or(SecurityProtocol::Plaintext);
-        match protocol {
-            SecurityProtocol::Plaintext => {
-                check_exposure(settings, &name, &bind, notices, problems)
-            }
-            SecurityProtocol::Ssl => check_anonymous_access(settings, &name, &bind, notices),
-            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => {}
+    let message = match (mode, of_broker) {
+        (Mode::Single | Mode::Combined, []) => {
+            "all listeners belong to the controller: add a listener for clients"
         }
-        let advertised = if explicit {
-            advertised.iter().find(|(n, _)| *n == name).map(|(_, endpoint)| endpoint.clone())
-        } else {
-            Some(default_advertised(settings, environment, &name, &bind, notices))
-        };
-        listeners.push(Listener { name, protocol, bind, advertised });
+        (Mode::Controller, [_, ..]) => {
+            "this node is not a broker: keep only the listeners in controller.listener.names"
+        }
+        _ => return,
+    };
+    problems.push(Problem::new("listeners", settings.display_text("listeners"), message));
+}
+
+fn check_access(
+    settings: &Settings,
+    listener: &Listener,
+    notices: &mut Vec<Notice>,
+    problems: &mut Vec<Problem>,
+) {
+    let Listener { name, bind, .. } = listener;
+    match listener.protocol {
+        SecurityProtocol::Plaintext => check_exposure(settings, name, bind, notices, problems),
+        SecurityProtocol::Ssl => check_anonymous_access(settings, name, bind, notices),
+        SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => {}
     }
-    check_inter_broker(settings, &listeners, problems);
-    listeners
 }
 
 /// Parses `NAME://host:port`. As in Kafka, a host consists of letters, digits and `-%._:`.
-fn parse_listener(text: &str) -> Option<(String, Endpoint)> {
+pub(super) fn parse_listener(text: &str) -> Option<(String, Endpoint)> {
     let (name, address) = text.split_once("://")?;
     let endpoint = parse_address(address)?;
     (!name.is_empty()).then(|| (name.to_uppercase(), endpoint))

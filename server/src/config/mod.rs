@@ -15,6 +15,7 @@ mod client_metrics;
 pub mod cluster;
 mod consumer_groups;
 pub mod container;
+pub mod controller;
 pub mod definitions;
 #[cfg_attr(doc, doc(hidden))]
 pub mod describe;
@@ -32,6 +33,7 @@ pub mod listeners;
 #[cfg_attr(doc, doc(hidden))]
 pub mod log_cleaner;
 pub(crate) mod overrides;
+mod pin_cores;
 mod protection;
 mod providers;
 #[cfg_attr(doc, doc(hidden))]
@@ -40,6 +42,8 @@ mod released;
 pub mod resource_limits;
 pub mod sasl;
 pub mod settings;
+#[cfg_attr(doc, doc(hidden))]
+pub mod storage;
 mod suggest;
 pub mod tls;
 pub mod transactions;

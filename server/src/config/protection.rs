@@ -1,10 +1,11 @@
 //! Refuses settings that would leave the broker less protected than its configuration says if they were ignored.
 
+use super::controller::Mode;
 use super::definitions;
 use super::listeners::{ALLOW_PLAINTEXT, Listener};
 use super::settings::{Settings, listener_setting};
 use super::suggest::nearest_within;
-use super::{Problem, admin, authorizer, cluster, sasl};
+use super::{Problem, admin, authorizer, sasl};
 
 /// The controllers apply these. A single node is its own controller.
 const POLICIES: [&str; 2] = ["create.topic.policy.class.name", "alter.config.policy.class.name"];
@@ -22,10 +23,10 @@ const PROTECTIONS: [&str; 5] = [
 const MISTAKES_MAX: usize = 2;
 
 pub(super) fn check(settings: &Settings, listeners: &[Listener], problems: &mut Vec<Problem>) {
-    let is_single = !cluster::is_cluster(settings.list("process.roles"));
-    for key in POLICIES.into_iter().filter(|key| is_single && is_set(settings.explicit(key))) {
-        let message = "millrace cannot load Java classes, so a single node cannot enforce this policy: remove \
-                       the setting and restrict changes with ACLs, or use a cluster, whose controllers enforce it";
+    let is_controller = Mode::of(settings) != Mode::Broker;
+    for key in POLICIES.into_iter().filter(|key| is_controller && is_set(settings.explicit(key))) {
+        let message = "millrace cannot load Java classes, so its controller cannot enforce this policy: remove \
+                       the setting and restrict changes with ACLs, or use Kafka's controllers, which enforce it";
         problems.push(Problem::new(key, settings.display_text(key), message));
     }
     let has_sasl = listeners.iter().any(|listener| listener.protocol.has_sasl());
@@ -34,7 +35,7 @@ pub(super) fn check(settings: &Settings, listeners: &[Listener], problems: &mut 
         let is_missed = if has_sasl && is_of_authentication(meant) {
             listener_setting(key).is_some() || !settings.is_explicit(meant)
         } else {
-            (PROTECTIONS.contains(&meant) || (is_single && POLICIES.contains(&meant)))
+            (PROTECTIONS.contains(&meant) || (is_controller && POLICIES.contains(&meant)))
                 && !is_set(settings.explicit(meant))
                 && !protects_nothing(meant, text)
         };

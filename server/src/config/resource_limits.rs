@@ -58,6 +58,9 @@ impl ResourceLimits {
     /// # Errors
     /// If the memory limit is too small for any configuration.
     pub fn fit(self, loaded: LoadedConfig) -> Result<LoadedConfig, ConfigErrors> {
+        if !loaded.config.has_broker() {
+            return Ok(loaded);
+        }
         let LoadedConfig { mut config, mut notices } = loaded;
         notices.extend(self.fit_shards(&mut config));
         notices.extend(self.fit_memory(&mut config));

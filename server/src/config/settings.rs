@@ -8,6 +8,7 @@ use millrace_engine::metadata::configs::ConfigMap;
 use millrace_engine::topic_config;
 use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
 
+use super::controller::Mode;
 use super::definitions::{self, Definition, Status};
 use super::describe::synonym_names;
 use super::dynamic;
@@ -68,15 +69,14 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
         written.into_iter().map(|(key, (value, _))| (key, value)).collect();
     values.extend(overrides.iter().map(|(key, value)| (read.current_name(key), value.as_str())));
 
-    let roles = values.get("process.roles").map(|text| text.split(',').map(str::trim_ascii));
-    let in_cluster = roles.is_some_and(|roles| roles.eq(["broker"]));
     for (key, text) in values {
         match definitions::find(key) {
-            Some(definition) => read.apply(definition, key, text, in_cluster),
+            Some(definition) => read.apply(definition, key, text),
             None => read.apply_unknown(key, text),
         }
     }
     read.settings.unify_broker_id();
+    read.note_other_modes();
     read
 }
 
@@ -91,16 +91,13 @@ impl ParsedSettings {
         name
     }
 
-    fn apply(&mut self, definition: &'static Definition, key: &str, text: &str, in_cluster: bool) {
+    fn apply(&mut self, definition: &'static Definition, key: &str, text: &str) {
         let Ok(value) = definition.parse(text) else { return self.reject(definition, key, text) };
         let is_default = value == definition.default_value()
             || (definition.default.is_none() && text.trim_ascii().is_empty());
         match definition.status {
-            Status::Supported => {}
-            Status::Cluster(_) if in_cluster => {}
-            Status::Ignored(why) | Status::Cluster(why) => {
-                self.notices.push(Notice::info(key, format!("this setting has no effect: {why}")))
-            }
+            Status::Supported | Status::Cluster(_) | Status::Controller(_) => {}
+            Status::Ignored(why) => self.note_no_effect(key, why),
             Status::Unsupported(_) | Status::Refused(_) if is_default => {}
             Status::Unsupported(why) => self.notices.push(Notice::warning(
                 key,
@@ -117,6 +114,25 @@ impl ParsedSettings {
         }
         let setting = Setting { value, explicit: Some(text.to_owned()) };
         self.settings.known.insert(definition.name, setting);
+    }
+
+    fn note_no_effect(&mut self, key: &str, why: &str) {
+        self.notices.push(Notice::info(key, format!("this setting has no effect: {why}")));
+    }
+
+    /// Remarks on the settings that only other kinds of process use.
+    fn note_other_modes(&mut self) {
+        let mode = Mode::of(&self.settings);
+        for definition in definitions::all() {
+            let why = match definition.status {
+                Status::Cluster(why) if mode == Mode::Single => why,
+                Status::Controller(why) if !mode.has_controller() => why,
+                _ => continue,
+            };
+            if self.settings.is_explicit(definition.name) {
+                self.note_no_effect(definition.name, why);
+            }
+        }
     }
 
     fn reject(&mut self, definition: &Definition, key: &str, text: &str) {

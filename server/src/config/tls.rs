@@ -10,6 +10,7 @@ use millrace_engine::metadata::broker_config::BrokerOverrides;
 
 use super::admin::{ADMIN_TLS, TLS_NAME};
 use super::cluster::ClusterConfig;
+use super::controller::ControllerConfig;
 use super::listeners::{Listener, SecurityProtocol};
 use super::settings::{Settings, listener_prefix, listener_setting};
 use super::suggest::nearest;
@@ -120,11 +121,11 @@ pub(super) fn refusal(config: &BrokerConfig, overrides: &BrokerOverrides) -> Opt
     ))
 }
 
-/// Also gives the connections of `cluster` their certificates.
+/// Also gives the connections to other nodes their certificates.
 pub(super) fn read(
     settings: &Settings,
     listeners: &[Listener],
-    mut cluster: Option<&mut ClusterConfig>,
+    (mut cluster, controller): (Option<&mut ClusterConfig>, Option<&mut ControllerConfig>),
     notices: &mut Vec<Notice>,
     problems: &mut Vec<Problem>,
 ) -> TlsConfig {
@@ -135,8 +136,16 @@ pub(super) fn read(
         let role = if is_shared { Role::Both } else { Role::Server };
         reader.add(&listener.name, listener.protocol, role);
     }
-    if let Some(ClusterConfig { broker_security, controller_security, .. }) = &mut cluster {
+    if let Some(ControllerConfig { listeners, security, .. }) = controller {
+        for listener in listeners {
+            let role = if listener.name == security.listener { Role::Both } else { Role::Server };
+            reader.add(&listener.name, listener.protocol, role);
+        }
+        security.tls = reader.config.contexts.get(&security.listener).cloned();
+    } else if let Some(ClusterConfig { controller_security, .. }) = &cluster {
         reader.add(&controller_security.listener, controller_security.protocol, Role::Client);
+    }
+    if let Some(ClusterConfig { broker_security, controller_security, .. }) = &mut cluster {
         for security in [broker_security, controller_security] {
             security.tls = reader.config.contexts.get(&security.listener).cloned();
         }

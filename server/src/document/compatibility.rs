@@ -21,8 +21,7 @@ const ACLS: &str =
     "the code 0 (`UNKNOWN`) is treated like any undefined code; Kafka closes the connection";
 const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
-const QUORUM: &str =
-    "a single node is its only voter, and the controllers of a cluster serve it themselves";
+const QUORUM: &str = "a single node returns `UNSUPPORTED_VERSION`, like a static quorum of Kafka";
 const SHARE: &str = "share groups are not implemented yet";
 const STREAMS: &str =
     "streams groups (KIP-1071) are not implemented yet; applications use the classic protocol";
@@ -55,7 +54,7 @@ kafka_apis! {
     16 ListGroups 0 5 "";
     17 SaslHandshake 0 1 "there is no Kerberos; another request during an authentication closes the connection, after `ILLEGAL_SASL_STATE` only if its response has a top-level error code";
     18 ApiVersions 0 5 "";
-    19 CreateTopics 2 7 "a single node has no `create.topic.policy.class.name`";
+    19 CreateTopics 2 7 "millrace's controllers have no `create.topic.policy.class.name`";
     20 DeleteTopics 1 6 "";
     21 DeleteRecords 0 2 "";
     22 InitProducerId 0 5 "a fenced producer cannot abort the transaction of its successor";
@@ -167,7 +166,7 @@ const TOOLS: &str = "
 | `kafka-get-offsets`, `kafka-delete-records`, `kafka-log-dirs` | everything |
 | `kafka-leader-election`, `kafka-reassign-partitions` | everything |
 | `kafka-features`, `kafka-cluster` | everything, within the limits of UpdateFeatures and UnregisterBroker above |
-| `kafka-metadata-quorum` | describe; add and remove the controllers of a cluster with `--bootstrap-controller` |
+| `kafka-metadata-quorum` | everything; a single node has no voters to add or remove |
 | `kafka-transactions` | `list`, `describe`, `describe-producers`, `find-hanging` and `abort` |
 | `kafka-acls` | everything, with an [authorizer](../operate/security.md#authorization) |
 | `kafka-delegation-tokens` | the same error as from a Kafka broker without delegation tokens |

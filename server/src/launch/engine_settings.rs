@@ -39,6 +39,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
     EngineSettings {
         node_id: config.node_id,
         cluster_id: config.settings.explicit(CLUSTER_ID).map(|id| id.trim_ascii().to_owned()),
+        has_controller: config.controller.is_some(),
         rack: config.rack.clone(),
         log_dirs: config.log_dirs.clone(),
         wal_dirs: config.wal_dirs.clone(),

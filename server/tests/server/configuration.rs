@@ -2,6 +2,7 @@
 
 mod cluster;
 mod container;
+mod controller;
 mod effects;
 mod files;
 mod host;
@@ -210,19 +211,7 @@ const REFUSED: &[(&str, &str)] = &[
         "process.roles=broker\nnode.id=4",
         "process.roles=broker: a broker needs the addresses of its controllers: set controller.quorum.bootstrap.servers, or set process.roles=broker,controller for a single node",
     ),
-    (
-        "process.roles=controller",
-        "process.roles=controller: millrace is a broker: run the controllers of a cluster with Apache Kafka, and set process.roles=broker here (docs/operate/cluster.md)",
-    ),
     ("node.id=2\nbroker.id=3", "broker.id=3: it must equal node.id, which is 2"),
-    (
-        "controller.quorum.bootstrap.servers=a:1,b:1",
-        "controller.quorum.bootstrap.servers=a:1,b:1: a single node has no other controllers: name this node only, or set process.roles=broker to join a cluster whose controllers run Apache Kafka (docs/operate/cluster.md)",
-    ),
-    (
-        "controller.quorum.voters=2@a:1",
-        "controller.quorum.voters=2@a:1: the only voter of a single node must be the node itself, 1; set process.roles=broker to join a cluster (docs/operate/cluster.md)",
-    ),
     (
         "controller.quorum.voters=a:1",
         "controller.quorum.voters=a:1: it must have the form id@host:port",
@@ -344,7 +333,7 @@ fn invalid_settings_are_rejected() {
 
 #[test]
 fn all_problems_are_reported_at_once() {
-    let text = "num.partitions=0\nlog.dirs=\nprocess.roles=controller\nnum.partition=3\n";
+    let text = "num.partitions=0\nlog.dirs=\nprocess.roles=observer\nnum.partition=3\n";
     let overrides = ["nonsense".to_owned(), "=x".to_owned(), "node.id=-1".to_owned()];
     let errors = config::load(text.as_bytes(), &overrides, &environment()).expect_err("refused");
     let mut keys: Vec<&str> = errors.problems.iter().map(|p| p.key.as_str()).collect();

@@ -145,7 +145,7 @@ const BROKER_SETTINGS: &[Row] = &[
         HonouredOrRefused("Kafka's own providers resolve references in `server.properties`. If a dynamic value of a supported setting \
                            refers to a provider, the broker stops, and does not start.")),
     (&["metadata.log.dir"],
-        Refused("A single node does not start if only this directory has a metadata log. A broker of a cluster needs none.")),
+        HonouredOrRefused("A controller of a quorum uses it. A single node does not start if only this directory has a metadata log.")),
     (&["sasl.enabled.mechanisms", "sasl.jaas.config", "sasl.server.max.receive.size", "sasl.mechanism.*"],
         HonouredOrRefused("The broker does not start if it would need Kerberos or a login module that is not Kafka's. With a SASL \
                            listener, it stops at a dynamic SASL setting that differs from `server.properties`, and does not start.")),
@@ -167,7 +167,7 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["group.share.*", "group.streams.*", "share.coordinator.*", "errors.deadletterqueue.*"],
         NoEffect("They apply only to the kinds of groups that the broker does not serve.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
-        Refused("A single node does not start. In a cluster, the controllers apply the policies.")),
+        Refused("A single node or a controller does not start. Kafka's controllers apply the policies for millrace's brokers too.")),
     (&["client.quota.callback.class"], Refused("The broker does not start.")),
     (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
     (&["offsets.topic.compression.codec"], Reported("The broker reads compressed offsets, and writes them uncompressed.")),

@@ -21,8 +21,8 @@ use crate::types::{NodeId, Offset};
 /// What shard 0 knows about the metadata of the cluster.
 #[derive(Debug)]
 pub struct MetadataFollower {
-    /// The directory of the snapshots.
-    dir: Arc<Path>,
+    /// The directory of the snapshots. `None` if a controller in the same process has the metadata on disk.
+    dir: Option<Arc<Path>>,
     schedule: SnapshotSchedule,
     image: Arc<MetadataImage>,
     quorum: Vec<ControlRecord>,
@@ -41,7 +41,7 @@ impl MetadataFollower {
     /// Starts after the metadata in a snapshot that contains everything up to the offset `saved`.
     #[must_use]
     pub fn new(
-        dir: Arc<Path>,
+        dir: Option<Arc<Path>>,
         schedule: SnapshotSchedule,
         saved: Offset,
         assignments: DirAssignments,
@@ -64,17 +64,17 @@ impl MetadataFollower {
         self.image.provenance.offset > self.saved
     }
 
-    fn write_snapshot(&mut self, now: Clock) -> Effect {
+    fn write_snapshot(&mut self, now: Clock) -> Option<Effect> {
         self.saved = self.image.provenance.offset;
-        Effect::Run(Job::WriteMetadataSnapshot(Box::new(MetadataSnapshot {
-            dir: Arc::clone(&self.dir),
+        Some(Effect::Run(Job::WriteMetadataSnapshot(Box::new(MetadataSnapshot {
+            dir: self.dir.clone()?,
             image: Arc::clone(&self.image),
             quorum: self.quorum.clone(),
             settings: *self.schedule.settings(),
             sealed: Vec::new(),
             active_bytes: 0,
             now_ms: now.wall_ms,
-        })))
+        }))))
     }
 
     /// A snapshot has been written, or could not be.
@@ -132,7 +132,7 @@ impl Shard {
         follower.received_bytes += committed.bytes;
         follower.waiting.push_back((follower.image.provenance.offset, reply_to));
         if follower.schedule.on_change(now.monotonic, follower.received_bytes) {
-            effects.push(follower.write_snapshot(now));
+            effects.extend(follower.write_snapshot(now));
         }
         let cordoned = &self.dynamic_settings.cordoned_log_dirs;
         let log_dirs = self.log_dirs.uncordoned(online_log_dirs, cordoned);
@@ -183,7 +183,7 @@ impl Shard {
     /// Saves the metadata, so that the next start has to fetch little. For a clean shutdown.
     pub fn save_metadata(&mut self, now: Clock, effects: &mut Vec<Effect>) {
         let follower = self.metadata_follower.as_mut().filter(|follower| follower.has_unsaved());
-        effects.extend(follower.map(|follower| follower.write_snapshot(now)));
+        effects.extend(follower.and_then(|follower| follower.write_snapshot(now)));
     }
 
     /// Whether the controller is embedded in this broker, on this shard.

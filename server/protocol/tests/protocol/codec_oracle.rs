@@ -27,6 +27,7 @@ const NOT_IN_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::DescribeLogDirs, 5),
     (ApiKey::DeleteGroups, 3),
     (ApiKey::BrokerHeartbeat, 2),
+    (ApiKey::AddRaftVoter, 1),
     (ApiKey::UnregisterController, 0),
     (ApiKey::MillraceQuorum, 0),
 ];

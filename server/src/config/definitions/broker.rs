@@ -4,7 +4,7 @@ use super::*;
 
 definitions! {
     "process.roles" List "broker,controller" [ListOf(&["broker", "controller"])] High supported
-        "Roles of this node: `broker,controller` for a single node with an embedded controller, or `broker` to join a cluster.";
+        "Roles of this node: `broker`, `controller` or both. A node with both roles that names no other controller is a single node with an embedded controller.";
     "node.id" Int "1" [AtLeast(0)] High supported
         "Id of this node, which is also its broker id.";
     "broker.id" Int "-1" [Any] High supported

@@ -44,11 +44,13 @@ definitions! {
     "millrace.scrub.bytes.per.second" Long "4194304" [AtLeast(65_536)] Low supported
         "Maximum read rate of each shard while scrubbing.";
     "millrace.cluster.id" String null [Any] Low supported
-        "The id of the cluster. New log directories get it, and the broker does not start with those of another cluster. By default, a new single node chooses a random id, and a broker of a cluster uses that of its controllers.";
+        "The id of the cluster. New log directories get it, and the broker does not start with those of another cluster. By default, a new single node or quorum chooses a random id, and other nodes use that of the controllers.";
+    "millrace.controller.quorum.enable" Boolean "false" [Any] Medium supported
+        "Whether a node with both roles opens its controller listener even if it names no other controller, so that other nodes can join it. It is then a cluster of one, and cannot become a single node again.";
     "millrace.handshake.timeout.ms" Long "30000" [AtLeast(1)] Low supported
         "How long a client may take for its TLS handshake, and for each authentication with SASL, before the broker closes the connection.";
     "millrace.initial.scram.credentials" Password null [Any] Medium supported
-        "The SCRAM users that a single node creates at its first start, such as `SCRAM-SHA-512=[name=admin,password=secret]`, separated by commas. The syntax is that of `kafka-storage format --add-scram`. Later starts change no user.";
+        "The SCRAM users that a single node or a new quorum creates at its first start, such as `SCRAM-SHA-512=[name=admin,password=secret]`, separated by commas. The syntax is that of `kafka-storage format --add-scram`. Later starts change no user.";
     "millrace.allow.plaintext.non.loopback" Boolean null [Any] High supported
         "Whether other machines may connect to listeners without encryption and authentication. `true` allows it, `false` refuses to start with such a listener, and by default the broker starts with a warning. `PLAIN` without TLS needs `true`.";
 }

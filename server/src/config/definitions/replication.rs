@@ -3,9 +3,9 @@
 use super::*;
 
 definitions! {
-    "auto.leader.rebalance.enable" Boolean "true" [Any] High ignored CONTROLLERS
+    "auto.leader.rebalance.enable" Boolean "true" [Any] High controller CONTROLLERS
         "Whether the controller moves leadership back to the preferred replicas periodically.";
-    "leader.imbalance.check.interval.seconds" Long "300" [AtLeast(1)] High ignored CONTROLLERS
+    "leader.imbalance.check.interval.seconds" Long "300" [AtLeast(1)] High controller CONTROLLERS
         "How often the controller checks the balance of leaders.";
     "controller.socket.timeout.ms" Int "30000" [Any] Medium cluster QUORUM
         "How long a broker waits for a response of a controller before it sends the request again. Unless this is set, it waits 5 seconds.";
@@ -31,9 +31,9 @@ definitions! {
         "Socket receive buffer of replica fetchers.";
     "replica.socket.timeout.ms" Int "30000" [Any] High cluster SINGLE_BROKER
         "Socket timeout of replica fetchers.";
-    "unclean.leader.election.enable" Boolean "false" [Any] High ignored CONTROLLERS
+    "unclean.leader.election.enable" Boolean "false" [Any] High controller CONTROLLERS
         "Whether a replica that is not in sync may become leader if no other is available, which can lose records.";
-    "unclean.leader.election.interval.ms" Long "300000" [AtLeast(1)] Medium ignored CONTROLLERS internal
+    "unclean.leader.election.interval.ms" Long "300000" [AtLeast(1)] Medium controller CONTROLLERS internal
         "How often the controller checks for partitions that need an unclean leader election.";
     "follower.fetch.last.tiered.offset.enable" Boolean "false" [Any] Medium unsupported TIERED
         "Whether a new follower starts replication at the last tiered offset.";

@@ -59,7 +59,7 @@ fn every_broker_setting_that_is_not_implemented_has_a_row() {
     for setting in definitions::all() {
         let (name, row) = (setting.name, handling(Kind::BrokerSetting, setting.name));
         let is_consistent = match setting.status {
-            Status::Supported | Status::Cluster(_) => {
+            Status::Supported | Status::Cluster(_) | Status::Controller(_) => {
                 matches!(row, None | Some(Handling::Honoured(_) | Handling::HonouredOrRefused(_)))
             }
             Status::Ignored(_) => matches!(row, None | Some(Handling::NoEffect(_))),

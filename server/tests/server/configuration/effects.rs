@@ -583,7 +583,8 @@ fn check(supported: &BTreeSet<&'static str>, table: &[(&[&'static str], &[Test])
 
 #[test]
 fn every_supported_setting_has_a_test_of_its_effect() {
-    let is_supported = |status| matches!(status, Status::Supported | Status::Cluster(_));
+    let is_supported =
+        |status| matches!(status, Status::Supported | Status::Cluster(_) | Status::Controller(_));
     let of_brokers = definitions::all().filter(|definition| is_supported(definition.status));
     let of_topics =
         topic_config::DEFINITIONS.iter().filter(|def| !def.internal && def.no_effect.is_none());

@@ -1,0 +1,144 @@
+//! The roles of a process, and the settings of a controller that belongs to a quorum.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use super::Problem;
+use super::cluster::{self, BOOTSTRAP, CONTROLLER_LISTENERS, NodeSecurity, VOTERS};
+use super::listeners::{self, Endpoint, Listener};
+use super::settings::Settings;
+
+/// Name of the setting that makes a node with both roles part of a quorum, even if it names no other controller.
+pub const QUORUM_ENABLE: &str = "millrace.controller.quorum.enable";
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
+const IDLE_INTERVAL: &str = "metadata.max.idle.interval.ms";
+
+/// What a process runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// A broker with an embedded controller.
+    Single,
+    /// A broker whose controllers are other nodes.
+    Broker,
+    /// A controller of a quorum.
+    Controller,
+    /// A controller of a quorum, and a broker of its cluster.
+    Combined,
+}
+
+impl Mode {
+    pub(super) fn of(s: &Settings) -> Self {
+        match s.list("process.roles") {
+            [role] if role == "broker" => Self::Broker,
+            [role] if role == "controller" => Self::Controller,
+            _ if s.boolean(QUORUM_ENABLE) || names_other_controllers(s) => Self::Combined,
+            _ => Self::Single,
+        }
+    }
+
+    /// Whether the process runs a controller of a quorum.
+    pub(super) const fn has_controller(self) -> bool {
+        matches!(self, Self::Controller | Self::Combined)
+    }
+}
+
+fn names_other_controllers(s: &Settings) -> bool {
+    match (s.list(VOTERS), s.list(BOOTSTRAP)) {
+        ([_, _, ..], _) | (_, [_, _, ..]) => true,
+        ([voter], _) => {
+            cluster::parse_voter(voter).is_some_and(|(id, _)| id != s.integer("node.id"))
+        }
+        ([], [server]) => cluster::parse_controller(server).is_some_and(|it| is_other_node(s, &it)),
+        ([], []) => false,
+    }
+}
+
+/// Whether an address cannot be that of a controller listener of this node. A host name can always be one of its names.
+fn is_other_node(s: &Settings, address: &Endpoint) -> bool {
+    let names = listeners::controller_names(s);
+    let all = s.list("listeners").iter().chain(s.list("advertised.listeners"));
+    let own = all.filter_map(|text| listeners::parse_listener(text));
+    let mut own = own.filter(|(name, _)| names.contains(name)).peekable();
+    let ip = |endpoint: &Endpoint| {
+        endpoint.host.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified())
+    };
+    own.peek().is_some()
+        && own.all(|(_, own)| {
+            own.port != address.port || ip(&own).zip(ip(address)).is_some_and(|(a, b)| a != b)
+        })
+}
+
+/// How a controller works together with the others of its quorum.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ControllerConfig {
+    /// Its listeners, in the order of `controller.listener.names`. There is at least one, and all are advertised.
+    pub listeners: Vec<Listener>,
+    /// `metadata.log.dir`, or the first log directory.
+    pub metadata_dir: PathBuf,
+    /// `controller.quorum.voters`, with their node ids.
+    pub voters: Vec<(i32, Endpoint)>,
+    /// `controller.quorum.bootstrap.servers`.
+    pub bootstrap_servers: Vec<Endpoint>,
+    /// How connections to the other controllers are protected.
+    pub security: NodeSecurity,
+    /// `controller.quorum.auto.join.enable`, if it is set.
+    pub auto_join: Option<bool>,
+    /// `controller.quorum.fetch.timeout.ms`.
+    pub leader_timeout_ms: u64,
+    /// `controller.quorum.election.timeout.ms`.
+    pub election_timeout_ms: u64,
+    /// `controller.quorum.request.timeout.ms`.
+    pub request_timeout_ms: u64,
+    /// `metadata.max.idle.interval.ms` if it is set, and otherwise 0.
+    pub idle_interval_ms: u64,
+    /// `broker.session.timeout.ms`.
+    pub session_timeout_ms: u64,
+    /// `leader.imbalance.check.interval.seconds` in milliseconds; `None` with `auto.leader.rebalance.enable=false`.
+    pub leader_imbalance_check_ms: Option<u64>,
+    /// `unclean.leader.election.interval.ms`.
+    pub unclean_election_check_ms: u64,
+}
+
+/// Returns `None` unless the process runs a controller of a quorum. `listeners` are those of the controller.
+pub(super) fn read(
+    s: &Settings,
+    listeners: Vec<Listener>,
+    log_dirs: &[PathBuf],
+    problems: &mut Vec<Problem>,
+) -> Option<ControllerConfig> {
+    let mode = Mode::of(s);
+    if !mode.has_controller() {
+        return None;
+    }
+    if mode == Mode::Combined && s.is_explicit(QUORUM_ENABLE) && !s.boolean(QUORUM_ENABLE) {
+        let message = format!(
+            "a single node has no other controllers: remove this setting, or them from {VOTERS} and {BOOTSTRAP}"
+        );
+        problems.push(Problem::new(QUORUM_ENABLE, "false", message));
+    }
+    if s.list(CONTROLLER_LISTENERS).is_empty() {
+        let message = "a controller needs a listener: set it to CONTROLLER, and add CONTROLLER://host:9093 to listeners";
+        problems.push(Problem::new(CONTROLLER_LISTENERS, "", message));
+    }
+    let dir = s.text("metadata.log.dir").map(str::trim_ascii).filter(|dir| !dir.is_empty());
+    let imbalance_check_ms =
+        s.count("leader.imbalance.check.interval.seconds").saturating_mul(1000);
+    Some(ControllerConfig {
+        listeners,
+        metadata_dir: dir.map(PathBuf::from).or_else(|| log_dirs.first().cloned())?,
+        voters: cluster::voters(s, &mut Vec::new()),
+        bootstrap_servers: cluster::bootstrap_servers(s, &mut Vec::new()),
+        // The problems of the addresses and of the security have been reported for the cluster.
+        security: cluster::controller_security(s, &mut Vec::new()),
+        auto_join: s.is_explicit(AUTO_JOIN).then(|| s.boolean(AUTO_JOIN)),
+        leader_timeout_ms: s.count("controller.quorum.fetch.timeout.ms"),
+        election_timeout_ms: s.count("controller.quorum.election.timeout.ms"),
+        request_timeout_ms: s.count("controller.quorum.request.timeout.ms"),
+        idle_interval_ms: if s.is_explicit(IDLE_INTERVAL) { s.count(IDLE_INTERVAL) } else { 0 },
+        session_timeout_ms: s.count("broker.session.timeout.ms"),
+        leader_imbalance_check_ms: s
+            .boolean("auto.leader.rebalance.enable")
+            .then_some(imbalance_check_ms),
+        unclean_election_check_ms: s.count("unclean.leader.election.interval.ms"),
+    })
+}

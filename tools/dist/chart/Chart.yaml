@@ -1,6 +1,6 @@
 apiVersion: v2
 name: millrace
-description: An event streaming broker for Kafka clients, as a single node or as brokers with Apache Kafka's controllers
+description: An event streaming broker for Kafka clients, as a single node or as a cluster
 type: application
 version: 0.4.0
 appVersion: "0.4.0"

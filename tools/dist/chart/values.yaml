@@ -44,10 +44,13 @@ broker:
   affinity: {}
 
 controller:
+  # millrace, which runs broker.image, or kafka. The default is kafka if controller.image names an image or the installed controllers
+  # are Kafka's, and otherwise millrace.
+  kind: ""
   image:
-    # Apache Kafka 4.1 to 4.4, with `java` in its PATH and Kafka's libraries in /opt/kafka/libs.
-    repository: apache/kafka
-    tag: "4.3.1"
+    # Apache Kafka 4.1 to 4.4, with `java` in its PATH and Kafka's libraries in /opt/kafka/libs. The default is apache/kafka:4.3.1.
+    repository: ""
+    tag: ""
     pullPolicy: IfNotPresent
   # 0 for a single node, otherwise 1, 3 or 5. It cannot be changed after the installation.
   replicas: 0
@@ -58,7 +61,7 @@ controller:
   secrets: []
   # Lines of controller.properties.
   settings: {}
-  # Half of the memory limit is Java's heap.
+  # For Kafka, half of the memory limit is Java's heap.
   resources:
     requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 1Gi}

@@ -2,9 +2,10 @@
 
 import json
 import re
+import shutil
 
 import provision
-from check import FRESH, check, expect
+from check import FRESH, Context, check, expect
 from client import run
 from control_plane import ControlPlane, helm
 from pods import Kubelet, Pod
@@ -14,6 +15,7 @@ from .confluent import until
 CHART = provision.ROOT / "tools" / "dist" / "chart"
 IMAGE = "--set=broker.image.repository=millrace"
 CLUSTER = "--set=broker.replicas=3,controller.replicas=3"
+KAFKA = "--set=controller.kind=kafka"
 NEEDS = ("helm", "kubernetes", "network", "kcat")
 OPTIONS = {"stage": FRESH, "targets": ("millrace",)}
 ROLE_OPTIONS = {
@@ -34,6 +36,7 @@ BAD_VALUES = {
     "--set=broker.replicas=0": "/broker/replicas",
     "--set=broker.replicas=3": "several brokers need controllers",
     "--set=controller.replicas=2": "must be one of 0, 1, 3, 5",
+    "--set=controller.kind=zookeeper": "/controller/kind",
     "--set=controller.clusterId=mine": "/controller/clusterId",
     "--set=broker.storage.size=20GB": "/broker/storage/size",
     "--set=broker.resources.limits.memory=1GB": "/broker/resources/limits/memory",
@@ -75,6 +78,10 @@ def values(context):
     text, _ = helm(context.work, "template", "demo", CHART, IMAGE, *(f"--set-json={key}={json.dumps(it)}" for key, it in options.items()))
     for wanted, count in (("scheme: HTTPS}", 3), ("scheme: https", 2), ("serverName: brokers", 1)):
         expect(text.count(wanted) == count, f"an admin port with TLS needs {wanted} {count} times:\n{text}")
+    for flags, is_kafka in (([], False), ([KAFKA], True), (["--set=controller.image.tag=4.3.1"], True)):
+        cluster, _ = helm(context.work, "template", "demo", CHART, IMAGE, CLUSTER, "--set=metrics.podMonitor.enabled=true", *flags)
+        found = ('"apache/kafka:4.3.1"' in cluster, "java" in cluster, cluster.count("kind: PodMonitor"), cluster.count("{port: 9644}"))
+        expect(found == ((True, True, 1, 1) if is_kafka else (False, False, 2, 2)), f"{flags}: {found}")
     version = run([context.target.binary, "--version"])[0].split()[1]
     expect(f'image: "millrace:{version}"' in text, f"the appVersion of the chart is not {version}")
 
@@ -88,6 +95,27 @@ def install(plane, namespace, count, *flags):
     until(lambda: len(plane.objects(namespace, "pods")) == count,
           lambda: f"pods are missing: {[event['message'] for event in plane.objects(namespace, 'events').values()]}", 60)
     return plane.objects(namespace, "pods"), notes
+
+
+def expect_stable_kinds(plane: ControlPlane) -> None:
+    """An upgrade keeps controllers whose StatefulSet does not name their kind, which are Kafka's, and never returns to them."""
+    def template() -> dict:
+        return plane.objects("kinds", "statefulsets", "apis/apps/v1")["demo-millrace-controller"]["spec"]["template"]
+
+    unnamed = shutil.copytree(CHART, plane.work / "unnamed")
+    file = unnamed / "templates/statefulset.yaml"
+    file.write_text(re.sub(r" +millrace/kind: .*\n", "", file.read_text()))
+    plane.create("/api/v1/namespaces", {"metadata": {"name": "kinds"}})
+    flags = ("--namespace=kinds", IMAGE, CLUSTER)
+    helm(plane.work, "install", "demo", unnamed, *flags, KAFKA)
+    installed = template()
+    for _ in range(2):
+        helm(plane.work, "upgrade", "demo", CHART, *flags)
+        expect(template() == installed, f"an upgrade has changed Kafka's controllers: {template()}")
+    helm(plane.work, "upgrade", "demo", CHART, *flags, "--set=controller.kind=millrace")
+    expect("java" not in json.dumps(template()), f"the controllers still need Java: {template()}")
+    _, error = helm(plane.work, "upgrade", "demo", CHART, *flags, KAFKA, code=1)
+    expect("controller.kind must stay millrace" in error, error)
 
 
 def wait_for_probe(pod, probe):
@@ -131,6 +159,7 @@ def single_node(context):
         for namespace, installed in (("single", 0), ("options", 3)):
             _, error = helm(plane.work, "upgrade", "demo", CHART, f"--namespace={namespace}", IMAGE, "--set=controller.replicas=5", code=1)
             expect(f"controller.replicas must stay {installed}" in error, error)
+        expect_stable_kinds(plane)
         kubelet = Kubelet(plane, "single", context.target.binary)
 
     pod = Pod(kubelet, found["demo-millrace-0"])
@@ -151,11 +180,21 @@ def single_node(context):
     expect(not re.search("ERROR|unknown setting|no effect", pod.log.read_text()), pod.failure("it has logged errors or useless settings"))
 
 
+@check("chart: brokers and controllers form a cluster, and restart in turn", needs=NEEDS, seconds=600, long=True, **OPTIONS)
+def cluster(context: Context) -> None:
+    restart_in_turn(context, 0)
+
+
 @check("chart: brokers and Kafka's controllers form a cluster, and restart in turn", needs=(*NEEDS, "jars"), seconds=600, long=True,
        **OPTIONS)
-def cluster(context):
+def cluster_with_kafka(context: Context) -> None:
+    # A JVM exits with 143 after SIGTERM.
+    restart_in_turn(context, 143, KAFKA)
+
+
+def restart_in_turn(context: Context, controller_exit_code: int, *flags: str) -> None:
     with ControlPlane(context.work) as plane:
-        found, notes = install(plane, "cluster", 6, CLUSTER)
+        found, notes = install(plane, "cluster", 6, CLUSTER, *flags)
         kubelet = Kubelet(plane, "cluster", context.target.binary)
     pods = [Pod(kubelet, pod) for pod in found.values()]
     brokers, controllers = ([pod for pod in pods if pod.container["name"] == role] for role in ("broker", "controller"))
@@ -179,12 +218,11 @@ def cluster(context):
     kcat(kubelet, notes, "-P", stdin="first\n")
     for pod in pods:
         until(in_sync, "the topic does not have three replicas in sync", 90)
-        # A JVM exits with 143 after SIGTERM.
-        stop(pod, code=0 if pod in brokers else 143)
+        stop(pod, code=0 if pod in brokers else controller_exit_code)
         kcat(kubelet, notes, "-P", "-X", "enable.idempotence=true", stdin=f"{pod.name}\n")
         pod.start()
         wait_until_ready(pod)
     expect_records(kcat(kubelet, notes, "-C", "-e"), ["first", *found])
     # `helm uninstall` stops pods in any order too.
-    stop(*controllers, code=143)
+    stop(*controllers, code=controller_exit_code)
     stop(*brokers)

@@ -31,3 +31,36 @@ labels:
 {{- define "millrace.roles" -}}
 broker{{ if .Values.controller.replicas }} controller{{ end }}
 {{- end }}
+
+{{/* The kind of the controllers that are installed, if any. Charts that set no annotation ran only Kafka's. */}}
+{{- define "millrace.installedKind" -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "millrace.name" (list . "controller")) -}}
+{{ dig "metadata" "annotations" "millrace/kind" "kafka" . }}
+{{- end -}}
+{{- end }}
+
+{{/* The program of a role: "millrace" or "kafka". */}}
+{{- define "millrace.kind" -}}
+{{- $ := first . -}}
+{{- $values := $.Values.controller -}}
+{{- if eq (last .) "broker" -}}
+millrace
+{{- else if $values.kind -}}
+{{ $values.kind }}
+{{- else if or $values.image.repository $values.image.tag -}}
+kafka
+{{- else -}}
+{{ include "millrace.installedKind" $ | default "millrace" }}
+{{- end -}}
+{{- end }}
+
+{{/* Whether other pods can read the metrics of a role: "true" or empty. */}}
+{{- define "millrace.hasMetrics" -}}
+{{ if and (first .).Values.metrics.enabled (eq (include "millrace.kind" .) "millrace") }}true{{ end }}
+{{- end }}
+
+{{/* Both kinds of controllers use this id, so that one can continue with the volumes of the other. */}}
+{{- define "millrace.clusterId" -}}
+{{- $derived := include "millrace.name" (list . "controller") | printf "%s/%s" .Release.Namespace | sha256sum | trunc 21 | printf "%sA" -}}
+{{ .Values.controller.clusterId | default $derived }}
+{{- end }}

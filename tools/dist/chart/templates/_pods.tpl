@@ -2,8 +2,13 @@
 {{- define "millrace.container" -}}
 {{- $ := first . -}}
 {{- $values := get $.Values (last .) -}}
-image: "{{ $values.image.repository }}:{{ $values.image.tag | default $.Chart.AppVersion }}"
+{{- if eq (include "millrace.kind" .) "kafka" -}}
+image: "{{ $values.image.repository | default "apache/kafka" }}:{{ $values.image.tag | default "4.3.1" }}"
 imagePullPolicy: {{ $values.image.pullPolicy }}
+{{- else -}}
+image: "{{ $.Values.broker.image.repository }}:{{ $.Values.broker.image.tag | default $.Chart.AppVersion }}"
+imagePullPolicy: {{ $.Values.broker.image.pullPolicy }}
+{{- end }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -27,9 +32,20 @@ volumeMounts:
   {{- end }}
 {{- end }}
 
-{{- define "millrace.containers.broker" -}}
-{{- $role := list . "broker" -}}
+{{/* The probes that tell whether the process of a role works. */}}
+{{- define "millrace.liveness" -}}
 {{- $scheme := include "millrace.adminScheme" . | upper -}}
+startupProbe:
+  httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
+  periodSeconds: 2
+  failureThreshold: 60
+livenessProbe:
+  httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
+  timeoutSeconds: 5
+{{- end }}
+
+{{- define "millrace.containers.broker.millrace" -}}
+{{- $role := list . "broker" -}}
 containers:
   - name: broker
     {{- include "millrace.container" $role | nindent 4 }}
@@ -44,23 +60,33 @@ containers:
     ports:
       - {name: kafka, containerPort: 9092}
       - {name: admin, containerPort: 9644}
-    startupProbe:
-      httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
-      periodSeconds: 2
-      failureThreshold: 60
-    livenessProbe:
-      httpGet: {path: /livez, port: admin, scheme: {{ $scheme }}}
-      timeoutSeconds: 5
+    {{- include "millrace.liveness" $role | nindent 4 }}
     readinessProbe:
-      httpGet: {path: /readyz, port: admin, scheme: {{ $scheme }}}
+      httpGet: {path: /readyz, port: admin, scheme: {{ include "millrace.adminScheme" $role | upper }}}
+      periodSeconds: 2
+      timeoutSeconds: 2
+{{- end }}
+
+{{- define "millrace.containers.controller.millrace" -}}
+{{- $role := list . "controller" -}}
+containers:
+  - name: controller
+    {{- include "millrace.container" $role | nindent 4 }}
+    command: [millrace, /mnt/shared/config/$(POD_NAME).properties]
+    ports:
+      - {name: controller, containerPort: 9093}
+      - {name: admin, containerPort: 9644}
+    {{- include "millrace.liveness" $role | nindent 4 }}
+    {{- /* An update that replaces Kafka's controllers must not wait for a leader: there may be none until the last one is replaced. */}}
+    readinessProbe:
+      tcpSocket: {port: controller}
       periodSeconds: 2
       timeoutSeconds: 2
 {{- end }}
 
 {{/* The image's own start script writes to the root file system. */}}
-{{- define "millrace.containers.controller" -}}
+{{- define "millrace.containers.controller.kafka" -}}
 {{- $role := list . "controller" -}}
-{{- $derivedId := include "millrace.name" $role | printf "%s/%s" .Release.Namespace | sha256sum | trunc 21 | printf "%sA" -}}
 initContainers:
   - name: format
     {{- include "millrace.container" $role | nindent 4 }}
@@ -70,7 +96,7 @@ initContainers:
       - format
       - --ignore-formatted
       - --config=/mnt/shared/config/$(POD_NAME).properties
-      - --cluster-id={{ .Values.controller.clusterId | default $derivedId }}
+      - --cluster-id={{ include "millrace.clusterId" . }}
 containers:
   - name: controller
     {{- include "millrace.container" $role | nindent 4 }}

@@ -46,14 +46,18 @@ config.providers.dir.class: org.apache.kafka.common.config.provider.DirectoryCon
 {{- end -}}
 {{- end }}
 
+{{- define "millrace.admin" -}}
+millrace.admin.listener: 0.0.0.0:9644
+millrace.admin.remote.access: {{ ternary "all" "probes" .Values.metrics.enabled }}
+{{- end }}
+
 {{/* The files of the brokers' ConfigMap. The command line adds the node id and the advertised listeners of each pod. */}}
 {{- define "millrace.files.broker" -}}
 {{- $protocol := include "millrace.protocol" .Values.broker -}}
 {{- $fixed := dict
   "log.dirs" "/var/lib/kafka/data/log"
-  "listener.security.protocol.map" (printf "%s:%s,LOCAL:%s,CONTROLLER:%s" $protocol $protocol $protocol (include "millrace.protocol" .Values.controller))
-  "millrace.admin.listener" "0.0.0.0:9644"
-  "millrace.admin.remote.access" (ternary "all" "probes" .Values.metrics.enabled) -}}
+  "listener.security.protocol.map" (printf "%s:%s,LOCAL:%s,CONTROLLER:%s" $protocol $protocol $protocol (include "millrace.protocol" .Values.controller)) -}}
+{{- $fixed = include "millrace.admin" . | fromYaml | merge $fixed -}}
 {{- if .Values.broker.walStorage -}}
 {{- $_ := set $fixed "millrace.wal.dirs" "/var/lib/kafka/wal" -}}
 {{- end -}}
@@ -82,6 +86,7 @@ server.properties: |
 {{- $defaults := include "millrace.replication" . | fromYaml -}}
 {{- $defaults = include "millrace.providers" .Values.controller | fromYaml | merge $defaults -}}
 {{- $protocol := include "millrace.protocol" .Values.controller -}}
+{{- $isKafka := eq (include "millrace.kind" $role) "kafka" -}}
 {{- range $index := until (int .Values.controller.replicas) -}}
 {{- $pod := printf "%s-%d" (include "millrace.name" $role) $index -}}
 {{- $fixed := dict
@@ -92,12 +97,17 @@ server.properties: |
   "advertised.listeners" (printf "CONTROLLER://%s.%s:9093" $pod (include "millrace.domain" $role))
   "controller.listener.names" "CONTROLLER"
   "controller.quorum.voters" (include "millrace.voters" $) -}}
+{{- if not $isKafka -}}
+  {{- $fixed = include "millrace.admin" $ | fromYaml | merge $fixed (dict "millrace.cluster.id" (include "millrace.clusterId" $)) -}}
+  {{- $_ := set $defaults "millrace.allow.plaintext.non.loopback" true -}}
+{{- end -}}
 {{- if ne $protocol "PLAINTEXT" -}}
   {{- $_ := set $fixed "listener.security.protocol.map" (print "PLAINTEXT:PLAINTEXT,CONTROLLER:" $protocol) -}}
 {{- end -}}
 {{ $pod }}.properties: |
   {{- include "millrace.properties" (dict "role" "controller" "fixed" $fixed "defaults" $defaults "user" $.Values.controller.settings) | trim | nindent 2 }}
 {{ end -}}
+{{- if $isKafka -}}
 log4j2.properties: |
   rootLogger.level=INFO
   rootLogger.appenderRef.console.ref=console
@@ -106,12 +116,13 @@ log4j2.properties: |
   appender.console.layout.type=PatternLayout
   appender.console.layout.pattern=[%d] %p %m (%c)%n
 {{- end }}
+{{- end }}
 
-{{/* The scheme of the brokers' admin port. */}}
+{{/* The scheme of a role's admin port. */}}
 {{- define "millrace.adminScheme" -}}
-{{- $tls := get (.Values.broker.settings | default dict) "millrace.admin.tls" | toString | trim | lower -}}
+{{- $tls := get ((get (first .).Values (last .)).settings | default dict) "millrace.admin.tls" | toString | trim | lower -}}
 {{- if contains "${" $tls -}}
-  {{- fail "broker.settings: millrace.admin.tls must be true or false, because the probes depend on it" -}}
+  {{- fail (printf "%s.settings: millrace.admin.tls must be true or false, because the probes depend on it" (last .)) -}}
 {{- end -}}
 {{ ternary "https" "http" (eq $tls "true") }}
 {{- end }}

@@ -25,10 +25,10 @@ spec:
     - ports: [{port: 9092}]
       from: {{ toJson . }}
     {{- end }}
-    {{- with and $.Values.metrics.enabled $.Values.networkPolicy.metrics }}
+    {{- end }}
+    {{- with and (include "millrace.hasMetrics" (list $ $role)) $.Values.networkPolicy.metrics }}
     - ports: [{port: 9644}]
       from: {{ toJson . }}
-    {{- end }}
     {{- end }}
 {{- end }}
 {{- end }}

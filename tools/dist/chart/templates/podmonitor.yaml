@@ -1,19 +1,23 @@
-{{- if .Values.metrics.podMonitor.enabled }}
-{{- $metadata := include "millrace.metadata" (list . "broker") | fromYaml }}
+{{- range $role := include "millrace.roles" . | splitList " " }}
+{{- $context := list $ $role }}
+{{- if and $.Values.metrics.podMonitor.enabled (include "millrace.hasMetrics" $context) }}
+{{- $metadata := include "millrace.metadata" $context | fromYaml }}
+---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  {{- merge $metadata (dict "labels" (.Values.metrics.podMonitor.labels | default dict)) | toYaml | nindent 2 }}
+  {{- merge $metadata (dict "labels" ($.Values.metrics.podMonitor.labels | default dict)) | toYaml | nindent 2 }}
 spec:
   # The alerts of docs/monitoring expect the job name millrace.
   jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:
-      {{- include "millrace.selector" (list . "broker") | nindent 6 }}
+      {{- include "millrace.selector" $context | nindent 6 }}
   podMetricsEndpoints:
     - port: admin
-      scheme: {{ include "millrace.adminScheme" . }}
-      {{- with .Values.metrics.podMonitor.endpoint }}
+      scheme: {{ include "millrace.adminScheme" $context }}
+      {{- with $.Values.metrics.podMonitor.endpoint }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
+{{- end }}
 {{- end }}

@@ -1,9 +1,10 @@
 {{- range $role := include "millrace.roles" . | splitList " " }}
 {{- $context := list $ $role }}
 {{- $values := get $.Values $role }}
+{{- $kind := include "millrace.kind" $context }}
 {{- $annotations := dict "checksum/config" (include (print "millrace.files." $role) $ | sha256sum) }}
-{{- if and (eq $role "broker") $.Values.metrics.enabled }}
-{{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644" "prometheus.io/scheme" (include "millrace.adminScheme" $)) }}
+{{- if include "millrace.hasMetrics" $context }}
+{{- $annotations = merge $annotations (dict "prometheus.io/scrape" "true" "prometheus.io/port" "9644" "prometheus.io/scheme" (include "millrace.adminScheme" $context)) }}
 {{- end }}
 ---
 apiVersion: apps/v1
@@ -12,10 +13,12 @@ metadata:
   {{- include "millrace.metadata" $context | nindent 2 }}
   annotations:
     millrace/controllers: {{ $.Values.controller.replicas | quote }}
+    millrace/kind: {{ $kind }}
 spec:
   replicas: {{ $values.replicas }}
   serviceName: {{ include "millrace.name" $context }}
-  # After an outage, the first pod may need the others to become ready. Updates still restart one pod at a time.
+  # A new cluster needs all its controllers, and after an outage the first pod may need the others to become ready. Updates still
+  # restart one pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: {{ $values.updateStrategy }}}
   {{- if gt (int $values.replicas) 1 }}
@@ -63,7 +66,7 @@ spec:
                   matchLabels:
                     {{- include "millrace.selector" $context | nindent 20 }}
         {{- end }}
-      {{- include (print "millrace.containers." $role) $ | nindent 6 }}
+      {{- include (print "millrace.containers." $role "." $kind) $ | nindent 6 }}
       volumes:
         - name: config
           configMap: {name: {{ include "millrace.name" $context }}}

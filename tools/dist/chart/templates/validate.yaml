@@ -5,8 +5,8 @@
 {{- if not .Values.broker.image.repository -}}
   {{- fail "set broker.image.repository: the image of millrace is not published, so build it and push it to your registry (docs/start/kubernetes.md)" -}}
 {{- end -}}
-{{- if and $controllers (not (and .Values.controller.image.repository .Values.controller.image.tag)) -}}
-  {{- fail "set controller.image.repository and controller.image.tag to an image of Apache Kafka" -}}
+{{- if and (eq (include "millrace.installedKind" .) "millrace") (eq (include "millrace.kind" (list . "controller")) "kafka") -}}
+  {{- fail "controller.kind must stay millrace: Kafka's controllers cannot continue with these volumes (docs/start/kubernetes.md)" -}}
 {{- end -}}
 {{- if and (gt (int .Values.broker.replicas) 1) (not $controllers) -}}
   {{- fail "several brokers need controllers: set controller.replicas=3, or broker.replicas=1 for a single node" -}}

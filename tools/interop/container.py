@@ -60,13 +60,20 @@ def copy_stream(source, destination):
 
 
 class Host:
-    """The machine of a check. Its containers run one after the other, at the same address."""
+    """The machine of a check. Its containers with the same host name run one after the other, at the same address."""
 
     def __init__(self, context):
         self.work, self.image, self.count = context.work, unpacked_image(context), 0
-        self.address, self.inside = Network().add_host()
+        self.network = Network()
+        # The address and the command prefix for each host name.
+        self.names = {HOST_NAME: self.network.add_host()}
+        self.address = self.names[HOST_NAME][0]
         # The port of the container for each published one.
         self.ports = {}
+
+    def add_names(self, *names: str) -> None:
+        """Adds host names, which all containers that are created from now on can resolve."""
+        self.names |= {name: self.network.add_host() for name in names if name not in self.names}
 
     def publish(self, port, container_port):
         """Forwards connections like `docker run -p 127.0.0.1:port:container_port`."""
@@ -96,7 +103,7 @@ class Host:
 class Container:
     """A container, to be used in a `with` statement. `volumes` has a directory of the host for each path in the container."""
 
-    def __init__(self, host, variables=None, command=None, volumes=None, read_only=False):
+    def __init__(self, host, variables=None, command=None, volumes=None, read_only=False, host_name=HOST_NAME):
         host.count += 1
         self.name = f"millrace-check-{os.getpid()}-{host.count}"
         self.bundle = host.work / self.name
@@ -108,7 +115,7 @@ class Container:
         run(["cp", "--archive", *(path for path in image.iterdir() if path.name != "usr"), self.root])
         # The programs are large, and the user cannot change them.
         run(["cp", "--archive", "--link", image / "usr", self.root])
-        (self.root / "etc/hosts").write_text(f"127.0.0.1 localhost\n{host.address} {HOST_NAME}\n")
+        (self.root / "etc/hosts").write_text("127.0.0.1 localhost\n" + "".join(f"{it[0]} {name}\n" for name, it in host.names.items()))
         spec = json.loads((host.image / "bundle/config.json").read_text())
         process, linux = spec["process"], spec["linux"]
         process.update(terminal=False, capabilities={}, args=command or process["args"])
@@ -116,7 +123,7 @@ class Container:
         # There is enough locked memory for io_uring, so that only the seccomp profile denies it.
         process["rlimits"] = [{"type": name, "soft": limit, "hard": limit}
                               for name, limit in (("RLIMIT_NOFILE", 1024), ("RLIMIT_MEMLOCK", 8 << 20))]
-        spec.update(hostname=HOST_NAME, root={"path": "rootfs", "readonly": read_only})
+        spec.update(hostname=host_name, root={"path": "rootfs", "readonly": read_only})
         # umoci mounts a tmpfs for each volume of the image. Docker uses a directory with the owner and mode of the image's.
         anonymous = {mount["destination"]: self.root / mount["destination"][1:] for mount in spec["mounts"]
                      if not mount["destination"].startswith(("/dev", "/proc", "/sys"))}
@@ -124,7 +131,7 @@ class Container:
         spec["mounts"] += [{"destination": path, "type": "bind", "source": str(source), "options": ["bind", "rw"]}
                            for path, source in {**anonymous, **(volumes or {})}.items()]
         linux["namespaces"] = [{"type": kind} for kind in ("pid", "ipc", "uts", "mount", "cgroup")]
-        linux["namespaces"].append({"type": "network", "path": f"/proc/{host.inside[2]}/ns/net"})
+        linux["namespaces"].append({"type": "network", "path": f"/proc/{host.names[host_name][1][2]}/ns/net"})
         linux["resources"]["memory"] = {"limit": MEMORY_BYTES}
         linux["seccomp"] = seccomp_profile()
         (self.bundle / "config.json").write_text(json.dumps(spec))

@@ -1,15 +1,17 @@
 """The container image in place of apache/kafka: compose files, the start scripts of Testcontainers, and bad input."""
 
+import contextlib
 import json
 import re
 import time
 
 import provision
-from check import FRESH, check, expect
+from check import FRESH, Context, check, expect
 from client import run
 from container import HOST_NAME, Container, Host
 
 from . import wire
+from .confluent import until
 
 OPTIONS = {"needs": ("network", "containers", "kcat"), "stage": FRESH, "targets": ("millrace",), "seconds": 180}
 DATA = "/var/lib/kafka/data"
@@ -95,7 +97,6 @@ def life_cycle(context):
     before = files(data)
     for variables, parts in [
         (settings(num_partitions="many"), ("KAFKA_NUM_PARTITIONS=many", "must be")),
-        (settings(controller_quorum_voters="1@a:9093,2@b:9093,3@c:9093"), ("KAFKA_CONTROLLER_QUORUM_VOTERS", "docs/operate/cluster.md")),
         ({"CLUSTER_ID": CLUSTER_ID}, ("CLUSTER_ID", CLUSTER_ID, "correct")),
         (settings(log_dirs="/tmp/logs"), ("/tmp/logs", "ead-only", "log.dirs")),
     ]:
@@ -136,6 +137,50 @@ def compose_files(context):
     expect_refusal(Container(host, with_tls, volumes=volumes), "ssl.keystore.location", "needs a key")
     with Container(host, variables, volumes=volumes) as container:
         expect_record(container, 9092)
+
+
+def apache_cluster(is_combined: bool) -> dict[str, dict]:
+    """The variables of each service in Apache's cluster/combined/plaintext or cluster/isolated/plaintext."""
+    voters = ",".join(f"{n}@{'kafka' if is_combined else 'controller'}-{n}:9093" for n in (1, 2, 3))
+    common = {**ONE_REPLICA, "CLUSTER_ID": CLUSTER_ID, **settings(
+        controller_quorum_voters=voters, controller_listener_names="CONTROLLER", log_dirs="/tmp/kraft-combined-logs",
+        share_coordinator_state_topic_replication_factor=1, share_coordinator_state_topic_min_isr=1)}
+    services = {}
+    for n in (1, 2, 3):
+        services[f"kafka-{n}"] = common | settings(
+            node_id=n if is_combined else n + 3, process_roles="broker,controller" if is_combined else "broker",
+            listeners=f"PLAINTEXT://:19092,{'CONTROLLER://:9093,' if is_combined else ''}PLAINTEXT_HOST://:9092",
+            listener_security_protocol_map=COMPOSE["KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"], inter_broker_listener_name="PLAINTEXT",
+            advertised_listeners=f"PLAINTEXT://kafka-{n}:19092,PLAINTEXT_HOST://localhost:{n + 1}9092")
+        if not is_combined:
+            services[f"controller-{n}"] = common | settings(node_id=n, process_roles="controller", listeners="CONTROLLER://:9093")
+    return services
+
+
+def expect_cluster(host: Host, services: dict[str, dict], health_check: str) -> None:
+    """All services become healthy, and a record with three replicas can be read. The first service must be a broker."""
+    host.add_names(*services)
+    with contextlib.ExitStack() as stack:
+        containers = [stack.enter_context(Container(host, variables, host_name=name)) for name, variables in services.items()]
+        for container in containers:
+            container.wait_for_line()
+            container.wait_until(lambda it=container: it.execute("sh", "-c", health_check, code=None) == "ok\n", "the health check")
+        first, server = containers[0], f"--bootstrap-server {next(iter(services))}:19092"
+        until(lambda: first.execute("sh", "-c", f"kafka-broker-api-versions {server}", code=None).count("(id: ") == 3,
+              "the cluster does not have three brokers")
+        out = first.execute("sh", "-c", f"kafka-topics {server} --create --topic orders --replication-factor 3 && "
+                            f"echo first | kafka-console-producer {server} --topic orders && "
+                            f"kafka-console-consumer {server} --topic orders --partition 0 --offset 0 --max-messages 1")
+        expect(out.endswith("first\n"), out)
+
+
+@check("image: Apache's compose files for clusters, and ours", **OPTIONS)
+def compose_clusters(context: Context) -> None:
+    host, text = Host(context), (provision.ROOT / "tools/dist/image/compose.yaml").read_text()
+    common, *nodes = (dict(re.findall(r"(KAFKA_\w+): (.*)", part)) for part in text.split("hostname: "))
+    ours = {name: common | node for name, node in zip(re.findall(r"hostname: (.*)", text), nodes, strict=True)}
+    for services in (apache_cluster(True), apache_cluster(False), ours):
+        expect_cluster(host, services, re.findall(r"test: (.*)", text)[0])
 
 
 @check("image: Apache's variables for key stores and a JAAS file, and the commands with a client.properties", **OPTIONS)

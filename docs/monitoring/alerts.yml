@@ -21,6 +21,7 @@ groups:
         expr: >-
           sum by (instance) (millrace_partitions{state="failed"}) > 0
           or max by (instance) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+          or max by (instance) (millrace_controller_offline_partitions and millrace_controller_active == 1) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -52,6 +53,40 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} leads no partitions"
           description: The controllers have fenced the broker. The log of the broker has the reason, such as a full disk.
+
+      - alert: MillraceQuorumWithoutLeader
+        expr: millrace_quorum_leader_id == -1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no active controller"
+          description: >-
+            Without a majority of the controllers, topics cannot change and failed leaders are not replaced. A new cluster needs all of them.
+            Start the others, or check the network between them.
+
+      - alert: MillraceVoterUnreachable
+        expr: millrace_quorum_unreachable_voters > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $value }} voters"
+          description: Another failure may leave the controllers without a majority. See kafka-metadata-quorum describe --replication.
+
+      - alert: MillraceFrequentElections
+        # A rolling restart causes at most one election for each of five controllers.
+        expr: increase(millrace_quorum_elections_total[15m]) > 6
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees the active controller change again and again"
+          description: Check the network between the controllers, and the disks of their metadata logs.
+
+      - alert: MillraceBrokersMissing
+        expr: millrace_controller_fenced_brokers > 0 and millrace_controller_active == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has fenced {{ $value }} brokers"
+          description: Start them. Unregister a broker that was removed for good with kafka-cluster unregister.
 
       - alert: MillraceDataCorrupt
         expr: sum by (instance) (millrace_corrupt_ranges + millrace_unrecoverable_tails) > 0

@@ -90,6 +90,56 @@ tests:
           - labels: ALERTS{alertname="MillracePartitionsOffline", alertstate="firing", severity="critical", instance="a"}
             value: 1
 
+  - name: a controller without a leader, and one that elects leaders again and again
+    interval: 1m
+    input_series:
+      - series: millrace_quorum_leader_id{instance="a"}
+        values: 1 -1x20
+      - series: millrace_quorum_leader_id{instance="b"}
+        values: 0x14 -1 0x5
+      - series: millrace_quorum_elections_total{instance="a"}
+        values: 1x5 1+1x5 6x10
+      - series: millrace_quorum_elections_total{instance="b"}
+        values: 1+1x20
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceQuorumWithoutLeader", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceFrequentElections", alertstate="firing", severity="warning", instance="b"}
+            value: 1
+
+  - name: a node that is down is reported by the active controller alone
+    interval: 1m
+    input_series:
+      - series: millrace_controller_active{instance="a"}
+        values: 1x20
+      - series: millrace_controller_active{instance="b"}
+        values: 0x20
+      - series: millrace_quorum_unreachable_voters{instance="a"}
+        values: 0 1x20
+      - series: millrace_quorum_unreachable_voters{instance="b"}
+        values: 0x20
+      - series: millrace_controller_fenced_brokers{instance="a"}
+        values: 0 1x20
+      - series: millrace_controller_fenced_brokers{instance="b"}
+        values: 0 1x20
+      - series: millrace_controller_offline_partitions{instance="a"}
+        values: 0 2x20
+      - series: millrace_controller_offline_partitions{instance="b"}
+        values: 0 2x20
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceVoterUnreachable", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceBrokersMissing", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillracePartitionsOffline", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+
   - name: missing replicas
     interval: 1m
     input_series:

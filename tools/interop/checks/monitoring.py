@@ -123,8 +123,14 @@ def expect_real_test_series(prometheus: Prometheus) -> None:
        seconds=240, **ONLY)
 def real_metrics(context):
     admin_port = kafka_node.free_port()
-    settings = {**TEST_SETTINGS, "millrace.admin.listener": f"127.0.0.1:{admin_port}"}
-    with context.fresh(settings) as broker, Prometheus(context.work, admin_port) as prometheus:
+    broker = context.fresh({**TEST_SETTINGS, "millrace.admin.listener": f"127.0.0.1:{admin_port}"})
+    # A quorum of one has the metrics of both a broker and a controller.
+    controller = f"127.0.0.1:{kafka_node.free_port()}"
+    broker.overrides |= {"process.roles": "broker,controller", "node.id": 1, "millrace.controller.quorum.enable": "true",
+                         "listeners": f"PLAINTEXT://{broker.bootstrap},CONTROLLER://{controller}",
+                         "controller.listener.names": "CONTROLLER", "controller.quorum.voters": f"1@{controller}",
+                         "offsets.topic.replication.factor": 1}
+    with broker, Prometheus(context.work, admin_port) as prometheus:
         create_activity(context, broker)
 
         def rules():

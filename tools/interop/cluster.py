@@ -188,7 +188,7 @@ class Cluster:
     def active_controller(self):
         """Returns the controller that has won the latest election, according to the logs."""
         def epoch(node):
-            found = re.findall(r"Becoming the active controller at epoch (\d+)", node.log.read_text(errors="replace"))
+            found = re.findall(r"[Bb]ecoming the active controller at epoch (\d+)", node.log.read_text(errors="replace"))
             return int(found[-1]) if found else -1
         return max(self.controllers.values(), key=epoch)
 

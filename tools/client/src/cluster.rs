@@ -54,8 +54,8 @@ impl ClusterSettings {
     }
 }
 
-/// Like Kafka, accepts the name of a listener before an address, and an empty host for this machine.
-fn parse_bootstrap(list: &str) -> Result<Vec<String>, SettingError> {
+/// Splits a list of `host:port`. Like Kafka, accepts the name of a listener before an address, and an empty host for this machine.
+pub fn parse_bootstrap(list: &str) -> Result<Vec<String>, SettingError> {
     let invalid =
         || SettingError(format!("`{list}` is not a list of brokers: expected host:port,host:port"));
     let mut addresses = Vec::new();

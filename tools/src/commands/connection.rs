@@ -38,19 +38,25 @@ impl ConnectionArgs {
         timeout: Duration,
         mut properties: ClientProperties,
     ) -> Result<Cluster, SettingError> {
-        let connection = ConnectionSettings {
-            client_id: client_id.into(),
-            timeout,
-            is_interrupted,
-            security: Security::default(),
-        };
-        let settings = ClusterSettings::new(
-            &self.bootstrap_server,
-            connection,
-            print_warning,
-            &mut properties,
-        )?;
+        let cluster =
+            configure_cluster(&self.bootstrap_server, client_id, timeout, &mut properties)?;
         properties.refuse_remaining()?;
-        Ok(Cluster::new(settings))
+        Ok(cluster)
     }
+}
+
+/// Takes the settings of connections. `client_id` and `timeout` are defaults.
+pub(super) fn configure_cluster(
+    bootstrap: &str,
+    client_id: &str,
+    timeout: Duration,
+    properties: &mut ClientProperties,
+) -> Result<Cluster, SettingError> {
+    let connection = ConnectionSettings {
+        client_id: client_id.into(),
+        timeout,
+        is_interrupted,
+        security: Security::default(),
+    };
+    ClusterSettings::new(bootstrap, connection, print_warning, properties).map(Cluster::new)
 }

@@ -163,7 +163,7 @@ impl MetadataLoader {
 
     /// The metadata after the batches so far, including those of an open metadata transaction.
     #[must_use]
-    pub(super) const fn image(&self) -> &MetadataImage {
+    pub const fn image(&self) -> &MetadataImage {
         self.builder.image()
     }
 

@@ -1,0 +1,161 @@
+//! How a node gets into a generation that exists, and what it does when it meets another one.
+
+use std::sync::Arc;
+
+use millrace_formats::types::Offset;
+
+use super::Node;
+use crate::Address;
+use crate::applied::Applied;
+use crate::log::{Log, Position};
+use crate::peer_protocol::{PeerResponse, PeerStatus};
+use crate::state::{Founding, Generation, NodeState};
+use crate::voters::{self, PeerId};
+
+impl Node {
+    /// Whether the node asks to become a voter when it has joined.
+    pub(super) fn joins_by_itself(&self) -> bool {
+        self.settings.static_address(self.key.id).is_some()
+            || self.settings.auto_join.unwrap_or(!self.format.is_formatted)
+    }
+
+    /// Acts on the status of another node of this cluster.
+    pub(super) fn meet(&mut self, other: &PeerStatus) {
+        if self.consensus.is_none() {
+            let is_retired =
+                self.state.retirement.is_some() && other.generation == self.state.generation;
+            let has_later_log = other.log_epoch >= self.log.borrow().end().epoch
+                || self.log.borrow().end().offset == 0;
+            self.search.has_seen_quorum |= other.is_member && has_later_log && !is_retired;
+            let is_own = |it: &&Founding| {
+                it.nonces.contains(&self.state.nonce) && self.log.borrow().end().offset == 0
+            };
+            if let Some(founding) = other.founding.as_ref().filter(is_own) {
+                self.begin_with(founding.clone());
+            }
+            return self.consider_generation();
+        }
+        let own = &self.state.generation;
+        if other.generation == *own {
+            if let Some(retirement) = other.retirement.as_ref().filter(|_| !other.is_member) {
+                self.follow_retirement(retirement.into());
+            }
+        } else if other.is_member && other.generation.epoch > own.epoch {
+            self.fail(format!(
+                "controller {} has a later history of this cluster's metadata, which began at epoch {} when the quorum was recovered or \
+                 taken over from Kafka: move __cluster_metadata-0 out of {} and start again, and this node joins it",
+                other.key().id,
+                other.generation.epoch,
+                self.settings.dir.display()
+            ));
+        } else if other.is_member {
+            self.complain(format!(
+                "controller {} has the id of this cluster, but another history of its metadata, and is ignored: stop the controllers \
+                 of the wrong history, and start them without their __cluster_metadata-0",
+                other.key().id
+            ));
+        }
+    }
+
+    pub(super) fn on_other_cluster(&mut self, address: &Address, theirs: &str, is_running: bool) {
+        let problem = format!(
+            "this controller belongs to cluster {}, but controller {address} to cluster {theirs}: correct the cluster id or the addresses \
+             of the controllers, or use empty directories",
+            self.cluster_id().unwrap_or_default()
+        );
+        if is_running && self.consensus.is_none() {
+            self.fail(problem)
+        } else {
+            self.complain(problem)
+        }
+    }
+
+    pub(super) fn duplicate(&self, other: &PeerStatus, is_final: bool) -> PeerResponse {
+        let id = other.key().id;
+        let problem =
+            format!("another running controller has node.id={id}: give each node an id of its own");
+        PeerResponse { is_final, ..PeerResponse::objecting(problem) }
+    }
+
+    /// The leader's answer to a node that has just sent its status.
+    pub(super) fn admit(&mut self, id: PeerId) -> PeerResponse {
+        let Some(peer) = self.peers.get(&id).filter(|_| self.is_active()) else {
+            return PeerResponse::default();
+        };
+        let (status, key) = (peer.status.clone(), peer.status.key());
+        let namesake =
+            self.applied.voters.iter().find(|voter| voter.key.id == key.id).map(|voter| voter.key);
+        // The old process of a replaced node was last heard before its successor, apart from messages on their way.
+        let since = peer.first_heard.plus_ms(self.settings.tick_ms());
+        let rival = namesake.filter(|it| *it != key).and_then(|it| self.peers.get(&it.into()));
+        if rival.is_some_and(|rival| rival.heard > since) {
+            return self.duplicate(&status, true);
+        }
+        let is_known = self.consensus.as_ref().is_some_and(|it| it.matched(id).is_some());
+        if status.is_member {
+            if self.is_fellow(&status) && !is_known {
+                self.with_consensus(|consensus| consensus.add_observer(id));
+            }
+            return PeerResponse::default();
+        }
+        if self.state.founding.as_ref().is_some_and(|it| it.nonces.contains(&status.nonce)) {
+            return PeerResponse::default();
+        }
+        if status.log_epoch > self.applied.position.epoch {
+            return PeerResponse::objecting(
+                "this node's metadata log is later than that of the running quorum: if the quorum is the right one, start the node \
+                 without its __cluster_metadata-0",
+            );
+        }
+        if voters::contains(&self.last_voters(), key) || namesake == Some(key) {
+            return self.turn_away_former_voter(&status);
+        }
+        self.with_consensus(|consensus| consensus.add_observer(id));
+        PeerResponse { admitted_at: self.applied.position.offset, ..PeerResponse::default() }
+    }
+
+    /// A voter that has lost its log has forgotten its promises, so a majority without it has to remove it first.
+    fn turn_away_former_voter(&mut self, status: &PeerStatus) -> PeerResponse {
+        let key = status.key();
+        if status.wants_to_vote {
+            // It asks again if another change is in progress.
+            drop(self.remove_voter(key));
+            return PeerResponse::default();
+        }
+        PeerResponse::objecting(format!(
+            "this node is a voter, but has lost its metadata log: run `metadata-quorum remove-controller --controller-id {} \
+             --controller-directory-id {}`, and then add-controller",
+            key.id, key.directory_id
+        ))
+    }
+
+    /// Discards the log, and waits for that of the leader that has admitted this node.
+    pub(super) fn join(&mut self, leader: &PeerStatus, admitted_at: Offset) {
+        let Some(cluster_id) = leader
+            .cluster_id
+            .as_ref()
+            .filter(|_| self.consensus.is_none() && self.failure.is_none())
+        else {
+            return;
+        };
+        tracing::info!(%cluster_id, leader = leader.key().id, "joining the quorum of the controllers");
+        self.enter(cluster_id, leader.generation.clone());
+        self.state.join_after = if self.joins_by_itself() { admitted_at } else { -1 };
+        self.replace_log(Log::new(Position::NONE), Applied::empty(Position::NONE, Arc::default()));
+        self.start_consensus();
+    }
+
+    /// Makes the state that of a new member. The caller replaces the log, which stores it.
+    pub(super) fn enter(&mut self, cluster_id: &str, generation: Generation) {
+        self.state = NodeState {
+            cluster_id: Some(cluster_id.into()),
+            directory_id: self.key.directory_id,
+            is_member: true,
+            generation,
+            ..NodeState::default()
+        };
+        (self.search.circle, self.search.is_ready, self.download) = (Vec::new(), false, None);
+        self.kraft.stop();
+        self.save_identity();
+    }
+}

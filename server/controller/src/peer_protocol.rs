@@ -1,0 +1,137 @@
+//! What millrace's controllers say to each other, as the payload of the API `MillraceQuorum`.
+//!
+//! Each request and response describes its sender, so a node learns of the others from whatever it exchanges with them. Later releases may
+//! add tagged fields. Any other change needs a new version of the API.
+
+use bytes::Bytes;
+use millrace_engine::metadata::record::RegisterController;
+use millrace_formats::codec::{Message, Str};
+use millrace_formats::message;
+use millrace_formats::record::control::{ControlRecord, Voter, VoterKey};
+use millrace_formats::types::{LeaderEpoch, NodeId, Offset, Uuid};
+use millrace_protocol::messages::{MillraceQuorumRequest, MillraceQuorumResponse};
+
+use crate::batch::Batch;
+use crate::state::{Founding, Generation, StoredPosition};
+use crate::voters;
+
+message! {
+    /// A request of a controller, or of the command that hands the cluster back to Kafka.
+    pub struct PeerRequest(0..=0, flexible 0..) {
+        sender: Option<PeerStatus> [.., null ..] = None,
+        messages: Vec<RaftMessage>,
+        snapshot: Option<SnapshotPart> [.., null ..] = None,
+        /// A control batch that names the controller of Kafka which gets the log.
+        hand_back: Option<Bytes> [.., null ..] = None,
+    }
+
+    /// The answer to a [`PeerRequest`].
+    pub struct PeerResponse(0..=0, flexible 0..) {
+        sender: Option<PeerStatus> [.., null ..] = None,
+        /// The leader's high watermark, if it lets the requester join with an empty log. Otherwise -1.
+        admitted_at: Offset = -1,
+        /// Why the request had no effect, and the remedy.
+        objection: Option<Str> [.., null ..] = None,
+        /// Whether the requester has to stop because of the objection.
+        is_final: bool,
+    }
+
+    /// How a controller describes itself.
+    pub struct PeerStatus {
+        /// Its id, process, listeners and features.
+        registration: RegisterController,
+        directory_id: Uuid,
+        cluster_id: Option<Str> [.., null ..] = None,
+        is_member: bool,
+        generation: Generation,
+        log_epoch: LeaderEpoch,
+        log_end: Offset,
+        /// Where the leader is, as far as it knows. The port is 0 without one.
+        leader_host: Str,
+        leader_port: u16,
+        wants_to_vote: bool,
+        /// The end of the record with which its generation has handed the log to Kafka.
+        retirement: Option<StoredPosition> [.., null ..] = None,
+        nonce: Uuid,
+        /// The nodes with which it would begin a generation, in order, once all of them have answered.
+        circle: Vec<CircleNode>,
+        /// Whether they all name the same circle, and its own log and nonce are durable.
+        is_ready: bool,
+        /// Whether its log directories have partitions, which a new cluster would not know.
+        has_partitions: bool,
+        founding: Option<Founding> [.., null ..] = None,
+    }
+
+    /// An element of [`PeerStatus::circle`].
+    pub struct CircleNode {
+        node_id: NodeId,
+        directory_id: Uuid,
+    }
+
+    /// A message of the consensus protocol. The fields are those of the library, whose own parser never sees bytes from the network.
+    pub struct RaftMessage {
+        to: i64,
+        kind: i8,
+        term: i64,
+        log_term: i64,
+        index: i64,
+        commit: i64,
+        commit_term: i64,
+        reject: bool,
+        reject_hint: i64,
+        /// Whether the leader has asked this candidate to take over.
+        is_transfer: bool,
+        batches: Vec<Bytes>,
+    }
+
+    /// A part of a snapshot. The message takes effect when all parts have arrived.
+    pub struct SnapshotPart {
+        message: RaftMessage,
+        end: StoredPosition,
+        size: i64,
+        position: i64,
+        bytes: Bytes,
+    }
+}
+
+impl PeerStatus {
+    pub const fn key(&self) -> VoterKey {
+        VoterKey { id: self.registration.controller_id, directory_id: self.directory_id }
+    }
+
+    pub const fn process(&self) -> Uuid {
+        self.registration.incarnation_id
+    }
+
+    pub fn voter(&self) -> Voter {
+        voters::voter(self.key(), &self.registration.end_points)
+    }
+}
+
+impl PeerResponse {
+    pub fn objecting(objection: impl Into<Str>) -> Self {
+        Self { objection: Some(objection.into()), ..Self::default() }
+    }
+}
+
+pub fn encode(message: &impl Message) -> Bytes {
+    message.to_bytes(0).expect("flexible versions have no limits of length")
+}
+
+/// The request that makes the leader hand the metadata log to a controller of Kafka, which has to follow it as an observer.
+#[must_use]
+pub fn hand_back_request(voter: Voter) -> MillraceQuorumRequest {
+    let batch = Batch::control(0, 0, 0, &[ControlRecord::KraftVoters(vec![voter])]);
+    let request = PeerRequest { hand_back: Some(batch.bytes), ..PeerRequest::default() };
+    MillraceQuorumRequest { payload: encode(&request) }
+}
+
+/// Interprets the response to a [`hand_back_request`].
+///
+/// # Errors
+/// Why the log was not handed back, or why that is unknown.
+pub fn hand_back_result(response: &MillraceQuorumResponse) -> Result<(), String> {
+    let response = PeerResponse::from_bytes(0, response.payload.clone());
+    let response = response.map_err(|error| format!("malformed response: {error}"))?;
+    response.objection.map_or(Ok(()), |objection| Err(objection.to_string()))
+}

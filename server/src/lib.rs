@@ -13,6 +13,8 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 #[cfg_attr(doc, doc(hidden))]
+pub mod controller;
+#[cfg_attr(doc, doc(hidden))]
 pub mod document;
 mod error_mapping;
 mod event;

@@ -31,6 +31,12 @@ pub const TOKEN_FRAME_BYTES: usize = 72 * 1024;
 /// 30,000 partitions. Bytes.
 pub const BROKER_REQUEST_RESERVE_BYTES: usize = 1 << 20;
 
+/// The memory of a controller for requests in flight, unless `queued.max.request.bytes` is set. Bytes.
+pub const CONTROLLER_REQUEST_BYTES: usize = 64 << 20;
+
+/// Its memory for the metadata log and for changes of in-sync replicas while other requests hold all of that. Bytes.
+pub const CONTROLLER_REQUEST_RESERVE_BYTES: usize = 32 << 20;
+
 /// The time between two re-authentications of a connection, as in Kafka. Milliseconds.
 pub const REAUTHENTICATION_INTERVAL_MS_MIN: u64 = 1000;
 
@@ -218,6 +224,12 @@ pub const ASSIGNED_REPLICAS_MAX: usize = 2_250;
 
 /// How long a shutdown waits until other brokers lead the partitions of this one, as in Kafka. Seconds.
 pub const CONTROLLED_SHUTDOWN_TIMEOUT_S: u64 = 300;
+
+/// How long the controlled shutdown of a node with both roles waits for a quorum, whose nodes may all be stopping. Milliseconds.
+pub const SHUTDOWN_WITHOUT_QUORUM_MS: u64 = 1_500;
+
+/// How often the main thread checks for that, and for signals while it waits for the quorum at start-up. Milliseconds.
+pub const QUORUM_CHECK_INTERVAL_MS: u64 = 100;
 
 /// Transactions of one AddPartitionsToTxn request that are passed to their coordinators at the same time.
 pub const CONCURRENT_TRANSACTION_CALLS_MAX: usize = 1_024;

@@ -76,7 +76,14 @@ pub fn handle_stuck(stuck: &[ShardId], action: WatchdogAction) {
              blocked"
         );
     }
-    if !stuck.is_empty() && action == WatchdogAction::Abort {
+    if !stuck.is_empty() {
+        act_on_stall(action);
+    }
+}
+
+/// Takes the configured action for a thread that is stuck.
+pub fn act_on_stall(action: WatchdogAction) {
+    if action == WatchdogAction::Abort {
         tracing::error!(
             "aborting the process so that the supervisor restarts it (millrace.watchdog.action=abort)"
         );

@@ -99,6 +99,12 @@ impl LogDirContents {
         self.index > 0 && self.meta.is_none()
     }
 
+    /// Whether no broker has used the directory. A controller in the same process writes `meta.properties` first.
+    fn is_unused(&self, settings: &EngineSettings) -> bool {
+        self.meta.is_none()
+            || (settings.has_controller && self.is_flushed().is_none() && !self.has_own_files())
+    }
+
     /// Whether any release of this broker has used the directory.
     pub(super) fn has_own_files(&self) -> bool {
         // A start that is refused leaves the markers too.
@@ -165,7 +171,7 @@ pub(super) async fn recover_state<E: Env>(
         identity: BrokerIdentity { cluster_id, log_dirs: LogDirs::default() },
         failed_log_dirs: Vec::new(),
         metas: Vec::new(),
-        is_first_start: seen.iter().all(|directory| directory.meta.is_none()),
+        is_first_start: seen.iter().all(|directory| directory.is_unused(settings)),
         common: RecoveredState {
             was_clean,
             may_have_holes,

@@ -1,5 +1,7 @@
 //! `GET /livez` and `GET /readyz`: whether the broker has to be restarted, and whether it accepts clients.
 
+use std::sync::atomic::Ordering;
+
 use millrace_engine::types::ShardId;
 
 use super::AdminState;
@@ -23,10 +25,28 @@ pub(super) enum Health {
     Stuck(ShardId),
     /// The log directory with the metadata log is offline, or all of them are, so all writes fail.
     Offline,
+    /// The process is only a controller, and its quorum has no leader that it knows of.
+    NoQuorum,
+    /// The thread of the controller does not respond.
+    ControllerStuck,
 }
 
 impl Health {
     pub(super) fn current(broker: &AdminState) -> Self {
+        match broker.controller.get() {
+            Some(report) if report.is_stuck.load(Ordering::Relaxed) => {
+                return Self::ControllerStuck;
+            }
+            // A broker serves its partitions without a quorum.
+            Some(report) if !broker.config.has_broker() => {
+                return match (report.is_stopping.load(Ordering::Relaxed), report.has_quorum()) {
+                    (true, _) => Self::Stopping,
+                    (false, true) => Self::Running { offline_log_dirs: 0 },
+                    (false, false) => Self::NoQuorum,
+                };
+            }
+            _ => {}
+        }
         let Some(running) = broker.running.get() else { return Self::Starting };
         let has_log_dir = broker.log_dirs().any(|log_dir| log_dir.is_online);
         if running.signals.disks.has_lost_metadata() || !has_log_dir {
@@ -54,7 +74,7 @@ impl Health {
 
     /// Whether a restart would not help. Starting and stopping may take long, but must not be interrupted.
     pub(super) const fn is_live(&self) -> bool {
-        !matches!(self, Self::Stuck(_) | Self::Offline)
+        !matches!(self, Self::Stuck(_) | Self::Offline | Self::ControllerStuck)
     }
 
     /// Whether the broker accepts connections and serves them.
@@ -87,6 +107,8 @@ impl Health {
             Self::Stuck(shard) => {
                 format!("shard {shard} is stuck: its partitions and connections are blocked")
             }
+            Self::NoQuorum => "the controller waits for a leader of its quorum, which needs a majority of the voters".to_owned(),
+            Self::ControllerStuck => "the controller is stuck".to_owned(),
             Self::Offline => {
                 "the log directory with the metadata log is offline, or all are: all writes fail until the disk is repaired \
                  and the broker restarted"

@@ -29,7 +29,7 @@ use tokio_rustls::TlsAcceptor;
 use self::connections::{Connections, Protection};
 use super::cluster_view::ClusterView;
 use super::health::Health;
-use super::metrics::exposition;
+use super::metrics::{controller_exposition, exposition};
 use super::queue::{ReportContent, ShardReport, ShardUnresponsive};
 use super::stages::{StagesResponse, parse_since};
 use super::{AdminListener, AdminState, RunningBroker};
@@ -224,6 +224,10 @@ fn probe_response(is_good: bool, health: &Health) -> Response {
 }
 
 async fn metrics(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
+    if broker.controller.get().is_some() && broker.running.get().is_none() {
+        return ([(header::CONTENT_TYPE, PROMETHEUS_TEXT)], controller_exposition(&broker))
+            .into_response();
+    }
     let groups_max = broker.config.millrace.metrics_partitions_max;
     let content = ReportContent::Inventory { groups_max };
     let (running, reports) = match shard_reports(&broker, content).await {
@@ -247,6 +251,9 @@ async fn metrics(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
 }
 
 async fn stages(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
+    if !broker.config.has_broker() {
+        return plain_text(StatusCode::NOT_FOUND, "not found: only brokers have stages");
+    }
     let since = match parse_since(uri.query()) {
         Ok(since) => since,
         Err(why) => return plain_text(StatusCode::BAD_REQUEST, why),

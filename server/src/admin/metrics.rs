@@ -9,6 +9,7 @@ use millrace_engine::shard::stats::ReplicationStats;
 use super::AdminState;
 use super::authentication_metrics::put_authentications;
 use super::cluster_view::ClusterView;
+use super::controller_metrics::put_controller;
 use super::kafka_metrics::put_kafka_metrics;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
@@ -50,6 +51,16 @@ pub(super) fn exposition(
     out.finish()
 }
 
+/// The metrics of a process with a controller, but without a running broker.
+pub(super) fn controller_exposition(node: &AdminState) -> String {
+    let mut out = Exposition::default();
+    put_broker(&mut out, node);
+    put_counters(&mut out, &node.counters);
+    put_authentications(&mut out, &node.counters);
+    put_certificates(&mut out, &node.config.tls);
+    out.finish()
+}
+
 fn put_broker(out: &mut Exposition, broker: &AdminState) {
     let help = "Always 1; the version and the commit are labels.";
     out.family(MetricType::Gauge, "millrace_build_info", help)
@@ -72,6 +83,9 @@ fn put_broker(out: &mut Exposition, broker: &AdminState) {
     let suppressed = broker.repeated_warnings.suppressed();
     out.family(MetricType::Counter, "millrace_log_lines_suppressed_total", help)
         .put(&[], suppressed);
+    if let Some(controller) = broker.controller.get() {
+        put_controller(out, &controller.gauges);
+    }
     let ProcessStats { cpu_s, start_s, resident_bytes, threads, open_fds } =
         ProcessStats::current();
     let mut put = |kind, name, help: &str, value: Option<f64>| {

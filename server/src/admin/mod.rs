@@ -5,6 +5,7 @@
 
 mod authentication_metrics;
 mod cluster_view;
+mod controller_metrics;
 mod group_counts;
 mod health;
 mod http;
@@ -34,6 +35,7 @@ use crate::config::BrokerConfig;
 use crate::config::admin::{
     ADMIN_LISTENER, AdminConfig, METRICS_PARTITIONS_MAX, RemoteAccess, TLS_NAME,
 };
+use crate::controller::report::ControllerReport;
 use crate::limits::LISTEN_BACKLOG;
 use crate::metrics::Counters;
 use crate::repeated_warnings::RepeatedWarnings;
@@ -65,6 +67,8 @@ pub struct AdminState {
     queue: Arc<AdminQueue>,
     io_backend: OnceLock<Backend>,
     running: OnceLock<RunningBroker>,
+    /// The controller of a quorum, if the process has one.
+    controller: OnceLock<Arc<ControllerReport>>,
     /// A shard that does not respond, or [`NO_SHARD`].
     stuck_shard: AtomicU32,
     repeated_warnings: RepeatedWarnings,
@@ -97,6 +101,7 @@ impl AdminState {
             queue,
             io_backend: OnceLock::new(),
             running,
+            controller: OnceLock::new(),
             stuck_shard,
             repeated_warnings,
             was_truncated: AtomicBool::new(false),
@@ -108,11 +113,22 @@ impl AdminState {
         self.io_backend.get_or_init(|| backend);
     }
 
+    /// Adds the controller of this process.
+    pub fn set_controller(&self, report: Arc<ControllerReport>) {
+        self.controller.get_or_init(|| report);
+    }
+
     fn log_dirs(&self) -> impl Iterator<Item = LogDir> {
         let has_failed = |index| {
             self.running.get().is_some_and(|running| running.signals.disks.has_failed(index))
         };
-        self.config.log_dirs.iter().enumerate().map(move |(index, path)| LogDir {
+        let dirs = match &self.config.controller {
+            Some(controller) if !self.config.has_broker() => {
+                std::slice::from_ref(&controller.metadata_dir)
+            }
+            _ => &self.config.log_dirs,
+        };
+        dirs.iter().enumerate().map(move |(index, path)| LogDir {
             path: std::path::absolute(path).unwrap_or_else(|_| path.clone()),
             is_online: !has_failed(index),
         })

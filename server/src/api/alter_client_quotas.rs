@@ -41,7 +41,7 @@ pub(super) async fn handle<E: Env>(
     }
     changes.retain(|it| !refused.contains_key(&it.entity));
     let call = AlterClientQuotas { changes, validate_only };
-    let results = match broker.client.call_controller(call).await {
+    let results = match broker.call_controller(call).await {
         Ok(results) => results,
         Err(error) => return request.failed(context.version(), error.into()),
     };

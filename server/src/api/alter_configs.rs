@@ -20,7 +20,9 @@ pub(super) async fn handle<E: Env>(
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let check = |resource: &AlterConfigsRequestResource| {
-        check_resource(broker, context, resource.resource_type, &resource.resource_name)
+        let added =
+            resource.configs.iter().map(|config| (config.name.as_str(), config.value.as_deref()));
+        check_resource(broker, context, (resource.resource_type, &resource.resource_name), added)
     };
     let checks: Vec<_> = request.resources.iter().map(check).collect();
     let valid = request.resources.iter().zip(&checks).filter(|(_, check)| check.is_ok());
@@ -28,7 +30,7 @@ pub(super) async fn handle<E: Env>(
         resources: valid.map(|(resource, _)| values_of(resource)).collect(),
         validate_only: request.validate_only,
     };
-    let results: Vec<_> = match broker.client.call_controller(call).await {
+    let results: Vec<_> = match broker.call_controller(call).await {
         Ok(results) => results.iter().map(|result| ApiError::from(&result.result)).collect(),
         Err(error) => vec![ApiError::from(error); request.resources.len()],
     };

@@ -56,7 +56,7 @@ async fn reassign<E: Env>(
         })
     });
     let call = ReassignPartitions(partitions.collect());
-    Ok(broker.client.call_controller(call).await?)
+    Ok(broker.call_controller(call).await?)
 }
 
 /// `errors` has an item for each partition.

@@ -44,7 +44,7 @@ pub(super) async fn handle<E: Env>(
             mechanism: deletion.mechanism,
         });
         let call = AlterScramCredentials { deletions: deletions.collect(), upsertions };
-        Ok(broker.client.call_controller(call).await?)
+        Ok(broker.call_controller(call).await?)
     };
     match alter.await {
         Ok(results) => {

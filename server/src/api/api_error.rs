@@ -47,6 +47,24 @@ impl From<&ControllerError> for ApiError {
     }
 }
 
+/// The controller cannot process a call.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ControllerUnavailable {
+    /// The metadata log of a single node cannot be written.
+    Offline(LogDirOffline),
+    /// This node of the quorum is not the active controller.
+    Standby,
+}
+
+impl From<ControllerUnavailable> for ApiError {
+    fn from(error: ControllerUnavailable) -> Self {
+        match error {
+            ControllerUnavailable::Offline(error) => error.into(),
+            ControllerUnavailable::Standby => ErrorCode::NotController.into(),
+        }
+    }
+}
+
 impl From<LogDirOffline> for ApiError {
     fn from(error: LogDirOffline) -> Self {
         Self::with_message(error.error_code(), error.to_string())

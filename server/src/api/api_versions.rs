@@ -11,7 +11,11 @@ use millrace_engine::metadata::bootstrap::feature_ranges;
 use millrace_engine::metadata::features::KRAFT_VERSION;
 
 use super::stage::Stage;
-use super::{Broker, Outcome, RequestContext, RequestError, ResponseFuture, SERVED, forwarding};
+use super::{
+    Broker, Outcome, RequestContext, RequestError, ResponseFuture, SERVED, forwarding,
+    on_controller,
+};
+use crate::cluster::features::supported_features;
 use crate::protocol::messages::api_versions::{
     ApiVersionsRequest, ApiVersionsResponse, ApiVersionsResponseApiKey,
     ApiVersionsResponseFinalizedFeature, ApiVersionsResponseSupportedFeature,
@@ -32,12 +36,16 @@ pub(super) async fn handle<E: Env>(
     let image = broker.image();
     let registration = image.cluster.broker(broker.node_id());
     let registered = registration.iter().flat_map(|broker| &broker.features);
-    let mut supported = feature_ranges();
-    supported.extend(registered.filter(|feature| feature.name == *KRAFT_VERSION).cloned());
+    let (served, supported) = if broker.controller.is_some() {
+        (on_controller::SERVED, supported_features())
+    } else {
+        let quorum = registered.filter(|feature| feature.name == *KRAFT_VERSION).cloned();
+        (SERVED, feature_ranges().into_iter().chain(quorum).collect())
+    };
     let kraft_version = image.features.kraft_version();
     let quorum_feature = (kraft_version > 0).then_some((KRAFT_VERSION, kraft_version));
     ApiVersionsResponse {
-        api_keys: SERVED
+        api_keys: served
             .iter()
             .filter_map(|api| {
                 let ours = versions_of(*api);
@@ -85,7 +93,7 @@ fn check<E: Env>(
     match (&request.cluster_id, request.node_id) {
         (None, -1) => Ok(()),
         (None, _) | (_, -1) => Err(ErrorCode::InvalidRequest),
-        (Some(cluster), node) if *cluster == broker.cluster_id && node == broker.node_id() => {
+        (Some(cluster), node) if broker.is_of_cluster(cluster) && node == broker.node_id() => {
             Ok(())
         }
         (Some(_), _) => Err(ErrorCode::RebootstrapRequired),

@@ -18,7 +18,7 @@ use millrace_engine::metadata::acl;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::rpc::ShardClient;
 
-use super::{Broker, Peer, RequestContext, permissions};
+use super::{Broker, Peer, RequestContext, on_controller, permissions};
 use crate::config::BrokerConfig;
 use crate::config::sasl::Users;
 use crate::protocol::{ApiKey, ErrorCode};
@@ -84,6 +84,11 @@ pub type Permission = (Operation, ResourceType);
 pub trait Authorizer {
     /// Whether the client may perform `operation` on `resource`.
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool;
+
+    /// Whether the client may do everything, whatever the ACLs say.
+    fn is_super_user(&self, _client: &Peer) -> bool {
+        false
+    }
 
     /// Whether a denial that concerns this API names only the client's alias. The controllers of a cluster would not apply it.
     fn denies_only_alias(&self, _client: &Peer, _api: ApiKey) -> bool {
@@ -189,7 +194,11 @@ impl<E: Env> Broker<E> {
     ) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
         debug_assert!(
-            permissions(context.header.api).contains(&(operation, resource.resource_type())),
+            match self.controller {
+                Some(_) => on_controller::permissions(context.header.api),
+                None => permissions(context.header.api),
+            }
+            .contains(&(operation, resource.resource_type())),
             "{} does not declare {operation:?} on {resource:?}",
             context.header.api
         );

@@ -278,6 +278,8 @@ async fn check_absent_features(client: &Client, seen: &mut CheckedPermissions) {
         SaslHandshakeRequest {}
         SaslAuthenticateRequest {}
         UnregisterBrokerRequest { broker_id: 9 }
+        AddRaftVoterRequest {}
+        RemoveRaftVoterRequest {}
         UnregisterControllerRequest { controller_id: 9 }
     }
 }

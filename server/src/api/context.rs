@@ -12,10 +12,13 @@ use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::cluster::BrokerImage;
 use millrace_engine::metadata::configs::Configs;
+use millrace_engine::metadata::controller::ControllerCall;
 use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
+use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::NodeId;
 
+use super::api_error::ControllerUnavailable;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::init_producer_id::ProducerIds;
 use super::peer::Peer;
@@ -26,6 +29,7 @@ use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
 use crate::config::BrokerConfig;
 use crate::config::dynamic::ServerProperties;
+use crate::controller::QuorumController;
 use crate::fetch_sessions::FetchSessions;
 use crate::limits::{BROKER_REQUEST_RESERVE_BYTES, RESPONSE_MEMORY_DIVISOR};
 use crate::memory_budget::{MemoryBudget, ResponseMemory};
@@ -34,7 +38,7 @@ use crate::pacer::Pacer;
 use crate::protocol::RequestHeader;
 use crate::stages::StageMetrics;
 
-/// The broker, as seen by the request handlers of one shard.
+/// The broker, as seen by the request handlers of one shard. The thread of a controller has one too, whose client has no shards.
 pub struct Broker<E: Env> {
     /// Sends calls to all shards.
     pub client: ShardClient<E>,
@@ -50,6 +54,8 @@ pub struct Broker<E: Env> {
     pub(super) audit: AuditLog,
     /// The controllers of the cluster. `None` in a single node, whose controller is on shard 0.
     pub controllers: Option<Controllers<E>>,
+    /// The controller of a quorum, if the handlers serve its listeners and not those of a broker.
+    pub controller: Option<Rc<QuorumController<E>>>,
     /// The request and connection counters of this shard.
     pub metrics: Metrics,
     /// How long Produce and Fetch requests spent in each stage.
@@ -111,6 +117,7 @@ impl<E: Env> Broker<E> {
             current_config: RefCell::new(current_config),
             cluster_id: cluster_id.into(),
             controllers: None,
+            controller: None,
             metrics: Metrics::new(counters),
             stages: RefCell::default(),
             fetch_sessions: RefCell::new(sessions),
@@ -129,6 +136,27 @@ impl<E: Env> Broker<E> {
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.client.image()
+    }
+
+    /// Calls the controller of this node: the embedded one, or that of the quorum. When the reply comes, the handlers have the new metadata.
+    pub(super) async fn call_controller<C: TypedCall<ControllerCall>>(
+        &self,
+        call: C,
+    ) -> Result<C::Reply, ControllerUnavailable> {
+        match &self.controller {
+            Some(controller) => {
+                controller.call(call).await.map_err(|_| ControllerUnavailable::Standby)
+            }
+            None => self.client.call_controller(call).await.map_err(ControllerUnavailable::Offline),
+        }
+    }
+
+    /// Whether this node belongs to the cluster with this id. A new controller learns the id only after its start.
+    pub(super) fn is_of_cluster(&self, id: &str) -> bool {
+        match &self.controller {
+            Some(controller) => controller.quorum.status().cluster_id.as_deref() == Some(id),
+            None => self.cluster_id == *id,
+        }
     }
 
     /// The broker configuration with the settings that were changed at runtime.

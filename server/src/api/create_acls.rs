@@ -29,7 +29,7 @@ pub(super) async fn handle<E: Env>(
             return Err(ApiError::with_message(ErrorCode::UnknownServerError, message));
         }
         let call = CreateAcls(request.creations.iter().map(entry).collect());
-        Ok(broker.client.call_controller(call).await?)
+        Ok(broker.call_controller(call).await?)
     };
     match create.await {
         Ok(results) => response(results.iter().map(ApiError::from)),

@@ -38,7 +38,7 @@ pub(super) async fn handle<E: Env>(
         topics: request.topics.iter().map(new_partitions).collect(),
         validate_only: request.validate_only,
     };
-    let mut results: Vec<_> = match broker.client.call_controller(call).await {
+    let mut results: Vec<_> = match broker.call_controller(call).await {
         Ok(results) => {
             if !request.validate_only {
                 let added = results.iter().filter(|(_, result)| result.is_ok());

@@ -40,7 +40,7 @@ pub(super) async fn handle<E: Env>(
         topics: request.topics.iter().map(new_topic).collect(),
         validate_only: request.validate_only,
     };
-    let mut topics: Vec<_> = match broker.client.call_controller(call).await {
+    let mut topics: Vec<_> = match broker.call_controller(call).await {
         Ok(results) => results
             .into_iter()
             .map(|topic| match topic.result {

@@ -26,7 +26,7 @@ pub(super) async fn handle<E: Env>(
     let delete = async {
         check_alteration(broker, context)?;
         let call = DeleteAcls(request.filters.iter().map(filter).collect());
-        Ok(broker.client.call_controller(call).await?)
+        Ok(broker.call_controller(call).await?)
     };
     match delete.await {
         Ok(results) => {

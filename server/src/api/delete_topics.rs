@@ -36,7 +36,7 @@ pub(super) async fn handle<E: Env>(
         admission.map_err(|error| denied.push(response(topic.clone(), error.into()))).is_ok()
     });
     let call = DeleteTopics { topics: topics.clone() };
-    let mut responses: Vec<_> = match broker.client.call_controller(call).await {
+    let mut responses: Vec<_> = match broker.call_controller(call).await {
         Ok(results) => {
             for deleted in results.iter().filter(|result| result.result.is_ok()) {
                 let topic = deleted.topic.name.as_deref();

@@ -4,6 +4,7 @@
 
 use millrace_engine::io::Env;
 
+use super::api_error::ApiError;
 use super::{Broker, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_cluster::{
@@ -11,30 +12,15 @@ use crate::protocol::messages::describe_cluster::{
 };
 
 const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
+pub(super) const CONTROLLERS: i8 = 2;
 
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let error = match request.endpoint_type {
-        BROKERS => None,
-        CONTROLLERS => {
-            let message = "The request is for controllers, but was sent to a broker.".to_owned();
-            Some((ErrorCode::MismatchedEndpointType, message))
-        }
-        other => {
-            let message = format!("The endpoint type {other} is not supported.");
-            Some((ErrorCode::UnsupportedEndpointType, message))
-        }
-    };
-    if let Some((error, message)) = error {
-        return DescribeClusterResponse {
-            error_code: error.code(),
-            error_message: Some(message.into()),
-            ..DescribeClusterResponse::default()
-        };
+    if let Some(response) = check_endpoint_type(&request, BROKERS) {
+        return response;
     }
     let image = broker.image();
     let brokers = image.cluster.brokers.values().filter_map(|node| {
@@ -57,5 +43,31 @@ pub(super) async fn handle<E: Env>(
             i32::MIN
         },
         ..DescribeClusterResponse::default()
+    }
+}
+
+/// The error response, unless the request is for the kind of node that has received it.
+pub(super) fn check_endpoint_type(
+    request: &DescribeClusterRequest,
+    own: i8,
+) -> Option<DescribeClusterResponse> {
+    let mismatch =
+        |message: &'static str| ApiError::with_message(ErrorCode::MismatchedEndpointType, message);
+    Some(error_response(match request.endpoint_type {
+        wanted if wanted == own => return None,
+        BROKERS => mismatch("The request is for brokers, but was sent to a controller."),
+        CONTROLLERS => mismatch("The request is for controllers, but was sent to a broker."),
+        other => {
+            let message = format!("The endpoint type {other} is not supported.");
+            ApiError::with_message(ErrorCode::UnsupportedEndpointType, message)
+        }
+    }))
+}
+
+pub(super) fn error_response(error: ApiError) -> DescribeClusterResponse {
+    DescribeClusterResponse {
+        error_code: error.code,
+        error_message: error.message,
+        ..Default::default()
     }
 }

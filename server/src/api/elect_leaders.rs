@@ -57,7 +57,7 @@ async fn elect<E: Env>(
         topics.map(|topic| (topic.topic.to_string(), topic.partitions.clone())).collect()
     });
     let call = ElectLeaders { election_type: request.election_type, partitions };
-    broker.client.call_controller(call).await?.map_err(|error| ApiError::from(&error))
+    broker.call_controller(call).await?.map_err(|error| ApiError::from(&error))
 }
 
 fn response(

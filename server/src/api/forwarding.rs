@@ -34,16 +34,16 @@ use crate::limits::{METADATA_CHECK_INTERVAL_MS, METADATA_WAIT_MS};
 use crate::protocol::messages::alter_configs::AlterConfigsResponseResource;
 use crate::protocol::messages::incremental_alter_configs::IncrementalAlterConfigsResponseResource;
 use crate::protocol::messages::{
-    AlterClientQuotasRequest, AlterConfigsRequest, AlterConfigsResponse,
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AddRaftVoterRequest, AddRaftVoterResponse, AlterClientQuotasRequest, AlterConfigsRequest,
+    AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     AlterUserScramCredentialsRequest, CreateAclsRequest, CreatePartitionsRequest,
     CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest,
     DeleteTopicsRequest, DeleteTopicsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, Request, UnregisterBrokerRequest, UnregisterBrokerResponse,
-    UnregisterControllerRequest, UnregisterControllerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse,
+    ListPartitionReassignmentsResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse, Request,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UnregisterControllerRequest,
+    UnregisterControllerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::protocol::{ApiKey, ErrorCode, HeaderError};
 
@@ -79,7 +79,7 @@ pub(super) struct Rejected<R: Request> {
 macro_rules! forwarded {
     ($($request:ident),* $(,)?) => {
         /// The APIs that the controllers of a cluster process.
-        const FORWARDED: &[ApiKey] = &[$(<$request as Request>::API),*];
+        pub(super) const FORWARDED: &[ApiKey] = &[$(<$request as Request>::API),*];
 
         /// Forwards a request if the controllers process its API. Returns `None` otherwise.
         pub(super) fn start<E: Env>(
@@ -99,6 +99,7 @@ macro_rules! forwarded {
 }
 
 forwarded! {
+    AddRaftVoterRequest,
     AlterClientQuotasRequest,
     AlterConfigsRequest,
     AlterPartitionReassignmentsRequest,
@@ -112,6 +113,7 @@ forwarded! {
     ElectLeadersRequest,
     IncrementalAlterConfigsRequest,
     ListPartitionReassignmentsRequest,
+    RemoveRaftVoterRequest,
     UnregisterBrokerRequest,
     UnregisterControllerRequest,
     UpdateFeaturesRequest,
@@ -321,9 +323,11 @@ macro_rules! fail_as_a_whole {
 }
 
 fail_as_a_whole! {
+    AddRaftVoterRequest AddRaftVoterResponse;
     AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse;
     DescribeQuorumRequest DescribeQuorumResponse;
     ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse;
+    RemoveRaftVoterRequest RemoveRaftVoterResponse;
     UnregisterBrokerRequest UnregisterBrokerResponse;
     UnregisterControllerRequest UnregisterControllerResponse;
     UpdateFeaturesRequest UpdateFeaturesResponse;

@@ -7,7 +7,7 @@
 //! Not supported: changing the configuration of loggers.
 
 use millrace_engine::io::Env;
-use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::metadata::configs::{ConfigResource, ResourceKind};
 use millrace_engine::metadata::controller::call::{
     ConfigChange, ConfigOp, IncrementalAlterConfigs, ResourceChanges,
 };
@@ -28,7 +28,10 @@ pub(super) async fn handle<E: Env>(
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let check = |resource: &IncrementalAlterConfigsRequestResource| {
-        check_resource(broker, context, resource.resource_type, &resource.resource_name)
+        let is_added = |op| matches!(ConfigOp::from_id(op), Some(ConfigOp::Set | ConfigOp::Append));
+        let added = resource.configs.iter().filter(|config| is_added(config.config_operation));
+        let added = added.map(|config| (config.name.as_str(), config.value.as_deref()));
+        check_resource(broker, context, (resource.resource_type, &resource.resource_name), added)
     };
     let checks: Vec<_> = request.resources.iter().map(check).collect();
     let valid = request.resources.iter().zip(&checks).filter(|(_, check)| check.is_ok());
@@ -36,7 +39,7 @@ pub(super) async fn handle<E: Env>(
         resources: valid.map(|(resource, _)| changes_of(resource)).collect(),
         validate_only: request.validate_only,
     };
-    let results: Vec<_> = match broker.client.call_controller(call).await {
+    let results: Vec<_> = match broker.call_controller(call).await {
         Ok(results) => results.iter().map(|result| ApiError::from(&result.result)).collect(),
         Err(error) => vec![ApiError::from(error); request.resources.len()],
     };
@@ -66,20 +69,35 @@ pub(super) async fn handle<E: Env>(
     }
 }
 
-/// Checks that the client may change the configuration of a resource, and that the resource type is supported.
-pub(super) fn check_resource<E: Env>(
+/// Checks that the client may change the configuration of a resource, and that the resource type is supported. `added` are the values that
+/// it sets or appends.
+pub(super) fn check_resource<'a, E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
-    resource_type: i8,
-    name: &str,
+    (resource_type, name): (i8, &str),
+    mut added: impl Iterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), ApiError> {
+    const CORDONED: &str = "cordoned.log.dirs";
     let kind = ResourceKind(resource_type);
     broker.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
-    if kind != ResourceKind::BROKER_LOGGER {
-        return Ok(());
+    if kind == ResourceKind::BROKER_LOGGER {
+        let message = "Log levels cannot be changed dynamically.";
+        return Err(ApiError::with_message(ErrorCode::InvalidRequest, message));
     }
-    let message = "Log levels cannot be changed dynamically.";
-    Err(ApiError::with_message(ErrorCode::InvalidRequest, message))
+    // Only a broker knows its directories.
+    if kind == ResourceKind::BROKER && broker.controller.is_some() && !context.peer.is_forwarded {
+        let image = broker.image();
+        let current = image.configs.get(&ConfigResource { kind, name: name.into() });
+        let current = current.and_then(|values| values.get(CORDONED)).map_or("", String::as_str);
+        let is_new = |dir: &str| !dir.is_empty() && !current.split(',').any(|it| it.trim() == dir);
+        if added.any(|(key, dirs)| {
+            key == CORDONED && dirs.unwrap_or_default().split(',').map(str::trim).any(is_new)
+        }) {
+            let message = "A controller can only remove directories from cordoned.log.dirs. Send the request to the broker.";
+            return Err(ApiError::with_message(ErrorCode::InvalidConfig, message));
+        }
+    }
+    Ok(())
 }
 
 /// Logs the changed settings of a resource.

@@ -2,7 +2,7 @@
 //!
 //! A handler is a function `handle(&Broker<E>, &RequestContext, Request) -> Response` in the file of its API.
 //! The table in this file lists all APIs that ApiVersions advertises, with the permissions that each of them
-//! needs: an API without a handler or without permissions does not compile.
+//! needs: an API without a handler or without permissions does not compile. The listeners of a controller have their own table, in `on_controller`.
 //!
 //! Produce and Fetch are dispatched separately. Produce sends its batches to the shards before the next
 //! request of the connection is read, so that pipelined requests keep their order. Transactional batches, and those after them,
@@ -12,6 +12,7 @@ mod api_error;
 pub mod authorization;
 mod auto_create;
 pub mod context;
+pub(crate) mod on_controller;
 mod peer;
 mod quotas;
 mod sasl;
@@ -22,6 +23,7 @@ mod transactions;
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
+mod add_raft_voter;
 mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -72,6 +74,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod remove_raft_voter;
 mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
@@ -172,6 +175,14 @@ pub enum RequestError {
     /// The broker serves no client at present.
     #[error("the cluster has ACLs, but this broker has no authorizer")]
     Suspended,
+    /// The client should try again, because a denial would make a broker give up.
+    #[error(
+        "the controller has not loaded the ACLs yet, and serves only super.users until then: {0} has to wait"
+    )]
+    AclsNotLoaded(String),
+    /// A forwarded request has reached a controller that is not the active one. Its envelope reports that.
+    #[error("this is not the active controller")]
+    NotController,
     /// A Produce request with `acks=0` failed. Closing the connection is the only way to report it.
     #[error("a Produce request with acks=0 failed: {0}")]
     UnacknowledgedProduce(String),
@@ -279,6 +290,8 @@ served! {
     consumer_group_describe ConsumerGroupDescribeRequest [Describe Group, Describe Topic],
     list_config_resources ListConfigResourcesRequest [DescribeConfigs Cluster],
     describe_topic_partitions DescribeTopicPartitionsRequest [Describe Topic],
+    add_raft_voter AddRaftVoterRequest [Alter Cluster],
+    remove_raft_voter RemoveRaftVoterRequest [Alter Cluster],
     unregister_controller UnregisterControllerRequest [Alter Cluster],
 }
 
@@ -332,6 +345,7 @@ pub fn dispatch<E: Env>(
     let context = RequestContext { header, peer: Rc::clone(peer) };
     let broker = Rc::clone(broker);
     match context.header.api {
+        _ if broker.controller.is_some() => on_controller::dispatch(broker, context, reader),
         ApiKey::Produce => produce(&broker, context, reader, FrameInfo { received, bytes }),
         ApiKey::Fetch => fetch(broker, context, reader, received),
         _ if broker.authorizer.is_some() => {

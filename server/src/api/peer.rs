@@ -44,6 +44,8 @@ pub struct Peer {
     pub is_reading: Cell<bool>,
     /// Its Produce requests that wait for the coordinator of a transaction.
     pub waiting_produces: WaitingProduces,
+    /// Whether a broker has sent the request of this client to the controller.
+    pub(super) is_forwarded: bool,
     pub(super) principal: OnceCell<Principal>,
     /// The user's name as it is written and as Java reads it, if its password of PLAIN is valid with both. One is the principal.
     pub(super) name_forms: OnceCell<[String; 2]>,
@@ -69,6 +71,7 @@ impl Peer {
             is_reading: Cell::new(false),
             waiting_produces: WaitingProduces::default(),
             principal: principal.map_or_else(OnceCell::new, OnceCell::from),
+            is_forwarded: false,
             name_forms: OnceCell::new(),
             grants: RefCell::default(),
             stage: Cell::new(stage),

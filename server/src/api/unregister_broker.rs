@@ -29,6 +29,6 @@ async fn unregister<E: Env>(
     broker_id: i32,
 ) -> Result<(), ApiError> {
     broker.authorize(context, Operation::Alter, Resource::Cluster)?;
-    let result = broker.client.call_controller(UnregisterBroker { broker_id }).await?;
+    let result = broker.call_controller(UnregisterBroker { broker_id }).await?;
     result.map_err(|error| ApiError::from(&error))
 }

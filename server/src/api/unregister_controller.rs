@@ -18,7 +18,7 @@ pub(super) async fn handle<E: Env>(
     let unregister = async {
         broker.authorize(context, Operation::Alter, Resource::Cluster)?;
         let call = UnregisterController { controller_id: request.controller_id };
-        Ok(ApiError::from(&broker.client.call_controller(call).await?))
+        Ok(ApiError::from(&broker.call_controller(call).await?))
     };
     let error = unregister.await.unwrap_or_else(|error: ApiError| error);
     UnregisterControllerResponse {

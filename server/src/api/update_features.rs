@@ -5,6 +5,7 @@
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::{FeatureUpdate, StoreFeature, UpdateFeatures};
+use millrace_engine::metadata::features::KRAFT_VERSION;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
@@ -43,7 +44,7 @@ pub(super) async fn handle<E: Env>(
 pub(super) async fn store_if_implied<E: Env>(broker: &Broker<E>, name: &'static str) {
     if broker.image().features.is_implied(name) {
         // If the metadata log is offline, the next start implies the feature again.
-        broker.client.call_controller(StoreFeature { name }).await.ok();
+        broker.call_controller(StoreFeature { name }).await.ok();
     }
 }
 
@@ -62,11 +63,17 @@ async fn update<E: Env>(
             _ => update.upgrade_type,
         },
     };
+    // A quorum always has this level.
+    let is_change = |update: &&UpdateFeaturesRequestFeatureUpdate| {
+        broker.controller.is_none()
+            || update.feature != *KRAFT_VERSION
+            || update.max_version_level != 1
+    };
     let call = UpdateFeatures {
-        updates: request.feature_updates.iter().map(update).collect(),
+        updates: request.feature_updates.iter().filter(is_change).map(update).collect(),
         validate_only: request.validate_only,
     };
-    broker.client.call_controller(call).await?.map_err(|error| {
+    broker.call_controller(call).await?.map_err(|error| {
         let message = format!("No feature was updated, because one update is invalid: {error}");
         ApiError::with_message(error.error_code(), message)
     })

@@ -6,10 +6,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr, ToSocketAddrs};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 
 use bytes::{Buf, Bytes, BytesMut};
 use millrace_engine::codec::{DecodeError, EncodeError, Message, Reader};
@@ -130,6 +132,8 @@ struct Shared<S> {
     pending: RefCell<VecDeque<(i32, Weak<ResponseSlot>)>>,
     /// Why the connection has ended.
     closed: RefCell<Option<NodeErrorCause>>,
+    /// The tasks that wait for that.
+    watchers: RefCell<Vec<Waker>>,
 }
 
 impl<S: StreamSocket> Shared<S> {
@@ -138,6 +142,7 @@ impl<S: StreamSocket> Shared<S> {
         let cause = self.closed.borrow_mut().get_or_insert(cause).clone();
         // Fails if the node has already closed the connection. Otherwise it ends the connection's task.
         drop(self.stream.shutdown(Shutdown::Both));
+        self.watchers.take().into_iter().for_each(Waker::wake);
         let pending = std::mem::take(&mut *self.pending.borrow_mut());
         for slot in pending.iter().filter_map(|(_, slot)| slot.upgrade()) {
             slot.put(Err(cause.clone()));
@@ -315,6 +320,7 @@ impl<E: Env> NodeConnection<E> {
             has_unsent: Event::default(),
             pending: RefCell::default(),
             closed: RefCell::default(),
+            watchers: RefCell::default(),
         });
         let task = Rc::clone(&shared);
         env.spawn(async move { task.run().await });
@@ -405,6 +411,21 @@ impl<E: Env> NodeConnection<E> {
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.shared.closed.borrow().is_some()
+    }
+
+    /// Waits until the connection has ended.
+    pub async fn closed(&self) {
+        poll_fn(|cx| {
+            if self.is_closed() {
+                return Poll::Ready(());
+            }
+            let mut watchers = self.shared.watchers.borrow_mut();
+            if !watchers.iter().any(|watcher| watcher.will_wake(cx.waker())) {
+                watchers.push(cx.waker().clone());
+            }
+            Poll::Pending
+        })
+        .await;
     }
 
     /// Sends a request in the highest common version and waits for its response. If the future is dropped, the response is ignored.
@@ -516,7 +537,11 @@ async fn open<E: Env>(env: &E, address: &HostPort) -> Result<E::Stream, NodeErro
     Err(NodeErrorCause::Connect(failure))
 }
 
-async fn resolve(env: &impl Env, address: &HostPort) -> Result<Vec<SocketAddr>, NodeErrorCause> {
+/// The addresses of a host.
+pub(crate) async fn resolve(
+    env: &impl Env,
+    address: &HostPort,
+) -> Result<Vec<SocketAddr>, NodeErrorCause> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);
     }

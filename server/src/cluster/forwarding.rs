@@ -34,6 +34,21 @@ pub struct ForwardedClient {
 }
 
 impl ForwardedClient {
+    /// The client that an envelope names.
+    ///
+    /// # Errors
+    /// The error of the envelope, if the principal is not a user in Kafka's default format, or the address is invalid.
+    pub fn of(envelope: &EnvelopeRequest) -> Result<Self, ErrorCode> {
+        let bytes = envelope.request_principal.as_ref().filter(|bytes| bytes.starts_with(&[0, 0]));
+        let principal = bytes.and_then(|bytes| PrincipalData::from_bytes(0, bytes.slice(2..)).ok());
+        let principal = principal.filter(|principal| principal.kind == *"User");
+        let user = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?.name;
+        let octets = &envelope.client_host_address[..];
+        let v4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+        let address = v4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
+        Ok(Self { user, address: Some(address.map_err(|_| ErrorCode::InvalidRequest)?) })
+    }
+
     fn principal(&self) -> Bytes {
         let principal = PrincipalData {
             kind: Str::from_static("User"),

@@ -1,7 +1,7 @@
 //! Generates `docs/reference/apis.md`: the supported APIs and versions, and Kafka's tools. The supported APIs come from the table that
 //! requests are dispatched with.
 
-use crate::api::SERVED;
+use crate::api::{SERVED, on_controller};
 use crate::protocol::ApiKey;
 
 /// An API of Kafka 4.4 brokers.
@@ -145,6 +145,21 @@ Where the supported versions differ from those of Kafka 4.4, the table shows bot
 |--|--|--|--|
 ";
 
+const CONTROLLER_INTRODUCTION: &str = "
+## The controller listener
+
+A controller of a [cluster](../operate/cluster.md) serves these APIs, with Kafka's permissions. The differences from Kafka are:
+
+- Controllers replicate the metadata log with MillraceQuorum, which needs `CLUSTER_ACTION`. Vote, BeginQuorumEpoch and EndQuorumEpoch are
+  for Kafka's controllers during a migration. ControllerRegistration and UpdateRaftVoter are not supported.
+- `CLUSTER_ACTION` allows DescribeCluster too, so that a new broker can ask for the cluster id.
+- Until a controller has loaded the ACLs, it disconnects clients that are not in `super.users`. They try again.
+- `request_percentage` does not apply, and an Envelope must name a principal of the type `User` in Kafka's default format.
+
+| key | API | versions |
+|--|--|--|
+";
+
 const MISSING_INTRODUCTION: &str = "
 ## Unsupported APIs
 
@@ -184,6 +199,11 @@ pub fn markdown() -> String {
         if let Some(served) = served(api) {
             text.push_str(&served_row(api, served));
         }
+    }
+    text.push_str(CONTROLLER_INTRODUCTION);
+    for spec in on_controller::SERVED.iter().map(|api| api.spec()) {
+        let versions = range((spec.min, spec.max));
+        text.push_str(&format!("| {} | {} | {versions} |\n", spec.key.code(), spec.name));
     }
     text.push_str(TOOLS);
     text.push_str(MISSING_INTRODUCTION);

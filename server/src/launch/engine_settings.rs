@@ -7,7 +7,7 @@ use millrace_engine::group::GroupConfig;
 use millrace_engine::io::backend::Backend;
 use millrace_engine::metadata::bootstrap::SUPPORTED_FEATURES;
 use millrace_engine::metadata::controller::ControllerSettings;
-use millrace_engine::metadata::record::Endpoint;
+use millrace_engine::metadata::record::{Endpoint, UserScramCredential};
 use millrace_engine::shard::CommitStrategy;
 use millrace_engine::topic_config::value::ConfigValue;
 
@@ -21,24 +21,13 @@ use crate::limits::{CACHE_MEMORY_DIVISOR, REQUEST_MEMORY_DIVISOR, RESPONSE_MEMOR
 
 /// The engine's settings. `addresses` has the ports that were chosen for listeners with port 0.
 pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses) -> EngineSettings {
-    let endpoint = |listener: &Listener| {
-        let advertised = listener.advertised.as_ref()?;
-        let bound = addresses.iter().find(|(name, _)| *name == listener.name);
-        let bound_port = bound.map_or(listener.bind.port, |(_, address)| address.port());
-        Some(Endpoint {
-            name: listener.name.as_str().into(),
-            host: advertised.host.as_str().into(),
-            port: if advertised.port == 0 { bound_port } else { advertised.port },
-            security_protocol: listener.protocol.code(),
-        })
-    };
     let (millrace, cluster) = (&config.millrace, config.cluster.as_ref());
     let bytes = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
     let pool_bytes = millrace.memory_bytes - request_memory_bytes(config);
     let cache_bytes = millrace.memory_bytes / CACHE_MEMORY_DIVISOR;
     EngineSettings {
         node_id: config.node_id,
-        cluster_id: config.settings.explicit(CLUSTER_ID).map(|id| id.trim_ascii().to_owned()),
+        cluster_id: configured_cluster_id(config),
         has_controller: config.controller.is_some(),
         rack: config.rack.clone(),
         log_dirs: config.log_dirs.clone(),
@@ -74,18 +63,46 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
             interval_ms: millrace.scrub_interval_ms,
             bytes_per_second: millrace.scrub_bytes_per_second,
         },
-        controller: ControllerSettings {
-            node_id: config.node_id,
-            partitions_default: i32::try_from(config.topics.partitions).unwrap_or(i32::MAX),
-            replication_factor_default: i16::try_from(config.topics.replication_factor)
-                .unwrap_or(i16::MAX),
-            delete_topic_enable: config.topics.delete,
-            supported_features: SUPPORTED_FEATURES.to_vec(),
-        },
-        initial_credentials: config.sasl.initial_users.iter().map(|it| it.credential()).collect(),
-        endpoints: config.listeners.iter().filter_map(endpoint).collect(),
+        controller: controller_settings(config),
+        initial_credentials: initial_credentials(config),
+        endpoints: endpoints(&config.listeners, addresses),
         broker_config: Arc::new(ServerProperties(Arc::clone(config))),
     }
+}
+
+/// The advertised listeners.
+pub(super) fn endpoints(listeners: &[Listener], addresses: &Addresses) -> Vec<Endpoint> {
+    let endpoint = |listener: &Listener| {
+        let advertised = listener.advertised.as_ref()?;
+        let bound = addresses.iter().find(|(name, _)| *name == listener.name);
+        let bound_port = bound.map_or(listener.bind.port, |(_, address)| address.port());
+        Some(Endpoint {
+            name: listener.name.as_str().into(),
+            host: advertised.host.as_str().into(),
+            port: if advertised.port == 0 { bound_port } else { advertised.port },
+            security_protocol: listener.protocol.code(),
+        })
+    };
+    listeners.iter().filter_map(endpoint).collect()
+}
+
+pub(super) fn configured_cluster_id(config: &BrokerConfig) -> Option<String> {
+    config.settings.explicit(CLUSTER_ID).map(|id| id.trim_ascii().to_owned())
+}
+
+pub(super) fn controller_settings(config: &BrokerConfig) -> ControllerSettings {
+    ControllerSettings {
+        node_id: config.node_id,
+        partitions_default: i32::try_from(config.topics.partitions).unwrap_or(i32::MAX),
+        replication_factor_default: i16::try_from(config.topics.replication_factor)
+            .unwrap_or(i16::MAX),
+        delete_topic_enable: config.topics.delete,
+        supported_features: SUPPORTED_FEATURES.to_vec(),
+    }
+}
+
+pub(super) fn initial_credentials(config: &BrokerConfig) -> Vec<UserScramCredential> {
+    config.sasl.initial_users.iter().map(|it| it.credential()).collect()
 }
 
 /// `millrace.io.backend`, or `None` for `auto`.

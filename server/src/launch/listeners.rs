@@ -7,7 +7,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use super::LaunchError;
-use crate::config::BrokerConfig;
+use crate::config::listeners::Listener;
 
 /// How often, and with which delay, to try an address that is in use.
 const BIND_ATTEMPTS_MAX: usize = 300;
@@ -21,10 +21,10 @@ pub type Addresses = Vec<(String, SocketAddr)>;
 /// While the returned sockets are open, the kernel does not choose their ports for others, such as the admin port or a connection to a
 /// controller. The shards listen only after recovery.
 pub(super) fn reserve_addresses(
-    config: &BrokerConfig,
+    listeners: &[Listener],
 ) -> Result<(Addresses, Vec<Socket>), LaunchError> {
     let (mut addresses, mut reservations) = (Addresses::new(), Vec::new());
-    for listener in &config.listeners {
+    for listener in listeners {
         let host = if listener.bind.host.is_empty() { "0.0.0.0" } else { &listener.bind.host };
         let failed = |source| LaunchError::Listen {
             listener: listener.name.clone(),
@@ -81,7 +81,7 @@ mod tests {
     fn reserved_port_is_taken_but_accepts_no_connections() {
         let host = HostEnvironment { cores: 1, host_name: None };
         let config = load(b"listeners=PLAINTEXT://127.0.0.1:0", &[], &host).unwrap().config;
-        let (addresses, _reservations) = reserve_addresses(&config).unwrap();
+        let (addresses, _reservations) = reserve_addresses(&config.listeners).unwrap();
         let address = addresses[0].1;
         let other = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         assert_eq!(other.bind(&address.into()).unwrap_err().kind(), io::ErrorKind::AddrInUse);

@@ -3,7 +3,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use millrace_controller::belongs_to_quorum;
 use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::boot::lock::{DirLocks, LockError};
 use rustix::fs::{FsWord, statfs};
 
 use super::LaunchError;
@@ -15,17 +17,44 @@ const RAMFS_MAGIC: FsWord = 0x8584_58f6;
 /// Directories that the operating system empties (`tmpfiles.d`).
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
-/// Refuses to start a single node whose metadata log is only in `metadata.log.dir`.
+/// Refuses to start a node that would overlook a metadata log, or change that of a controller.
 pub(super) fn check_metadata_log(config: &BrokerConfig) -> Result<(), LaunchError> {
-    let configured =
-        config.settings.explicit("metadata.log.dir").filter(|_| config.cluster.is_none());
-    let Some((configured, first)) = configured.zip(config.log_dirs.first()) else { return Ok(()) };
-    let (found, expected) =
-        (Path::new(configured.trim()).join(METADATA_DIR), first.join(METADATA_DIR));
-    if found.exists() && !expected.exists() {
-        return Err(LaunchError::MetadataLogDir { found, expected });
+    let Some(first) = config.log_dirs.first() else { return Ok(()) };
+    let configured = config.settings.explicit("metadata.log.dir").map(|dir| Path::new(dir.trim()));
+    let (used, ignored) = match &config.controller {
+        Some(controller) => (&controller.metadata_dir, Some(first.as_path())),
+        None => (first, configured.filter(|_| config.cluster.is_none())),
+    };
+    let mut dirs = [used.as_path()].into_iter().chain(ignored).map(|dir| dir.join(METADATA_DIR));
+    if config.controller.is_none()
+        && let Some(found) = dirs.find(|dir| belongs_to_quorum(dir))
+    {
+        return Err(LaunchError::LogOfQuorum { found });
     }
-    Ok(())
+    let expected = used.join(METADATA_DIR);
+    let found = ignored.map(|dir| dir.join(METADATA_DIR));
+    match found.filter(|found| found.exists() && !expected.exists()) {
+        None => Ok(()),
+        Some(found) if config.controller.is_some() => {
+            Err(LaunchError::LogOutsideMetadataLogDir { found, expected })
+        }
+        Some(found) => Err(LaunchError::MetadataLogDir { found, expected }),
+    }
+}
+
+/// Locks the directories that the process uses: those of its broker, and that of its controller if it is another one.
+pub(super) fn lock(config: &BrokerConfig) -> Result<[DirLocks; 2], LockError> {
+    let (log_dirs, wal_dirs): (&[PathBuf], &[PathBuf]) = match config.has_broker() {
+        true => (&config.log_dirs, &config.wal_dirs),
+        false => (&[], &[]),
+    };
+    let of_broker = DirLocks::acquire(log_dirs)?.with_wal_dirs(log_dirs, wal_dirs)?;
+    let is_locked = |dir: &PathBuf| {
+        dir.canonicalize()
+            .is_ok_and(|dir| log_dirs.iter().any(|it| it.canonicalize().is_ok_and(|it| it == dir)))
+    };
+    let own = config.controller.as_ref().map(|controller| controller.metadata_dir.clone());
+    Ok([of_broker, DirLocks::acquire(own.filter(|dir| !is_locked(dir)).as_slice())?])
 }
 
 /// Logs a warning for each directory whose data can be lost. The directories must exist.

@@ -18,6 +18,8 @@ const FILES_PER_SHARD_SAFE: usize = 16;
 const FILES_PER_SHARD_MIN: usize = 3;
 /// Connections get at least one in this many descriptors.
 const CONNECTIONS_DIVISOR: usize = 8;
+/// A controller beside a broker gets one in this many descriptors. Its listeners may use half of them.
+const CONTROLLER_DIVISOR: usize = 8;
 
 const REMEDY: &str = "raise the hard limit (ulimit -Hn 65536, or LimitNOFILE=65536 for systemd)";
 
@@ -38,6 +40,8 @@ pub(super) struct Descriptors {
     pub(super) files: usize,
     /// For connections that the listeners accept.
     pub(super) connections: u32,
+    /// For connections that the listeners of a controller accept.
+    pub(super) controller_connections: u32,
 }
 
 impl Descriptors {
@@ -45,9 +49,20 @@ impl Descriptors {
     pub(super) fn acquire(config: &BrokerConfig) -> Result<Self, TooFewDescriptors> {
         let limit = raise_open_files().and_then(|limit| usize::try_from(limit).ok());
         let (limit, shards) = (limit.unwrap_or(usize::MAX), usize::from(config.millrace.shards));
+        let of_controller = match &config.controller {
+            None => 0,
+            Some(_) if config.has_broker() => limit / CONTROLLER_DIVISOR,
+            Some(_) => limit.saturating_sub(PER_PROCESS),
+        };
+        let controller_connections = u32::try_from(of_controller / 2).unwrap_or(u32::MAX);
+        if !config.has_broker() {
+            return Ok(Self { files: 0, connections: 0, controller_connections });
+        }
         let in_cluster = if config.cluster.is_some() { PER_SHARD_IN_CLUSTER } else { 0 };
-        let divided = Self::divide(limit, shards, config.listeners.len(), in_cluster)?;
-        let Self { files, connections } = divided;
+        let divided =
+            Self::divide(limit - of_controller, shards, config.listeners.len(), in_cluster);
+        let Self { files, connections, .. } =
+            divided.map_err(|_| TooFewDescriptors { limit, shards })?;
         if files < shards * FILES_PER_SHARD_SAFE {
             tracing::warn!(
                 files,
@@ -62,7 +77,7 @@ impl Descriptors {
                 "the limit of {limit} open files is low for many clients or partitions: {REMEDY}"
             );
         }
-        Ok(divided)
+        Ok(Self { files, connections, controller_connections })
     }
 
     /// Files get what they can use, but at most half unless the shards need more. Each shard has `listeners` sockets, and may open
@@ -82,7 +97,11 @@ impl Descriptors {
         if files < shards * FILES_PER_SHARD_MIN {
             return Err(TooFewDescriptors { limit, shards });
         }
-        Ok(Self { files, connections: u32::try_from(free - files).unwrap_or(u32::MAX) })
+        Ok(Self {
+            files,
+            connections: u32::try_from(free - files).unwrap_or(u32::MAX),
+            controller_connections: 0,
+        })
     }
 }
 
@@ -110,7 +129,7 @@ mod tests {
     #[test]
     fn files_and_connections_together_stay_below_the_limit() {
         for (limit, shards) in [(256, 1), (1_024, 1), (1_024, 15), (1_024, 31), (65_536, 63)] {
-            let Descriptors { files, connections } =
+            let Descriptors { files, connections, .. } =
                 Descriptors::divide(limit, shards, 1, 0).unwrap();
             let own = PER_PROCESS + shards * (PER_SHARD + 1);
             assert_eq!(own + files + connections as usize, limit);

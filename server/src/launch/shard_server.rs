@@ -111,13 +111,8 @@ impl ServerTemplate {
         });
         token_keys::watch(&acceptor.broker);
         let mut result = certificates::open(&acceptor.broker).await;
-        for (name, address) in self.addresses.iter() {
-            if result.is_ok()
-                && let Err(source) = acceptor.listen(name, *address).await
-            {
-                let (listener, address) = (name.clone(), address.to_string());
-                result = Err(LaunchError::Listen { listener, address, source });
-            }
+        if result.is_ok() {
+            result = listen(&acceptor, &self.addresses).await;
         }
         drop(self.startup_result.send(result));
         spawn_cluster_tasks(&acceptor.broker);
@@ -126,6 +121,20 @@ impl ServerTemplate {
         acceptor.broker.client.env().spawn(async move { admin_queue.serve(ctx).await });
         log_metrics(&acceptor.broker).await;
     }
+}
+
+/// Opens the listeners.
+pub(super) async fn listen<E: Env>(
+    acceptor: &Rc<Acceptor<E>>,
+    addresses: &Addresses,
+) -> Result<(), LaunchError> {
+    for (name, address) in addresses {
+        if let Err(source) = acceptor.listen(name, *address).await {
+            let (listener, address) = (name.clone(), address.to_string());
+            return Err(LaunchError::Listen { listener, address, source });
+        }
+    }
+    Ok(())
 }
 
 /// The connection for requests that the controllers of a cluster process. `None` in a single node.

@@ -26,6 +26,9 @@ const RESERVE_APIS: [ApiKey; 4] = [
     ApiKey::WriteTxnMarkers,
 ];
 
+/// The requests to a controller that can be large, and that elections and producers wait for.
+const CONTROLLER_RESERVE_APIS: [ApiKey; 2] = [ApiKey::MillraceQuorum, ApiKey::AlterPartition];
+
 pub(super) struct FrameMemory {
     /// The part from the memory for all requests.
     pub(super) shared: Reservation,
@@ -90,8 +93,15 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
 
     /// Only the decoded request shows whether it comes from a broker, so the listener and the principal decide.
     fn may_use_reserve(&self, api_key: Option<[u8; 2]>) -> bool {
-        RESERVE_APIS.iter().any(|api| Some(api.code().to_be_bytes()) == api_key)
-            && protected_listener(&self.broker.config).is_none_or(|it| it == &*self.peer.listener)
-            && self.broker.may_act_as_broker(&self.peer)
+        let is_one_of =
+            |apis: &[ApiKey]| apis.iter().any(|api| Some(api.code().to_be_bytes()) == api_key);
+        let is_urgent = if self.broker.controller.is_some() {
+            is_one_of(&CONTROLLER_RESERVE_APIS)
+        } else {
+            is_one_of(&RESERVE_APIS)
+                && protected_listener(&self.broker.config)
+                    .is_none_or(|it| it == &*self.peer.listener)
+        };
+        is_urgent && self.broker.may_act_as_broker(&self.peer)
     }
 }

@@ -95,8 +95,13 @@ impl ConnectionQuotas {
     /// Also counts the connections of each listener, and protects the one between brokers.
     #[must_use]
     pub fn with_listeners(self, config: &BrokerConfig) -> Self {
-        let per_listener =
-            config.listeners.iter().map(|it| (it.name.clone(), Arc::default())).collect();
+        let of_controller = config.controller.iter().flat_map(|controller| &controller.listeners);
+        let per_listener = config
+            .listeners
+            .iter()
+            .chain(of_controller)
+            .map(|it| (it.name.clone(), Arc::default()))
+            .collect();
         let protected_listener = protected_listener(config).map(str::to_owned);
         Self { per_listener, protected_listener, ..self }
     }
@@ -375,6 +380,9 @@ impl<E: Env> Acceptor<E> {
         self.broker.metrics.connection_closed();
         if reason.is_error() {
             self.broker.metrics.connection_failed();
+        }
+        if let Some((controller, client)) = self.broker.controller.as_ref().zip(peer.address) {
+            controller.fencing.on_disconnect(client);
         }
         log_disconnect(peer, reason);
     }

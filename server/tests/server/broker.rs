@@ -1,9 +1,10 @@
 //! Starts broker processes for tests, and a client that can send arbitrary bytes.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
-use std::path::PathBuf;
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use millrace::protocol::frame::request_frame;
 use millrace::protocol::header::get_response_header;
 use millrace::protocol::messages::Request;
 use millrace_engine::codec::{Message, Reader};
+use rustix::process::{Pid, Signal, kill_process};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -24,9 +26,32 @@ pub struct Broker {
 impl Broker {
     /// Starts a broker and waits until it listens.
     pub fn start(name: &str, overrides: &[&str]) -> Self {
+        let mut broker = Self::spawn(name, overrides);
+        broker.wait_for_start();
+        broker.wait_for_log("log directories: ");
+        broker
+    }
+
+    /// Starts a process with an empty directory.
+    pub fn spawn(name: &str, overrides: &[&str]) -> Self {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         drop(std::fs::remove_dir_all(&dir));
         std::fs::create_dir_all(&dir).unwrap();
+        Self { process: Self::run(&dir, overrides), port: 0, dir }
+    }
+
+    /// Starts another process with the same directory, after the last one has ended.
+    pub fn respawn(&mut self, overrides: &[&str]) {
+        self.process.wait().unwrap();
+        self.process = Self::run(&self.dir, overrides);
+    }
+
+    /// Sends SIGTERM.
+    pub fn terminate(&self) {
+        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
+    }
+
+    fn run(dir: &Path, overrides: &[&str]) -> Child {
         let log = std::fs::File::create(dir.join("broker.log")).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
         let data = dir.join("data").display().to_string();
@@ -40,14 +65,21 @@ impl Broker {
         for pair in [&*log_dirs].iter().chain(&common).chain(overrides) {
             command.args(["--override", pair]);
         }
-        let process = command.stdout(Stdio::null()).stderr(log).spawn().unwrap();
-        let mut broker = Self { process, port: 0, dir };
-        // This line follows the one with the address.
-        broker.wait_for_log("log directories: ");
-        let log = broker.log();
-        let (_, rest) = log.split_once("listening on 127.0.0.1:").unwrap();
-        broker.port = rest.lines().next().unwrap().parse().unwrap();
-        broker
+        command.stdout(Stdio::null()).stderr(log).spawn().unwrap()
+    }
+
+    /// Waits until the process listens, and takes note of its first port.
+    pub fn wait_for_start(&mut self) {
+        for _ in 0..6000 {
+            let log = self.log();
+            let rest = log.split_once("listening on 127.0.0.1:").map_or("", |(_, rest)| rest);
+            if let Some((port, _)) = rest.split_once([',', '\n']) {
+                self.port = port.parse().unwrap();
+                return;
+            }
+            pause(10);
+        }
+        panic!("the process does not listen:\n{}", self.log());
     }
 
     /// Waits until the broker has logged `text`. It may do that after a client has seen the effect.
@@ -67,11 +99,7 @@ impl Broker {
     }
 
     pub fn connect(&self) -> Client {
-        let stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
-        stream.set_nodelay(true).unwrap();
-        Client { stream, next: 0 }
+        Client::connect(self.port)
     }
 
     /// The resident memory of the broker. Bytes.
@@ -105,6 +133,21 @@ pub fn pause(ms: u64) {
     std::thread::sleep(Duration::from_millis(ms));
 }
 
+/// A port for a controller, which needs a fixed one. It is below those that the kernel chooses, so that no connection takes it.
+pub fn unused_port() -> u16 {
+    static TAKEN: AtomicU16 = AtomicU16::new(0);
+    let first = 21_000 + u16::try_from(std::process::id() % 20).unwrap() * 20;
+    let mut ports = std::iter::repeat_with(|| first + TAKEN.fetch_add(1, Ordering::Relaxed));
+    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
+}
+
+/// Waits for a minute at most.
+#[track_caller]
+pub fn wait_until(mut is_done: impl FnMut() -> bool) {
+    let mut attempts = (0..3000).inspect(|attempt| pause(20.min(*attempt)));
+    assert!(attempts.any(|_| is_done()), "the condition is not met in time");
+}
+
 /// A connection to the broker.
 pub struct Client {
     pub stream: TcpStream,
@@ -112,6 +155,14 @@ pub struct Client {
 }
 
 impl Client {
+    pub fn connect(port: u16) -> Self {
+        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_nodelay(true).unwrap();
+        Self { stream, next: 0 }
+    }
+
     /// Encodes a request and returns it with its correlation id.
     pub fn frame<R: Request>(&mut self, request: &R, version: i16) -> (i32, Bytes) {
         self.next += 1;

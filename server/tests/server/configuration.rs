@@ -1,6 +1,7 @@
 //! Loading configurations: Kafka's sample file, invalid settings, warnings, and the generated documentation.
 
 mod cluster;
+mod cluster_effects;
 mod container;
 mod controller;
 mod effects;

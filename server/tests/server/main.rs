@@ -8,6 +8,8 @@ mod broker;
 mod compatibility;
 mod configuration;
 mod connections;
+mod controller_listener;
+mod controllers;
 mod groups;
 mod session;
 mod sockets;

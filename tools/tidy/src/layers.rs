@@ -245,6 +245,12 @@ pub const SERVER: &[Layer] = &[
             "types",
         ],
     ),
+    // The controller of a quorum, between its crate and the request handlers.
+    layer(
+        "controller",
+        &["cluster", "config", "event", "protocol"],
+        &["io", "metadata", "rpc", "typed_call", "types"],
+    ),
     layer("fetch_sessions", &["limits", "protocol"], &["codec", "types"]),
     layer(
         "fetch_reader",
@@ -268,6 +274,7 @@ pub const SERVER: &[Layer] = &[
             "memory_budget",
             "cluster",
             "config",
+            "controller",
             "fanout",
             "fetch_reader",
             "fetch_sessions",
@@ -321,6 +328,7 @@ pub const SERVER: &[Layer] = &[
         &[
             "api",
             "config",
+            "controller",
             "deprecated",
             "limits",
             "metrics",
@@ -348,6 +356,7 @@ pub const SERVER: &[Layer] = &[
             "cli",
             "cluster",
             "config",
+            "controller",
             "fetch_sessions",
             "limits",
             "metrics",

@@ -48,6 +48,7 @@ macro_rules! administrative {
 }
 
 administrative! {
+    AddRaftVoterRequest r => [format!("{} with directory {}", r.voter_id, r.voter_directory_id)].into_iter();
     AlterClientQuotasRequest r validate_only => r.entries.iter().map(|entry| {
         let parts = entry.entity.iter();
         list(parts.map(|part| format!("{}:{}", quoted(&part.entity_type), optional(part.entity_name.as_ref()))))
@@ -76,6 +77,7 @@ administrative! {
     IncrementalAlterConfigsRequest r validate_only =>
         r.resources.iter().map(|r| settings(r.resource_type, &r.resource_name, r.configs.iter().map(|c| &c.name)));
     OffsetDeleteRequest r => [quoted(&r.group_id)].into_iter();
+    RemoveRaftVoterRequest r => [format!("{} with directory {}", r.voter_id, r.voter_directory_id)].into_iter();
     UnregisterBrokerRequest r => [r.broker_id.to_string()].into_iter();
     UnregisterControllerRequest r => [r.controller_id.to_string()].into_iter();
     UpdateFeaturesRequest r validate_only =>

@@ -54,10 +54,10 @@ impl<E: Env> StandardAuthorizer<E> {
 
 impl<E: Env> Authorizer for StandardAuthorizer<E> {
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool {
-        let user = client.principal().name.as_str();
-        if self.config.super_users.contains(user) {
+        if self.is_super_user(client) {
             return true;
         }
+        let user = client.principal().name.as_str();
         let mut index = self.index.borrow_mut();
         // A shard starts its server after it has the metadata. If that ever changed, missing ACLs must not look like no ACLs.
         let is_loaded = self.client.with_image(|image| {
@@ -83,6 +83,10 @@ impl<E: Env> Authorizer for StandardAuthorizer<E> {
             *grants.topics.entry(topic.into()).or_default() |= bit;
         }
         is_allowed
+    }
+
+    fn is_super_user(&self, client: &Peer) -> bool {
+        self.config.super_users.contains(client.principal().name.as_str())
     }
 
     fn denies_only_alias(&self, client: &Peer, api: ApiKey) -> bool {

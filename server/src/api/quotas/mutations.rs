@@ -1,4 +1,4 @@
-//! `controller_mutation_rate` on a single node (KIP-599). In a cluster, the controllers enforce it.
+//! `controller_mutation_rate` (KIP-599), which a single node or the active controller enforces.
 
 use std::collections::BTreeMap;
 

@@ -77,5 +77,7 @@ with_error_code! {
     ListTransactionsRequest,
     ConsumerGroupHeartbeatRequest,
     ListConfigResourcesRequest,
+    AddRaftVoterRequest,
+    RemoveRaftVoterRequest,
     UnregisterControllerRequest,
 }

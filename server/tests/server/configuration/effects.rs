@@ -6,6 +6,7 @@ use std::path::Path;
 use millrace::config::definitions::{self, Status};
 use millrace_engine::topic_config;
 
+use super::cluster_effects::CLUSTER;
 use super::token_effects::{TOKENS, Test};
 
 /// The broker settings that set the defaults of topics. The effect of a default is that of the topic setting.
@@ -435,46 +436,6 @@ const BROKER: &[(&[&str], &[Test])] = &[
     (
         &["metadata.log.max.snapshot.interval.ms", "metadata.max.retention.ms"],
         &[(METADATA_SNAPSHOTS, "snapshots_are_written_and_deleted_after_the_configured_time")],
-    ),
-];
-
-/// Settings of brokers in a cluster.
-const CLUSTER: &[(&[&str], &[Test])] = &[
-    (&["cordoned.log.dirs"], &[("tools/interop/checks/cluster_log_dirs.py", "expect_cordoned")]),
-    (
-        &[
-            "broker.heartbeat.interval.ms",
-            "broker.session.timeout.ms",
-            "controlled.shutdown.enable",
-            "controller.quorum.fetch.max.bytes",
-            "controller.quorum.fetch.snapshot.max.bytes",
-            "controller.quorum.fetch.timeout.ms",
-            "controller.quorum.request.timeout.ms",
-            "controller.quorum.retry.backoff.ms",
-            "controller.socket.timeout.ms",
-            "default.replication.factor",
-            "initial.broker.registration.timeout.ms",
-            "inter.broker.listener.name",
-            "min.insync.replicas",
-            "offsets.commit.timeout.ms",
-            "offsets.topic.replication.factor",
-            "replica.fetch.backoff.ms",
-            "replica.fetch.max.bytes",
-            "replica.fetch.min.bytes",
-            "replica.fetch.response.max.bytes",
-            "replica.fetch.wait.max.ms",
-            "replica.high.watermark.checkpoint.interval.ms",
-            "replica.lag.time.max.ms",
-            "replica.selector.class",
-            "replica.socket.timeout.ms",
-            "request.timeout.ms",
-            "security.inter.broker.protocol",
-            "socket.connection.setup.timeout.ms",
-        ],
-        &[(
-            "server/tests/server/configuration/cluster.rs",
-            "a_cluster_is_configured_with_kafkas_settings",
-        )],
     ),
 ];
 

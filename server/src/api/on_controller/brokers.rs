@@ -1,0 +1,146 @@
+//! BrokerRegistration, BrokerHeartbeat and AllocateProducerIds.
+
+use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::call::{AllocateProducerIds, BrokerRegistration};
+use millrace_engine::metadata::controller::cluster_calls::{BrokerHeartbeat, JoinBroker};
+use millrace_engine::metadata::controller::{ControllerCall, ControllerError};
+use millrace_engine::metadata::record::{Endpoint, FeatureRange};
+use millrace_engine::typed_call::TypedCall;
+
+use super::{controller, controller_for_nodes};
+use crate::api::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::{
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerHeartbeatRequest,
+    BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+};
+
+/// Calls the active controller for a broker. The response has no room for the cause of an error, so it is logged.
+pub(super) async fn call_for_broker<E: Env, T, C>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    call: C,
+) -> Result<T, ErrorCode>
+where
+    C: TypedCall<ControllerCall, Reply = Result<T, ControllerError>>,
+{
+    let reply = controller_for_nodes(broker, context)?.call(call).await;
+    reply.map_err(|_| ErrorCode::NotController)?.map_err(|error| {
+        let api = context.header.api;
+        tracing::warn!(%api, %error, requested_by = %context, "the request of a broker is rejected");
+        error.error_code()
+    })
+}
+
+pub(super) async fn register<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: BrokerRegistrationRequest,
+) -> BrokerRegistrationResponse {
+    match join(broker, context, request).await {
+        Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
+        Err(error) => BrokerRegistrationResponse { error_code: error.code(), ..Default::default() },
+    }
+}
+
+async fn join<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: BrokerRegistrationRequest,
+) -> Result<i64, ErrorCode> {
+    let controller = controller_for_nodes(broker, context)?;
+    if !controller.quorum.status().is_active {
+        return Err(ErrorCode::NotController);
+    }
+    if !broker.is_of_cluster(&request.cluster_id) {
+        return Err(ErrorCode::InconsistentClusterId);
+    }
+    let id = request.broker_id;
+    let predecessor = broker.image().cluster.broker(id).and_then(|old| {
+        let shares_dir = old.log_dirs.iter().any(|dir| request.log_dirs.contains(dir));
+        (shares_dir && old.incarnation_id != request.incarnation_id).then_some(old.epoch)
+    });
+    if let Some(epoch) = predecessor {
+        controller.fencing.on_successor(id, epoch).await;
+    }
+    let call = JoinBroker {
+        previous_broker_epoch: request.previous_broker_epoch,
+        is_migrating_zk_broker: request.is_migrating_zk_broker,
+        registration: registration(request),
+    };
+    let epoch = call_for_broker(broker, context, Box::new(call)).await?;
+    controller.fencing.on_heartbeat(id, epoch, context.peer.address);
+    Ok(epoch)
+}
+
+fn registration(request: BrokerRegistrationRequest) -> BrokerRegistration {
+    let endpoints = request.listeners.into_iter().map(|listener| Endpoint {
+        name: listener.name,
+        host: listener.host,
+        port: listener.port,
+        security_protocol: listener.security_protocol,
+    });
+    let features = request.features.into_iter().map(|feature| FeatureRange {
+        name: feature.name,
+        min_supported_version: feature.min_supported_version,
+        max_supported_version: feature.max_supported_version,
+    });
+    BrokerRegistration {
+        broker_id: request.broker_id,
+        incarnation_id: request.incarnation_id,
+        endpoints: endpoints.collect(),
+        features: features.collect(),
+        rack: request.rack.map(|rack| rack.to_string()),
+        log_dirs: request.log_dirs,
+        moved_partitions: Vec::new(),
+    }
+}
+
+pub(super) async fn heartbeat<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: BrokerHeartbeatRequest,
+) -> BrokerHeartbeatResponse {
+    let (broker_id, broker_epoch) = (request.broker_id, request.broker_epoch);
+    let call = BrokerHeartbeat {
+        broker_id,
+        broker_epoch,
+        metadata_offset: request.current_metadata_offset,
+        want_fence: request.want_fence,
+        want_shut_down: request.want_shut_down,
+        offline_log_dirs: request.offline_log_dirs,
+        cordoned_log_dirs: request.cordoned_log_dirs,
+    };
+    match call_for_broker(broker, context, call).await {
+        Ok(reply) => {
+            controller(broker).fencing.on_heartbeat(broker_id, broker_epoch, context.peer.address);
+            BrokerHeartbeatResponse {
+                is_caught_up: reply.is_caught_up,
+                is_fenced: reply.is_fenced,
+                should_shut_down: reply.should_shut_down,
+                ..Default::default()
+            }
+        }
+        Err(error) => BrokerHeartbeatResponse { error_code: error.code(), ..Default::default() },
+    }
+}
+
+pub(super) async fn allocate_producer_ids<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: AllocateProducerIdsRequest,
+) -> AllocateProducerIdsResponse {
+    let call =
+        AllocateProducerIds { broker_id: request.broker_id, broker_epoch: request.broker_epoch };
+    match call_for_broker(broker, context, call).await {
+        Ok(block) => AllocateProducerIdsResponse {
+            producer_id_start: block.first,
+            producer_id_len: block.len,
+            ..Default::default()
+        },
+        Err(error) => {
+            AllocateProducerIdsResponse { error_code: error.code(), ..Default::default() }
+        }
+    }
+}

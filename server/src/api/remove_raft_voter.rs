@@ -1,0 +1,21 @@
+//! RemoveRaftVoter, version 0.
+//!
+//! Removes a voter of the metadata log (KIP-853). A single node answers like a Kafka cluster with a static quorum.
+
+use millrace_engine::io::Env;
+
+use super::add_raft_voter::quorum_to_change;
+use super::forwarding::Forwarded;
+use super::{Broker, RequestContext};
+use crate::protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+
+pub(super) async fn handle<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    request: RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
+    match quorum_to_change(broker, context) {
+        Ok(controller) => controller.quorum.remove_voter(request).await,
+        Err(error) => request.failed(context.version(), error),
+    }
+}

@@ -1,0 +1,119 @@
+//! The controller of a quorum as a part of the server.
+//!
+//! The crate `millrace-controller` replicates the metadata log and decides. `transport` connects it to the other controllers, `fencing`
+//! finds brokers whose process has ended, and `report` shows its state to other threads. `api` serves its listeners.
+
+pub mod fencing;
+pub mod report;
+pub mod transport;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use millrace_controller::{NotController, Quorum, QuorumStatus};
+use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::ControllerCall;
+use millrace_engine::metadata::controller::cluster_calls::EndSession;
+use millrace_engine::metadata::{MetadataImage, support};
+use millrace_engine::rpc::ShardClient;
+use millrace_engine::typed_call::TypedCall;
+
+use self::fencing::EarlyFencing;
+use self::report::ControllerReport;
+
+/// The least time between two counts of brokers and partitions for the metrics. Milliseconds.
+const COUNT_INTERVAL_MS: u64 = 500;
+
+/// The controller of this process, as the handlers of its listeners see it.
+pub struct QuorumController<E: Env> {
+    /// This node of the quorum.
+    pub quorum: Quorum<E>,
+    /// Watches the brokers.
+    pub fencing: Rc<EarlyFencing<E>>,
+    /// It has no shards, and only gives the handlers their metadata.
+    client: ShardClient<E>,
+    /// The image of the quorum that the client has a copy of.
+    published: RefCell<Arc<MetadataImage>>,
+    has_authorizer: bool,
+    report: Arc<ControllerReport>,
+}
+
+impl<E: Env> QuorumController<E> {
+    /// Keeps the metadata of `client` and the report up to date from now on.
+    pub fn start(
+        quorum: Quorum<E>,
+        client: ShardClient<E>,
+        has_authorizer: bool,
+        report: Arc<ControllerReport>,
+    ) -> Rc<Self> {
+        let (env, fencer) = (client.env().clone(), quorum.clone());
+        let fencing = EarlyFencing::new(env.clone(), move |broker_id, broker_epoch| {
+            let quorum = fencer.clone();
+            Box::pin(async move {
+                // A new active controller checks all brokers itself.
+                quorum.call(EndSession { broker_id, broker_epoch }).await.ok();
+            })
+        });
+        let published = RefCell::default();
+        let controller =
+            Rc::new(Self { quorum, fencing, client, published, has_authorizer, report });
+        controller.publish_image();
+        env.spawn(Rc::clone(&controller).follow_status());
+        env.spawn(Rc::clone(&controller).count_metadata());
+        controller
+    }
+
+    /// Calls the active controller. When the reply comes, the handlers have the new metadata.
+    ///
+    /// # Errors
+    /// If another node is the active controller, or none is.
+    pub async fn call<C: TypedCall<ControllerCall>>(
+        &self,
+        call: C,
+    ) -> Result<C::Reply, NotController> {
+        let reply = self.quorum.call(call).await;
+        self.publish_image();
+        reply
+    }
+
+    /// Gives the handlers the committed metadata.
+    pub fn publish_image(&self) {
+        let image = self.quorum.image();
+        if Arc::ptr_eq(&self.published.replace(Arc::clone(&image)), &image) {
+            return;
+        }
+        // The controller authorizes the requests that brokers forward.
+        if let Some(refusal) = support::access_refusal(&image).filter(|_| !self.has_authorizer) {
+            let _was_suspended = self.client.signals().suspension.replace(true);
+            self.report.fail(&refusal.to_string());
+        }
+        self.fencing.on_brokers(image.cluster.brokers.values().map(|broker| &**broker));
+        self.client.set_image(image);
+    }
+
+    async fn follow_status(self: Rc<Self>) {
+        let (mut status, mut active_epoch) = (self.quorum.status(), None);
+        loop {
+            self.publish_image();
+            self.report.set_status(&status);
+            let epoch = status.is_active.then_some(status.epoch);
+            match epoch {
+                _ if epoch == active_epoch => {}
+                Some(_) => self.fencing.on_activation(status.lost_leader),
+                None => self.fencing.on_resignation(),
+            }
+            active_epoch = epoch;
+            status = self.quorum.changed(&status).await;
+        }
+    }
+
+    async fn count_metadata(self: Rc<Self>) {
+        let (env, mut status) = (self.client.env(), QuorumStatus::default());
+        loop {
+            status = self.quorum.changed(&status).await;
+            self.report.count(&self.quorum.image());
+            env.sleep_until(env.now().plus_ms(COUNT_INTERVAL_MS)).await;
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The state of the controller for the main thread and the admin port.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::thread::{self, Thread};
+
+use millrace_controller::QuorumStatus;
+use millrace_engine::metadata::MetadataImage;
+
+/// A number that the controller's thread sets.
+#[derive(Debug, Default)]
+pub struct Gauge(AtomicI64);
+
+impl Gauge {
+    /// The last value.
+    pub fn get(&self) -> i64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn set(&self, value: impl TryInto<i64>) {
+        self.0.store(value.try_into().unwrap_or(i64::MAX), Ordering::Relaxed);
+    }
+}
+
+/// The numbers of the metrics, which `docs/reference/metrics.md` describes.
+#[derive(Debug, Default)]
+#[expect(missing_docs, reason = "the names are those of the metrics")]
+pub struct ControllerGauges {
+    pub active: Gauge,
+    pub leader_id: Gauge,
+    pub epoch: Gauge,
+    pub high_watermark: Gauge,
+    pub log_end_offset: Gauge,
+    pub voters: Gauge,
+    pub unreachable_voters: Gauge,
+    pub elections: Gauge,
+    pub fenced_brokers: Gauge,
+    pub active_brokers: Gauge,
+    pub offline_partitions: Gauge,
+}
+
+/// What other threads know about the controller.
+#[derive(Debug)]
+pub struct ControllerReport {
+    /// The numbers of the metrics.
+    pub gauges: ControllerGauges,
+    /// Whether the controller's thread has stopped responding. The main thread sets it.
+    pub is_stuck: AtomicBool,
+    /// Whether the controller has to stop. The main thread sets it.
+    pub is_stopping: AtomicBool,
+    has_quorum: AtomicBool,
+    cluster_id: OnceLock<String>,
+    failure: OnceLock<String>,
+    creator: Thread,
+}
+
+/// The thread that creates a report is unparked when the cluster id or a failure becomes known.
+impl Default for ControllerReport {
+    fn default() -> Self {
+        let report = Self {
+            gauges: ControllerGauges::default(),
+            is_stuck: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
+            has_quorum: AtomicBool::new(false),
+            cluster_id: OnceLock::new(),
+            failure: OnceLock::new(),
+            creator: thread::current(),
+        };
+        report.gauges.leader_id.set(-1);
+        report
+    }
+}
+
+impl ControllerReport {
+    /// The id of the cluster, once it is on disk.
+    pub fn cluster_id(&self) -> Option<&str> {
+        self.cluster_id.get().map(String::as_str)
+    }
+
+    /// Why the process has to end, and what to do about it.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.get().map(String::as_str)
+    }
+
+    /// Whether this node has the metadata, and knows a leader that can commit changes.
+    pub fn has_quorum(&self) -> bool {
+        self.has_quorum.load(Ordering::Relaxed)
+    }
+
+    /// Only the first failure is kept.
+    pub(super) fn fail(&self, failure: &str) {
+        self.announce(&self.failure, failure);
+    }
+
+    fn announce(&self, slot: &OnceLock<String>, text: &str) {
+        if slot.get().is_none() {
+            slot.get_or_init(|| text.to_owned());
+            self.creator.unpark();
+        }
+    }
+
+    pub(super) fn set_status(&self, status: &QuorumStatus) {
+        let gauges = &self.gauges;
+        gauges.active.set(status.is_active);
+        gauges.leader_id.set(status.leader_id.unwrap_or(-1));
+        gauges.epoch.set(status.epoch);
+        gauges.high_watermark.set(status.high_watermark);
+        gauges.log_end_offset.set(status.log_end);
+        gauges.voters.set(status.voters.len());
+        gauges.unreachable_voters.set(status.unreachable_voters);
+        gauges.elections.set(status.elections);
+        let has_majority = status.unreachable_voters * 2 < status.voters.len().max(1);
+        let has_quorum = status.is_loaded && status.leader_id.is_some() && has_majority;
+        self.has_quorum.store(has_quorum, Ordering::Relaxed);
+        if let Some(failure) = &status.failure {
+            self.fail(failure);
+        } else if let Some(id) = &status.cluster_id {
+            self.announce(&self.cluster_id, id);
+        }
+    }
+
+    pub(super) fn count(&self, image: &MetadataImage) {
+        let brokers = &image.cluster.brokers;
+        let fenced = brokers.values().filter(|broker| broker.fenced).count();
+        self.gauges.fenced_brokers.set(fenced);
+        self.gauges.active_brokers.set(brokers.len() - fenced);
+        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+        self.gauges.offline_partitions.set(partitions.filter(|it| it.leader < 0).count());
+    }
+}

@@ -1,0 +1,301 @@
+//! Runs the broker and the controller of a process until a signal arrives. The controller starts first and stops last.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+use millrace_engine::boot::{self, BootError, BrokerIdentity, BrokerSignals, EngineSettings};
+use millrace_engine::types::ShardId;
+use sd_notify::NotifyState;
+
+use super::controller_thread::ControllerThread;
+use super::termination::TerminationSignals;
+use super::{
+    Addresses, ControllerTemplate, LaunchError, Resources, ServerTemplate, engine_error,
+    log_dir_location, ready_lines,
+};
+use crate::admin::{AdminState, RunningBroker};
+use crate::cli::Cli;
+use crate::cluster::controlled_shutdown::ControlledShutdown;
+use crate::config::BrokerConfig;
+use crate::config::broker_config::Durability;
+use crate::limits::{
+    CONTROLLED_SHUTDOWN_TIMEOUT_S, QUORUM_CHECK_INTERVAL_MS, REPEATED_WARNINGS_INTERVAL_MS,
+    SHUTDOWN_WITHOUT_QUORUM_MS, WATCHDOG_INTERVAL_MS,
+};
+use crate::repeated_warnings::RepeatedWarnings;
+use crate::supervisor::{self, StallDetector};
+
+/// What the main thread works with.
+struct Node<'a> {
+    cli: &'a Cli,
+    config: &'a BrokerConfig,
+    termination: &'a TerminationSignals,
+    admin_state: &'a AdminState,
+    repeated: &'a RepeatedWarnings,
+    controller: Option<&'a ControllerThread>,
+}
+
+#[inline]
+pub(super) fn serve(
+    cli: &Cli,
+    config: &Arc<BrokerConfig>,
+    resources: Resources,
+    repeated: &RepeatedWarnings,
+) -> Result<(), LaunchError> {
+    let Resources {
+        locks,
+        descriptors,
+        io,
+        addresses,
+        controller_addresses,
+        port_reservations,
+        admin_port,
+        termination,
+    } = resources;
+    io.log();
+    let (mut server, reports) =
+        ServerTemplate::new(Arc::clone(config), addresses, descriptors.connections);
+    let controller = ControllerTemplate::new(
+        Arc::clone(config),
+        controller_addresses.clone(),
+        descriptors.controller_connections,
+    );
+    let counters = match &controller {
+        Some(controller) if !config.has_broker() => [Arc::clone(&controller.counters)].into(),
+        _ => Arc::clone(&server.counters),
+    };
+    let admin_state =
+        Arc::new(AdminState::new(Arc::clone(config), Arc::clone(&counters), repeated.clone()));
+    admin_state.set_io_backend(io.backend);
+    if let Some(controller) = &controller {
+        admin_state.set_controller(Arc::clone(&controller.report));
+    }
+    server.admin_queue = admin_state.queue();
+    let admin = admin_port.map(|port| port.serve(Arc::clone(&admin_state))).transpose();
+    let admin = admin.map_err(engine_error)?;
+    let [of_broker, of_controller] = &*locks;
+    let all_locks = [of_broker.files(), of_controller.files()].concat();
+    let thread =
+        controller.map(|it| ControllerThread::start(it, io.backend, all_locks)).transpose()?;
+    announce_controller(config, &controller_addresses);
+    let node = Node {
+        cli,
+        config,
+        termination: &termination,
+        admin_state: &admin_state,
+        repeated,
+        controller: thread.as_ref(),
+    };
+    let result = if config.has_broker() {
+        let settings = EngineSettings {
+            failed_log_dirs: of_broker.failed_log_dirs.clone(),
+            file_descriptors: descriptors.files,
+            lock_files: of_broker.files(),
+            io_backend: io.backend,
+            ..server.engine_settings()
+        };
+        node.run_broker(server, settings, &reports, port_reservations)
+    } else {
+        drop(port_reservations);
+        node.notify_ready();
+        node.watch_until_signal(None);
+        supervisor::notify(&[NotifyState::Stopping]);
+        Ok(())
+    };
+    let stopped = thread.map_or(Ok(()), ControllerThread::stop);
+    drop(admin);
+    repeated.end_interval();
+    counters.iter().for_each(|counters| counters.log());
+    stopped.and(result)
+}
+
+impl Node<'_> {
+    fn has_controller_failed(&self) -> bool {
+        self.controller.is_some_and(|controller| controller.report.failure().is_some())
+    }
+
+    #[inline]
+    fn run_broker(
+        &self,
+        server: ServerTemplate,
+        mut settings: EngineSettings,
+        reports: &Receiver<Result<(), LaunchError>>,
+        port_reservations: Vec<socket2::Socket>,
+    ) -> Result<(), LaunchError> {
+        if let Some(controller) = self.controller {
+            settings.cluster_id = controller.await_cluster_id(self.termination);
+            if settings.cluster_id.is_none() {
+                tracing::info!("stopping before the node has joined a cluster");
+                return Ok(());
+            }
+        }
+        let (shards, addresses) = (settings.shards, Arc::clone(&server.addresses));
+        let (shutdown, shutdown_request) = ControlledShutdown::new();
+        let member = server.cluster_member(settings.endpoints.clone(), shutdown_request);
+        let shard_server = move |_shard: ShardId| server.shard_server();
+        let is_cancelled = || self.termination.is_received() || self.has_controller_failed();
+        let started = boot::start(settings, member, &is_cancelled, shard_server);
+        let (engine, signals, identity) = match started {
+            Err(error) if matches!(error.downcast_ref(), Some(BootError::Stopped)) => {
+                tracing::info!("{error}");
+                return Ok(());
+            }
+            started => started.map_err(engine_error)?,
+        };
+        let listening = wait_for_listeners(reports, shards);
+        drop(port_reservations);
+        let mut has_failed = false;
+        if listening.is_ok() {
+            let cluster_id = identity.cluster_id.clone();
+            self.admin_state.set_running(RunningBroker { cluster_id, signals: signals.clone() });
+            announce(self.config, &addresses, &identity, shards);
+            self.notify_ready();
+            self.watch_until_signal(Some(&signals));
+            has_failed = signals.shutdown.has_started();
+            if !has_failed && self.config.cluster.as_ref().is_some_and(|it| it.controlled_shutdown)
+            {
+                self.hand_over_partitions(&shutdown);
+            }
+        }
+        supervisor::notify(&[NotifyState::Stopping]);
+        signals.shutdown.start();
+        engine.join();
+        if has_failed { Err(LaunchError::Stopped) } else { listening }
+    }
+
+    fn notify_ready(&self) {
+        supervisor::notify(&[NotifyState::Ready]);
+        if self.cli.container {
+            ready_lines::print(self.config.node_id);
+        }
+    }
+
+    /// Waits until other brokers lead the partitions of this one, so that clients can continue without a pause.
+    fn hand_over_partitions(&self, shutdown: &ControlledShutdown) {
+        tracing::info!(
+            "moving the leadership of partitions to other brokers (controlled.shutdown.enable=true)"
+        );
+        shutdown.request();
+        let mut without_quorum_ms = 0;
+        for _ in 0..CONTROLLED_SHUTDOWN_TIMEOUT_S * 1000 / QUORUM_CHECK_INTERVAL_MS {
+            if shutdown.wait(Duration::from_millis(QUORUM_CHECK_INTERVAL_MS)) {
+                return;
+            }
+            supervisor::notify(&[NotifyState::Watchdog]);
+            let has_quorum =
+                self.controller.is_none_or(|controller| controller.report.has_quorum());
+            without_quorum_ms =
+                if has_quorum { 0 } else { without_quorum_ms + QUORUM_CHECK_INTERVAL_MS };
+            if without_quorum_ms >= SHUTDOWN_WITHOUT_QUORUM_MS {
+                return tracing::info!(
+                    "no controller can move partitions, because the quorum has no majority: shutting down"
+                );
+            }
+        }
+        tracing::warn!("other brokers do not lead all partitions yet: shutting down nevertheless");
+    }
+
+    /// Waits for a termination signal, or until the broker or the controller stops itself. Meanwhile checks that their threads respond.
+    fn watch_until_signal(&self, broker: Option<&BrokerSignals>) {
+        let millrace = &self.config.millrace;
+        let mut shards = StallDetector::new(millrace.shards, millrace.watchdog_ms);
+        let mut controller = StallDetector::new(1, millrace.watchdog_ms);
+        let is_supervised = sd_notify::watchdog_enabled().is_some();
+        for round in 0_u64.. {
+            if round % (REPEATED_WARNINGS_INTERVAL_MS / WATCHDOG_INTERVAL_MS) == 0 {
+                self.repeated.end_interval();
+            }
+            if let Some(signals) = broker {
+                signals.watchdog.wake_all();
+            }
+            if let Some(name) = self.termination.wait(Duration::from_millis(WATCHDOG_INTERVAL_MS)) {
+                tracing::info!("shutting down after {name}");
+                return;
+            }
+            if broker.is_some_and(|it| it.shutdown.has_started()) || self.has_controller_failed() {
+                return;
+            }
+            let stuck =
+                shards.check(|shard| broker.is_some_and(|it| it.watchdog.is_unresponsive(shard)));
+            self.admin_state.set_stuck_shard(shards.first_stuck());
+            supervisor::handle_stuck(&stuck, millrace.watchdog_action);
+            if let Some(thread) = self.controller {
+                if !controller.check(|_| thread.poke()).is_empty() {
+                    tracing::error!(
+                        "THE CONTROLLER IS STUCK: it has not responded for millrace.watchdog.ms"
+                    );
+                    supervisor::act_on_stall(millrace.watchdog_action);
+                }
+                thread.report.is_stuck.store(controller.first_stuck().is_some(), Ordering::Relaxed);
+            }
+            if is_supervised && shards.all_responsive() && controller.all_responsive() {
+                supervisor::notify(&[NotifyState::Watchdog]);
+            }
+        }
+    }
+}
+
+fn list(addresses: &Addresses) -> String {
+    let addresses = addresses.iter().map(|(_, address)| address.to_string());
+    addresses.collect::<Vec<_>>().join(", ")
+}
+
+/// Logs where the controller listens, and where its data is.
+fn announce_controller(config: &BrokerConfig, addresses: &Addresses) {
+    let Some(controller) = &config.controller else { return };
+    // Scripts take "listening on" as the sign that the whole process is ready.
+    if config.has_broker() {
+        tracing::info!("the controller accepts connections at {}", list(addresses));
+    } else {
+        tracing::info!("millrace {} listening on {}", millrace_version::NUMBER, list(addresses));
+    }
+    let dir = &controller.metadata_dir;
+    tracing::info!("controller {} has its metadata log in {}", config.node_id, dir.display());
+    if !config.has_broker() || !config.log_dirs.contains(dir) {
+        log_dir_location::warn_if_temporary(std::slice::from_ref(dir), "metadata.log.dir");
+    }
+}
+
+fn wait_for_listeners(
+    reports: &Receiver<Result<(), LaunchError>>,
+    shards: ShardId,
+) -> Result<(), LaunchError> {
+    for _ in 0..shards {
+        reports.recv().map_err(|_| LaunchError::ShardExited)??;
+    }
+    Ok(())
+}
+
+/// Logs where the broker listens, where its data is, and how durable acknowledged records are.
+fn announce(
+    config: &BrokerConfig,
+    addresses: &Addresses,
+    identity: &BrokerIdentity,
+    shards: ShardId,
+) {
+    tracing::info!("millrace {} listening on {}", millrace_version::NUMBER, list(addresses));
+    let shown = |dir: &PathBuf| std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
+    let dirs: Vec<_> = config.log_dirs.iter().map(|dir| shown(dir).display().to_string()).collect();
+    tracing::info!("log directories: {}", dirs.join(", "));
+    log_dir_location::warn_if_temporary(&config.log_dirs, "log.dirs");
+    log_dir_location::announce_wal_dirs(config);
+    let plural = if shards == 1 { "" } else { "s" };
+    let (node, cluster) = (config.node_id, &identity.cluster_id);
+    tracing::info!("node {node} of cluster {cluster}, {shards} shard{plural}");
+    match config.millrace.durability {
+        Durability::Fsync => {
+            tracing::info!(
+                "durability: records are flushed to disk before they are acknowledged (millrace.durability=fsync)"
+            );
+        }
+        Durability::Written => {
+            tracing::warn!(
+                "durability: records are acknowledged before they are flushed to disk (millrace.durability=written); \
+                a power failure can lose acknowledged records"
+            );
+        }
+    }
+}

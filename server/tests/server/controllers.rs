@@ -1,0 +1,90 @@
+//! Processes with both roles: they form a cluster, fence a killed node early, and stop together.
+
+use millrace::protocol::messages::create_topics::CreateTopicsRequestTopic;
+use millrace::protocol::messages::{CreateTopicsRequest, DescribeClusterRequest, MetadataRequest};
+
+use crate::broker::{Broker, pause, unused_port, wait_until};
+
+pub fn create_topic(name: &str, replication_factor: i16) -> CreateTopicsRequest {
+    let topic = CreateTopicsRequestTopic {
+        name: name.into(),
+        num_partitions: 3,
+        replication_factor,
+        ..Default::default()
+    };
+    CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() }
+}
+
+fn settings(id: usize, ports: &[u16]) -> Vec<String> {
+    let servers: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    vec![
+        format!("node.id={id}"),
+        format!("listeners=PLAINTEXT://127.0.0.1:0,C://{}", servers[id]),
+        format!("controller.quorum.bootstrap.servers={}", servers.join(",")),
+        "controller.listener.names=C".to_owned(),
+        // Only the end of a process can explain a fenced broker.
+        "broker.session.timeout.ms=600000".to_owned(),
+    ]
+}
+
+fn texts(settings: &[String]) -> Vec<&str> {
+    settings.iter().map(String::as_str).collect()
+}
+
+fn unfenced(node: &Broker) -> Vec<i32> {
+    let response = node.connect().call(&DescribeClusterRequest::default(), 2);
+    response.brokers.iter().map(|broker| broker.broker_id).collect()
+}
+
+#[test]
+fn three_empty_nodes_form_a_cluster_that_fences_a_killed_one() {
+    let ports = [unused_port(), unused_port(), unused_port()];
+    let mut nodes =
+        [0, 1, 2].map(|id| Broker::spawn(&format!("quorum-{id}"), &texts(&settings(id, &ports))));
+    nodes.iter_mut().for_each(Broker::wait_for_start);
+    wait_until(|| unfenced(&nodes[0]) == [0, 1, 2]);
+    assert_eq!(nodes[0].connect().call(&create_topic("t", 3), 7).topics[0].error_code, 0);
+    // One of them is the active controller.
+    for killed in 0..3 {
+        // The controllers learn the address of a broker shortly after its start.
+        pause(500);
+        nodes[killed].process.kill().unwrap();
+        let survivor = (killed + 1) % 3;
+        wait_until(|| unfenced(&nodes[survivor]).len() == 2);
+        nodes[killed].respawn(&texts(&settings(killed, &ports)));
+        nodes[killed].wait_for_start();
+        wait_until(|| nodes.iter().all(|node| unfenced(node).len() == 3));
+    }
+    nodes.iter().for_each(Broker::terminate);
+    for node in &mut nodes {
+        wait_until(|| node.process.try_wait().unwrap().is_some());
+        assert!(node.process.wait().unwrap().success(), "{}", node.log());
+    }
+}
+
+#[test]
+fn signal_ends_the_wait_for_a_quorum() {
+    let mut node =
+        Broker::spawn("quorum-incomplete", &texts(&settings(0, &[unused_port(), unused_port()])));
+    node.wait_for_log("the controller accepts connections");
+    node.terminate();
+    assert!(node.process.wait().unwrap().success(), "{}", node.log());
+}
+
+#[test]
+fn single_node_grows_into_a_quorum_and_cannot_go_back() {
+    let single = settings(0, &[unused_port()]);
+    let mut node = Broker::start("quorum-of-one", &texts(&single));
+    assert_eq!(node.connect().call(&create_topic("t", 1), 7).topics[0].error_code, 0);
+    node.terminate();
+    node.respawn(&[texts(&single), vec!["millrace.controller.quorum.enable=true"]].concat());
+    node.wait_for_start();
+    let metadata = node.connect().call(&MetadataRequest { topics: None, ..Default::default() }, 12);
+    assert!(metadata.topics.iter().any(|topic| topic.name.as_deref() == Some("t")));
+    node.terminate();
+    for roles in [&[][..], &["process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0"]] {
+        node.respawn(&[&texts(&single), roles].concat());
+        assert!(!node.process.wait().unwrap().success());
+        assert!(node.log().contains("is the metadata log of a controller"), "{}", node.log());
+    }
+}

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use millrace_controller::STATE_FILE;
 use millrace_engine::boot::directory_format::{check_text_version, is_versioned_text_file};
 use millrace_engine::boot::first_release::{
     converted_journal_name, has_outdated_wal_files, parse_first_release_offsets,
@@ -75,6 +76,13 @@ impl PartitionFiles {
     #[must_use]
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
+    }
+
+    /// Whether this is the metadata log of a controller of a quorum. Such a log has no indexes, no recovery point and no write-ahead
+    /// log, and its last segment ends with zeros even after a clean shutdown.
+    #[must_use]
+    pub fn belongs_to_quorum(&self) -> bool {
+        self.topic == METADATA_TOPIC && self.other_files.iter().any(|name| name == STATE_FILE)
     }
 
     /// Returns the path of a file of this partition.
@@ -341,6 +349,7 @@ impl RecoveryPoints {
     #[must_use]
     pub fn get(&self, files: &PartitionFiles) -> Option<Offset> {
         match self {
+            _ if files.belongs_to_quorum() => None,
             Self::ByName(points) => points.get(&(files.topic.clone(), files.partition)).copied(),
             Self::ByLog(points) => {
                 let generation = files.metadata().ok()?.recorded_generation();

@@ -14,10 +14,14 @@ pub mod compare;
 #[cfg_attr(doc, doc(hidden))]
 pub mod directory;
 #[cfg_attr(doc, doc(hidden))]
+pub mod hand_over;
+#[cfg_attr(doc, doc(hidden))]
 pub mod inspect;
 #[cfg_attr(doc, doc(hidden))]
 pub mod metadata;
 mod quantity;
+#[cfg_attr(doc, doc(hidden))]
+pub mod quorum_recovery;
 #[cfg_attr(doc, doc(hidden))]
 pub mod repair;
 #[cfg_attr(doc, doc(hidden))]

@@ -39,7 +39,7 @@ Examples:
 const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, run: cargo build --release -p millrace-tools --features simulate";
 
 /// Inspects, verifies and repairs log directories of millrace and Apache Kafka while no broker uses
-/// them, and backs them up at any time. Only `repair --accept-loss` and `detach-wal` change existing files. Also has Kafka's everyday
+/// them, and backs them up at any time. Only `repair --accept-loss`, `detach-wal` and `storage recover-quorum --execute` change existing files. Also has Kafka's everyday
 /// commands for running brokers.
 #[derive(Parser)]
 #[command(name = "millrace-tools", version = millrace_version::TEXT, after_help = EXAMPLES)]

@@ -91,7 +91,11 @@ pub(crate) fn repair_with_seed(
         if corrupt.is_empty() || !is_accepted {
             continue;
         }
-        if files.topic == METADATA_TOPIC && has_lost_end_with_wal(&dir, &surveyed) {
+        if files.belongs_to_quorum() {
+            let text = "not repaired: a voter must not lose records. Replace this controller by one with an empty \
+                        directory, or use `storage recover-quorum` if the majority is lost";
+            writeln!(out, "{}: {text}", files.name())?;
+        } else if files.topic == METADATA_TOPIC && has_lost_end_with_wal(&dir, &surveyed) {
             // Without a recovery point, the log simply ends there. No other node has its offsets.
             begin_generation(&dir, files, None)?;
             let text = "gave up the newest changes: check the topics, settings, users and ACLs that were changed last";

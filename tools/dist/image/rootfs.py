@@ -25,7 +25,6 @@ SCRIPTS = {
     "etc/confluent/docker/configure": "confluent/configure",
     "etc/confluent/docker/launch": "confluent/launch",
     "opt/kafka/bin/kafka-server-start.sh": "kafka-server-start.sh",
-    "opt/kafka/bin/kafka-storage.sh": "kafka-storage.sh",
 }
 TEXTS = {
     "etc/passwd": f"root:x:0:0:root:/:/bin/sh\nappuser:x:{USER}:{USER}::/opt/kafka:/bin/bash\n",
@@ -119,7 +118,7 @@ def add_kafka_commands(root: RootFileSystem) -> None:
     for name in commands:
         root.link(f"opt/kafka/bin/{name}", "/usr/bin/millrace-tools")
     # Confluent's images have the commands without a suffix.
-    for name in [*commands, "kafka-server-start.sh", "kafka-storage.sh"]:
+    for name in [*commands, "kafka-server-start.sh"]:
         root.link(f"usr/bin/{name.removesuffix('.sh')}", f"/opt/kafka/bin/{name}")
 
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use millrace_controller::STATE_FILE;
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::boot::first_release::is_first_release_file_name;
 use millrace_engine::boot::lock::RESTORE_MARKER;
@@ -54,6 +55,12 @@ impl Source {
             if names.iter().any(|name| is_first_release_file_name(name)) {
                 return refuse(
                     "has the format of the first release: start this release on it first",
+                );
+            }
+            if path.join(METADATA_DIR).join(STATE_FILE).exists() {
+                return refuse(
+                    "belongs to a controller of a quorum, and a restored copy would vote with an old log: make backups on nodes with \
+                     process.roles=broker",
                 );
             }
             if let RecoveryPoints::ByLog(points) = read_log_directory(path)?.recovery_points() {

@@ -6,8 +6,10 @@ mod console_consumer;
 mod console_producer;
 mod consumer_groups;
 mod error;
+mod metadata_quorum;
 mod pattern;
 mod signals;
+mod storage;
 mod topics;
 
 use std::ffi::OsString;
@@ -20,7 +22,7 @@ use clap::{Args, FromArgMatches, Subcommand};
 
 use self::error::{CommandError, print_error};
 
-/// A command that talks to a running cluster. `kafka-` and its name is the name of Kafka's script.
+/// `kafka-` and the name of a command is the name of Kafka's script.
 #[derive(Subcommand)]
 enum KafkaCommand {
     /// Creates, lists, describes, alters and deletes topics, like kafka-topics.sh.
@@ -33,6 +35,10 @@ enum KafkaCommand {
     ConsumerGroups(consumer_groups::GroupsArgs),
     /// Prints the API versions of each broker, like kafka-broker-api-versions.sh.
     BrokerApiVersions(ApiVersionsArgs),
+    /// Formats the directories of a node, like kafka-storage.sh, and recovers a quorum that has lost its majority.
+    Storage(storage::StorageArgs),
+    /// Describes and changes the quorum of the controllers, like kafka-metadata-quorum.sh, and takes it over from Kafka.
+    MetadataQuorum(metadata_quorum::QuorumArgs),
 }
 
 #[derive(Args)]
@@ -108,6 +114,8 @@ fn run(command: KafkaCommand, shown: &str) -> ExitCode {
             KafkaCommand::ConsoleConsumer(args) => args.run(out),
             KafkaCommand::ConsumerGroups(args) => args.run(out),
             KafkaCommand::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
+            KafkaCommand::Storage(args) => args.run(out),
+            KafkaCommand::MetadataQuorum(args) => args.run(out),
         });
     let code = match result.and_then(|code| Ok(out.flush().map(|()| code)?)) {
         Ok(code) => code,

@@ -63,7 +63,7 @@ pub fn verify(path: &Path, deep: bool, out: &mut dyn Write) -> io::Result<Summar
     let points = dir.recovery_points();
     for files in &dir.partitions {
         let context = partition::Context {
-            is_clean: dir.is_clean,
+            is_clean: dir.is_clean && !files.belongs_to_quorum(),
             deep,
             redo: files.id().and_then(|id| redo.get(&id)).map(Vec::as_slice).unwrap_or_default(),
             recovery_point: points.get(files),
@@ -154,6 +154,8 @@ fn check_missing_partitions(
     let bytes = fs::read(dir.path.join(META_PROPERTIES)).unwrap_or_default();
     let own =
         MetaProperties::from_bytes(&bytes).ok().and_then(|m| Some((m.node_id?, m.directory_id?)));
+    // The controller of a combined node continues after its broker has stopped.
+    let is_current = dir.is_clean && !dir.partitions.iter().any(|it| it.belongs_to_quorum());
     for topic in image.topics.iter() {
         for index in 0.. {
             if topic.partition(index).is_none() {
@@ -164,16 +166,17 @@ fn check_missing_partitions(
             };
             let is_elsewhere = topic.partition(index).is_some_and(|partition| {
                 let recorded = own.and_then(|(node, id)| Some((partition.directory_on(node)?, id)));
-                recorded.is_some_and(|(recorded, own)| {
+                let is_in_other_dir = recorded.is_some_and(|(recorded, own)| {
                     recorded != own
                         && ![DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED].contains(&recorded)
-                })
+                });
+                is_in_other_dir || own.is_some_and(|(node, _)| !partition.replicas.contains(&node))
             });
             if !is_elsewhere && dir.partitions.iter().find(is_here).is_none() {
                 let place = format!("{}-{index}", topic.name);
                 let text = "the metadata has this partition, the directory does not";
                 // After a crash, the partition may have been created just before it.
-                if dir.is_clean {
+                if is_current {
                     report.problem(&place, text)?;
                 } else {
                     report.note(&place, text)?;

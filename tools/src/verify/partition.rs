@@ -208,7 +208,7 @@ fn check_segment(
     }
     // A shutdown of many partitions writes no indexes for small segments.
     let is_small = is_last && segment.end.position <= UNINDEXED_SEGMENT_BYTES_MAX;
-    let are_omitted = is_small && offsets.is_none() && times.is_none();
+    let are_omitted = files.belongs_to_quorum() || is_small && offsets.is_none() && times.is_none();
     if is_indexed && !are_omitted && segment.batches > 0 && (offsets.is_none() || times.is_none()) {
         let text = format!("{base:020}: an index is missing; the broker will rebuild it");
         report.note(&name, &text)?;

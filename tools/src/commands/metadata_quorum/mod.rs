@@ -1,0 +1,178 @@
+//! `kafka-metadata-quorum`, and the move of a quorum between Kafka's controllers and millrace's.
+
+mod conditions;
+mod describe;
+mod hand_over;
+mod metadata;
+mod quorum;
+mod requests;
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{ArgGroup, Args, Subcommand};
+use millrace_client::cluster::{Cluster, parse_bootstrap};
+use millrace_client::properties::ClientProperties;
+use millrace_engine::record::control::VoterKey;
+use millrace_engine::types::Uuid;
+use millrace_tools::hand_over::Product;
+
+use self::quorum::{Locator, show_endpoint};
+use super::connection::{REQUEST_TIMEOUT, configure_cluster};
+use super::error::{CommandError, invalid};
+use super::storage;
+use crate::terminal::EscapedLines;
+
+const SECURITY_PROTOCOL: &str = "security.protocol";
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("bootstrap").required(true))]
+pub(super) struct QuorumArgs {
+    /// The brokers to ask.
+    #[arg(long, group = "bootstrap", value_name = "HOST:PORT,...")]
+    bootstrap_server: Option<String>,
+    /// The controllers to ask first.
+    #[arg(long, group = "bootstrap", value_name = "HOST:PORT,...")]
+    bootstrap_controller: Option<String>,
+    /// A properties file with client settings. For add-controller, it is also the configuration of the new controller.
+    #[arg(long, global = true, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Prints the state of the quorum.
+    Describe(describe::DescribeArgs),
+    /// Makes the controller of --command-config a voter. It must be running.
+    AddController {
+        /// Only print what would be done.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Removes a voter.
+    RemoveController(RemoveArgs),
+    /// Moves the quorum from Kafka's controllers to running controllers of millrace. Can be repeated after an interruption.
+    HandOver(hand_over::MoveArgs),
+    /// Moves the quorum from millrace's controllers to running controllers of Kafka. Can be repeated after an interruption.
+    HandBack(hand_over::MoveArgs),
+}
+
+#[derive(Args)]
+struct RemoveArgs {
+    /// The node id of the voter.
+    #[arg(long, short = 'i', value_parser = clap::value_parser!(i32).range(0..), value_name = "ID")]
+    controller_id: i32,
+    /// Its directory id, as `describe` prints it.
+    #[arg(long, short = 'd', allow_hyphen_values = true, value_name = "ID")]
+    controller_directory_id: Uuid,
+    /// Also remove its registration.
+    #[arg(long)]
+    unregister: bool,
+    /// Only print what would be done.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl QuorumArgs {
+    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+        let bootstrap = self.bootstrap_controller.as_ref().or(self.bootstrap_server.as_ref());
+        let bootstrap = bootstrap.map_or("", String::as_str);
+        let cluster = &mut self.cluster(bootstrap)?;
+        let asks_controllers = self.bootstrap_controller.is_some();
+        let locator = &mut Locator::new(parse_bootstrap(bootstrap)?, asks_controllers);
+        match &self.action {
+            Action::Describe(args) => args.run(cluster, locator, out)?,
+            Action::AddController { dry_run } => self.add(cluster, locator, *dry_run, out)?,
+            Action::RemoveController(args) => args.run(cluster, locator, out)?,
+            Action::HandOver(_) | Action::HandBack(_) if !asks_controllers => {
+                return invalid("this command needs --bootstrap-controller");
+            }
+            Action::HandOver(args) => args.run(Product::Millrace, cluster, locator, out)?,
+            Action::HandBack(args) => args.run(Product::Kafka, cluster, locator, out)?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn cluster(&self, bootstrap: &str) -> Result<Cluster, CommandError> {
+        let mut properties = ClientProperties::load(self.command_config.as_deref(), &[])?;
+        properties.take("bootstrap.controllers");
+        let has_server_settings = matches!(self.action, Action::AddController { .. });
+        if has_server_settings {
+            // The settings of TLS may be meant for the controller alone.
+            let protocol = properties.take(SECURITY_PROTOCOL).unwrap_or("PLAINTEXT".into());
+            properties.override_with(SECURITY_PROTOCOL, Some(protocol));
+        }
+        let cluster =
+            configure_cluster(bootstrap, "adminclient-1", REQUEST_TIMEOUT, &mut properties)?;
+        if !has_server_settings {
+            properties.refuse_remaining()?;
+        }
+        Ok(cluster)
+    }
+
+    fn add(
+        &self,
+        cluster: &mut Cluster,
+        locator: &mut Locator,
+        dry_run: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), CommandError> {
+        let Some(path) = &self.command_config else {
+            return invalid(
+                "add-controller needs the configuration of the new controller in --command-config",
+            );
+        };
+        let node = storage::load_controller(path)?;
+        let meta = storage::read_meta(&node.dir)?.filter(|it| it.node_id == Some(node.node_id));
+        let Some((cluster_id, directory_id)) =
+            meta.and_then(|meta| meta.cluster_id.zip(meta.directory_id))
+        else {
+            return invalid(format!(
+                "{} has no directory id of node {}: start the controller first",
+                node.dir.display(),
+                node.node_id
+            ));
+        };
+        let key = VoterKey { id: node.node_id, directory_id };
+        if !dry_run {
+            let voter = storage::voters::voter(key, node.endpoints.clone());
+            locator.change(cluster, |client| requests::add_voter(client, &cluster_id, &voter))?;
+        }
+        let endpoints: Vec<_> = node.endpoints.iter().map(show_endpoint).collect();
+        Ok(writeln!(
+            EscapedLines(out),
+            "{} controller {} with directory id {directory_id} and endpoints: {}",
+            if dry_run { "DRY RUN of adding" } else { "Added" },
+            key.id,
+            endpoints.join(", ")
+        )?)
+    }
+}
+
+impl RemoveArgs {
+    fn run(
+        &self,
+        cluster: &mut Cluster,
+        locator: &mut Locator,
+        out: &mut dyn Write,
+    ) -> Result<(), CommandError> {
+        let (id, directory_id) = (self.controller_id, self.controller_directory_id);
+        if !self.dry_run {
+            let key = VoterKey { id, directory_id };
+            locator.change(cluster, |client| requests::remove_voter(client, None, key))?;
+        }
+        let verb = if self.dry_run { "DRY RUN of removing" } else { "Removed" };
+        writeln!(out, "{verb} KRaft controller {id} with directory id {directory_id}")?;
+        if self.unregister {
+            if !self.dry_run {
+                locator.change(cluster, |client| requests::unregister(client, id))?;
+            }
+            let verb = if self.dry_run { "DRY RUN of unregistering" } else { "Unregistered" };
+            writeln!(out, "{verb} KRaft controller {id}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! `kafka-storage`, and the recovery of a quorum.
+
+mod format;
+mod info;
+pub(super) mod release;
+pub(super) mod voters;
+
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use millrace::config::storage::StorageConfig;
+use millrace_client::clock::unix_ms;
+use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
+use millrace_engine::metadata::bootstrap;
+use millrace_engine::record::control::VoterEndpoint;
+use millrace_engine::types::Uuid;
+use millrace_tools::quorum_recovery::{self, Survivor};
+
+use super::error::{CommandError, invalid};
+use crate::terminal::EscapedLines;
+
+#[derive(Args)]
+pub(super) struct StorageArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Prints a new id for a cluster or a directory.
+    RandomUuid,
+    /// Prints the identity of a node's directories. Exits with 1 if they are not formatted, or disagree.
+    Info(ConfigArg),
+    /// Prepares the directories of a new node.
+    Format(format::FormatArgs),
+    /// Shows what a stopped controller knows. With --execute, makes it the only voter after the majority is lost for good.
+    RecoverQuorum {
+        #[command(flatten)]
+        config: ConfigArg,
+        /// Give up all changes that this controller lacks.
+        #[arg(long)]
+        execute: bool,
+    },
+}
+
+#[derive(Args)]
+struct ConfigArg {
+    /// The configuration file of the node.
+    #[arg(long, short, value_name = "FILE")]
+    config: PathBuf,
+}
+
+impl StorageArgs {
+    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+        let out = &mut EscapedLines(out);
+        match &self.action {
+            Action::RandomUuid => writeln!(out, "{}", random_uuid())?,
+            Action::Info(arg) => return Ok(info::print(&load_config(&arg.config)?.dirs, out)?),
+            Action::Format(args) => args.run(out)?,
+            Action::RecoverQuorum { config, execute } => {
+                let survivor = load_controller(&config.config)?;
+                match quorum_recovery::recover(&survivor, *execute, unix_ms(), out) {
+                    // Other commands succeed when their output is closed, but this one may not have done its work.
+                    Err(error) if *execute => return invalid(error.to_string()),
+                    result => result?,
+                }
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn load_config(path: &Path) -> Result<StorageConfig, CommandError> {
+    StorageConfig::load(path).or_else(|errors| {
+        let problems: Vec<_> = errors.problems.iter().map(ToString::to_string).collect();
+        invalid(problems.join("; "))
+    })
+}
+
+/// Reads the configuration of a controller.
+pub(super) fn load_controller(path: &Path) -> Result<Survivor, CommandError> {
+    let config = load_config(path)?;
+    if !config.is_controller || config.controller_listeners.is_empty() {
+        return invalid(format!(
+            "{} is not the configuration of a controller: check process.roles, listeners and controller.listener.names",
+            path.display()
+        ));
+    }
+    let endpoints = endpoints(&config);
+    Ok(Survivor { node_id: config.node_id, dir: config.metadata_dir, endpoints })
+}
+
+fn endpoints(config: &StorageConfig) -> Vec<VoterEndpoint> {
+    let listeners = config.controller_listeners.iter().cloned();
+    listeners.map(|(name, it)| VoterEndpoint { name, host: it.host, port: it.port }).collect()
+}
+
+/// `None` if the directory is not formatted.
+pub(super) fn read_meta(dir: &Path) -> Result<Option<MetaProperties>, CommandError> {
+    let path = dir.join(META_PROPERTIES);
+    let parse = |bytes: Vec<u8>| MetaProperties::from_bytes(&bytes).map_err(io::Error::other);
+    match std::fs::read(&path).and_then(parse) {
+        Ok(meta) => Ok(Some(meta)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => invalid(format!("Error loading {}: {error}", path.display())),
+    }
+}
+
+/// The keys of a `RandomState` come from the operating system.
+fn random_uuid() -> Uuid {
+    let random = || u128::from(RandomState::new().hash_one(()));
+    bootstrap::random_uuid(&mut || random() << 64 | random())
+}

@@ -12,6 +12,7 @@ mod greedy_client;
 mod measure;
 mod memory_warmer;
 mod perf_tools;
+mod quorum;
 mod replication;
 mod report;
 mod restart;

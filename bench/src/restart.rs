@@ -88,6 +88,36 @@ pub fn lines(rows: &[RestartRow]) -> Vec<String> {
     format_rows(&std::iter::once(header.map(str::to_owned)).chain(cells).collect::<Vec<_>>())
 }
 
+/// Writes a record with `acks=all` to each of these partitions, which the broker must lead.
+pub fn append_to_each(
+    client: &mut BlockingClient,
+    topic: &str,
+    indexes: &[i32],
+) -> Result<(), RequestError> {
+    let (now_ms, value) = (Clock::start().unix_ms(0), [0; RECORD_BYTES]);
+    let batch = single_record(BatchOptions::default(), now_ms, None, Some(&value));
+    let batch = batch.expect("a small record fits into a batch");
+    let partition = |index: &i32| ProduceRequestPartition {
+        index: *index,
+        records: Some(batch.clone().into()),
+    };
+    for indexes in indexes.chunks(1_000) {
+        let partition_data = indexes.iter().map(partition).collect();
+        let topic =
+            ProduceRequestTopic { name: topic.into(), partition_data, ..Default::default() };
+        let response = client.request(&ProduceRequest {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: TIMEOUT.as_millis() as i32,
+            topic_data: vec![topic],
+        })?;
+        for outcome in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
+            check_error_code("writing a record", outcome.error_code, None)?;
+        }
+    }
+    Ok(())
+}
+
 struct Topic<'t> {
     address: &'t str,
     indexes: Vec<i32>,
@@ -103,29 +133,7 @@ impl Topic<'_> {
     }
 
     fn append_to_all(&self) -> Result<(), SetupError> {
-        let (now_ms, value) = (Clock::start().unix_ms(0), [0; RECORD_BYTES]);
-        let batch = single_record(BatchOptions::default(), now_ms, None, Some(&value));
-        let batch = batch.expect("a small record fits into a batch");
-        let partition = |index: &i32| ProduceRequestPartition {
-            index: *index,
-            records: Some(batch.clone().into()),
-        };
-        let mut client = self.connect()?;
-        for indexes in self.indexes.chunks(1_000) {
-            let partition_data = indexes.iter().map(partition).collect();
-            let topic =
-                ProduceRequestTopic { name: TOPIC.into(), partition_data, ..Default::default() };
-            let response = client.request(&ProduceRequest {
-                transactional_id: None,
-                acks: -1,
-                timeout_ms: TIMEOUT.as_millis() as i32,
-                topic_data: vec![topic],
-            })?;
-            for outcome in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
-                check_error_code("writing a record", outcome.error_code, None)?;
-            }
-        }
-        Ok(())
+        Ok(append_to_each(&mut self.connect()?, TOPIC, &self.indexes)?)
     }
 
     /// Waits until the broker serves all partitions, and fails unless each of them ends at `end`.

@@ -8,6 +8,7 @@ use clap::Args;
 use super::compare::CompareError;
 use super::disk_limits::scenario_load;
 use super::load::LoadArgs;
+use super::quorum::QuorumArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::{RunningTarget, TargetSpec, switch_to};
 use crate::replication::{catch_up, idle};
@@ -20,7 +21,7 @@ use crate::{sys, terminal};
 
 const BROKERS: u16 = 3;
 
-/// Compares clusters of three brokers, with a KRaft controller each: throughput, latency and CPU time of replicated produces
+/// Compares clusters of three brokers, with a controller each: throughput, latency and CPU time of replicated produces
 /// with acks=all, how fast a follower catches up, and the cost of idle partitions. Runs alternate between the clusters, and
 /// the one that is not being measured is suspended. Takes about ten minutes.
 #[derive(Debug, Args)]
@@ -51,11 +52,16 @@ pub struct ClustersArgs {
     #[arg(long, default_value_t = 3000)]
     idle_partitions: i32,
     #[command(flatten)]
+    quorum: QuorumArgs,
+    #[command(flatten)]
     common: SideBySideArgs,
 }
 
 impl ClustersArgs {
     pub fn execute(&self) -> Result<ExitCode, CompareError> {
+        if self.quorum.is_selected() {
+            return self.quorum.execute(&self.targets, self.runs, &self.common);
+        }
         let loads = self.loads().map_err(SessionError::Usage)?;
         let mut start = self.common.start.clone();
         start.cluster.get_or_insert(BROKERS);

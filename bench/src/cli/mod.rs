@@ -11,6 +11,7 @@ pub mod load;
 pub mod memory_warmer;
 pub mod openmessaging;
 pub mod perf_tools;
+mod quorum;
 pub mod report;
 pub mod restarts;
 pub mod run;

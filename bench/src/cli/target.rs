@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::load::LoadArgs;
 use super::security::SecurityArgs;
@@ -14,12 +14,13 @@ use crate::session::Session;
 use crate::sys;
 use crate::target::acls;
 use crate::target::broker::BrokerProcess;
-use crate::target::cluster::{BrokerKind, Cluster};
+use crate::target::cluster::{Cluster, Product};
 use crate::target::disk_limit::DiskLimit;
 use crate::target::filesystem;
 use crate::target::kafka::{self, FlushPolicy, Kafka};
 use crate::target::loop_volume::{FileSystem, LoopVolume};
 use crate::target::millrace::{Millrace, default_program};
+use crate::target::quorum::QuorumSpec;
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
 use crate::units::parse;
@@ -31,6 +32,14 @@ pub fn remove_empty_data_dir() {
     std::fs::remove_dir(DATA_DIR).ok();
 }
 
+type Settings = Vec<(String, String)>;
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ControllerKind {
+    Millrace,
+    Kafka,
+}
+
 /// How to start brokers.
 #[derive(Clone, Debug, Args)]
 pub struct StartArgs {
@@ -40,10 +49,15 @@ pub struct StartArgs {
     /// Pin started brokers to this core.
     #[arg(long, value_name = "CORE")]
     pub broker_core: Option<usize>,
-    /// Start clusters of this many brokers with a KRaft controller, instead of single brokers. Needs a JDK 17 and
-    /// Maven. Choose a --replication-factor, too.
+    /// Start clusters of this many brokers with a controller, instead of single brokers. Choose a --replication-factor, too.
     #[arg(long, value_name = "BROKERS", value_parser = clap::value_parser!(u16).range(1..=50))]
     pub cluster: Option<u16>,
+    /// The controller of started clusters [default: that of the brokers]. Kafka's needs a JDK 17 and Maven.
+    #[arg(long, value_name = "KIND")]
+    controller: Option<ControllerKind>,
+    /// Directory with the libraries of another version of Apache Kafka, for its nodes in clusters.
+    #[arg(long, value_name = "DIR")]
+    cluster_libraries: Option<PathBuf>,
     /// millrace program to start [default: the one in the directory of this program].
     #[arg(long, value_name = "FILE")]
     millrace_program: Option<PathBuf>,
@@ -388,24 +402,53 @@ impl StartArgs {
         brokers: u16,
         directory: &Path,
     ) -> Result<BrokerProcess, StartError> {
-        let (label, kind, overrides) = match target {
+        let (mut label, broker, overrides) = self.nodes_of(target)?;
+        let (name, controller) = match (self.controller, target) {
+            (Some(ControllerKind::Kafka), TargetSpec::Millrace(_)) => {
+                (" with Kafka's controller", &TargetSpec::Kafka(FlushPolicy::Default))
+            }
+            (Some(ControllerKind::Millrace), TargetSpec::Kafka(_)) => {
+                (" with millrace's controller", &TargetSpec::Millrace(None))
+            }
+            _ => ("", target),
+        };
+        label += name;
+        let (_, controller, _) = self.nodes_of(controller)?;
+        terminal::print_line(&format!("starting {brokers} brokers of {label}"));
+        let (overrides, core) = (&overrides, self.broker_core);
+        Cluster { label, brokers, broker, controller, directory, overrides, core }.start()
+    }
+
+    /// How to start three voters of a target.
+    pub fn quorum(&self, target: &TargetSpec) -> Result<QuorumSpec, StartError> {
+        let (label, product, overrides) = self.nodes_of(target)?;
+        let directory = self.data_dir.join(format!("quorum-{}", std::process::id()));
+        Ok(QuorumSpec { label, product, overrides, directory, core: self.broker_core })
+    }
+
+    /// The name, the program and the settings of the nodes of a cluster.
+    fn nodes_of(&self, target: &TargetSpec) -> Result<(String, Product, Settings), StartError> {
+        match target {
+            TargetSpec::Address(_) => {
+                let text = "this program starts the clusters (use millrace, kafka or kafka:flush)";
+                Err(StartError::Usage(text.into()))
+            }
             TargetSpec::Kafka(flush_policy) => {
                 let settings = flush_policy.settings().iter();
                 let settings = settings.map(|(name, value)| ((*name).into(), (*value).into()));
                 let overrides = self.kafka_override.iter().cloned().chain(settings).collect();
-                (flush_policy.label(), BrokerKind::Kafka, overrides)
+                let install = || kafka::install(self.cache(), &terminal::print_line);
+                let libraries = self.cluster_libraries.clone().map_or_else(install, Ok)?;
+                let version = kafka::version_in(&libraries)?;
+                let label = flush_policy.label().replace(kafka::VERSION, &version);
+                Ok((label, Product::Kafka(libraries), overrides))
             }
-            _ => {
+            TargetSpec::Millrace(_) => {
                 let program = self.program(target).map(Path::to_owned);
-                let program = program.map_or_else(default_program, Ok)?;
-                let kind = BrokerKind::Millrace(program);
-                ("millrace".to_owned(), kind, self.millrace_override.clone())
+                let product = Product::Millrace(program.map_or_else(default_program, Ok)?);
+                Ok(("millrace".to_owned(), product, self.millrace_override.clone()))
             }
-        };
-        let libraries = &kafka::install(self.cache(), &terminal::print_line)?;
-        terminal::print_line(&format!("starting {brokers} brokers of {label}"));
-        let (overrides, core) = (&overrides, self.broker_core);
-        Cluster { label, brokers, kind, libraries, directory, overrides, core }.start()
+        }
     }
 }
 

@@ -5,6 +5,7 @@ pub mod csv;
 pub mod disk_limits;
 pub mod html;
 pub mod live;
+pub mod quorum;
 pub mod save;
 pub mod scenario_table;
 mod stage_text;

@@ -21,7 +21,6 @@ use crate::wire;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-const LOG_TAIL_LINES: usize = 15;
 
 /// Dropping it stops the broker and removes its data.
 pub struct BrokerProcess {
@@ -182,12 +181,9 @@ impl BrokerProcess {
             }
             sleep(Duration::from_millis(100));
         };
-        let text = fs::read_to_string(&log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
         // The log may explain the failure.
         self.keep_directory = true;
-        Err(StartError::NotReady { name: self.label.clone(), problem, log, tail })
+        Err(StartError::not_ready(self.label.clone(), problem, log))
     }
 
     pub fn lift_disk_limit(&mut self) {

@@ -9,6 +9,8 @@ use super::credentials::{Credentials, protocol};
 use super::start_error::{StartError, io_error};
 
 pub const VERSION: &str = "4.4.0";
+/// Formats a node as the only controller of its cluster.
+pub const STANDALONE: &str = "--standalone";
 const JAVA_VERSION_MIN: u32 = 17;
 
 /// A POM whose dependencies are the broker, its tools, and a logger that writes to standard error.
@@ -89,7 +91,9 @@ impl Kafka<'_> {
         lines.push(self.server_properties(&directory, port, controller));
         let written = fs::write(&settings, lines.join("\n"));
         written.map_err(io_error(format!("cannot write {}", settings.display())))?;
-        format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ", self.credentials)?;
+        let user = self.credentials.map(|it| format!("--add-scram={}", it.first_user()));
+        let flags: Vec<_> = [STANDALONE].into_iter().chain(user.as_deref()).collect();
+        format_storage(&libraries, &settings, "bWlsbHJhY2UtYmVuY2gtMQ", &flags)?;
         let heap = self.memory_limit.map(heap_options);
         let heap = heap.iter().flatten().map(String::as_str);
         let options: Vec<_> = JVM_OPTIONS.into_iter().chain(heap).collect();
@@ -141,16 +145,16 @@ impl Kafka<'_> {
     }
 }
 
-/// Formats the log directory of a node that is the only controller of its cluster.
+/// Formats the log directory of a node. `flags` are further ones of `kafka-storage format`.
 pub fn format_storage(
     libraries: &Path,
     settings: &Path,
     cluster_id: &str,
-    credentials: Option<&Credentials>,
+    flags: &[&str],
 ) -> Result<(), StartError> {
     let format = java(libraries, &["-Xmx256M"], "kafka.tools.StorageTool")
-        .args(["format", "--standalone", "-t", cluster_id])
-        .args(credentials.map(|it| format!("--add-scram={}", it.first_user())))
+        .args(["format", "-t", cluster_id])
+        .args(flags)
         .arg("-c")
         .arg(settings)
         .output()
@@ -221,6 +225,24 @@ pub fn install(cache: Option<&Path>, log: &impl Fn(&str)) -> Result<PathBuf, Sta
     }
     fs::write(libraries.join("complete"), "").map_err(io_error(what()))?;
     Ok(libraries)
+}
+
+/// The version of Kafka in a directory with its libraries.
+pub fn version_in(libraries: &Path) -> Result<String, StartError> {
+    check_java()?;
+    let version = |entry: fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        let version = name.strip_prefix("kafka_2.13-")?.strip_suffix(".jar")?;
+        Some(version.to_owned())
+    };
+    let versions = fs::read_dir(libraries).into_iter().flatten().flatten().filter_map(version);
+    // Sources and tests have longer names.
+    versions.min_by_key(String::len).ok_or_else(|| {
+        StartError::Usage(format!(
+            "{} has no kafka_2.13-VERSION.jar (choose the directory libs of Apache Kafka)",
+            libraries.display()
+        ))
+    })
 }
 
 fn user_cache() -> Result<PathBuf, StartError> {

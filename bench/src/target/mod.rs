@@ -14,4 +14,5 @@ mod memory_limit;
 pub mod memory_warmer;
 pub mod millrace;
 mod node;
+pub mod quorum;
 pub mod start_error;

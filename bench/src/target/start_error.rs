@@ -1,11 +1,14 @@
 //! Why a broker could not be started.
 
+use std::fs;
 use std::io;
 use std::path::PathBuf;
 
 use millrace_client::request_error::RequestError;
 
 use crate::exit_status::CommandError;
+
+const LOG_TAIL_LINES: usize = 15;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -19,6 +22,16 @@ pub enum StartError {
     Request(#[from] RequestError),
     #[error("{name} {problem}; last lines of {log}:\n{tail}")]
     NotReady { name: String, problem: String, log: PathBuf, tail: String },
+}
+
+impl StartError {
+    /// Quotes the end of the log.
+    pub fn not_ready(name: String, problem: String, log: PathBuf) -> Self {
+        let text = fs::read_to_string(&log).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        let tail = lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n");
+        Self::NotReady { name, problem, log, tail }
+    }
 }
 
 impl CommandError for StartError {

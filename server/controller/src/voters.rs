@@ -21,7 +21,7 @@ pub struct PeerId(pub u64);
 impl From<VoterKey> for PeerId {
     fn from(key: VoterKey) -> Self {
         let (high, low) = ((key.directory_id.0 >> 64) as u64, key.directory_id.0 as u64);
-        // 0 means "nobody".
+        // 0 means "no node".
         Self(mix(mix(mix(u64::from(key.id.cast_unsigned())) ^ high) ^ low).max(1))
     }
 }

@@ -16,6 +16,7 @@ pub struct BannedTokens {
 pub const BROKER: &[&str] = &[
     "engine/formats/src/",
     "engine/src/",
+    "server/controller/src/",
     "server/protocol/src/",
     "server/security/src/",
     "server/src/",
@@ -46,6 +47,10 @@ const TOKEN_CLIENT: (&str, &str) = (
 );
 const ENDPOINT: (&str, &str) =
     ("server/security/src/sasl/oauth/endpoint.rs", "reads keys and tokens on helper threads");
+const QUORUM: (&str, &str) = (
+    "server/controller/src/store/open.rs",
+    "a launcher looks at the state file before any shard runs",
+);
 const FLOOR: (&str, &str) = ("bench/src/baseline/direct_io.rs", "measures the bare device");
 
 const FILES: &str = "use io::Env for files";
@@ -151,7 +156,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["std", "::", "fs"],
         scope: BROKER,
-        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS, STORES, ENDPOINT],
+        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS, STORES, ENDPOINT, QUORUM],
         instead: FILES,
     },
 ];

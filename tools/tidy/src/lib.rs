@@ -39,11 +39,16 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("server/protocol", "millrace_protocol", &[FORMATS]),
     ("server/security", "millrace_security", &[FORMATS, PROTOCOL]),
     ("server/version", "millrace_version", &[]),
-    ("server", "millrace", &[FORMATS, PROTOCOL, SECURITY, VERSION, "millrace-engine"]),
+    ("server/controller", "millrace_controller", &[FORMATS, PROTOCOL, "millrace-engine"]),
+    ("server", "millrace", &[FORMATS, PROTOCOL, SECURITY, VERSION, CONTROLLER, "millrace-engine"]),
     ("tools/client", "millrace_client", &[FORMATS, PROTOCOL, SECURITY]),
     // The benchmark is a client, and knows nothing about the broker.
     ("bench", "millrace_bench", &[FORMATS, PROTOCOL, SECURITY, VERSION, "millrace-client"]),
-    ("tools", "millrace_tools", &[VERSION, "millrace-engine", "millrace", "millrace-client"]),
+    (
+        "tools",
+        "millrace_tools",
+        &[VERSION, CONTROLLER, "millrace-engine", "millrace", "millrace-client"],
+    ),
     ("tools/fuzz", "millrace_fuzz", &["millrace-engine", "millrace"]),
     ("tools/tidy", "millrace_tidy", &[]),
     (
@@ -52,6 +57,7 @@ const CRATES: &[(&str, &str, &[&str])] = &[
         &[FORMATS, PROTOCOL, "millrace-engine", "millrace", "millrace-client"],
     ),
 ];
+const CONTROLLER: &str = "millrace-controller";
 const FORMATS: &str = "millrace-formats";
 const PROTOCOL: &str = "millrace-protocol";
 const SECURITY: &str = "millrace-security";

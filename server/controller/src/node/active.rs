@@ -89,7 +89,7 @@ impl Node {
         self.forget_silent_readers();
     }
 
-    /// Makes a call whose reply nobody needs.
+    /// Makes a call whose reply no caller needs.
     pub(super) fn submit(&mut self, call: impl TypedCall<ControllerCall>) {
         self.call(call.into_call());
     }

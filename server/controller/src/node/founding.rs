@@ -25,7 +25,7 @@ const LISTEN_TICKS: u64 = 8;
 /// How long the only voter waits for Kafka's leader to confirm its own removal.
 const RESIGNATION_MS: u64 = 2_000;
 /// How long a node waits for the others before it logs that.
-const PATIENCE_MS: u64 = 3_000;
+const WAITING_LOG_DELAY_MS: u64 = 3_000;
 
 /// What an outsider knows on its way into a generation.
 #[derive(Debug, Default)]
@@ -63,7 +63,7 @@ impl Node {
         };
         if let Err(reason) = waiting
             && self.kraft.leader_id().is_none()
-            && self.now().ms_since(self.started) >= PATIENCE_MS
+            && self.now().ms_since(self.started) >= WAITING_LOG_DELAY_MS
         {
             self.complain(format!("waiting for the quorum of the controllers: {reason}"));
         }

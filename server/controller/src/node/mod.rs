@@ -48,7 +48,7 @@ use crate::{Address, QuorumSettings, QuorumStatus, Role};
 /// How often the same complaint is logged.
 const COMPLAINT_INTERVAL_TICKS: u64 = 300;
 
-/// Changes whenever somebody who waits for the node may continue.
+/// Changes whenever a task that waits for the node may continue.
 pub type Progress = (u64, Offset, Offset, Option<NodeId>, [bool; 3]);
 
 pub struct Node {
@@ -245,7 +245,7 @@ impl Node {
         Arc::clone(if self.applied.is_loaded() { &self.applied.image } else { &self.first_image })
     }
 
-    /// The epoch and the leader that brokers are told of. A member names an epoch only when its first record is committed: that record
+    /// The epoch and the leader that the node reports to brokers. A member names an epoch only when its first record is committed: that record
     /// could follow the one that hands the log to Kafka, which then uses the same number.
     fn announced(&self) -> (LeaderEpoch, Option<NodeId>) {
         let Some(consensus) = &self.consensus else {

@@ -174,7 +174,14 @@ where
                 let run =
                     run_shard(env, queues, settings, signals_of_shard, cluster, serve, &report);
                 match run.await {
-                    Ok(end) => drop(shard_shutdowns.send(end)),
+                    Ok(end) => {
+                        drop(shard_shutdowns.send(end));
+                        // A registration that is still in progress has ended with its shard, without a report.
+                        if shard == 0 {
+                            let reason = "the broker stopped before it was registered".to_owned();
+                            drop(report.send(Err(BootError::Quorum(reason))));
+                        }
+                    }
                     Err(error) => {
                         tracing::debug!(shard, %error, "cannot start the shard");
                         signals.shutdown.start();

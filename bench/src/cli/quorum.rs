@@ -12,7 +12,7 @@ use super::side_by_side::SideBySideArgs;
 use super::target::TargetSpec;
 use crate::quorum::{combined, footprint};
 use crate::report::quorum::{self, Figures, Unit};
-use crate::target::quorum::{IDS, Quorum, QuorumSpec};
+use crate::target::quorum::{NODE_IDS, Quorum, QuorumSpec};
 use crate::target::start_error::StartError;
 use crate::terminal;
 use crate::units::parse;
@@ -138,7 +138,7 @@ impl QuorumArgs {
         Ok(LoadArgs {
             duration: self.quorum_duration,
             await_writes: false,
-            replication_factor: IDS.len() as i16,
+            replication_factor: NODE_IDS.len() as i16,
             ..scenario_load("bulk-produce").map_err(StartError::Usage)?
         })
     }

@@ -47,7 +47,7 @@ impl Node {
         let (settings, now) = (&self.settings, self.now());
         let mut controller = Controller::of_cluster(
             settings.controller.clone(),
-            settings.cluster.clone(),
+            settings.cluster,
             Arc::clone(&settings.broker_config),
             Arc::clone(&self.applied.image),
             applied.offset,

@@ -91,11 +91,8 @@ impl Node {
         if rival.is_some_and(|rival| rival.heard > since) {
             return self.duplicate(&status, true);
         }
-        let is_known = self.consensus.as_ref().is_some_and(|it| it.matched(id).is_some());
         if status.is_member {
-            if self.is_fellow(&status) && !is_known {
-                self.with_consensus(|consensus| consensus.add_observer(id));
-            }
+            self.replicate_to(&status);
             return PeerResponse::default();
         }
         if self.state.founding.as_ref().is_some_and(|it| it.nonces.contains(&status.nonce)) {
@@ -112,6 +109,15 @@ impl Node {
         }
         self.with_consensus(|consensus| consensus.add_observer(id));
         PeerResponse { admitted_at: self.applied.position.offset, ..PeerResponse::default() }
+    }
+
+    /// Makes the leader send its log to a member that is no voter. Each leader has to find those itself.
+    pub(super) fn replicate_to(&mut self, status: &PeerStatus) {
+        let id = PeerId::from(status.key());
+        let is_known = self.consensus.as_ref().is_some_and(|it| it.matched(id).is_some());
+        if self.is_active() && self.is_fellow(status) && !is_known {
+            self.with_consensus(|consensus| consensus.add_observer(id));
+        }
     }
 
     /// A voter that has lost its log has forgotten its promises, so a majority without it has to remove it first.

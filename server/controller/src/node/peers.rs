@@ -171,7 +171,7 @@ impl Node {
         let mut response = match self.check_sender(&sender) {
             Ok(true) if self.learn(sender) => self.admit(id),
             Ok(_) => PeerResponse::default(),
-            Err(objection) => objection,
+            Err(objection) => *objection,
         };
         // Learning of the sender may have made this node a member.
         let is_fellow = is_fellow
@@ -189,19 +189,18 @@ impl Node {
     }
 
     /// Returns whether the sender is another node of this cluster.
-    fn check_sender(&self, sender: &PeerStatus) -> Result<bool, PeerResponse> {
+    fn check_sender(&self, sender: &PeerStatus) -> Result<bool, Box<PeerResponse>> {
         if sender.process() == self.registration.incarnation_id
             || self.is_other_cluster(sender.cluster_id.as_deref())
         {
             return Ok(false);
         }
         if sender.key().id < 0 || encode(&sender.registration).len() > REGISTRATION_BYTES_MAX {
-            return Err(PeerResponse::objecting(
-                "the node id is negative, or the listeners are too long",
-            ));
+            let objection = "the node id is negative, or the listeners are too long";
+            return Err(PeerResponse::objecting(objection).into());
         }
         match sender.key().id == self.key.id {
-            true => Err(self.duplicate(sender, self.active.is_some())),
+            true => Err(self.duplicate(sender, self.active.is_some()).into()),
             false => Ok(true),
         }
     }
@@ -249,11 +248,12 @@ impl Node {
             Some(objection) => self.complain(format!("controller {address}: {objection}")),
             None => {}
         }
-        if self.check_sender(&sender) == Ok(true)
-            && self.learn(sender.clone())
-            && response.admitted_at >= 0
-        {
-            self.join(&sender, response.admitted_at);
+        if self.check_sender(&sender) == Ok(true) && self.learn(sender.clone()) {
+            // An observer that hears its last leader's node sends no request, although that node may lead a later epoch.
+            self.replicate_to(&sender);
+            if response.admitted_at >= 0 {
+                self.join(&sender, response.admitted_at);
+            }
         }
         self.consider_generation();
     }

@@ -1,6 +1,6 @@
 //! The machines, their common clock, and what has to hold at every moment.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
@@ -21,6 +21,7 @@ use crate::clients;
 use crate::network::{Network, Port, Process, address};
 
 pub const DIR: &str = "/data";
+pub const LOG_DIR: &str = "/data/__cluster_metadata-0";
 pub const LISTENER: &str = "CONTROLLER";
 /// The machine of the clients.
 const CLIENTS: NodeId = 0;
@@ -192,11 +193,31 @@ impl Cluster {
         self.end(host, "cut the power of", Sim::power_cut);
     }
 
-    pub fn lose_disk(&mut self, host: NodeId) {
-        self.end(host, "empty the disk of", Sim::kill);
+    pub fn stop(&mut self, host: NodeId) {
+        let Some(process) = self.process(host).filter(|_| !self.machines[&host].is_paused) else {
+            return;
+        };
+        let is_stopped = Rc::new(Cell::new(false));
+        let flag = Rc::clone(&is_stopped);
+        self.note(&format!("ask {host} to stop"));
+        process.env.clone().spawn(async move {
+            process.quorum.stop().await;
+            flag.set(true);
+        });
+        let end = self.now.plus_ms(PATIENCE_MS);
+        while !is_stopped.get() {
+            assert!(self.now < end, "{host} does not stop");
+            self.run_for(1);
+        }
+        self.kill(host);
+    }
+
+    /// Kills a controller, and removes [`DIR`] or [`LOG_DIR`].
+    pub fn lose(&mut self, host: NodeId, dir: &str) {
+        self.end(host, &format!("remove {dir} of"), Sim::kill);
         self.machine(host)
             .sim
-            .replace_tree(Path::new(DIR), &TreeCopy::new())
+            .replace_tree(Path::new(dir), &TreeCopy::new())
             .expect("it is removed");
     }
 

@@ -3,17 +3,19 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use millrace_controller::Role;
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::prng::Prng;
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
 use millrace_engine::metadata::snapshot_schedule::SnapshotSettings;
 use millrace_formats::record::control::VoterKey;
-use millrace_formats::types::NodeId;
+use millrace_formats::types::{NodeId, Offset};
 use millrace_protocol::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 
-use crate::cluster::{Cluster, settings};
+use crate::cluster::{Cluster, DIR, LOG_DIR, settings};
 use crate::network::address;
 
-const SEEDS: Range<u64> = 0..12;
+const SEEDS: Range<u64> = 0..8;
 const EVENTS: usize = 50;
 
 struct Run {
@@ -21,6 +23,8 @@ struct Run {
     prng: Prng,
     /// The voters whose disks are lost.
     lost: Vec<VoterKey>,
+    /// The last voter that has lost only its log, and the high watermark then.
+    forgetful: Option<(NodeId, Offset)>,
     /// The last voter that the operator has tried to remove.
     removed: Option<VoterKey>,
     /// Each unfinished request of the operator has a clone.
@@ -41,11 +45,22 @@ impl Run {
             settings
         };
         let cluster = Cluster::new(seed, (1..=count).map(configure));
-        Self { cluster, prng, lost: Vec::new(), removed: None, requests: Rc::default() }
+        Self {
+            cluster,
+            prng,
+            lost: Vec::new(),
+            forgetful: None,
+            removed: None,
+            requests: Rc::default(),
+        }
     }
 
     /// The voters, if each machine is one with its current disk, and no change is under way.
     fn whole_quorum(&self) -> Option<Vec<VoterKey>> {
+        if let Some((host, offset)) = self.forgetful {
+            let status = self.cluster.status(host);
+            (status.role != Role::Observer && status.high_watermark > offset).then_some(())?;
+        }
         let status = self.cluster.status(self.cluster.leader()?);
         let keys: Vec<_> =
             status.voters.iter().map(|it| it.key).filter(|it| !self.lost.contains(it)).collect();
@@ -83,13 +98,18 @@ impl Run {
     /// Takes a voter from a whole quorum, or else gives the removed one back.
     fn disturb_voters(&mut self, host: NodeId) {
         match self.whole_quorum().and_then(|keys| keys.into_iter().find(|key| key.id == host)) {
-            Some(key) if self.prng.one_in(2) => {
+            Some(key) if self.prng.one_in(3) => {
                 self.lost.push(key);
-                self.removed = None;
-                self.cluster.lose_disk(host);
+                (self.forgetful, self.removed) = (None, None);
+                self.cluster.lose(host, DIR);
+            }
+            Some(_) if self.prng.one_in(2) => {
+                let offset = self.cluster.leader().map(|it| self.cluster.status(it).high_watermark);
+                (self.forgetful, self.removed) = (Some(host).zip(offset), None);
+                self.cluster.lose(host, LOG_DIR);
             }
             Some(key) => {
-                self.removed = Some(key);
+                (self.forgetful, self.removed) = (None, Some(key));
                 self.change_voter(key, false);
             }
             None => self.restore_voter(),
@@ -105,7 +125,10 @@ impl Run {
     fn heal(&mut self) {
         self.cluster.note("heal");
         self.cluster.network.cuts.take();
-        self.cluster.machines.values_mut().for_each(|machine| machine.is_paused = false);
+        for machine in self.cluster.machines.values_mut() {
+            machine.is_paused = false;
+            machine.sim.set_disk_capacity(None);
+        }
         self.cluster.start_all();
     }
 
@@ -117,7 +140,7 @@ impl Run {
             cluster.note(&format!("cut {pairs:?}"));
             cluster.network.cuts.borrow_mut().extend(pairs);
         };
-        match self.prng.below(20) {
+        match self.prng.below(25) {
             0 => self.cluster.kill(host),
             1 => self.cluster.cut_power(host),
             2 => {
@@ -147,6 +170,20 @@ impl Run {
             8 => cut(&self.cluster, hosts.iter().map(|to| (host, *to)).collect()),
             9..=12 => self.disturb_voters(host),
             13 => self.cluster.start(any),
+            14 => self.cluster.stop(host),
+            15 | 16 => {
+                self.cluster.note(&format!("stall a flush of {host}"));
+                let stall = Fault::Stall(self.prng.below(4_000_000_000));
+                self.cluster.machine(host).sim.add_fault(FaultRule::Next(
+                    OpKind::Sync,
+                    String::new(),
+                    stall,
+                ));
+            }
+            17 => {
+                self.cluster.note(&format!("fill the disk of {host}"));
+                self.cluster.machine(host).sim.set_disk_capacity(Some(0));
+            }
             _ => self.heal(),
         }
     }

@@ -6,7 +6,7 @@ use millrace_controller::{QuorumSettings, Role};
 use millrace_engine::io::sim::FileCopy;
 use millrace_formats::types::NodeId;
 
-use crate::cluster::{Cluster, DIR, settings};
+use crate::cluster::{Cluster, DIR, LOG_DIR, settings};
 use crate::network::address;
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
@@ -63,7 +63,7 @@ fn two_empty_voters_do_not_replace_a_cluster() {
     let (mut cluster, _) = running([]);
     cluster.kill(3);
     for host in [1, 2] {
-        cluster.lose_disk(host);
+        cluster.lose(host, DIR);
         cluster.start(host);
     }
     check_nothing_is_founded(&mut cluster);
@@ -75,7 +75,7 @@ fn a_wrong_cluster_id_is_refused() {
     cluster.kill(3);
     cluster.machine(3).settings.cluster_id = Some(OTHER_CLUSTER_ID.to_owned());
     let with_log = failure_of(&mut cluster, 3);
-    cluster.lose_disk(3);
+    cluster.lose(3, DIR);
     for message in [with_log, failure_of(&mut cluster, 3)] {
         assert!(message.contains(CLUSTER_ID) && message.contains(OTHER_CLUSTER_ID), "{message}");
     }
@@ -117,12 +117,10 @@ fn a_damaged_segment_is_refused_and_can_be_copied_again() {
     let damaged = sim.disk_fingerprint();
     let message = failure_of(&mut cluster, 3);
     assert!(message.contains("missing or corrupt"), "{message}");
-    let sim = &cluster.machines[&3].sim;
-    assert_eq!(sim.disk_fingerprint(), damaged);
+    assert_eq!(cluster.machines[&3].sim.disk_fingerprint(), damaged);
 
     // The remedy in the message.
-    tree.retain(|path, _| !path.starts_with(Path::new(DIR).join("__cluster_metadata-0")));
-    sim.replace_tree(Path::new(DIR), &tree).expect("it is replaced");
+    cluster.lose(3, LOG_DIR);
     cluster.start(3);
     cluster.wait_for("a vote", |it| {
         (it.status(3).role, it.status(3).voters.len()) == (Role::Follower, 3)
@@ -165,4 +163,20 @@ fn an_isolated_leader_resigns() {
     cluster.network.cuts.take();
     cluster.check_convergence();
     assert_eq!(cluster.ledger.borrow().leaders, leaders, "its return causes no election");
+}
+
+#[test]
+fn an_observer_is_served_again_after_a_restart_of_the_leader() {
+    let observer = QuorumSettings {
+        bootstrap_servers: (1..=3).map(address).collect(),
+        auto_join: Some(false),
+        ..settings(4, 0)
+    };
+    let (mut cluster, leader) = running([observer]);
+    cluster.start(4);
+    cluster.wait_for("the observer", |cluster| cluster.status(4).leader_id == Some(leader));
+    cluster.kill(leader);
+    cluster.start(leader);
+    cluster.check_convergence();
+    assert_eq!(cluster.status(4).role, Role::Observer);
 }

@@ -5,10 +5,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import kafka_node
-import target as targets
 from check import FRESH, Context, check, expect
 from client import run
 from cluster import random_id, storage_tool
+
+import target as targets
+
 from . import confluent
 
 OPTIONS = {"needs": ("venv",), "stage": FRESH, "targets": ("millrace",), "seconds": 180}

@@ -83,6 +83,8 @@ fn user_without_acls_may_send_no_request_of_nodes_or_operators() {
     let (controller, public) = start("controller-permissions", "");
     await_activation(&mut controller.connect());
     let mut bob = log_in(public);
+    assert!(bob.call(&m::MillraceQuorumRequest::default(), 0).payload.is_empty());
+    controller.wait_for_log("request=MillraceQuorum operation=ClusterAction");
     macro_rules! denied {
         ($($request:ident)*) => {
             $(assert_eq!(error_of(&mut bob, &m::$request::default()), ErrorCode::ClusterAuthorizationFailed, stringify!($request));)*
@@ -94,8 +96,6 @@ fn user_without_acls_may_send_no_request_of_nodes_or_operators() {
         AllocateProducerIdsRequest AssignReplicasToDirsRequest AddRaftVoterRequest RemoveRaftVoterRequest UpdateFeaturesRequest
         UnregisterBrokerRequest UnregisterControllerRequest DescribeAclsRequest ListPartitionReassignmentsRequest
     }
-    assert!(bob.call(&m::MillraceQuorumRequest::default(), 0).payload.is_empty());
-    controller.wait_for_log("request=MillraceQuorum operation=ClusterAction");
     bob.send(&m::MetadataRequest::default(), 12);
     assert!(bob.is_closed(), "a controller does not serve the clients of brokers");
 }

@@ -138,7 +138,7 @@ fn invalid_variable_gives_one_message_that_names_it() {
         (&["KAFKA_ADVERTISED_LISTENERS=a:1"], "KAFKA_ADVERTISED_LISTENERS=a:1: it must have the"),
         (&["KAFKA_BROKER_RACK=a\nlog.dirs=/b"], "KAFKA_BROKER_RACK: the value has several lines"),
         (&["KAFKA_LOG_DIRS=C:\\users"], "KAFKA_LOG_DIRS: the value has a malformed \\u"),
-        (&["KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1,3@c:1"], "docs/operate/cluster.md"),
+        (&["KAFKA_CONTROLLER_QUORUM_VOTERS=a:1"], "KAFKA_CONTROLLER_QUORUM_VOTERS=a:1: it must"),
         (&["KAFKA_AUTHORIZER_CLASS_NAME=a.B"], "KAFKA_AUTHORIZER_CLASS_NAME=a.B: millrace cannot"),
         (&["KAFKA_SSL_KEY_CREDENTIALS=hunter2"], "KAFKA_SSL_KEY_CREDENTIALS: it must name a file"),
     ] {

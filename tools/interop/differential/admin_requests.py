@@ -137,6 +137,9 @@ def ask_controllers(probe: Probe, topic: str) -> None:
                          "downgrade": {"Feature": "metadata.version", "MaxVersionLevel": 7}}.items():
         ask("UpdateFeatures", case, {"FeatureUpdates": [update]})
     ask("UnregisterBroker", "unknown broker", {"BrokerId": 9})
+    ask("AddRaftVoter", "no directory id", {"ClusterId": None, "TimeoutMs": 100_000, "VoterId": 9})
+    ask("AddRaftVoter", "no listener", {"ClusterId": None, "TimeoutMs": 100_000, "VoterId": 9, "VoterDirectoryId": UNKNOWN_ID})
+    ask("RemoveRaftVoter", "no directory id", {"ClusterId": None, "VoterId": 9})
 
 
 def ask_optional_features(probe: Probe) -> None:

@@ -167,6 +167,10 @@ pub fn run(cli: &Cli) -> ExitCode {
         };
     }
     let LoadedConfig { config, notices } = loaded;
+    if !config.has_broker() {
+        // Partly used huge pages would be most of a controller's memory. If a sandbox forbids this, it only uses more.
+        rustix::thread::disable_transparent_huge_pages(true).unwrap_or_default();
+    }
     let config = Arc::new(config);
     let result = Resources::acquire(&config);
     // An error comes first, so that the warnings do not hide it.

@@ -46,6 +46,8 @@ message! {
         generation: Generation,
         log_epoch: LeaderEpoch,
         log_end: Offset,
+        /// The latest epoch of Kafka's quorum that it knows. Brokers may know it too, and would ignore a leader of an earlier one.
+        kraft_epoch: LeaderEpoch,
         /// Where the leader is, as far as it knows. The port is 0 without one.
         leader_host: Str,
         leader_port: u16,

@@ -32,6 +32,9 @@ message! {
         has_void_segments: bool,
         /// The node asks to become a voter until it is one at this offset or later. -1 if it does not.
         join_after: Offset = -1,
+        /// The highest high watermark that was beyond the log when the node learned of it. A shorter log may name voters of the past, even this
+        /// node alone, so the node neither campaigns with it nor adopts it.
+        known_end: Offset,
         retirement: Option<StoredPosition> [.., null ..] = None,
     }
 

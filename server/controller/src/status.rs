@@ -42,7 +42,7 @@ pub struct QuorumStatus {
     pub role: Role,
     /// Whether it accepts changes of the metadata.
     pub is_active: bool,
-    /// Whether its image has committed metadata.
+    /// Whether its image has what was committed when it found its quorum.
     pub is_loaded: bool,
     /// The leader of `epoch`, if it is known to lead.
     pub leader_id: Option<NodeId>,

@@ -1,11 +1,10 @@
 //! The roles of a process, and the settings of a controller that belongs to a quorum.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 use super::Problem;
 use super::cluster::{self, BOOTSTRAP, CONTROLLER_LISTENERS, NodeSecurity, VOTERS};
-use super::listeners::{self, Endpoint, Listener};
+use super::listeners::{Endpoint, Listener};
 use super::settings::Settings;
 
 /// Name of the setting that makes a node with both roles part of a quorum, even if it names no other controller.
@@ -48,24 +47,9 @@ fn names_other_controllers(s: &Settings) -> bool {
         ([voter], _) => {
             cluster::parse_voter(voter).is_some_and(|(id, _)| id != s.integer("node.id"))
         }
-        ([], [server]) => cluster::parse_controller(server).is_some_and(|it| is_other_node(s, &it)),
-        ([], []) => false,
+        // The only address of a single node may be a mapped or a stale one.
+        ([], [] | [_]) => false,
     }
-}
-
-/// Whether an address cannot be that of a controller listener of this node. A host name can always be one of its names.
-fn is_other_node(s: &Settings, address: &Endpoint) -> bool {
-    let names = listeners::controller_names(s);
-    let all = s.list("listeners").iter().chain(s.list("advertised.listeners"));
-    let own = all.filter_map(|text| listeners::parse_listener(text));
-    let mut own = own.filter(|(name, _)| names.contains(name)).peekable();
-    let ip = |endpoint: &Endpoint| {
-        endpoint.host.parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified())
-    };
-    own.peek().is_some()
-        && own.all(|(_, own)| {
-            own.port != address.port || ip(&own).zip(ip(address)).is_some_and(|(a, b)| a != b)
-        })
 }
 
 /// How a controller works together with the others of its quorum.

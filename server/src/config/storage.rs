@@ -9,7 +9,8 @@ use super::settings::{self, Settings};
 use super::{ConfigErrors, Problem, directories, file, providers, read_file};
 
 const CONTROLLER_LISTENERS: &str = "controller.listener.names";
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 13] = [
+    "millrace.controller.quorum.enable",
     "node.id",
     "broker.id",
     "process.roles",
@@ -71,7 +72,10 @@ impl StorageConfig {
 
     fn read(s: &Settings, problems: &mut Vec<Problem>) -> Option<Self> {
         let mut dirs = directories::log_dirs(s, problems)?;
-        let configured = s.text("metadata.log.dir").filter(|dir| !dir.is_empty());
+        // Other nodes keep their metadata in the first log directory.
+        let configured = s
+            .text("metadata.log.dir")
+            .filter(|dir| !dir.is_empty() && super::controller::Mode::of(s).has_controller());
         let metadata_dir = configured.map(PathBuf::from).or_else(|| dirs.first().cloned())?;
         dirs.push(metadata_dir.clone());
         dirs.sort();

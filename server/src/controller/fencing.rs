@@ -23,6 +23,8 @@ use crate::event::race;
 const PROBE_TIMEOUT_MS: u64 = 300;
 /// Limits the endpoints of a broker that are probed, and the addresses of each.
 const PROBED_MAX: usize = 8;
+/// Without an address to probe, a broker that still runs has this long to send a heartbeat. Their default interval is 2 s.
+const HEARTBEAT_WAIT_MS: u64 = 2_500;
 /// The delays before the attempts to reach a new broker, which listens only after it was unfenced. Milliseconds.
 const LEARNING_DELAYS_MS: [u64; 10] = [0, 20, 40, 80, 160, 320, 640, 1_280, 5_000, 30_000];
 /// The delays before the checks of a broker without heartbeats. A killed process does not close all sockets at once. Milliseconds.
@@ -122,7 +124,12 @@ impl<E: Env> EarlyFencing<E> {
     /// unless the directory is a copy.
     pub async fn on_successor(&self, id: NodeId, epoch: i64) {
         let Some(addresses) = self.addresses_without_heartbeats(id, epoch) else { return };
-        if self.probe_all(&addresses).await >= Probe::Silent {
+        if addresses.is_empty() {
+            self.pause(HEARTBEAT_WAIT_MS).await;
+        }
+        if self.probe_all(&addresses).await >= Probe::Silent
+            && self.addresses_without_heartbeats(id, epoch).is_some()
+        {
             (self.end_session)(id, epoch).await;
         }
     }
@@ -146,27 +153,30 @@ impl<E: Env> EarlyFencing<E> {
         self.env.sleep_until(self.env.now().plus_ms(ms)).await;
     }
 
-    async fn learn(self: Rc<Self>, id: NodeId, epoch: i64, endpoints: Vec<HostPort>) {
+    async fn learn(self: Rc<Self>, id: NodeId, epoch: i64, mut endpoints: Vec<HostPort>) {
         for delay_ms in LEARNING_DELAYS_MS {
             self.pause(delay_ms).await;
-            if self.with_broker(id, epoch, |it| !it.is_fenced && it.addresses.is_empty())
-                != Some(true)
+            if endpoints.is_empty() || self.with_broker(id, epoch, |it| !it.is_fenced) != Some(true)
             {
                 return;
             }
-            join_all(endpoints.iter().map(|endpoint| self.learn_endpoint(id, epoch, endpoint)))
-                .await;
+            // A proxy may accept connections before the broker listens, so each endpoint is tried until it does.
+            let attempts =
+                endpoints.iter().map(|endpoint| self.learn_endpoint(id, epoch, endpoint));
+            let mut learned = join_all(attempts).await.into_iter();
+            endpoints.retain(|_| learned.next() == Some(false));
         }
     }
 
-    async fn learn_endpoint(&self, id: NodeId, epoch: i64, endpoint: &HostPort) {
+    async fn learn_endpoint(&self, id: NodeId, epoch: i64, endpoint: &HostPort) -> bool {
         let addresses = resolve(&self.env, endpoint).await.unwrap_or_default();
         for address in addresses.into_iter().take(PROBED_MAX) {
             if self.probe(address).await == Probe::Accepted {
                 self.with_broker(id, epoch, |watched| watched.addresses.push(address));
-                return;
+                return true;
             }
         }
+        false
     }
 
     /// Ends the session if all addresses give at least `evidence`, twice in a row. A heartbeat ends the check.

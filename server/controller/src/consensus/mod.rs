@@ -75,6 +75,8 @@ pub struct Consensus {
     outgoing: Vec<RaftMessage>,
     /// The last batch that is both committed and durable here.
     committed: u64,
+    /// The node takes no part in elections while its log ends before this.
+    known_end: Offset,
     random: SplitMix64,
     jitter: usize,
     hurried_campaigns: u32,
@@ -85,7 +87,7 @@ impl Consensus {
     pub fn new(
         (me, log): (PeerId, &SharedLog),
         voters: &[Voter],
-        (ballot, commit): (Ballot, u64),
+        (ballot, commit, known_end): (Ballot, u64, Offset),
         timing: Timing,
         (seed, jobs): (u64, u64),
     ) -> Self {
@@ -127,6 +129,7 @@ impl Consensus {
             withheld: VecDeque::new(),
             outgoing: Vec::new(),
             committed: start.index,
+            known_end,
             jitter: random.next_u64() as usize,
             random,
             hurried_campaigns: HURRIED_CAMPAIGNS,
@@ -197,6 +200,7 @@ impl Consensus {
     fn is_settled(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         self.withheld.is_empty()
+            && self.log.borrow().end().offset >= self.known_end
             && log.persisted == log.last_index()
             && log.applied >= self.committed
     }
@@ -219,6 +223,8 @@ impl Consensus {
                 return if end == Position::NONE { Ok(()) } else { Err(LostEntries) };
             }
             MessageType::MsgTimeoutNow if !self.is_settled() => {}
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
+                if end.offset < self.known_end => {}
             MessageType::MsgSnapshot => {}
             // It fails for responses of nodes that have been removed.
             _ => drop(self.raw.step(message)),

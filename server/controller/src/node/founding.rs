@@ -8,7 +8,7 @@ use millrace_engine::metadata::bootstrap::{random_uuid, store_implied_features};
 use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::snapshot;
 use millrace_formats::record::control::{ControlRecord, Voter};
-use millrace_formats::types::{Nanos, NodeId, Uuid};
+use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Uuid};
 
 use super::Node;
 use crate::Address;
@@ -37,7 +37,7 @@ pub struct Search {
     /// The number of disk jobs after which the nonce is durable, and after which the node is a member.
     nonce_jobs: Option<u64>,
     pub member_jobs: Option<u64>,
-    alone_since: Option<Nanos>,
+    pub alone_since: Option<Nanos>,
     /// The id and epoch of the broker that ran in this directory as a single node.
     pub ended_broker: Option<(NodeId, i64)>,
 }
@@ -59,7 +59,10 @@ impl Node {
         let waiting = match self.search.has_seen_quorum {
             true => Err("the other controllers have a cluster, and its leader has not admitted this node yet".to_owned()),
             false if self.is_only_voter() => return self.adopt_when_due(),
-            false => self.agree(),
+            false => {
+ self.search.alone_since = None;
+ self.agree()
+}
         };
         if let Err(reason) = waiting
             && self.kraft.leader_id().is_none()
@@ -84,11 +87,14 @@ impl Node {
     }
 
     fn adopt_when_due(&mut self) {
+        if self.log.borrow().end().offset < self.state.known_end {
+            return;
+        }
         let since = *self.search.alone_since.get_or_insert(self.now());
         let has_resigned =
             self.kraft.leader_id().is_none() || self.now().ms_since(since) >= RESIGNATION_MS;
         if self.ticks >= LISTEN_TICKS && has_resigned && self.jobs.is_idle() {
-            self.adopt();
+            self.adopt(0);
         }
     }
 
@@ -215,7 +221,7 @@ impl Node {
             .all(|it| it.is_ready && rank(it.log_epoch, it.log_end, it.key().id) < own);
         match self.search.is_ready && has_listened && is_best {
             true if is_new => self.found(cluster_id, &others),
-            true => self.adopt(),
+            true => self.adopt(others.iter().map(|it| it.kraft_epoch).max().unwrap_or(0)),
             false => {}
         }
         Ok(())
@@ -254,7 +260,7 @@ impl Node {
 
     /// Becomes the only voter of a generation that begins with a snapshot of the whole log, in a later epoch. Readers with records that
     /// this log lacks get that snapshot, because their epoch is older.
-    fn adopt(&mut self) {
+    fn adopt(&mut self, epoch_of_others: LeaderEpoch) {
         let end = self.log.borrow().end();
         self.apply_until(end.index);
         let Some(cluster_id) =
@@ -265,7 +271,7 @@ impl Node {
         let empty = Applied::empty(Position::NONE, Arc::default());
         let image = std::mem::replace(&mut self.applied, empty).finish();
         let mut image = store_implied_features(&image, self.key.id);
-        let epoch = end.epoch.max(self.kraft.state.epoch).saturating_add(1);
+        let epoch = end.epoch.max(self.kraft.state.epoch).max(epoch_of_others).saturating_add(1);
         let position = Position { index: Position::START.index, offset: end.offset + 1, epoch };
         image.provenance =
             Provenance { offset: end.offset, epoch, timestamp_ms: self.clock.wall_ms };

@@ -17,6 +17,12 @@ impl Node {
     pub(super) fn joins_by_itself(&self) -> bool {
         self.settings.static_address(self.key.id).is_some()
             || self.settings.auto_join.unwrap_or(!self.format.is_formatted)
+            || self.is_voter_of_kafka()
+    }
+
+    /// Whether the node has taken the place of a voter of Kafka.
+    fn is_voter_of_kafka(&self) -> bool {
+        self.log.borrow().end().offset > 0 && voters::contains(&self.last_voters(), self.key)
     }
 
     /// Acts on the status of another node of this cluster.
@@ -26,7 +32,8 @@ impl Node {
                 self.state.retirement.is_some() && other.generation == self.state.generation;
             let has_later_log = other.log_epoch >= self.log.borrow().end().epoch
                 || self.log.borrow().end().offset == 0;
-            self.search.has_seen_quorum |= other.is_member && has_later_log && !is_retired;
+            self.search.has_seen_quorum |=
+                other.is_member && other.log_end > 0 && has_later_log && !is_retired;
             let is_own = |it: &&Founding| {
                 it.nonces.contains(&self.state.nonce) && self.log.borrow().end().offset == 0
             };
@@ -146,6 +153,7 @@ impl Node {
         };
         tracing::info!(%cluster_id, leader = leader.key().id, "joining the quorum of the controllers");
         self.enter(cluster_id, leader.generation.clone());
+        (self.loaded_at, self.state.known_end) = (admitted_at, admitted_at);
         self.state.join_after = if self.joins_by_itself() { admitted_at } else { -1 };
         self.replace_log(Log::new(Position::NONE), Applied::empty(Position::NONE, Arc::default()));
         self.start_consensus();
@@ -161,7 +169,7 @@ impl Node {
             ..NodeState::default()
         };
         (self.search.circle, self.search.is_ready, self.download) = (Vec::new(), false, None);
+        self.loaded_at = 0;
         self.kraft.stop();
-        self.save_identity();
     }
 }

@@ -298,6 +298,10 @@ impl Node {
 
     fn take_fetched(&mut self, partition: FetchResponsePartition) {
         let (diverging, snapshot) = (partition.diverging_epoch, partition.snapshot_id);
+        if partition.high_watermark > self.state.known_end.max(self.log.borrow().end().offset) {
+            self.state.known_end = partition.high_watermark;
+            self.save_state();
+        }
         if diverging.epoch >= 0 {
             let kept = self.log.borrow().last_position(|it| {
                 it.epoch <= diverging.epoch && it.next_offset <= diverging.end_offset
@@ -326,6 +330,9 @@ impl Node {
                 log.last_position(|batch| batch.next_offset <= partition.high_watermark);
             self.kraft.has_caught_up |= (0..=log.end().offset).contains(&partition.high_watermark);
             drop(log);
+            if partition.high_watermark > 0 {
+                self.loaded_at = self.loaded_at.min(partition.high_watermark);
+            }
             if !batches.is_empty() {
                 self.jobs.push(Job::Append(batches));
             }

@@ -17,6 +17,8 @@ const COMMIT_INTERVAL_TICKS: u64 = 10;
 impl Node {
     /// The log and the state are those of a member, and nothing after the start of the log has been applied.
     pub(super) fn start_consensus(&mut self) {
+        // After the state: a node that has only `meta.properties` takes no part in founding a cluster.
+        self.save_identity();
         let ticks =
             |ms: u64| usize::try_from(ms / self.settings.tick_ms()).unwrap_or(0).clamp(6, 1 << 20);
         let timing = Timing {
@@ -25,7 +27,7 @@ impl Node {
         };
         let ballot =
             Ballot { term: self.state.term.cast_unsigned(), vote: self.state.vote.cast_unsigned() };
-        let stored = (ballot, self.state.commit.cast_unsigned());
+        let stored = (ballot, self.state.commit.cast_unsigned(), self.state.known_end);
         let start = (self.random.next_u64(), self.jobs.issued);
         self.consensus = Some(Consensus::new(
             (self.id(), &self.log),

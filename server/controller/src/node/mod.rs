@@ -69,6 +69,8 @@ pub struct Node {
     state: NodeState,
     log: SharedLog,
     applied: Applied,
+    /// The high watermark when the node found its quorum. Before it, the metadata may lack ACLs.
+    loaded_at: Offset,
     pub jobs: JobQueue,
     pub links: Links,
     peers: BTreeMap<PeerId, Peer>,
@@ -113,6 +115,7 @@ impl Node {
             has_partitions,
             meta,
             identity_jobs: is_identified.then_some(0),
+            loaded_at: if state.is_member { state.known_end } else { Offset::MAX },
             state,
             kraft: KraftFollower::new(kraft, log.end().epoch),
             log: Rc::new(RefCell::new(log)),
@@ -136,7 +139,6 @@ impl Node {
         };
         node.resume_retirement();
         if node.state.is_member {
-            node.save_identity();
             node.start_consensus();
         }
         node
@@ -292,7 +294,7 @@ impl Node {
                 .map(str::to_owned),
             role: self.role(),
             is_active: self.is_active(),
-            is_loaded: self.applied.is_loaded(),
+            is_loaded: self.applied.is_loaded() && self.applied.position.offset >= self.loaded_at,
             leader_id,
             epoch,
             high_watermark: self.applied.position.offset,
@@ -314,9 +316,13 @@ impl Node {
     /// Counts a leader that is new.
     fn note_leader(&mut self) {
         let (epoch, Some(id)) = self.announced() else { return };
-        if self.last_leader.replace((epoch, id)) != Some((epoch, id)) {
+        let previous = self.last_leader.replace((epoch, id));
+        if previous != Some((epoch, id)) {
             self.elections += 1;
-            self.lost_leader = self.lost_leader.filter(|lost| *lost != id);
+            // The evidence concerns only the election that follows it.
+            self.lost_leader = self
+                .lost_leader
+                .filter(|lost| *lost != id && previous.is_some_and(|(_, it)| it == *lost));
             tracing::info!(leader = id, epoch, "the quorum of the controllers has a new leader");
         }
     }

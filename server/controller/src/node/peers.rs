@@ -133,10 +133,11 @@ impl Node {
             generation: self.state.generation.clone(),
             log_epoch: end.epoch,
             log_end: end.offset,
+            kraft_epoch: self.kraft.state.epoch,
             leader_port: leader.as_ref().map_or(0, |address| address.port),
             leader_host: leader.map(|address| address.host).unwrap_or_default().into(),
             wants_to_vote: if is_member {
-                self.state.join_after >= 0
+                self.state.join_after >= 0 && end.offset >= self.state.known_end
             } else {
                 self.joins_by_itself()
             },

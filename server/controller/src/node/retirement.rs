@@ -60,6 +60,7 @@ impl Node {
         self.jobs.push(Job::Truncate(applied.offset));
         (self.state.is_member, self.state.founding) = (false, None);
         (self.state.retirement, self.state.commit) = (Some(end.into()), 0);
+        (self.search.has_seen_quorum, self.search.alone_since) = (false, None);
         self.save_state();
         self.kraft.state.epoch = end.epoch;
         self.save_kraft_state();

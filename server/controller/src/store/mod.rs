@@ -150,7 +150,9 @@ impl<E: Env> Store<E> {
         }
         self.segments.remove_void().await?;
         self.state.has_void_segments = false;
-        self.state_file.write(&self.state).await
+        self.state_file.write(&self.state).await?;
+        // A torn end would look like damage once a snapshot ends after it.
+        self.segments.activate().await
     }
 
     async fn write_snapshot(&self, id: SnapshotId, bytes: &Bytes) -> io::Result<()> {

@@ -140,7 +140,7 @@ impl<E: Env> Segments<E> {
     }
 
     /// Opens the last segment, and overwrites what follows its end. Shortening the file would give its reserved space away.
-    async fn activate(&mut self) -> io::Result<()> {
+    pub(super) async fn activate(&mut self) -> io::Result<()> {
         let Some(last) = self.all.last().filter(|_| self.active.is_none()) else { return Ok(()) };
         let path = segment_path(&self.dir, last.base_offset);
         let file = self.env.open(&path, OpenMode::ReadWrite).await?;

@@ -21,7 +21,7 @@ fn node_with_both_roles_is_single_unless_it_names_another_controller() {
         ("controller.quorum.voters=2@b:9093", true),
         ("controller.quorum.voters=1@a:9093,2@b:9093", true),
         ("controller.quorum.bootstrap.servers=a:9093,b:9093", true),
-        ("controller.quorum.bootstrap.servers=localhost:19093", true),
+        ("controller.quorum.bootstrap.servers=localhost:19093", false),
     ] {
         let config = start(&format!("{SAMPLE}\n{text}"));
         assert_eq!(

@@ -28,7 +28,7 @@ const CLIENTS: NodeId = 0;
 /// Later than the start of any machine.
 const START: Nanos = Nanos(1 << 40);
 const STEP_NANOS_MIN: u64 = 500_000;
-const PATIENCE_MS: u64 = 60_000;
+const TIMEOUT_MS: u64 = 60_000;
 
 /// What the controllers and clients have seen.
 #[derive(Default)]
@@ -204,7 +204,7 @@ impl Cluster {
             process.quorum.stop().await;
             flag.set(true);
         });
-        let end = self.now.plus_ms(PATIENCE_MS);
+        let end = self.now.plus_ms(TIMEOUT_MS);
         while !is_stopped.get() {
             assert!(self.now < end, "{host} does not stop");
             self.run_for(1);
@@ -261,7 +261,7 @@ impl Cluster {
 
     /// Runs until the condition holds. No controller may fail meanwhile, unless that fulfils it.
     pub fn wait_for(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
-        let end = self.now.plus_ms(PATIENCE_MS);
+        let end = self.now.plus_ms(TIMEOUT_MS);
         while !holds(self) {
             self.check_no_failure();
             assert!(self.now < end, "waited in vain for {what}");

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use millrace_controller::{QuorumSettings, Role};
-use millrace_engine::io::sim::FileCopy;
+use millrace_engine::io::sim::{Fault, FaultRule, FileCopy, OpKind};
 use millrace_formats::types::NodeId;
 
 use crate::cluster::{Cluster, DIR, LOG_DIR, settings};
@@ -165,18 +165,26 @@ fn an_isolated_leader_resigns() {
     assert_eq!(cluster.ledger.borrow().leaders, leaders, "its return causes no election");
 }
 
+/// The observer reconnects before the new epoch begins, and then has no reason to send a request.
 #[test]
 fn an_observer_is_served_again_after_a_restart_of_the_leader() {
     let observer = QuorumSettings {
-        bootstrap_servers: (1..=3).map(address).collect(),
+        bootstrap_servers: vec![address(1)],
         auto_join: Some(false),
-        ..settings(4, 0)
+        ..settings(2, 0)
     };
-    let (mut cluster, leader) = running([observer]);
-    cluster.start(4);
-    cluster.wait_for("the observer", |cluster| cluster.status(4).leader_id == Some(leader));
-    cluster.kill(leader);
-    cluster.start(leader);
+    let mut cluster = Cluster::new(0, [settings(1, 1), observer]);
+    cluster.start_all();
+    cluster.wait_for_writes(10);
+    cluster.wait_for("the observer", |cluster| cluster.status(2).leader_id == Some(1));
+    cluster.machine(2).is_paused = true;
+    cluster.kill(1);
+    let stall = FaultRule::Next(OpKind::Write, String::new(), Fault::Stall(200_000_000));
+    cluster.machine(1).sim.add_fault(stall);
+    cluster.start(1);
+    cluster.wait_for("the restart", |cluster| cluster.process(1).is_some());
+    assert!(!cluster.status(1).is_active);
+    cluster.machine(2).is_paused = false;
     cluster.check_convergence();
-    assert_eq!(cluster.status(4).role, Role::Observer);
+    assert_eq!(cluster.status(2).role, Role::Observer);
 }

@@ -35,6 +35,7 @@ use millrace_engine::wal::replay::RedoRecord;
 use crate::directory::{LogDirectory, PartitionFiles, lock_error};
 use crate::metadata::{self, gaps_end};
 use crate::quantity::quantity;
+use crate::segment::{SegmentReader, TailContent};
 use crate::wal;
 
 /// Number of corrupt ranges found and repaired.
@@ -75,7 +76,9 @@ pub(crate) fn repair_with_seed(
     let mut summary = missing::repair_missing(&dir, &redo, is_accepted, seed, out)?;
     for files in &dir.partitions {
         let redo = files.id().and_then(|id| redo.get(&id));
-        let mut surveyed = find_corruption(files, image.as_deref(), points.get(files))?;
+        let point =
+            if files.belongs_to_quorum() { after_corruption(files)? } else { points.get(files) };
+        let mut surveyed = find_corruption(files, image.as_deref(), point)?;
         for found in &mut surveyed {
             ignore_tail_in_wal(found, files, redo.map(Vec::as_slice).unwrap_or_default());
         }
@@ -199,6 +202,16 @@ fn find_corruption(
     }
     let surveyed = block_on(check_segments(segments, gaps_end(image, files), point));
     surveyed.map_err(|failure| io::Error::other(failure.to_string()))
+}
+
+/// A controller's log has no recovery point. An intact batch after a corrupt one in its last segment counts as flushed.
+fn after_corruption(files: &PartitionFiles) -> io::Result<Option<Offset>> {
+    let Some(&base) = files.segments.keys().next_back() else { return Ok(None) };
+    let reader = SegmentReader::open(&files.file_path(base, FileKind::Log))?;
+    match reader.classify_tail(&reader.scan(base, &[], |_| {})?, Some(Offset::MAX))? {
+        TailContent::UnreachableRecords(_, offset) => Ok(Some(offset + 1)),
+        _ => Ok(None),
+    }
 }
 
 /// Rewrites a segment without its corrupt ranges. Returns the names of the backup files.

@@ -281,7 +281,9 @@ fn check_tail(
         return Ok(None);
     }
     let why = stop_reason.to_string();
-    let note = match reader.classify_tail(&segment.end, context.recovery_point)? {
+    // A controller flushes each write at once, so an intact batch after a corrupt one has most likely been acknowledged.
+    let flushed_to = files.belongs_to_quorum().then_some(Offset::MAX).or(context.recovery_point);
+    let note = match reader.classify_tail(&segment.end, flushed_to)? {
         TailContent::Empty => return Ok(None),
         TailContent::UnreachableRecords(at, offset) => {
             return Ok(Some(format!(

@@ -71,6 +71,7 @@ impl Node {
         node.storage(&format!("format -t c -I {VOTERS}"), 0);
         let partition = record::Partition {
             topic_id: TOPIC_ID,
+            partition_id: 0,
             replicas: vec![7],
             isr: vec![7],
             leader: 7,

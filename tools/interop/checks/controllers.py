@@ -1,4 +1,4 @@
-"""Clusters whose nodes are both brokers and controllers of millrace, and which nobody has formatted."""
+"""Clusters whose nodes are both brokers and controllers of millrace, without formatting."""
 
 import shutil
 from collections.abc import Iterator

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use millrace_controller::{QuorumSettings, Role};
+use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::io::sim::{Fault, FaultRule, FileCopy, OpKind};
 use millrace_formats::types::NodeId;
 
@@ -187,4 +188,30 @@ fn an_observer_is_served_again_after_a_restart_of_the_leader() {
     cluster.machine(2).is_paused = false;
     cluster.check_convergence();
     assert_eq!(cluster.status(2).role, Role::Observer);
+}
+
+#[test]
+fn a_former_only_voter_does_not_lead_with_an_old_snapshot() {
+    let joining = |id| QuorumSettings { bootstrap_servers: vec![address(1)], ..settings(id, 0) };
+    let mut cluster = Cluster::new(0, [settings(1, 1), joining(2), joining(3)]);
+    cluster.start(1);
+    cluster.wait_for_writes(10);
+    [2, 3].into_iter().for_each(|host| cluster.start(host));
+    cluster.wait_for("three voters", |it| (1..=3).all(|host| it.status(host).voters.len() == 3));
+    cluster.kill(1);
+    cluster.lose(1, &format!("{DIR}/{METADATA_DIR}"));
+    cluster.start(1);
+    cluster.wait_for("the admission", |cluster| cluster.status(1).role == Role::Observer);
+    // The batches after the snapshot follow within milliseconds.
+    for _ in 0..5_000 {
+        if cluster.status(1).high_watermark == 0 {
+            cluster.run_for(1);
+        }
+    }
+    cluster.network.cuts.borrow_mut().extend([(2, 1), (3, 1), (1, 2), (1, 3)]);
+    cluster.run_for(10_000);
+    let status = cluster.status(1);
+    assert_eq!((status.voters.len(), status.role), (1, Role::Follower));
+    cluster.network.cuts.borrow_mut().clear();
+    cluster.check_convergence();
 }

@@ -1,4 +1,4 @@
-//! Follows the controllers of Apache Kafka by their own rules. The node fetches and votes, but never stands for election.
+//! Follows the controllers of Apache Kafka by their own rules. The node fetches and votes, but never becomes a candidate.
 
 use millrace_engine::log::file_names::METADATA_TOPIC;
 use millrace_engine::metadata::snapshot::SnapshotId;

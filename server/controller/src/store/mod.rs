@@ -71,7 +71,7 @@ impl JobQueue {
         self.issued == self.completed
     }
 
-    /// The next job, and how many of the issued ones it stands for: consecutive appends share a flush.
+    /// The next job, and how many of the issued ones it combines: consecutive appends share a flush.
     pub fn pop(&mut self) -> Option<(Job, u64)> {
         let (mut job, mut count) = (self.waiting.pop_front()?, 1);
         while let Job::Append(batches) = &mut job

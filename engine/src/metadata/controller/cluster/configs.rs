@@ -14,7 +14,7 @@ use crate::types::NodeId;
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// Kafka's brokers create this topic when they start with tiered storage.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
-/// The value of a local retention limit that stands for the limit of the whole log.
+/// The value of a local retention limit that means the limit of the whole log.
 const SAME_AS_TOTAL: i64 = -2;
 
 /// A broker validates its settings before it forwards them, and may know others than this release does. So this checks only the settings

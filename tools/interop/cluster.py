@@ -81,13 +81,17 @@ class Node(targets.Broker):
     def properties(self):
         raise NotImplementedError
 
-    def launch(self):
+    def configure(self) -> None:
+        """Writes the configuration file."""
         values = {"node.id": self.id, "log.dirs": self.data, "controller.listener.names": "CONTROLLER",
                   "controller.quorum.bootstrap.servers": self.cluster.controller_addresses,
                   "default.replication.factor": self.cluster.replicas,
                   "min.insync.replicas": max(1, self.cluster.replicas - 1),
                   **self.properties(), **self.cluster.overrides, **self.overrides}
         self.file.write_text("".join(f"{key}={value}\n" for key, value in values.items()))
+
+    def launch(self):
+        self.configure()
         super().launch()
 
     def kafka_command(self, level, heap="256m", jars=provision.JARS):
@@ -110,6 +114,8 @@ class Controller(Node):
         values = {"process.roles": "controller", "listeners": f"CONTROLLER://{self.bootstrap}"}
         if self.kind == "millrace":
             values |= {"millrace.cluster.id": self.cluster.id, "millrace.admin.listener": self.admin_listener}
+            if len(self.cluster.controllers) == 1:
+                values["controller.quorum.voters"] = f"{self.id}@{self.bootstrap}"
         return values
 
     def command(self):
@@ -144,6 +150,22 @@ class BrokerNode(Node):
         if self.cluster.heap:
             return kafka_node.command(self.file, self.cluster.heap)
         return self.kafka_command("WARN", heap="512m")
+
+
+class CombinedNode(BrokerNode):
+    """A node of millrace that is both a broker and a controller."""
+
+    def __init__(self, cluster: "Cluster", node_id: int) -> None:
+        super().__init__(cluster, node_id, kafka_node.free_port(), "millrace")
+        self.controller_port = kafka_node.free_port()
+
+    @property
+    def controller_address(self) -> str:
+        return f"{self.host}:{self.controller_port}"
+
+    def properties(self) -> dict:
+        return super().properties() | {"process.roles": "broker,controller",
+                                       "listeners": f"PLAINTEXT://{self.bootstrap},CONTROLLER://{self.controller_address}"}
 
 
 class Cluster:
@@ -192,6 +214,10 @@ class Cluster:
             return int(found[-1]) if found else -1
         return max(self.controllers.values(), key=epoch)
 
+    def format_arguments(self, voters: str, file: Path) -> list:
+        return ["format", "--cluster-id", self.id, "--initial-controllers", voters,
+                *(f"--feature={feature}" for feature in self.features), *self.format_options, "--config", file]
+
     def format(self):
         """Formats the data directories of new controllers with the tool of their kind."""
         ids = {node.id: random_id() for node in self.controllers.values()}
@@ -201,8 +227,7 @@ class Cluster:
         file.write_text(f"node.id={first.id}\nlog.dirs={first.data}\nprocess.roles=controller\n"
                         f"listeners=CONTROLLER://{first.bootstrap}\ncontroller.listener.names=CONTROLLER\n"
                         f"controller.quorum.bootstrap.servers={self.controller_addresses}\n")
-        arguments = ["format", "--cluster-id", self.id, "--initial-controllers", voters,
-                     *(f"--feature={feature}" for feature in self.features), *self.format_options, "--config", file]
+        arguments = self.format_arguments(voters, file)
         if first.kind == "millrace":
             client.run([storage_tool(), "storage", *arguments], seconds=60)
         else:
@@ -256,6 +281,28 @@ class Cluster:
 
     def __exit__(self, *_):
         self.kill()
+
+
+class CombinedCluster(Cluster):
+    """Three combined nodes, which are its `brokers` and its `controllers`. Unless it is formatted, the quorum chooses its id."""
+
+    def __init__(self, directory: Path, overrides: dict, **options: object) -> None:
+        super().__init__(directory, brokers=0, controllers=0, overrides=overrides, **options)
+        self.brokers = self.controllers = {number: CombinedNode(self, number) for number in (1, 2, 3)}
+
+    @property
+    def nodes(self) -> list[CombinedNode]:
+        return list(self.brokers.values())
+
+    @property
+    def controller_addresses(self) -> str:
+        return ",".join(node.controller_address for node in self.nodes)
+
+    def format(self) -> None:
+        voters = ",".join(f"{node.id}@{node.controller_address}:{random_id()}" for node in self.nodes)
+        for node in self.nodes:
+            node.configure()
+            client.run([storage_tool(), "storage", *self.format_arguments(voters, node.file)], seconds=60)
 
 
 def options():

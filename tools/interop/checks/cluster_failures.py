@@ -190,14 +190,17 @@ class Failures:
             raise Failed(f"failure {number}, {name}: {error}") from None
         self.happened.add(failure)
 
+    def kinds(self):
+        if not IS_LONG and not ROUNDS:
+            # One for processes, disks, links and administration each.
+            return [self.kill_controller, self.lose_disk, self.isolate_broker, self.move_partitions]
+        return [self.kill_broker, self.lose_disk, self.fill_disk, self.freeze_broker, self.restart_broker, self.kill_controller,
+                self.cut_between_brokers, self.cut_from_controller, self.isolate_broker, self.isolate_controller,
+                self.cut_from_clients, self.move_partitions]
+
     def run(self, count):
         """Lets this many failures happen, but at least one of each kind. Each kind happens once before any is repeated."""
-        kinds = [self.kill_broker, self.lose_disk, self.fill_disk, self.freeze_broker, self.restart_broker, self.kill_controller,
-                 self.cut_between_brokers, self.cut_from_controller, self.isolate_broker, self.isolate_controller,
-                 self.cut_from_clients, self.move_partitions]
-        if not IS_LONG and not count:
-            # One for processes, disks, links and administration each.
-            kinds = [self.kill_controller, self.lose_disk, self.isolate_broker, self.move_partitions]
+        kinds = self.kinds()
         plan, count = [], max(count, len(kinds))
         while len(plan) < count:
             plan += self.rng.sample(kinds, len(kinds))
@@ -218,10 +221,22 @@ def fail_and_compare(context, cluster, disk, seed):
     compare_replicas(context, cluster)
 
 
-@check("cluster: nodes, disks and links fail under load; no acknowledged record is lost, and all replicas are identical",
-       needs=(*NEEDS, "loop", "network"), stage=FRESH, seconds=600 + 60 * ROUNDS, quick=False)
-def failures(context):
-    cluster = context.broker = Cluster(context.work, context.target.name, overrides=SETTINGS, network=Network())
+OPTIONS = {"needs": (*NEEDS, "loop", "network"), "stage": FRESH, "seconds": 600 + 60 * ROUNDS, "quick": False}
+
+
+@check("cluster: nodes, disks and links fail under load; no acknowledged record is lost, and all replicas are identical", **OPTIONS)
+def own_controllers(context):
+    failures(context, context.target.name)
+
+
+@check("cluster: with the controllers of Apache Kafka, nodes, disks and links fail under load", targets=("millrace",), long=True, **OPTIONS)
+def controllers_of_kafka(context):
+    failures(context, "kafka")
+
+
+def failures(context, controller_kind):
+    cluster = context.broker = Cluster(context.work, context.target.name, overrides=SETTINGS, network=Network(),
+                                       controller_kind=controller_kind)
     with LoopDisk(context.work, "ext4", 1024 + 25 * ROUNDS) as disk:
         cluster.brokers[1].data = disk.path / "data"
         # No machine loses power here, so the weaker guarantee must not lose records either.

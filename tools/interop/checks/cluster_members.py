@@ -113,11 +113,11 @@ def replicate_automatic_topic(context):
 
 
 @check("cluster: consumers read from the replica in their rack; brokers that cannot join name the cause and the remedy",
-       needs=("venv", "jars"), stage=FRESH, seconds=150, targets=("millrace",))
+       needs=("venv",), stage=FRESH, seconds=150, targets=("millrace",))
 def members(context):
     old_controller = OldController()
     old_controller.start()
-    cluster = context.broker = Cluster(context.work, controllers=1, overrides=SELECTOR)
+    cluster = context.broker = Cluster(context.work, controllers=1, overrides=SELECTOR, controller_kind="millrace")
     for broker in cluster.brokers.values():
         broker.overrides["broker.rack"] = f"rack-{broker.id}"
     cluster.brokers[1].overrides["max.incremental.fetch.session.cache.slots"] = 0

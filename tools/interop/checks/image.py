@@ -3,18 +3,23 @@
 import contextlib
 import json
 import re
+import shutil
 import time
+from pathlib import Path
 
 import provision
 from check import FRESH, Context, check, expect
 from client import run
 from container import HOST_NAME, Container, Host
+from credentials import STORE_PASSWORD, Authority
 
 from . import wire
 from .confluent import until
+from .secured import jaas
 
 OPTIONS = {"needs": ("network", "containers", "kcat"), "stage": FRESH, "targets": ("millrace",), "seconds": 180}
-DATA = "/var/lib/kafka/data"
+DATA, SECRETS = "/var/lib/kafka/data", "/etc/kafka/secrets"
+OUR_COMPOSE_FILE = provision.ROOT / "tools/dist/image/compose.yaml"
 CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 RUNNING = "Transitioning from RECOVERY to RUNNING"
 # The port of the host that Testcontainers has published.
@@ -34,6 +39,16 @@ COMPOSE = {**ONE_REPLICA, **COMBINED, "CLUSTER_ID": CLUSTER_ID, **settings(
     listeners="CONTROLLER://:29093,PLAINTEXT_HOST://:9092,PLAINTEXT://:19092",
     advertised_listeners="PLAINTEXT_HOST://localhost:9092,PLAINTEXT://broker:19092",
     controller_quorum_voters="1@broker:29093", inter_broker_listener_name="PLAINTEXT", log_dirs="/tmp/kraft-combined-logs")}
+# The further variables of the brokers in Apache's files for each protocol.
+SECURITY = {
+    "PLAINTEXT": {},
+    "SSL": settings(security_protocol="SSL", ssl_keystore_filename="kafka01.keystore.jks", ssl_keystore_credentials="kafka_keystore_creds",
+                    ssl_key_credentials="kafka_ssl_key_creds", ssl_truststore_filename="kafka.truststore.jks",
+                    ssl_truststore_credentials="kafka_truststore_creds", ssl_client_auth="required",
+                    ssl_endpoint_identification_algorithm=""),
+    "SASL_PLAINTEXT": settings(sasl_enabled_mechanisms="PLAIN", sasl_mechanism_inter_broker_protocol="PLAIN",
+                               opts=f"-Djava.security.auth.login.config={SECRETS}/broker_jaas.conf"),
+}
 
 
 def produce(container, port):
@@ -60,11 +75,12 @@ def expect_record(container, port, line="Kafka Server started"):
     return milliseconds
 
 
-def expect_refusal(container, *parts):
+def expect_refusal(container, *parts, count=1):
     with container:
         code, log = container.exit_code(), container.output("stderr")
     errors = [line for line in log.splitlines() if " ERROR " in line]
-    expect(code == 1 and len(errors) == 1 and all(part in errors[0] for part in parts), f"exit code {code}, expected {parts} in:\n{log}")
+    expect(code == 1 and len(errors) == count and all(part in errors[0] for part in parts),
+           f"exit code {code}, expected {parts} in:\n{log}")
     expect(container.output("stdout") == "", f"standard output: {container.output('stdout')}")
 
 
@@ -139,33 +155,43 @@ def compose_files(context):
         expect_record(container, 9092)
 
 
-def apache_cluster(is_combined: bool) -> dict[str, dict]:
-    """The variables of each service in Apache's cluster/combined/plaintext or cluster/isolated/plaintext."""
-    voters = ",".join(f"{n}@{'kafka' if is_combined else 'controller'}-{n}:9093" for n in (1, 2, 3))
+def apache_cluster(is_combined: bool, protocol: str = "PLAINTEXT") -> dict[str, dict]:
+    """The variables of each service in Apache's cluster/combined or cluster/isolated, in the folder with the name of a protocol."""
+    port, controller_port = {"PLAINTEXT": (9092, 9093), "SSL": (9093, 29092), "SASL_PLAINTEXT": (9094, 9093)}[protocol]
+    inner, outer = ("SSL-INTERNAL", "SSL") if protocol == "SSL" else (protocol, f"{protocol}_HOST")
+    voters = ",".join(f"{n}@{'kafka' if is_combined else 'controller'}-{n}:{controller_port}" for n in (1, 2, 3))
     common = {**ONE_REPLICA, "CLUSTER_ID": CLUSTER_ID, **settings(
         controller_quorum_voters=voters, controller_listener_names="CONTROLLER", log_dirs="/tmp/kraft-combined-logs",
         share_coordinator_state_topic_replication_factor=1, share_coordinator_state_topic_min_isr=1)}
     services = {}
     for n in (1, 2, 3):
-        services[f"kafka-{n}"] = common | settings(
+        controller = f"CONTROLLER://{f'kafka-{n}' if protocol == 'SSL' else ''}:{controller_port}," if is_combined else ""
+        services[f"kafka-{n}"] = common | SECURITY[protocol] | settings(
             node_id=n if is_combined else n + 3, process_roles="broker,controller" if is_combined else "broker",
-            listeners=f"PLAINTEXT://:19092,{'CONTROLLER://:9093,' if is_combined else ''}PLAINTEXT_HOST://:9092",
-            listener_security_protocol_map=COMPOSE["KAFKA_LISTENER_SECURITY_PROTOCOL_MAP"], inter_broker_listener_name="PLAINTEXT",
-            advertised_listeners=f"PLAINTEXT://kafka-{n}:19092,PLAINTEXT_HOST://localhost:{n + 1}9092")
+            listeners=f"{inner}://:1{port},{controller}{outer}://:{port}", inter_broker_listener_name=inner,
+            listener_security_protocol_map=f"CONTROLLER:PLAINTEXT,{inner}:{protocol},{outer}:{protocol}",
+            advertised_listeners=f"{inner}://kafka-{n}:1{port},{outer}://localhost:{n + 1}{port}")
         if not is_combined:
-            services[f"controller-{n}"] = common | settings(node_id=n, process_roles="controller", listeners="CONTROLLER://:9093")
+            services[f"controller-{n}"] = common | settings(node_id=n, process_roles="controller",
+                                                            listeners=f"CONTROLLER://:{controller_port}")
     return services
 
 
-def expect_cluster(host: Host, services: dict[str, dict], health_check: str) -> None:
-    """All services become healthy, and a record with three replicas can be read. The first service must be a broker."""
+def expect_cluster(host: Host, services: dict[str, dict], secrets: Path | None = None) -> None:
+    """All services become healthy, and a record with three replicas can be read. The first service must be a broker. `secrets` is
+    the volume of that name, with a `client.properties`."""
     host.add_names(*services)
+    health_check = re.findall(r"test: (.*)", OUR_COMPOSE_FILE.read_text())[0]
+    name, variables = next(iter(services.items()))
+    server = "--bootstrap-server " + re.findall(rf"//({name}:\d+)", variables["KAFKA_ADVERTISED_LISTENERS"])[0]
+    server += f" --command-config {SECRETS}/client.properties" if secrets else ""
     with contextlib.ExitStack() as stack:
-        containers = [stack.enter_context(Container(host, variables, host_name=name)) for name, variables in services.items()]
+        containers = [stack.enter_context(Container(host, variables, volumes=secrets and {SECRETS: secrets}, host_name=name))
+                      for name, variables in services.items()]
         for container in containers:
             container.wait_for_line()
             container.wait_until(lambda it=container: it.execute("sh", "-c", health_check, code=None) == "ok\n", "the health check")
-        first, server = containers[0], f"--bootstrap-server {next(iter(services))}:19092"
+        first = containers[0]
         until(lambda: first.execute("sh", "-c", f"kafka-broker-api-versions {server}", code=None).count("(id: ") == 3,
               "the cluster does not have three brokers")
         out = first.execute("sh", "-c", f"kafka-topics {server} --create --topic orders --replication-factor 3 && "
@@ -176,17 +202,44 @@ def expect_cluster(host: Host, services: dict[str, dict], health_check: str) -> 
 
 @check("image: Apache's compose files for clusters, and ours", **OPTIONS)
 def compose_clusters(context: Context) -> None:
-    host, text = Host(context), (provision.ROOT / "tools/dist/image/compose.yaml").read_text()
+    host, text = Host(context), OUR_COMPOSE_FILE.read_text()
     common, *nodes = (dict(re.findall(r"(KAFKA_\w+): (.*)", part)) for part in text.split("hostname: "))
     ours = {name: common | node for name, node in zip(re.findall(r"hostname: (.*)", text), nodes, strict=True)}
     for services in (apache_cluster(True), apache_cluster(False), ours):
-        expect_cluster(host, services, re.findall(r"test: (.*)", text)[0])
+        expect_cluster(host, services)
+
+
+@check("image: Apache's compose files for clusters with TLS and with SASL", long=True, **OPTIONS | {"needs": (*OPTIONS["needs"], "jars")})
+def secured_clusters(context: Context) -> None:
+    host, authority = Host(context), Authority(context.work / "authority")
+    files = host.volume("secrets")
+    shutil.copy(authority.issue("kafka").store("JKS"), files / "kafka01.keystore.jks")
+    run(["keytool", "-importcert", "-noprompt", "-file", authority.certificate, "-keystore", files / "kafka.truststore.jks",
+         "-storetype", "JKS", "-storepass", STORE_PASSWORD], seconds=120)
+    for name in ("keystore", "ssl_key", "truststore"):
+        (files / f"kafka_{name}_creds").write_text(STORE_PASSWORD)
+    login = jaas("PLAIN", username="admin", password="admin-secret", user_admin="admin-secret")
+    (files / "broker_jaas.conf").write_text(f"KafkaServer {{ {login} }};")
+    stores = (f"ssl.{kind}.location={SECRETS}/{name}.{kind}.jks\nssl.{kind}.password={STORE_PASSWORD}\n"
+              for name, kind in (("kafka01", "keystore"), ("kafka", "truststore")))
+    for protocol, text in (("SSL", f"{''.join(stores)}ssl.endpoint.identification.algorithm="),
+                           ("SASL_PLAINTEXT", f"sasl.mechanism=PLAIN\nsasl.jaas.config={login}")):
+        (files / "client.properties").write_text(f"security.protocol={protocol}\n{text}\n")
+        for path in files.iterdir():
+            path.chmod(0o644)
+        for is_combined in (True, False):
+            services = apache_cluster(is_combined, protocol)
+            if protocol == "SASL_PLAINTEXT":
+                # Passwords cross the network in clear text only if the operator says so.
+                expect_refusal(Container(host, services["kafka-1"], volumes={SECRETS: files}), "allow.plaintext.non.loopback", count=2)
+                services = {name: it | settings(millrace_allow_plaintext_non_loopback="true") for name, it in services.items()}
+            expect_cluster(host, services, files)
 
 
 @check("image: Apache's variables for key stores and a JAAS file, and the commands with a client.properties", **OPTIONS)
 def secrets(context):
     host = Host(context)
-    files, inside = host.volume("secrets"), "/etc/kafka/secrets"
+    files, inside = host.volume("secrets"), SECRETS
     run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost",
          "-addext", "basicConstraints=CA:FALSE", "-keyout", files / "key.pem", "-out", files / "trusted.pem"])
     run(["openssl", "pkcs12", "-export", "-inkey", files / "key.pem", "-in", files / "trusted.pem", "-passout", "pass:store-secret",

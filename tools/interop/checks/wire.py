@@ -46,8 +46,8 @@ def request(key, version, body=b"", correlation=1, flexible=False, client=string
 class Connection:
     """A TCP connection that exchanges request and response frames."""
 
-    def __init__(self, port, seconds=10):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=seconds)
+    def __init__(self, port, seconds=10, host="127.0.0.1"):
+        self.socket = socket.create_connection((host, port), timeout=seconds)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def send(self, data):

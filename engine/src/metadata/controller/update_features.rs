@@ -141,16 +141,14 @@ impl Controller {
         if self.is_embedded || image.features.metadata_version() < LEVEL_CONTROLLERS {
             return Ok(());
         }
-        for (id, controller) in cluster.controllers.iter().filter(|(id, _)| **id != own_id) {
+        // Former voters do not count: they stay registered, and only a high `metadata.version` can remove that.
+        for id in self.cluster.voters.iter().filter(|id| **id != own_id) {
+            let controller = cluster.controllers.get(id).ok_or_else(|| {
+                format!("Controller {id} has not registered, and may not support this feature.")
+            })?;
             check_range(&format!("Controller {id}"), range_in(&controller.features), level)?;
         }
-        let mut voters = self.cluster.voters.iter();
-        match voters.find(|id| **id != own_id && !cluster.controllers.contains_key(id)) {
-            Some(id) => Err(format!(
-                "Controller {id} has not registered, and may not support this feature."
-            )),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 

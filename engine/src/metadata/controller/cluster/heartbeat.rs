@@ -6,7 +6,11 @@ use crate::metadata::cluster::BrokerImage;
 use crate::metadata::controller::cluster_calls::{BrokerHeartbeat, EndSession, HeartbeatReply};
 use crate::metadata::controller::write_batch::WriteBatch;
 use crate::metadata::controller::{Controller, ControllerError};
-use crate::types::{NodeId, Offset};
+use crate::types::Offset;
+
+/// The number of partitions that one call takes from brokers that are gone. The next tick continues, so that the host can commit the
+/// records, and keeps leading the quorum.
+const FENCED_PARTITIONS_MAX: usize = 10_000;
 
 /// The state of a broker after a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +37,7 @@ impl Controller {
         }
         let session = self.cluster.sessions.get(broker.id);
         let waits_for = session.and_then(|session| session.shutdown_offset);
+        let was_ending = session.is_some_and(|session| session.end_reason.is_some());
         // The broker epoch is the offset of the registration.
         let is_caught_up = call.metadata_offset >= broker.epoch;
         let state = match waits_for {
@@ -43,6 +48,10 @@ impl Controller {
         match state {
             State::Fenced => self.fence(batch, &broker, "it is not ready to serve partitions"),
             State::Unfenced if broker.fenced => self.unfence(batch, &broker),
+            State::Unfenced if was_ending => {
+                // The broker is back before it was fenced, but may have left partitions that no other replica can lead.
+                self.elect_missing_leaders(batch);
+            }
             State::ShuttingDown if waits_for.is_none() => self.begin_shutdown(batch, &broker),
             State::Stopped => self.fence(batch, &broker, "it shuts down"),
             State::Unfenced | State::ShuttingDown => {}
@@ -68,15 +77,22 @@ impl Controller {
         call: EndSession,
     ) {
         if current_broker(batch.image(), call.broker_id, call.broker_epoch).is_ok() {
-            self.expire(batch, call.broker_id, "its process is gone");
+            self.cluster.sessions.begin_to_end(call.broker_id, "its process is gone");
+            self.end_sessions(batch);
         }
     }
 
-    /// Ends the session of a broker and fences it.
-    pub(super) fn expire(&mut self, batch: &mut WriteBatch, id: NodeId, reason: &str) {
-        self.cluster.sessions.end(id);
-        if let Some(broker) = batch.image().cluster.brokers.get(&id).cloned() {
-            self.fence(batch, &broker, reason);
+    /// Fences the brokers whose sessions are ending, as far as [`FENCED_PARTITIONS_MAX`] allows.
+    pub(super) fn end_sessions(&mut self, batch: &mut WriteBatch) {
+        let mut limit = FENCED_PARTITIONS_MAX;
+        while let Some((id, reason)) = self.cluster.sessions.next_to_end() {
+            if let Some(broker) = batch.image().cluster.brokers.get(&id).cloned() {
+                limit -= self.fence_within(batch, &broker, reason, limit);
+            }
+            if limit == 0 {
+                return;
+            }
+            self.cluster.sessions.end(id);
         }
     }
 

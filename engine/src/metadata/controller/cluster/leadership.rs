@@ -41,21 +41,22 @@ impl Controller {
         count
     }
 
-    /// Removes a broker from the ISR of the selected partitions, and returns the number of changed ones.
+    /// Removes a broker from the ISR of at most `limit` of the selected partitions, and returns the number of changed ones.
     pub(super) fn leave_partitions(
         &self,
         batch: &mut WriteBatch,
         id: NodeId,
+        limit: usize,
         is_affected: impl Fn(&PartitionImage) -> bool,
     ) -> usize {
-        self.change_partitions(batch, usize::MAX, is_affected, |target| {
+        self.change_partitions(batch, limit, is_affected, |target| {
             target.without(id).with_configured_election().into_record()
         })
     }
 
     /// Removes a broker from every ISR, and returns the number of changed partitions.
     pub(super) fn leave_all_partitions(&self, batch: &mut WriteBatch, id: NodeId) -> usize {
-        self.leave_partitions(batch, id, |partition| partition.isr.contains(&id))
+        self.leave_partitions(batch, id, usize::MAX, |partition| partition.isr.contains(&id))
     }
 
     /// Like [`Self::leave_all_partitions`], for a broker that may have lost records and is no eligible leader replica either.
@@ -76,13 +77,28 @@ impl Controller {
     }
 
     pub(super) fn fence(&self, batch: &mut WriteBatch, broker: &BrokerImage, reason: &str) {
+        self.fence_within(batch, broker, reason, usize::MAX);
+    }
+
+    /// Returns the number of changed partitions. If it reaches `limit`, the broker is not fenced yet.
+    pub(super) fn fence_within(
+        &self,
+        batch: &mut WriteBatch,
+        broker: &BrokerImage,
+        reason: &str,
+        limit: usize,
+    ) -> usize {
         if broker.fenced {
-            return;
+            return 0;
         }
-        let partitions = self.leave_all_partitions(batch, broker.id);
-        let change = record::BrokerRegistrationChange { fenced: 1, ..change_of(broker) };
-        batch.push_unbounded(vec![change.into()]);
-        tracing::info!(broker = broker.id, partitions, "fencing a broker: {reason}");
+        let id = broker.id;
+        let partitions = self.leave_partitions(batch, id, limit, |it| it.isr.contains(&id));
+        if partitions < limit {
+            let change = record::BrokerRegistrationChange { fenced: 1, ..change_of(broker) };
+            batch.push_unbounded(vec![change.into()]);
+        }
+        tracing::info!(broker = id, partitions, "fencing a broker: {reason}");
+        partitions
     }
 
     pub(super) fn unfence(&self, batch: &mut WriteBatch, broker: &BrokerImage) {

@@ -29,7 +29,7 @@ impl Controller {
         if log_dirs.is_empty() {
             return false;
         }
-        let partitions = self.leave_partitions(batch, broker.id, |partition| {
+        let partitions = self.leave_partitions(batch, broker.id, usize::MAX, |partition| {
             partition.directory_on(broker.id).is_some_and(|dir| failed.contains(&dir))
         });
         let change = record::BrokerRegistrationChange { log_dirs, ..change_of(broker) };

@@ -75,9 +75,8 @@ impl Schedule {
 impl Controller {
     pub(in crate::metadata::controller) fn tick(&mut self, batch: &mut WriteBatch) {
         let now = self.cluster.now;
-        for id in self.cluster.sessions.tick(now) {
-            self.expire(batch, id, "its session has expired");
-        }
+        self.cluster.sessions.tick(now);
+        self.end_sessions(batch);
         if self.cluster.schedule.unclean.fires(now) {
             self.elect_missing_leaders(batch);
         }

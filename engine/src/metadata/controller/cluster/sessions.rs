@@ -17,6 +17,8 @@ pub(super) struct Session {
     pub(super) metadata_offset: Offset,
     /// In a controlled shutdown, the offset of the last record that has moved a partition away from the broker.
     pub(super) shutdown_offset: Option<Offset>,
+    /// Why the broker is being fenced. The session lasts until that is done, or until the next heartbeat.
+    pub(super) end_reason: Option<&'static str>,
 }
 
 /// Every unfenced broker has a session. A fenced one has a session while it sends heartbeats.
@@ -48,26 +50,35 @@ impl Sessions {
         shutdown_offset: Option<Offset>,
     ) {
         let deadline = now.plus_ms(self.timeout_ms);
-        self.by_broker.insert(id, Session { deadline, metadata_offset, shutdown_offset });
+        self.by_broker
+            .insert(id, Session { deadline, metadata_offset, shutdown_offset, end_reason: None });
     }
 
     pub(super) fn end(&mut self, id: NodeId) {
         self.by_broker.remove(&id);
     }
 
-    /// Returns the brokers whose sessions have expired, starting with the one that has been silent for longest.
-    pub(super) fn tick(&mut self, now: Nanos) -> Vec<NodeId> {
+    pub(super) fn begin_to_end(&mut self, id: NodeId, reason: &'static str) {
+        if let Some(session) = self.by_broker.get_mut(&id) {
+            session.end_reason = Some(reason);
+        }
+    }
+
+    /// Marks the sessions that have expired.
+    pub(super) fn tick(&mut self, now: Nanos) {
         let stalled_ms = now.ms_since(self.last_tick).saturating_sub(TICK_GAP_MS_MAX);
         self.last_tick = now;
         let latest = now.plus_ms(self.timeout_ms);
-        let mut expired = Vec::new();
-        for (id, session) in &mut self.by_broker {
+        for session in self.by_broker.values_mut().filter(|it| it.end_reason.is_none()) {
             session.deadline = session.deadline.plus_ms(stalled_ms).min(latest);
-            if session.deadline < now {
-                expired.push((session.deadline, *id));
-            }
+            session.end_reason = (session.deadline < now).then_some("its session has expired");
         }
-        expired.sort_unstable();
-        expired.into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// The broker that has been silent for longest among those that have to be fenced, and the reason.
+    pub(super) fn next_to_end(&self) -> Option<(NodeId, &'static str)> {
+        let sessions = self.by_broker.iter();
+        let ending = sessions.filter_map(|(id, it)| Some((it.deadline, *id, it.end_reason?)));
+        ending.min().map(|(_, id, reason)| (id, reason))
     }
 }

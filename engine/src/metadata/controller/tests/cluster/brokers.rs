@@ -1,7 +1,9 @@
 //! Registrations, sessions, controlled shutdowns and log directories.
 
 use super::{Cluster, SESSION_MS, WITH_ELR, WITHOUT_ELR, log_dir, outcome, topic};
-use crate::metadata::controller::call::{AllocateProducerIds, AssignLogDir, UnregisterBroker};
+use crate::metadata::controller::call::{
+    AllocateProducerIds, AssignLogDir, CreatePartitions, NewPartitions, UnregisterBroker,
+};
 use crate::metadata::controller::cluster_calls::{
     AssignReplicasToDirs, BrokerHeartbeat, EndSession, JoinBroker, WriteNoOp,
 };
@@ -92,6 +94,30 @@ fn brokers_that_expire_together_all_leave_the_isr() {
     assert_eq!(cluster.state(), (1, vec![1, 2, 3], vec![]));
     cluster.tick_after(100);
     assert_eq!(cluster.state(), (3, vec![3], vec![]));
+}
+
+#[test]
+fn a_broker_with_many_partitions_is_fenced_over_several_ticks() {
+    let mut cluster = Cluster::new(WITH_ELR, 2);
+    cluster.host.create(topic("t", 100, 2)).unwrap();
+    let topics = vec![NewPartitions { name: "t".to_owned(), count: 10_010, assignments: None }];
+    cluster.host.call(CreatePartitions { topics, validate_only: false });
+    let in_sync = |cluster: &Cluster, id: NodeId| {
+        let partitions = &cluster.host.image.topics.by_name("t").unwrap().partitions;
+        partitions.iter().filter(|partition| partition.isr.contains(&id)).count()
+    };
+    cluster.run(SESSION_MS + 100, &[1]);
+    assert_eq!((in_sync(&cluster, 2), cluster.is_fenced(2)), (10, false));
+    assert_eq!(outcome(&cluster.register(2, false)), "DuplicateBrokerRegistration");
+    cluster.tick_after(SESSION_MS);
+    assert_eq!((in_sync(&cluster, 2), cluster.is_fenced(2)), (0, true));
+
+    // A broker that is back in between leads its partitions again.
+    cluster.kill(1);
+    assert_eq!((in_sync(&cluster, 1), cluster.state().0), (10, -1));
+    assert!(!cluster.beat(1, |_| {}).is_fenced);
+    cluster.tick_after(100);
+    assert_eq!((in_sync(&cluster, 1), cluster.state().0), (10_010, 1));
 }
 
 // KAFKA-15019

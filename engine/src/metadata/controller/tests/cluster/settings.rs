@@ -66,6 +66,14 @@ fn a_feature_needs_the_support_of_all_brokers_and_controllers() {
 }
 
 #[test]
+fn a_former_voter_does_not_hold_back_a_feature() {
+    let mut cluster = Cluster::new(WITHOUT_ELR, 0);
+    register_controller(&mut cluster, 101, 1);
+    cluster.host.controller.set_voters(vec![CONTROLLER]);
+    assert_eq!(enable_elr(&mut cluster), "ok");
+}
+
+#[test]
 fn controllers_register_if_the_metadata_version_allows_it_and_voters_stay() {
     let mut old = Cluster::new(&[(METADATA_VERSION, 14)], 0);
     register_controller(&mut old, 101, 1);

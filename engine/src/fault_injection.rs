@@ -127,6 +127,22 @@ define_faults! {
     BackupWithoutCut = "backup-without-cut",
     /// A follower joins the in-sync replicas although it has missed a deletion of records.
     MissLogStart = "miss-log-start",
+    /// A controller forgets its vote when it restarts.
+    ForgetVote = "forget-vote",
+    /// A controller reports metadata to its leader before they are flushed.
+    ReplicateMetadataBeforeFlush = "replicate-metadata-before-flush",
+    /// The active controller replies before a majority has the change.
+    ReplyBeforeCommit = "reply-before-commit",
+    /// A new leader of the controllers serves brokers before it has applied the earlier epochs.
+    ServeBeforeApplying = "serve-before-applying",
+    /// A controller that does not lead skips some records.
+    SkipMetadataRecord = "skip-metadata-record",
+    /// A controller with an empty disk votes as its former self.
+    VoteWithEmptyDisk = "vote-with-empty-disk",
+    /// The controller admits a replica to the in-sync replicas although its broker has restarted or is fenced.
+    AdmitIneligibleReplica = "admit-ineligible-replica",
+    /// The controller elects a replica that lacks committed records.
+    ElectIncompleteReplica = "elect-incomplete-replica",
 }
 
 #[cfg(feature = "injected_faults")]

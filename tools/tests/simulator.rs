@@ -130,7 +130,7 @@ fn formerly_failing_seeds_pass() {
 
 #[test]
 fn replicas_are_identical_after_failures_of_a_cluster() {
-    for seed in 1..=2 {
+    for seed in [1, cluster::layout::FIRST_COMBINED_SEED] {
         let [outcome, again] = [0, 1].map(|_| cluster::run(seed, false));
         assert_eq!(outcome.failure, None, "replay: {}", cluster::replay_arguments(seed));
         assert_eq!(outcome.trace_hash, again.trace_hash, "two runs of seed {seed} differ");

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use millrace_engine::io::notify::Notify;
+use millrace_engine::limits::QUORUM_REQUEST_BYTES;
 use millrace_formats::types::Nanos;
 
 use crate::Address;
@@ -12,8 +13,6 @@ use crate::voters::PeerId;
 
 /// The consensus protocol repeats what is dropped beyond this.
 const MESSAGES_MAX: usize = 1024;
-/// A request ends with the message that exceeds this. Bytes.
-const REQUEST_BYTES: usize = 1 << 20;
 const LINKS_MAX: usize = 256;
 const IDLE_MS: u64 = 30_000;
 
@@ -83,14 +82,14 @@ impl Link {
     pub fn take_request(&mut self) -> PeerRequest {
         self.wants_poll = false;
         let (mut request, mut bytes) = (PeerRequest::default(), 0);
-        while bytes < REQUEST_BYTES
+        while bytes < QUORUM_REQUEST_BYTES
             && let Some(message) = self.messages.pop_front()
         {
             bytes += message.batches.iter().map(|batch| batch.len()).sum::<usize>();
             request.messages.push(message);
         }
         if let Some(Transfer { message, snapshot, position }) = &mut self.transfer {
-            let end = snapshot.bytes.len().min(*position + REQUEST_BYTES);
+            let end = snapshot.bytes.len().min(*position + QUORUM_REQUEST_BYTES);
             request.snapshot = Some(SnapshotPart {
                 message: message.clone(),
                 end: snapshot.position.into(),

@@ -5,14 +5,12 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use millrace_engine::limits::METADATA_RETAINED_BYTES;
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_formats::types::{LeaderEpoch, Offset};
 
 use crate::batch::Batch;
 use crate::voters::Voters;
-
-/// How much of the log before a snapshot stays, so that a reader that lags a little does not need the snapshot. Bytes.
-const RETAINED_BYTES: usize = 2 << 20;
 
 /// The node writes the log, and the consensus library reads it.
 pub type SharedLog = Rc<RefCell<Log>>;
@@ -148,7 +146,7 @@ impl Log {
     pub fn compact(&mut self, snapshot: EncodedSnapshot) {
         let covered = self.batches.len() - self.after(snapshot.position.index).len();
         let mut bytes: usize = self.batches.range(..covered).map(|batch| batch.bytes.len()).sum();
-        while bytes > RETAINED_BYTES
+        while bytes > METADATA_RETAINED_BYTES
             && let Some(batch) = self.batches.pop_front()
         {
             bytes -= batch.bytes.len();

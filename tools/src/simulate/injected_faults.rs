@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use millrace_engine::fault_injection::{InjectedFault, active_fault, set_active_fault};
 
+use super::cluster::quorum::scenarios::{QUORUM_SCENARIOS, QuorumScenario};
 use super::cluster::scenarios::{SCENARIOS, Scenario};
 use super::command::print_failure;
 use super::parallel::run_parallel;
@@ -26,6 +27,8 @@ enum Detector {
     Operator(fn(u64) -> RunConfig),
     /// Clusters of several brokers, with the seeds of this scenario.
     Clusters(Scenario),
+    /// The same, with the seeds of this scenario of the controllers.
+    Controllers(QuorumScenario),
 }
 
 /// Maximum number of runs per detector. There is no time limit, so that the result is the same on a busy machine.
@@ -82,7 +85,9 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::WriteMarkerTwice
         | InjectedFault::AdvanceLastStableEarly
         | InjectedFault::SkipProducerFencing => &[Detector::Clusters(Scenario::Isolation)],
-        InjectedFault::RetryWithNewBrokerEpoch | InjectedFault::JoinInSyncEarly => {
+        InjectedFault::RetryWithNewBrokerEpoch
+        | InjectedFault::JoinInSyncEarly
+        | InjectedFault::AdmitIneligibleReplica => {
             &[Detector::Clusters(Scenario::LossDuringProposal)]
         }
         InjectedFault::ReplaceBeforeRegistration => &[Detector::Clusters(Scenario::UnmountedDisk)],
@@ -91,6 +96,14 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::AdvanceHighWatermarkEarly
         | InjectedFault::AssumeInSyncChange => &[Detector::Clusters(Scenario::LostShrink)],
         InjectedFault::ReplicateBeforeFlush => &[Detector::Clusters(Scenario::PowerCutDuringStall)],
+        InjectedFault::ElectIncompleteReplica => &[Detector::Clusters(Scenario::LostShrink)],
+        InjectedFault::ForgetVote | InjectedFault::ReplyBeforeCommit => {
+            &[Detector::Controllers(QuorumScenario::SecondVote)]
+        }
+        InjectedFault::ReplicateMetadataBeforeFlush
+        | InjectedFault::ServeBeforeApplying
+        | InjectedFault::SkipMetadataRecord => &[Detector::Controllers(QuorumScenario::SlowVoters)],
+        InjectedFault::VoteWithEmptyDisk => &[Detector::Controllers(QuorumScenario::EmptyVoter)],
     }
 }
 
@@ -233,9 +246,10 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
             detect_with_run("crashes", config)
         }
         Detector::Clusters(scenario) => {
-            let seed = scenario as u64 + (seed - 1) * SCENARIOS;
-            let run = || cluster::run(seed, false);
-            detect("clusters", run, |_| (cluster::replay_arguments(seed), run()))
+            detect_with_cluster(scenario as u64 + (seed - 1) * SCENARIOS)
+        }
+        Detector::Controllers(scenario) => {
+            detect_with_cluster(scenario as u64 + (seed - 1) * QUORUM_SCENARIOS)
         }
         Detector::IoFaults => {
             let points = io_faults::io_fault_points(seed).into_iter().step_by(IO_FAULT_INTERVAL);
@@ -245,6 +259,11 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
             })
         }
     }
+}
+
+fn detect_with_cluster(seed: u64) -> Option<FailedRun> {
+    let run = || cluster::run(seed, false);
+    detect("clusters", run, |_| (cluster::replay_arguments(seed), run()))
 }
 
 fn detect_with_run(detected_by: &'static str, config: RunConfig) -> Option<FailedRun> {

@@ -9,6 +9,7 @@ mod storage;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use millrace_engine::inject_fault;
 use millrace_formats::record::control::Voter;
 use millrace_formats::splitmix::SplitMix64;
 use millrace_formats::types::{LeaderEpoch, Offset};
@@ -93,6 +94,9 @@ impl Consensus {
     ) -> Self {
         let (start, end) = (log.borrow().start(), log.borrow().end());
         let ballot = match term_of(end.epoch) {
+            term if inject_fault!(ForgetVote) => {
+                Ballot { term: term.max(ballot.term), vote: INVALID_ID }
+            }
             term if term > ballot.term => Ballot { term, vote: INVALID_ID },
             _ => ballot,
         };
@@ -390,6 +394,9 @@ impl Consensus {
             // A slow disk must not delay heartbeats. But the only voter leads before its vote is durable, and could lead that term again.
             let is_early = (is_of_leader || message.msg_type == MessageType::MsgHeartbeatResponse)
                 && self.ballot_jobs <= self.completed_jobs;
+            let is_early = is_early
+                || (inject_fault!(ReplicateMetadataBeforeFlush)
+                    && message.msg_type == MessageType::MsgAppendResponse);
             let wire = message::to_wire(&message, &self.log.borrow());
             if is_early { &mut self.outgoing } else { &mut messages }.extend(wire);
         }

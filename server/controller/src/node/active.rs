@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_engine::inject_fault;
 use millrace_engine::metadata::controller::cluster_calls::{Activate, EndSession, Tick, WriteNoOp};
 use millrace_engine::metadata::controller::{Controller, ControllerCall, ControllerReply};
 use millrace_engine::typed_call::TypedCall;
@@ -130,7 +131,9 @@ impl Node {
     /// Whether the records are committed. `None` while that is open; false if this node will not find out.
     pub fn outcome(&self, written: Written) -> Option<bool> {
         let applied = self.applied.position;
-        if applied.epoch == written.epoch && applied.offset >= written.offset {
+        if applied.epoch == written.epoch
+            && (applied.offset >= written.offset || inject_fault!(ReplyBeforeCommit))
+        {
             return Some(true);
         }
         self.active.as_ref().is_none_or(|active| active.epoch != written.epoch).then_some(false)

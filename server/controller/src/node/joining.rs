@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millrace_engine::inject_fault;
 use millrace_formats::types::Offset;
 
 use super::Node;
@@ -111,7 +112,8 @@ impl Node {
                  without its __cluster_metadata-0",
             );
         }
-        if voters::contains(&self.last_voters(), key) || namesake == Some(key) {
+        let is_voter = voters::contains(&self.last_voters(), key) || namesake == Some(key);
+        if is_voter && !inject_fault!(VoteWithEmptyDisk) {
             return self.turn_away_former_voter(&status);
         }
         self.with_consensus(|consensus| consensus.add_observer(id));
@@ -153,7 +155,8 @@ impl Node {
         };
         tracing::info!(%cluster_id, leader = leader.key().id, "joining the quorum of the controllers");
         self.enter(cluster_id, leader.generation.clone());
-        (self.loaded_at, self.state.known_end) = (admitted_at, admitted_at);
+        self.loaded_at = admitted_at;
+        self.state.known_end = if inject_fault!(VoteWithEmptyDisk) { 0 } else { admitted_at };
         self.state.join_after = if self.joins_by_itself() { admitted_at } else { -1 };
         self.replace_log(Log::new(Position::NONE), Applied::empty(Position::NONE, Arc::default()));
         self.start_consensus();

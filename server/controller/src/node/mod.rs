@@ -19,13 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use millrace_engine::inject_fault;
 use millrace_engine::log::meta_properties::MetaProperties;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::{feature_ranges, random_uuid};
 use millrace_engine::metadata::features::KRAFT_VERSION;
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::RegisterController;
-use millrace_formats::record::control::VoterKey;
+use millrace_formats::record::control::{ControlRecord, VoterKey};
 use millrace_formats::splitmix::SplitMix64;
 use millrace_formats::types::{Clock, LeaderEpoch, Nanos, NodeId, Offset};
 
@@ -37,6 +38,7 @@ pub use self::membership::Refusal;
 use self::peers::Peer;
 use self::snapshots::{Download, Schedule};
 use crate::applied::Applied;
+use crate::batch::Batch;
 use crate::consensus::Consensus;
 use crate::links::Links;
 use crate::log::SharedLog;
@@ -218,7 +220,15 @@ impl Node {
     fn apply_until(&mut self, index: u64) {
         while self.applied.position.index < index && self.failure.is_none() {
             let next = self.log.borrow().get(self.applied.position.index + 1).cloned();
-            let Some(batch) = next else { break };
+            let Some(mut batch) = next else { break };
+            if inject_fault!(SkipMetadataRecord)
+                && self.active.is_none()
+                && batch.offset % 16 == 0
+                && batch.next_offset % 16 == 1
+            {
+                batch =
+                    Batch::control(batch.offset, batch.epoch, 0, &[ControlRecord::KraftVersion(1)]);
+            }
             let before = Arc::clone(&self.applied.voters);
             if let Err(error) = self.applied.apply(&batch) {
                 return self.fail_to_apply(&error);

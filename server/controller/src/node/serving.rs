@@ -2,6 +2,7 @@
 //!
 //! A broker of Kafka exits if the high watermark falls, or if it hears of two leaders of one epoch.
 
+use millrace_engine::inject_fault;
 use millrace_engine::log::file_names::METADATA_TOPIC;
 use millrace_formats::record::control::VoterKey;
 use millrace_formats::types::{LeaderEpoch, NodeId, Offset, TimestampMs, Uuid};
@@ -24,9 +25,9 @@ use millrace_protocol::messages::{
 };
 
 use super::Node;
-use crate::Address;
 use crate::log::Continuation;
 use crate::voters::{self, PeerId};
+use crate::{Address, Role};
 
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 const READERS_MAX: usize = 10_000;
@@ -79,7 +80,8 @@ impl Node {
             let node = voters::address(&self.own_voter(), listener).map(|address| (id, address));
             return NamedLeader { epoch, node, is_served_here: true };
         }
-        let is_served_here = self.active.is_some() && self.applied.is_loaded();
+        let is_early = inject_fault!(ServeBeforeApplying) && self.role() == Role::Leader;
+        let is_served_here = (self.active.is_some() || is_early) && self.applied.is_loaded();
         NamedLeader { epoch, node: id.zip(self.leader_address(listener)), is_served_here }
     }
 

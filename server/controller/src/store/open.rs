@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::inject_fault;
 use millrace_engine::io::{DirEntry, Env};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::file_names::PartitionDirectoryName;
@@ -255,6 +256,9 @@ impl<E: Env> Opener<'_, E> {
             return Err(OpenError::OtherCluster { path, found, configured });
         }
         state.directory_id = directory_id.unwrap_or(state.directory_id);
+        if inject_fault!(VoteWithEmptyDisk) {
+            state.directory_id.0 = u128::from(self.settings.node_id.cast_unsigned()) << 64;
+        }
         let mut random = || u128::from(self.env.random()) << 64 | u128::from(self.env.random());
         for id in [&mut state.directory_id, &mut state.nonce].into_iter().filter(|id| id.is_zero())
         {

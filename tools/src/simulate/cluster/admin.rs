@@ -19,6 +19,7 @@ use millrace_engine::io::Env;
 use millrace_engine::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use super::super::batch::build_batch;
+use super::PRODUCER_ID_MIN;
 use super::clients::{Clients, Route, Target};
 
 /// The number of partitions of `__consumer_offsets`.
@@ -103,8 +104,7 @@ impl Clients {
             group.route.leader = None;
             self.back_off().await;
         }
-        let controller = self.controller.borrow();
-        let epoch = controller.image().topics.partition(group.log).map(|log| log.leader_epoch);
+        let epoch = self.history.partition(group.log).map(|log| log.leader_epoch);
         group.acknowledged.extend(epoch.map(|epoch| (epoch, offset)));
     }
 
@@ -148,7 +148,7 @@ impl Clients {
     pub async fn delete_within_new_batch(&self, target: Target) -> Option<Offset> {
         let (mut route, id) = (Route::default(), self.context.model.borrow_mut().next_batch_id());
         // The producer makes a repetition harmless. Those of the workload have higher ids.
-        let batch = build_batch(id, 3, 100, self.env.wall_ms(), Some((1, 0, 0)));
+        let batch = build_batch(id, 3, 100, self.env.wall_ms(), Some((PRODUCER_ID_MIN, 0, 0)));
         self.context.model.borrow_mut().record_sent(id, target.key, 3, batch.clone(), None);
         self.send_until_stored(&mut route, target, id, &batch).await;
         let offset = self.context.model.borrow().offset_of(id)? + 1;

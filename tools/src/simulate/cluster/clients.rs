@@ -1,11 +1,12 @@
 //! Clients of the cluster. Producers repeat a request until it succeeds, like those of Kafka. Consumers read from leaders and followers.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
 use millrace::cluster::connection::NodeConnection;
+use millrace::cluster::controller_channel::ControllerChannel;
 use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::fetch::{
     FetchRequestPartition, FetchRequestTopic, FetchResponsePartition,
@@ -21,9 +22,9 @@ use millrace_engine::types::{LeaderEpoch, NodeId, Offset, ProducerId, TopicParti
 use super::super::batch::{BatchId, build_batch, parse_batches};
 use super::super::context::{SimClient, SimContext};
 use super::super::model::PartitionKey;
-use super::controller::Controller;
 use super::machine::{Machine, REQUEST_TIMEOUT_MS};
 use super::network::host_port;
+use super::quorum::history::History;
 
 /// The errors of Produce after which a client repeats its batch. Any other one is a defect.
 const RETRIABLE: [ErrorCode; 6] = [
@@ -48,9 +49,11 @@ const REPEAT_PERCENT: u64 = 4;
 pub struct Clients {
     pub context: Rc<SimContext>,
     pub env: SimEnv,
-    /// The state of the brokers and the controller decides what a response may contain, but not what clients send.
+    pub brokers: Vec<NodeId>,
+    pub controllers: ControllerChannel<SimEnv>,
+    /// The state of the nodes decides what a response may contain, but not what clients send.
     pub machines: Rc<[Machine]>,
-    pub controller: Rc<RefCell<Controller>>,
+    pub history: Rc<History>,
     /// How much longer producers and consumers pause between two requests. Milliseconds.
     pub extra_pause_ms: Cell<u64>,
     /// Whether producers stop after their current batch.
@@ -95,7 +98,7 @@ impl Clients {
     }
 
     pub fn random_broker(&self) -> NodeId {
-        self.context.rng.choose(&self.machines).map_or(0, |machine| machine.id)
+        self.context.rng.choose(&self.brokers).copied().unwrap_or_default()
     }
 
     /// Sends a request to a broker. Returns `None` if there is no response.

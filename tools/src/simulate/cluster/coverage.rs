@@ -58,6 +58,36 @@ failure_kinds! {
     LostResponse = 4,
     /// A response of the controller arrives late.
     DelayedResponse = 4,
+    /// A controller is killed.
+    ControllerKill = 3,
+    /// A controller loses power while it writes.
+    ControllerPowerCut = 5,
+    /// All controllers lose power while one of them writes.
+    QuorumPowerCut = 2,
+    /// A controller hands its leadership over and stops.
+    ControllerShutdown = 3,
+    /// The machine of a controller stands still.
+    ControllerSuspension = 4,
+    /// Links of a controller fail.
+    ControllerLinkFailure = 7,
+    /// A flush of a controller takes long.
+    StalledMetadataFlush = 3,
+    /// The disk of a controller is full.
+    FullControllerDisk = 2,
+    /// A controller starts with an empty disk, and replaces its former self as a voter.
+    EmptyControllerDisk = 5,
+    /// An operator removes a voter.
+    VoterRemoval = 4,
+    /// An operator adds a voter.
+    VoterAddition = 8,
+    /// A broker needs a snapshot of the metadata.
+    CompactedMetadata = 0,
+    /// Controllers that have lost power are asked for a second vote in one epoch.
+    SecondVote = 0,
+    /// All controllers lose power while the disks of the followers stall.
+    SlowVoters = 0,
+    /// A voter of the only majority with the latest changes loses its disk, and then the leader fails.
+    EmptyVoter = 0,
     /// A broker starts with an empty disk.
     EmptyDisk = 0,
     /// A broker that acknowledges without flushing starts without what it had not flushed.

@@ -2,41 +2,54 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::io::sim::Link;
+use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::io::sim::{FaultRule, Link, OpKind};
 use millrace_engine::types::{Nanos, NodeId};
 
 use super::super::rng::Rng;
 use super::Cluster;
 use super::clients::append_late;
-use super::controller::{APIS, MessageFailure};
 use super::coverage::FailureKind;
 use super::machine::{Crash, Machine};
-use super::network::{CLIENTS, CONTROLLER, address, link};
+use super::network::{CLIENTS, address, link};
+use super::quorum::relay::{APIS, MessageFailure};
+use super::scenarios::stall;
 
 /// The longest time between two failures, and the longest duration of one. Milliseconds.
 const INTERVAL_MS_MAX: u64 = 700;
 const DURATION_MS_MAX: u64 = 3_000;
+/// A power cut of controllers waits for up to this many changes of a disk: a vote or a snapshot takes several.
+const DISK_CHANGES_MAX: u64 = 12;
 
 /// What happens at a later time.
 #[derive(Debug, Clone)]
 enum Event {
     /// The next failure.
     Fail,
-    StartBroker(NodeId),
+    StartNode(NodeId),
     RepairLinks(Vec<Link>),
     RepairDisk(NodeId),
-    RepairController,
+    RepairRelay,
+}
+
+/// A power cut that waits until a controller writes.
+struct PowerCut {
+    writer: NodeId,
+    /// The state of its disk from which on the cut is due.
+    disk_version: u64,
+    kind: FailureKind,
 }
 
 /// The planned events.
 pub struct Failures {
     events: BTreeMap<(Nanos, u64), Event>,
     planned: u64,
+    power_cut: Option<PowerCut>,
 }
 
 impl Failures {
     pub fn new(now: Nanos) -> Self {
-        let mut failures = Self { events: BTreeMap::new(), planned: 0 };
+        let mut failures = Self { events: BTreeMap::new(), planned: 0, power_cut: None };
         failures.plan(now, Event::Fail);
         failures
     }
@@ -46,10 +59,10 @@ impl Failures {
         self.events.insert((at, self.planned), event);
     }
 
-    /// Plans to start a broker that has stopped.
+    /// Plans to start a node that has stopped.
     pub fn plan_start(&mut self, now: Nanos, id: NodeId, rng: &Rng) {
         let pause_ms = rng.log_uniform(DURATION_MS_MAX);
-        self.plan(now.plus_ms(pause_ms), Event::StartBroker(id));
+        self.plan(now.plus_ms(pause_ms), Event::StartNode(id));
     }
 
     /// Returns when the next event is due.
@@ -59,6 +72,15 @@ impl Failures {
 
     /// Executes the events that are due.
     pub fn run_until(&mut self, now: Nanos, cluster: &Cluster) {
+        let is_due = |cut: &mut PowerCut| {
+            cluster.machine(cut.writer).is_some_and(|it| it.sim.disk_version() > cut.disk_version)
+        };
+        if let Some(PowerCut { writer, kind, .. }) = self.power_cut.take_if(is_due) {
+            cluster.note(kind, || format!("while controller {writer} writes"));
+            let is_affected =
+                |it: &&Machine| it.id == writer || kind == FailureKind::QuorumPowerCut;
+            self.cut_power(now, cluster.controllers().filter(is_affected), &cluster.context.rng);
+        }
         while let Some(first) = self.events.first_entry().filter(|first| first.key().0 <= now) {
             match first.remove() {
                 Event::Fail => {
@@ -66,20 +88,21 @@ impl Failures {
                     let pause_ms = cluster.context.rng.log_uniform(INTERVAL_MS_MAX);
                     self.plan(now.plus_ms(pause_ms), Event::Fail);
                 }
-                Event::StartBroker(id) => {
+                Event::StartNode(id) => {
                     let machine = cluster.machine(id).filter(|machine| !machine.is_running());
-                    if let Some(machine) = machine.filter(|_| cluster.is_expendable(id))
+                    if let Some(machine) =
+                        machine.filter(|it| can_lose_disk(cluster, it) && it.is_broker)
                         && cluster.context.rng.chance_percent(30)
                     {
                         cluster.note(FailureKind::EmptyDisk, || format!("broker {id}"));
                         machine.replace_disk();
                     }
-                    cluster.start_broker(id);
+                    cluster.start_node(id);
                 }
                 Event::RepairDisk(id) => {
                     cluster.machine(id).into_iter().for_each(Machine::repair_disk);
                 }
-                Event::RepairController => cluster.server.failure.set(None),
+                Event::RepairRelay => cluster.relay.failure.set(None),
                 Event::RepairLinks(links) => {
                     cluster.context.trace(|| format!("{now:?}: repaired {links:?}"));
                     links.into_iter().for_each(|link| cluster.wire.repair_link(link));
@@ -88,32 +111,41 @@ impl Failures {
         }
     }
 
+    fn cut_power<'a>(
+        &mut self,
+        now: Nanos,
+        machines: impl Iterator<Item = &'a Machine>,
+        rng: &Rng,
+    ) {
+        for machine in machines.filter(|machine| machine.is_running()) {
+            machine.crash(Crash::PowerCut);
+            self.plan_start(now, machine.id, rng);
+        }
+    }
+
     /// Lets something fail. Returns `None` if the chosen failure is not possible now.
     fn fail(&mut self, now: Nanos, cluster: &Cluster) -> Option<()> {
         let rng = &cluster.context.rng;
         let (kind, duration_ms) = (choose_kind(rng), rng.log_uniform(DURATION_MS_MAX));
         let end = now.plus_ms(duration_ms);
-        let machine = rng.choose(&cluster.machines).filter(|machine| machine.is_running())?;
-        let partition = rng.choose(&cluster.controller.borrow().partitions())?.0;
+        let machine = choose_machine(cluster, kind).filter(|machine| machine.is_running())?;
+        let partition = rng.choose(&cluster.history.partitions())?.0;
         let id = machine.id;
-        let mut details = format!("broker {id} for {duration_ms} ms");
+        let mut details = format!("node {id} for {duration_ms} ms");
         match kind {
-            FailureKind::Kill | FailureKind::PowerCut => {
-                machine.crash(if kind == FailureKind::Kill {
-                    Crash::Kill
-                } else {
+            FailureKind::Kill | FailureKind::ControllerKill | FailureKind::PowerCut => {
+                machine.crash(if kind == FailureKind::PowerCut {
                     Crash::PowerCut
+                } else {
+                    Crash::Kill
                 });
-                self.plan(end, Event::StartBroker(id));
+                self.plan(end, Event::StartNode(id));
             }
-            FailureKind::TotalPowerCut => {
-                for machine in cluster.machines.iter().filter(|machine| machine.is_running()) {
-                    machine.crash(Crash::PowerCut);
-                    self.plan_start(now, machine.id, rng);
-                }
+            FailureKind::TotalPowerCut => self.cut_power(now, cluster.machines.iter(), rng),
+            FailureKind::Shutdown | FailureKind::ControllerShutdown => machine.request_shutdown(),
+            FailureKind::Suspension | FailureKind::ControllerSuspension => {
+                machine.suspended_until.set(end)
             }
-            FailureKind::Shutdown => machine.request_shutdown(),
-            FailureKind::Suspension => machine.suspended_until.set(end),
             FailureKind::ClockJump => machine.advance_clock(duration_ms),
             FailureKind::WallClockChange => {
                 let ms = i64::try_from(duration_ms).unwrap_or_default();
@@ -121,24 +153,28 @@ impl Failures {
             }
             FailureKind::Election => {
                 details = format!("{partition:?}");
-                cluster.controller.borrow_mut().elect_preferred(partition);
+                cluster.move_partition(partition, None, true);
             }
             FailureKind::Reassignment => {
                 let replicas = choose_replicas(cluster);
                 details = format!("{partition:?} to {replicas:?}");
-                cluster.controller.borrow_mut().reassign(partition, &replicas);
+                cluster.move_partition(partition, Some(replicas), false);
             }
             FailureKind::LogDirMove => {
                 details = format!("{partition:?} on broker {id}");
                 machine.move_partition(partition, rng);
             }
-            // A failed flush would lose records that the broker has acknowledged.
-            FailureKind::DiskError => machine.is_durable.get().then(|| machine.fail_disk(rng))?,
-            FailureKind::FullDisk => {
+            // A failed flush would lose records that the broker has acknowledged. A controller stops after it, and needs an operator.
+            FailureKind::DiskError => {
+                let is_harmless =
+                    machine.is_durable.get() && !cluster.layout.controllers.contains(&id);
+                is_harmless.then(|| machine.fail_disk(rng))?;
+            }
+            FailureKind::FullDisk | FailureKind::FullControllerDisk => {
                 machine.fill_disk(rng.log_uniform(400_000));
                 self.plan(end, Event::RepairDisk(id));
             }
-            FailureKind::LinkFailure => {
+            FailureKind::LinkFailure | FailureKind::ControllerLinkFailure => {
                 let links = links_to_fail(cluster, id);
                 details = format!("{links:?} for {duration_ms} ms");
                 links.iter().for_each(|link| cluster.wire.fail_link(*link));
@@ -154,27 +190,82 @@ impl Failures {
             | FailureKind::DelayedResponse => {
                 let api = rng.choose(&APIS).copied().filter(|_| rng.chance_percent(60));
                 let percent = if api.is_some() { 100 } else { 30 };
-                cluster.server.failure.set(Some(MessageFailure { kind, api, percent }));
-                self.plan(end, Event::RepairController);
-                // The controller counts the messages that are affected.
+                cluster.relay.failure.set(Some(MessageFailure { kind, api, percent }));
+                self.plan(end, Event::RepairRelay);
+                // The relay counts the messages that are affected.
                 return Some(());
             }
-            FailureKind::EmptyDisk
-            | FailureKind::LostUnflushedData
-            | FailureKind::Isolation
-            | FailureKind::LossDuringProposal
-            | FailureKind::LostShrink
-            | FailureKind::PowerCutDuringStall
-            | FailureKind::UnmountedDisk
-            | FailureKind::MoveDuringLoad
-            | FailureKind::DelayedEndTxn
-            | FailureKind::DuplicatedEndTxn
-            | FailureKind::LateClientRequest
-            | FailureKind::DuplicatedMarker
-            | FailureKind::Zombie => unreachable!("{kind:?} has no weight"),
+            _ => return self.fail_controller(kind, end, machine, cluster),
         }
         cluster.note(kind, || details);
         Some(())
+    }
+
+    /// The failures that only controllers have.
+    fn fail_controller(
+        &mut self,
+        kind: FailureKind,
+        end: Nanos,
+        machine: &Machine,
+        cluster: &Cluster,
+    ) -> Option<()> {
+        let (id, duration_ms) = (machine.id, end.ms_since(cluster.now()));
+        match kind {
+            FailureKind::StalledMetadataFlush => {
+                machine.sim.add_fault(FaultRule::Next(
+                    OpKind::Sync,
+                    METADATA_DIR.to_owned(),
+                    stall(duration_ms),
+                ));
+            }
+            FailureKind::EmptyControllerDisk => {
+                can_lose_disk(cluster, machine).then(|| machine.crash(Crash::PowerCut))?;
+                machine.replace_disk();
+                self.plan(end, Event::StartNode(id));
+            }
+            // These are counted when they take effect.
+            FailureKind::ControllerPowerCut | FailureKind::QuorumPowerCut => {
+                let disk_version =
+                    machine.sim.disk_version() + cluster.context.rng.below(DISK_CHANGES_MAX);
+                self.power_cut = Some(PowerCut { writer: id, disk_version, kind });
+                return Some(());
+            }
+            FailureKind::VoterRemoval => return cluster.remove_voter(machine),
+            FailureKind::VoterAddition => return cluster.restore_voter(),
+            _ => unreachable!("{kind:?} has no weight"),
+        }
+        cluster.note(kind, || format!("node {id} for {duration_ms} ms"));
+        Some(())
+    }
+}
+
+/// Whether other nodes have all that a node has promised to keep.
+fn can_lose_disk(cluster: &Cluster, machine: &Machine) -> bool {
+    let is_controller = cluster.layout.controllers.contains(&machine.id);
+    (!machine.is_broker || cluster.is_expendable(machine.id))
+        && (!is_controller || cluster.can_spare_voter(machine.id))
+}
+
+/// Chooses a machine that can have a kind of failure. Half of the failures of controllers hit the active one.
+fn choose_machine(cluster: &Cluster, kind: FailureKind) -> Option<&Machine> {
+    let rng = &cluster.context.rng;
+    match kind {
+        FailureKind::ClockJump | FailureKind::WallClockChange => rng.choose(&cluster.machines),
+        FailureKind::ControllerKill
+        | FailureKind::ControllerPowerCut
+        | FailureKind::QuorumPowerCut
+        | FailureKind::ControllerShutdown
+        | FailureKind::ControllerSuspension
+        | FailureKind::ControllerLinkFailure
+        | FailureKind::StalledMetadataFlush
+        | FailureKind::FullControllerDisk
+        | FailureKind::EmptyControllerDisk
+        | FailureKind::VoterRemoval
+        | FailureKind::VoterAddition => match cluster.active_controller() {
+            Some((active, _)) if rng.chance_percent(50) => Some(active),
+            _ => cluster.machine(*rng.choose(&cluster.layout.controllers)?),
+        },
+        _ => rng.choose(cluster.brokers()),
     }
 }
 
@@ -191,7 +282,7 @@ fn choose_kind(rng: &Rng) -> FailureKind {
 
 /// Chooses brokers for the replicas of a partition.
 fn choose_replicas(cluster: &Cluster) -> Vec<NodeId> {
-    let (rng, mut left) = (&cluster.context.rng, cluster.brokers.clone());
+    let (rng, mut left) = (&cluster.context.rng, cluster.layout.brokers.clone());
     let count = rng.between(2, left.len().min(3) as u64 + 1);
     let mut take = || {
         let at = usize::try_from(rng.below(left.len() as u64)).unwrap_or_default();
@@ -200,16 +291,18 @@ fn choose_replicas(cluster: &Cluster) -> Vec<NodeId> {
     (0..count).map(|_| take()).collect()
 }
 
-/// Chooses links of a broker: to one node, to all, or to all but the clients, for whom it then seems to be the leader for too long.
-/// They fail in one direction or both.
+/// Chooses links of a node: to one other, to the controllers, to all, or to all but the clients, for whom it then seems to be the leader
+/// for too long. They fail in one direction or both.
 fn links_to_fail(cluster: &Cluster, id: NodeId) -> Vec<Link> {
     let rng = &cluster.context.rng;
-    let mut others: Vec<NodeId> = cluster.brokers.iter().copied().filter(|it| *it != id).collect();
-    others.extend([CONTROLLER, CLIENTS]);
+    let others: Vec<NodeId> =
+        cluster.layout.nodes().chain([CLIENTS]).filter(|it| *it != id).collect();
     let nodes = match rng.below(5) {
         0 => others,
         1 => others.into_iter().filter(|other| *other != CLIENTS).collect(),
-        2 => vec![CONTROLLER],
+        2 => {
+            others.into_iter().filter(|other| cluster.layout.controllers.contains(other)).collect()
+        }
         _ => rng.choose(&others).copied().into_iter().collect(),
     };
     let both = nodes.into_iter().flat_map(|other| [link(id, other), link(other, id)]);

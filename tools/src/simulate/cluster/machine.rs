@@ -1,4 +1,4 @@
-//! A machine that runs one broker: starting, stopping and crashing it.
+//! A machine that runs one node, which is a broker, a controller or both: starting, stopping and crashing it.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -8,24 +8,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace::cluster::controlled_shutdown::ControlledShutdown;
-use millrace::config::{HostEnvironment, load};
+use millrace::config::{BrokerConfig, HostEnvironment, load};
 use millrace::launch::ServerTemplate;
+use millrace_controller::QuorumStatus;
 use millrace_engine::boot::{EngineSettings, ShardServer};
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv, Wire};
 use millrace_engine::limits::WAL_FILE_BYTES;
+use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::metadata::broker_config::FixedBrokerConfig;
+use millrace_engine::record::control::VoterKey;
 use millrace_engine::shard::log_dir_moves::MovePartition;
 use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition};
 
 use super::super::broker::{Broker, LOG_DIRS};
 use super::super::context::SimClient;
 use super::super::disk_check::used_bytes;
 use super::super::rng::Rng;
 use super::super::wal_dirs::WAL_DIRS;
-use super::controller::SESSION_MS;
-use super::network::{CONTROLLER, PORT, address, host_port};
+use super::layout::Layout;
+use super::network::{PORT, address};
+use super::quorum::history::History;
+use super::quorum::process::{ControllerProcess, small_snapshots};
+use super::quorum::relay::Relay;
 
 /// One in this many machines has two log directories.
 const TWO_LOG_DIRS_INTERVAL: u64 = 3;
@@ -41,7 +47,7 @@ const OFFLINE_LOG_DIR_MS: u64 = 300;
 /// The extension of a log directory whose disk is not mounted.
 const UNMOUNTED: &str = "unmounted";
 
-/// How a broker process ends.
+/// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
     /// Everything written to the file system survives.
@@ -59,16 +65,22 @@ struct Process {
     is_shutting_down: bool,
     /// When a log directory was found to have failed.
     offline_since: Option<Nanos>,
+    /// The last offset of the metadata that the history has compared.
+    metadata_offset: Offset,
 }
 
 pub struct Machine {
     pub id: NodeId,
+    pub is_broker: bool,
     pub sim: Sim,
     log_dirs: &'static [&'static str],
     wal_dirs: Vec<&'static str>,
     /// The machine's clock at the start of the simulation.
     clock_start: Cell<u64>,
     process: RefCell<Option<Process>>,
+    controller: RefCell<Option<Rc<ControllerProcess>>>,
+    /// The configuration of a broker that waits until the controller beside it has found its cluster.
+    waiting_broker: RefCell<Option<Arc<BrokerConfig>>>,
     /// Whether its broker flushes records before it acknowledges them.
     pub is_durable: Cell<bool>,
     /// Whether it has lost power, and the effect on the disk is still open. See [`Self::crash`].
@@ -81,19 +93,26 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn new(id: NodeId, seed: u64, wire: &Rc<Wire>) -> Self {
+    pub fn new(id: NodeId, is_broker: bool, seed: u64, wire: &Rc<Wire>) -> Self {
         let sim = Sim::new(seed);
         sim.attach(wire, address(id));
-        let log_dirs =
-            if seed.is_multiple_of(TWO_LOG_DIRS_INTERVAL) { &LOG_DIRS } else { &LOG_DIRS[..1] };
-        let wal_dir_count = if seed.is_multiple_of(WAL_DIRS_INTERVAL) { log_dirs.len() } else { 0 };
+        let log_dirs = if is_broker && seed.is_multiple_of(TWO_LOG_DIRS_INTERVAL) {
+            &LOG_DIRS
+        } else {
+            &LOG_DIRS[..1]
+        };
+        let wal_dir_count =
+            if is_broker && seed.is_multiple_of(WAL_DIRS_INTERVAL) { log_dirs.len() } else { 0 };
         let machine = Self {
             id,
+            is_broker,
             clock_start: Cell::new(sim.now().0),
             sim,
             log_dirs,
             wal_dirs: WAL_DIRS.iter().take(wal_dir_count).map(|[dir, _]| *dir).collect(),
             process: RefCell::default(),
+            controller: RefCell::default(),
+            waiting_broker: RefCell::default(),
             is_durable: Cell::new(true),
             has_lost_power: Cell::default(),
             has_disk_fault: Cell::default(),
@@ -124,7 +143,7 @@ impl Machine {
         if self.suspended_until.replace(Nanos::default()) != Nanos::default() {
             self.sim.suspend_until(local);
         }
-        let _span = tracing::info_span!("broker", id = self.id).entered();
+        let _span = tracing::info_span!("node", id = self.id).entered();
         self.sim.run_until(local);
     }
 
@@ -135,18 +154,29 @@ impl Machine {
     }
 
     pub fn is_running(&self) -> bool {
-        self.process.borrow().is_some()
+        self.process.borrow().is_some() || self.controller.borrow().is_some()
     }
 
-    /// Starts the engine and the server, as the launcher does, with random settings.
-    pub fn start(&self, rng: &Rng) {
-        self.has_disk_fault.set(self.is_disk_full.get());
+    /// Starts the node, as the launcher does, with random settings.
+    pub fn start(&self, layout: &Layout, history: &Rc<History>, relay: &Rc<Relay>) {
+        self.has_disk_fault.set(self.is_broker && self.is_disk_full.get());
         self.has_lost_power.set(false);
-        let host = HostEnvironment { cores: 1, host_name: None };
-        let config = load(self.properties(rng).as_bytes(), &[], &host).expect("valid").config;
+        let (host, rng) = (HostEnvironment { cores: 1, host_name: None }, &history.context.rng);
+        let properties = format!("{}\n{}", layout.properties(self.id), self.properties(rng));
+        let config = Arc::new(load(properties.as_bytes(), &[], &host).expect("valid").config);
+        if config.controller.is_none() {
+            return self.start_broker(config, None, rng);
+        }
+        self.waiting_broker.replace(self.is_broker.then(|| Arc::clone(&config)));
+        self.controller.replace(Some(ControllerProcess::start(&self.sim, config, history, relay)));
+    }
+
+    /// Starts the engine and the server.
+    fn start_broker(&self, config: Arc<BrokerConfig>, cluster_id: Option<String>, rng: &Rng) {
         let addresses = vec![("PLAINTEXT".to_owned(), SocketAddr::new(address(self.id), PORT))];
-        let (server, _) = ServerTemplate::new(Arc::new(config), addresses, u32::MAX);
-        let settings = shrink_settings(server.engine_settings(), rng);
+        let (server, _) = ServerTemplate::new(config, addresses, u32::MAX);
+        let settings =
+            shrink_settings(EngineSettings { cluster_id, ..server.engine_settings() }, rng);
         let (shutdown, request) = ControlledShutdown::new();
         let member = server.cluster_member(settings.endpoints.clone(), request);
         let shards = Rc::<RefCell<Vec<SimClient>>>::default();
@@ -159,16 +189,20 @@ impl Machine {
         };
         let member = member.map(|member| member(self.sim.env(0)));
         let broker = Broker::start(&self.sim, settings, member, serve);
-        let process =
-            Process { broker, shards, shutdown, is_shutting_down: false, offline_since: None };
+        let process = Process {
+            broker,
+            shards,
+            shutdown,
+            is_shutting_down: false,
+            offline_since: None,
+            metadata_offset: -1,
+        };
         self.process.replace(Some(process));
     }
 
-    /// The content of `server.properties`. Times are short, so that much happens in a run.
+    /// The rest of `server.properties`. Times are short, so that much happens in a run.
     fn properties(&self, rng: &Rng) -> String {
-        let (id, log_dirs) = (self.id, self.log_dirs.join(","));
-        let wal_dirs = self.wal_dirs.join(",");
-        let (listener, controller) = (host_port(id), host_port(CONTROLLER));
+        let (log_dirs, wal_dirs) = (self.log_dirs.join(","), self.wal_dirs.join(","));
         // Each log directory has a shard of its own.
         let shards = rng.between(1, 3).max(self.log_dirs.len() as u64);
         let durability = if self.is_durable.get() { "fsync" } else { "written" };
@@ -176,19 +210,11 @@ impl Machine {
         // Without a free slot, followers fetch without a session.
         let sessions = if rng.chance_percent(15) { 0 } else { 1_000 };
         format!(
-            "process.roles=broker
-             node.id={id}
-             listeners=PLAINTEXT://{listener}
-             controller.listener.names=CONTROLLER
-             controller.quorum.bootstrap.servers={controller}
-             log.dirs={log_dirs}
+            "log.dirs={log_dirs}
              millrace.wal.dirs={wal_dirs}
              millrace.shards={shards}
              millrace.durability={durability}
-             broker.session.timeout.ms={SESSION_MS}
              broker.heartbeat.interval.ms=100
-             controller.quorum.fetch.timeout.ms=700
-             controller.quorum.request.timeout.ms={REQUEST_TIMEOUT_MS}
              request.timeout.ms={REQUEST_TIMEOUT_MS}
              socket.connection.setup.timeout.ms={REQUEST_TIMEOUT_MS}
              replica.socket.timeout.ms={REQUEST_TIMEOUT_MS}
@@ -223,10 +249,36 @@ impl Machine {
         shards.iter().map(epoch).min().flatten().filter(|_| is_complete)
     }
 
-    /// Sends the broker a termination signal.
+    /// Returns the status of the controller, if one runs.
+    pub fn quorum_status(&self) -> Option<QuorumStatus> {
+        self.controller.borrow().as_ref()?.status()
+    }
+
+    /// Returns the identity that the disk gives a controller.
+    pub fn voter_key(&self) -> Option<VoterKey> {
+        let dir = Path::new(self.log_dirs[0]);
+        let file = self.sim.copy_tree(dir).remove(&dir.join(META_PROPERTIES))??;
+        let directory_id = MetaProperties::from_bytes(&file.written_bytes()).ok()?.directory_id?;
+        Some(VoterKey { id: self.id, directory_id })
+    }
+
+    /// Whether the history has compared the metadata of the broker and the controller at this end of the log.
+    pub fn has_metadata_until(&self, end: Offset) -> bool {
+        let of_broker = self.process.borrow().as_ref().map(|process| process.metadata_offset + 1);
+        let of_controller =
+            self.controller.borrow().as_ref().map(|it| it.status().map(|it| it.high_watermark));
+        self.is_running()
+            && of_broker == self.is_broker.then_some(end)
+            && of_controller.is_none_or(|it| it == Some(end))
+    }
+
+    /// Sends the node a termination signal.
     pub fn request_shutdown(&self) {
+        self.waiting_broker.take();
         let mut process = self.process.borrow_mut();
-        let Some(process) = process.as_mut() else { return };
+        let Some(process) = process.as_mut() else {
+            return self.controller.borrow().iter().for_each(|controller| controller.stop.notify());
+        };
         process.is_shutting_down = true;
         if process.shards.borrow().is_empty() {
             process.broker.stop();
@@ -235,13 +287,38 @@ impl Machine {
         }
     }
 
-    /// Does what the main thread of the broker and its operator do. If that ends the process, returns whether its shutdown was clean.
+    /// Does what the main thread of the node and its operator do. If that ends the process, returns whether its shutdown was clean.
     ///
     /// # Errors
-    /// If the broker gives up without a reason.
-    pub fn supervise(&self, now: Nanos) -> Result<Option<bool>, String> {
+    /// If the node gives up without a reason.
+    pub fn supervise(&self, now: Nanos, history: &History) -> Result<Option<bool>, String> {
+        let mut is_clean = self.supervise_broker(now, history)?;
+        if let Some(controller) = &*self.controller.borrow() {
+            if let Some(reason) = controller.failure.take() {
+                return Err(format!("controller {} does not run: {reason}", self.id));
+            }
+            if let Some(cluster_id) = controller.cluster_id.get()
+                && let Some(config) = self.waiting_broker.take()
+            {
+                self.start_broker(config, Some(cluster_id.clone()), &history.context.rng);
+            }
+            // The controller stops last.
+            if is_clean.take_if(|is_clean| *is_clean).is_some() {
+                controller.stop.notify();
+            }
+            is_clean = is_clean.or(controller.has_stopped.get().then_some(true));
+        }
+        Ok(is_clean.inspect(|_| self.crash(Crash::Kill)))
+    }
+
+    fn supervise_broker(&self, now: Nanos, history: &History) -> Result<Option<bool>, String> {
         let mut running = self.process.borrow_mut();
         let Some(process) = running.as_mut() else { return Ok(None) };
+        let image = process.shards.borrow().first().map(SimClient::image);
+        if let Some(image) = image.filter(|it| it.provenance.offset != process.metadata_offset) {
+            process.metadata_offset = image.provenance.offset;
+            history.check_broker(self.id, &image);
+        }
         let broker = &process.broker;
         if process.is_shutting_down && process.shutdown.wait(Duration::ZERO) {
             broker.stop();
@@ -258,8 +335,7 @@ impl Machine {
             return Ok(None);
         }
         let is_clean = broker.is_clean() && broker.write_clean_shutdown_files(&self.sim).is_ok();
-        drop(running);
-        self.crash(Crash::Kill);
+        *running = None;
         Ok(Some(is_clean))
     }
 
@@ -274,7 +350,7 @@ impl Machine {
 
     /// Limits the free space.
     pub fn fill_disk(&self, free_bytes: u64) {
-        self.has_disk_fault.set(true);
+        self.has_disk_fault.set(self.is_broker);
         self.is_disk_full.set(true);
         let used = used_bytes(&self.sim, !self.wal_dirs.is_empty());
         self.sim.set_disk_capacity(Some(used + free_bytes));
@@ -299,7 +375,7 @@ impl Machine {
         });
     }
 
-    /// Gives the machine an empty disk. No broker may be running.
+    /// Gives the machine an empty disk. No process may be running.
     pub fn replace_disk(&self) {
         self.remove_dirs();
         self.create_wal_dirs();
@@ -324,7 +400,7 @@ impl Machine {
         });
     }
 
-    /// Hides the content of the disk. No broker may be running.
+    /// Hides the content of the disk. No process may be running.
     pub fn unmount_disk(&self) {
         self.for_each_log_dir(async |env, log_dir| {
             env.rename(log_dir, &log_dir.with_extension(UNMOUNTED)).await.expect("it exists");
@@ -332,7 +408,7 @@ impl Machine {
         self.create_wal_dirs();
     }
 
-    /// Brings the content back, in the place of what was written since. No broker may be running.
+    /// Brings the content back, in the place of what was written since. No process may be running.
     pub fn mount_disk(&self) {
         self.remove_dirs();
         self.for_each_log_dir(async |env, log_dir| {
@@ -358,6 +434,8 @@ impl Machine {
     pub fn crash(&self, crash: Crash) {
         self.sim.clear_faults();
         self.process.replace(None);
+        self.controller.replace(None);
+        self.waiting_broker.replace(None);
         match crash {
             Crash::PowerCut if self.is_durable.get() => self.sim.power_cut(),
             Crash::PowerCut | Crash::Kill => self.sim.kill(),
@@ -383,6 +461,7 @@ fn shrink_settings(settings: EngineSettings, rng: &Rng) -> EngineSettings {
         memory_bytes: if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 },
         read_cache_bytes: crate::simulate::broker::READ_CACHE_BYTES,
         wal_bytes: rng.between(2, 5) * WAL_FILE_BYTES,
+        metadata_snapshots: small_snapshots(rng),
         broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
         ..settings
     }

@@ -1,8 +1,8 @@
-//! Deterministic simulation of a cluster. Several brokers with disks and clocks of their own replicate partitions, while machines, links
-//! and clocks fail. Each broker is the engine with the server that users run, on a simulated wire.
+//! Deterministic simulation of a cluster. Brokers and controllers with disks and clocks of their own replicate partitions and metadata,
+//! while machines, links and clocks fail. Each node is the engine with the server that users run, on a simulated wire.
 //!
-//! * [`machine`]: a machine with one broker; [`network`]: its address.
-//! * [`controller`]: a model of Kafka's controller, which speaks the wire protocol.
+//! * [`layout`]: the nodes; [`machine`]: the machine of one; [`network`]: its address.
+//! * [`quorum`]: the controllers, and the checks of the metadata.
 //! * [`scenarios`], [`failures`]: what goes wrong, in a fixed order and at random; [`coverage`]: counts it.
 //! * [`clients`], [`admin`]: clients, which compare everything with the expected state in [`super::model`]; [`replicas`]: compares the
 //!   replicas at the end.
@@ -10,12 +10,13 @@
 
 mod admin;
 mod clients;
-mod controller;
 pub mod coverage;
 mod failures;
+pub mod layout;
 mod machine;
 mod members;
 mod network;
+pub mod quorum;
 mod replicas;
 pub mod scenarios;
 mod transactions;
@@ -24,19 +25,24 @@ use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
 
+use millrace::cluster::controller_channel::ControllerChannel;
+use millrace::config::cluster::ControllerTimeouts;
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::Wire;
-use millrace_engine::metadata::bootstrap::random_uuid;
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::types::{Nanos, NodeId, Offset, ProducerId, TopicId, TopicPartition};
 
 use admin::OFFSETS_PARTITIONS;
 use clients::{Clients, Target};
-use controller::{Controller, ControllerServer};
 use coverage::{Coverage, FailureKind};
 use failures::Failures;
-use machine::{Crash, Machine};
-use network::{CLIENTS, CONTROLLER};
+use layout::Layout;
+use machine::{Crash, Machine, REQUEST_TIMEOUT_MS};
+use network::{CLIENTS, link};
+use quorum::changes::Changes;
+use quorum::history::History;
+use quorum::relay::Relay;
+use quorum::voters::VoterChanges;
 use scenarios::{SCENARIOS, Scenario};
 
 use super::context::SimContext;
@@ -60,17 +66,22 @@ const PARTITIONS_PER_TOPIC: i32 = 2;
 const COORDINATOR_LOG_CONFIGS: [(&str, &str); 2] =
     [("cleanup.policy", "compact"), ("segment.ms", "500")];
 const PRODUCERS_PER_PARTITION: u16 = 2;
+/// The idempotent producers do not ask for their ids. The controllers never hand out so many.
+const PRODUCER_ID_MIN: ProducerId = 1 << 40;
 
 /// A simulated cluster.
 pub struct Cluster {
     context: Rc<SimContext>,
-    brokers: Vec<NodeId>,
+    layout: Layout,
     wire: Rc<Wire>,
+    /// Those of brokers and controllers.
     machines: Rc<[Machine]>,
-    controller: Rc<RefCell<Controller>>,
-    server: Rc<ControllerServer>,
-    /// The machines of the clients and of the controller, which never fail.
-    outside: [Machine; 2],
+    /// The machine of the clients, which never fails.
+    outside: Machine,
+    clients: Rc<Clients>,
+    history: Rc<History>,
+    relay: Rc<Relay>,
+    voter_changes: VoterChanges,
     /// The partitions that clients use.
     targets: RefCell<Vec<Target>>,
     now: Cell<Nanos>,
@@ -88,7 +99,7 @@ pub fn run(seed: u64, is_verbose: bool) -> Outcome {
 pub fn run_and_count(seed: u64, is_verbose: bool) -> (Outcome, Coverage) {
     let context = SimContext::new(seed, is_verbose, Workload::default(), None);
     let cluster = Cluster::new(seed, Rc::clone(&context));
-    let outcome = run_catching_panics(&cluster.outside[0].sim, &context, |stats| {
+    let outcome = run_catching_panics(&cluster.outside.sim, &context, |stats| {
         cluster.run(seed);
         *stats = *cluster.stats.borrow();
     });
@@ -107,38 +118,44 @@ pub fn replay_arguments(seed: u64) -> String {
 
 impl Cluster {
     fn new(seed: u64, context: Rc<SimContext>) -> Self {
-        let count = match context.rng.below(10) {
-            0 => 2,
-            1 => 4,
-            2 => 5,
-            _ => 3,
-        };
-        let (brokers, wire): (Vec<NodeId>, _) = ((1..=count).collect(), Wire::new(seed));
+        let (layout, wire) = (Layout::random(seed, &context.rng), Wire::new(seed));
         let machine = |id: NodeId| {
             let seed = seed.wrapping_mul(31).wrapping_add(u64::from(id.unsigned_abs()));
-            Machine::new(id, seed, &wire)
+            Machine::new(id, layout.brokers.contains(&id), seed, &wire)
         };
-        let machines: Rc<[Machine]> = brokers.iter().copied().map(machine).collect();
+        let (machines, outside): (Rc<[Machine]>, _) =
+            (layout.nodes().map(machine).collect(), machine(CLIENTS));
         // Each scenario runs with and without one.
         if (seed / SCENARIOS).is_multiple_of(UNFLUSHED_INTERVAL) {
-            context.rng.choose(&machines).iter().for_each(|machine| machine.is_durable.set(false));
+            let chosen = context.rng.choose(&machines[..layout.brokers.len()]);
+            chosen.iter().for_each(|machine| machine.is_durable.set(false));
         }
-        let outside = [CLIENTS, CONTROLLER].map(machine);
-        let (controller, coverage) = (Rc::new(RefCell::new(Controller::new())), Rc::default());
-        let server = ControllerServer::start(
-            outside[1].sim.env(0),
-            Rc::clone(&context),
-            Rc::clone(&controller),
-            Rc::clone(&coverage),
-        );
+        let (history, coverage) = (Rc::new(History::new(Rc::clone(&context))), Rc::default());
+        let (env, servers) = (outside.sim.env(0), layout.bootstrap_servers());
+        let timeouts =
+            ControllerTimeouts { connect_ms: REQUEST_TIMEOUT_MS, response_ms: REQUEST_TIMEOUT_MS };
+        let controllers = ControllerChannel::new(&env, servers, String::new(), REQUEST_TIMEOUT_MS);
+        let clients = Rc::new(Clients {
+            context: Rc::clone(&context),
+            env,
+            brokers: layout.brokers.clone(),
+            controllers: controllers.with_timeouts(timeouts),
+            machines: Rc::clone(&machines),
+            history: Rc::clone(&history),
+            extra_pause_ms: Cell::new(SCENARIO_PAUSE_MS),
+            is_ending: Cell::new(false),
+            running_producers: Cell::new(0),
+        });
         Self {
+            relay: Rc::new(Relay::new(Rc::clone(&context), Rc::clone(&coverage))),
             context,
-            brokers,
+            layout,
             wire,
             machines,
-            controller,
-            server,
             outside,
+            clients,
+            history,
+            voter_changes: VoterChanges::default(),
             targets: RefCell::default(),
             now: Cell::default(),
             failures: RefCell::default(),
@@ -152,7 +169,19 @@ impl Cluster {
     }
 
     fn all_machines(&self) -> impl Iterator<Item = &Machine> {
-        self.machines.iter().chain(&self.outside)
+        self.machines.iter().chain([&self.outside])
+    }
+
+    fn brokers(&self) -> &[Machine] {
+        &self.machines[..self.layout.brokers.len()]
+    }
+
+    /// Separates a node from these others.
+    fn fail_links(&self, isolated: NodeId, others: &[NodeId]) {
+        for other in others.iter().filter(|id| **id != isolated) {
+            self.wire.fail_link(link(isolated, *other));
+            self.wire.fail_link(link(*other, isolated));
+        }
     }
 
     fn machine(&self, id: NodeId) -> Option<&Machine> {
@@ -165,7 +194,7 @@ impl Cluster {
         self.context.trace(|| format!("{:?}: {kind:?}: {}", self.now(), details()));
     }
 
-    fn start_broker(&self, id: NodeId) {
+    fn start_node(&self, id: NodeId) {
         let Some(machine) = self.machine(id).filter(|machine| !machine.is_running()) else {
             return;
         };
@@ -173,16 +202,17 @@ impl Cluster {
             self.note(FailureKind::LostUnflushedData, || format!("broker {id}"));
         }
         self.stats.borrow_mut().crashes += u64::from(self.now() > Nanos::default());
-        self.context.trace(|| format!("{:?}: broker {id} starts", self.now()));
+        self.context.trace(|| format!("{:?}: node {id} starts", self.now()));
         self.stats.borrow_mut().incarnations += 1;
-        self.server.note_start(id);
-        machine.start(&self.context.rng);
+        self.relay.note_start(id);
+        machine.start(&self.layout, &self.history, &self.relay);
     }
 
-    /// Whether the controller knows that a broker is gone, and other brokers have all of its committed records.
+    /// Whether the controllers know that a broker is gone, and other brokers have all of its committed records.
     fn is_expendable(&self, id: NodeId) -> bool {
-        let controller = self.controller.borrow();
-        !controller.is_active(id) && !controller.is_in_sync(id)
+        self.idle_controller().is_some()
+            && !self.history.is_active(id)
+            && !self.history.is_in_sync(id)
     }
 
     fn run(&self, seed: u64) {
@@ -190,21 +220,17 @@ impl Cluster {
         if !self.run_until(RECOVERY_MS_MAX, || !self.has_lagging_replica()) {
             return self.context.fail("the brokers do not start");
         }
-        let clients = Rc::new(Clients {
-            context: Rc::clone(&self.context),
-            env: self.outside[0].sim.env(0),
-            machines: Rc::clone(&self.machines),
-            controller: Rc::clone(&self.controller),
-            extra_pause_ms: Cell::new(SCENARIO_PAUSE_MS),
-            is_ending: Cell::new(false),
-            running_producers: Cell::new(0),
-        });
+        let clients = &self.clients;
+        self.choose_eligible_leaders(seed);
         let (targets, offsets) = self.create_topics();
         self.targets.replace(targets.clone());
-        let positions = self.start_clients(&clients, &targets, offsets);
-        let transactions = self.start_transactions(&clients, offsets);
-        let members = Self::start_members(&clients, offsets);
+        let transactions = self.start_transactions(offsets);
+        let changes = Rc::default();
+        let positions = self.start_clients(&targets, offsets, &changes);
+        let members = Self::start_members(clients, offsets);
         self.run_scenario(seed, &targets);
+        self.repair();
+        self.run_quorum_scenario(seed);
         clients.extra_pause_ms.set(0);
         self.repair();
         self.failures.replace(Some(Failures::new(self.now())));
@@ -213,7 +239,7 @@ impl Cluster {
         self.repair();
         clients.is_ending.set(true);
         let is_recovered = || {
-            self.brokers.iter().for_each(|id| self.start_broker(*id));
+            self.layout.nodes().for_each(|id| self.start_node(id));
             clients.running_producers.get() == 0 && !self.has_lagging_replica()
         };
         if !self.run_until(RECOVERY_MS_MAX, is_recovered) && self.context.failure().is_none() {
@@ -224,20 +250,22 @@ impl Cluster {
             ));
         }
         if self.context.failure().is_none() {
+            self.check_voters();
+            self.check_metadata(&changes.borrow());
             self.check_replicas(&targets, &positions);
             self.check_members(&members, targets.len());
             self.check_transactions(&transactions);
         }
         if self.context.failure().is_none() && seed % SCENARIOS == Scenario::Isolation as u64 {
-            self.check_missed_deletion(&clients, targets[0]);
+            self.check_missed_deletion(targets[0]);
         }
     }
 
-    /// Ends all failures, and starts the brokers that do not run.
+    /// Ends all failures, and starts the nodes that do not run.
     fn repair(&self) {
         self.context.trace(|| format!("{:?}: everything is repaired", self.now()));
         self.wire.repair_all();
-        self.server.failure.set(None);
+        self.relay.failure.set(None);
         for machine in self.machines.iter() {
             machine.suspended_until.set(machine.suspended_until.get().min(self.now()));
             machine.repair_disk();
@@ -245,7 +273,7 @@ impl Cluster {
                 // Partitions that could not be opened stay offline until the broker is restarted.
                 machine.crash(Crash::Kill);
             }
-            self.start_broker(machine.id);
+            self.start_node(machine.id);
         }
     }
 
@@ -279,7 +307,6 @@ impl Cluster {
         let now = next.max(Nanos(now.0 + STEP_NS));
         self.now.set(now);
         self.wire.run_until(now);
-        self.controller.borrow_mut().run_until(now);
         for machine in self.all_machines() {
             machine.run_until(now);
             self.supervise(machine);
@@ -291,16 +318,16 @@ impl Cluster {
         }
     }
 
-    /// Reacts to the end of a broker process.
+    /// Reacts to the end of a process.
     fn supervise(&self, machine: &Machine) {
         let id = machine.id;
-        let is_clean = match machine.supervise(self.now()) {
+        let is_clean = match machine.supervise(self.now(), &self.history) {
             Ok(None) => return,
             Ok(Some(is_clean)) => is_clean,
             Err(error) => return self.context.fail(error),
         };
         self.context
-            .trace(|| format!("{:?}: broker {id} has stopped, clean: {is_clean}", self.now()));
+            .trace(|| format!("{:?}: node {id} has stopped, clean: {is_clean}", self.now()));
         self.stats.borrow_mut().clean_stops += u64::from(is_clean);
         if let Some(failures) = &mut *self.failures.borrow_mut() {
             failures.plan_start(self.now(), id, &self.context.rng);
@@ -332,33 +359,20 @@ impl Cluster {
         (targets, self.create_topic(CONSUMER_OFFSETS, OFFSETS_PARTITIONS, &COORDINATOR_LOG_CONFIGS))
     }
 
-    /// Creates a topic on up to three random brokers.
-    fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> TopicId {
-        let rng = &self.context.rng;
-        let id = random_uuid(&mut || {
-            u128::from(rng.below(u64::MAX)) << 64 | u128::from(rng.below(u64::MAX))
-        });
-        let mut replicas = self.brokers.clone();
-        let first = usize::try_from(rng.below(replicas.len() as u64)).unwrap_or_default();
-        replicas.rotate_left(first);
-        replicas.truncate(3);
-        self.controller.borrow_mut().create_topic((name, id), partitions, &replicas, configs);
-        id
-    }
-
     /// Starts the clients. Returns the position of the consumer of each partition.
     fn start_clients(
         &self,
-        clients: &Rc<Clients>,
         targets: &[Target],
         offsets: TopicId,
+        changes: &Rc<RefCell<Changes>>,
     ) -> Vec<Rc<Cell<Offset>>> {
+        let clients = &self.clients;
         let start = |task: Pin<Box<dyn Future<Output = ()>>>| {
             clients.running_producers.set(clients.running_producers.get() + 1);
             clients.env.spawn(task);
         };
-        let mut positions = Vec::new();
-        let mut producer: ProducerId = 1_000;
+        start(Box::pin(Rc::clone(clients).change_metadata(Rc::clone(changes))));
+        let (mut positions, mut producer) = (Vec::new(), PRODUCER_ID_MIN);
         for (number, target) in (0..).zip(targets) {
             for sender in 0..PRODUCERS_PER_PARTITION {
                 producer += 1;

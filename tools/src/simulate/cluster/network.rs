@@ -1,4 +1,4 @@
-//! The addresses of brokers, clients and the controller on the simulated wire.
+//! The addresses of brokers, controllers and clients on the simulated wire.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,12 +6,14 @@ use millrace::cluster::connection::HostPort;
 use millrace_engine::io::sim::Link;
 use millrace_engine::types::NodeId;
 
-/// The node id of the controller.
-pub const CONTROLLER: NodeId = 100;
 /// The node id of all clients.
 pub const CLIENTS: NodeId = 200;
-/// The port on which every node listens.
+/// The port on which every broker listens.
 pub const PORT: u16 = 9092;
+/// The port that every controller advertises. Its [relay](super::quorum::relay) listens there.
+pub const CONTROLLER_PORT: u16 = 9093;
+/// The port on which a controller listens, behind its relay.
+pub const BEHIND_RELAY_PORT: u16 = 9094;
 
 /// The address of a node's machine. It ends with the node id.
 pub fn address(node: NodeId) -> IpAddr {
@@ -20,6 +22,10 @@ pub fn address(node: NodeId) -> IpAddr {
 
 pub fn host_port(node: NodeId) -> HostPort {
     HostPort { host: address(node).to_string(), port: PORT }
+}
+
+pub fn controller_host_port(node: NodeId) -> HostPort {
+    HostPort { port: CONTROLLER_PORT, ..host_port(node) }
 }
 
 pub fn link(from: NodeId, to: NodeId) -> Link {

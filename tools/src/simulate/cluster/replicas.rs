@@ -12,7 +12,7 @@ use millrace_engine::types::{NodeId, Offset, TopicPartition};
 
 use super::super::batch::parse_batches;
 use super::super::context::SimClient;
-use super::clients::{Clients, Target, check_records};
+use super::clients::{Target, check_records};
 use super::machine::{Crash, Machine};
 use super::{Cluster, RECOVERY_MS_MAX};
 
@@ -24,20 +24,21 @@ const READ_BYTES_MAX: usize = 1 << 20;
 impl Cluster {
     /// Whether a broker is fenced, or a replica is not in sync.
     pub fn has_lagging_replica(&self) -> bool {
-        let controller = self.controller.borrow();
-        let is_fenced = self.brokers.iter().any(|id| !controller.is_active(*id));
-        is_fenced || controller.partitions().iter().any(|(_, partition)| !is_complete(partition))
+        let is_fenced = self.layout.brokers.iter().any(|id| !self.history.is_active(*id));
+        is_fenced || self.history.partitions().iter().any(|(_, partition)| !is_complete(partition))
     }
 
-    /// Describes a fenced broker, or the replicas of a partition of which one is not in sync.
+    /// Describes controllers without a leader, a fenced broker, or the replicas of a partition of which one is not in sync.
     pub fn describe_lagging_replica(&self) -> String {
-        let controller = self.controller.borrow();
-        if let Some(id) = self.brokers.iter().find(|id| !controller.is_active(**id)) {
+        if self.active_controller().is_none() {
+            let statuses: Vec<_> = self.controllers().map(Machine::quorum_status).collect();
+            return format!("no controller is active: {statuses:?}");
+        }
+        if let Some(id) = self.layout.brokers.iter().find(|id| !self.history.is_active(**id)) {
             return format!("broker {id} is fenced");
         }
-        let mut partitions = controller.partitions().into_iter();
+        let mut partitions = self.history.partitions().into_iter();
         let lagging = partitions.find(|(_, partition)| !is_complete(partition));
-        drop(controller);
         let Some((id, partition)) = lagging else { return String::new() };
         let mut text = format!("{id:?} is {partition:?}");
         for replica in &partition.replicas {
@@ -68,14 +69,15 @@ impl Cluster {
     }
 
     /// Deletes records while a follower is down, and nothing else is appended. Once it is in sync again, it must not have them.
-    pub fn check_missed_deletion(&self, clients: &Rc<Clients>, target: Target) -> Option<()> {
+    pub fn check_missed_deletion(&self, target: Target) -> Option<()> {
+        let clients = &self.clients;
         let (_, follower) = self.leader_and_follower(target.id)?;
         follower.crash(Crash::Kill);
         let start = Rc::new(Cell::new(None));
         let (client, deleted) = (Rc::clone(clients), Rc::clone(&start));
         clients.env.spawn(async move { deleted.set(client.delete_within_new_batch(target).await) });
         self.run_until(RECOVERY_MS_MAX, || start.get().is_some());
-        self.start_broker(follower.id);
+        self.start_node(follower.id);
         let is_back = || follower.client().is_some() && !self.has_lagging_replica();
         let Some(start) = start.get().filter(|_| self.run_until(RECOVERY_MS_MAX, is_back)) else {
             self.context.fail("the cluster does not recover from a deletion without a follower");
@@ -92,8 +94,8 @@ impl Cluster {
     }
 
     fn compare_replicas(&self, target: Target, consumed: Offset) -> Result<(), String> {
-        let image = self.controller.borrow().image().topics.partition(target.id).cloned();
-        let replicas = image.map(|partition| partition.replicas.clone()).unwrap_or_default();
+        let image = self.history.partition(target.id);
+        let replicas = image.map(|partition| partition.replicas).unwrap_or_default();
         let mut copies = Vec::new();
         for id in replicas {
             copies.push((id, self.read_replica(id, target)?));

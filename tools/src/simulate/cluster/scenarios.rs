@@ -4,14 +4,15 @@
 use millrace::protocol::ApiKey;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_engine::metadata::features::ELR_VERSION;
 use millrace_engine::metadata::topics::DIRECTORY_UNASSIGNED;
 use millrace_engine::types::{NodeId, TopicPartition};
 
 use super::clients::{Target, append_late};
-use super::controller::{MessageFailure, SESSION_MS};
 use super::coverage::FailureKind;
+use super::layout::SESSION_MS;
 use super::machine::{Crash, LAG_MS_MAX, Machine, REQUEST_TIMEOUT_MS};
-use super::network::link;
+use super::quorum::relay::MessageFailure;
 use super::{Cluster, RECOVERY_MS_MAX};
 
 /// The number of scenarios.
@@ -19,7 +20,7 @@ pub const SCENARIOS: u64 = Scenario::ALL.len() as u64;
 /// How long the clients work before a scenario. Milliseconds.
 const WARM_UP_MS: u64 = 300;
 /// How long a step of a scenario may take: a session ends, and a registration is repeated. Milliseconds.
-const STEP_MS_MAX: u64 = 3 * SESSION_MS;
+pub(super) const STEP_MS_MAX: u64 = 3 * SESSION_MS;
 /// How long a broker is isolated. Leaders check their followers twice in `replica.lag.time.max.ms`.
 const ISOLATION_MS: u64 = LAG_MS_MAX * 5 / 2;
 /// How long a coordinator takes to read a part of its log. Milliseconds.
@@ -49,28 +50,33 @@ impl Scenario {
     ];
 }
 
-const fn stall(ms: u64) -> Fault {
+pub(super) const fn stall(ms: u64) -> Fault {
     Fault::Stall(ms * 1_000_000)
 }
 
 impl Cluster {
+    /// Disables eligible leader replicas, except in their own scenario and in every third run of the others.
+    pub fn choose_eligible_leaders(&self, seed: u64) {
+        if seed % SCENARIOS != Scenario::EligibleLeader as u64 && seed / SCENARIOS % 3 != 2 {
+            self.lower_feature(ELR_VERSION, 0);
+        }
+    }
+
     /// Runs the scenario of a seed. Successive seeds have different ones.
     pub fn run_scenario(&self, seed: u64, targets: &[Target]) {
         let scenario = Scenario::ALL[(seed % SCENARIOS) as usize];
-        // Every third run of a scenario has them.
-        if matches!(scenario, Scenario::EligibleLeader) || seed / SCENARIOS % 3 == 2 {
-            self.controller.borrow_mut().enable_eligible_leaders();
-        }
         self.wait(WARM_UP_MS);
         let is_settled = || {
-            let partitions = self.controller.borrow().partitions();
+            let partitions = self.history.partitions();
             let mut directories = partitions.iter().flat_map(|(_, it)| &it.directories);
             directories.all(|id| *id != DIRECTORY_UNASSIGNED) && !self.has_lagging_replica()
         };
         if !self.run_until(RECOVERY_MS_MAX, is_settled) {
             return self.context.fail("the cluster does not become ready without failures");
         }
-        let Some(target) = self.context.rng.choose(targets) else { return };
+        // The scenarios need controllers that work while brokers fail.
+        let target = self.context.rng.choose(targets).filter(|_| !self.layout.has_combined_nodes());
+        let Some(target) = target else { return };
         self.append_everywhere(targets);
         self.wait(WARM_UP_MS / 3);
         match scenario {
@@ -93,65 +99,62 @@ impl Cluster {
 
     /// Hands every broker a batch for every partition. Only the leaders may take them.
     fn append_everywhere(&self, targets: &[Target]) {
-        for client in self.machines.iter().filter_map(Machine::client) {
+        for client in self.brokers().iter().filter_map(Machine::client) {
             targets.iter().for_each(|to| append_late(&self.context, client.clone(), *to));
         }
     }
 
     /// The leader of a partition, and the machine of one of its followers.
     pub(super) fn leader_and_follower(&self, id: TopicPartition) -> Option<(NodeId, &Machine)> {
-        let partition = self.controller.borrow().image().topics.partition(id).cloned()?;
+        let partition = self.history.partition(id)?;
         let mut followers = partition.replicas.clone();
         followers.retain(|replica| *replica != partition.leader);
         Some((partition.leader, self.machine(*self.context.rng.choose(&followers)?)?))
     }
 
     /// Waits for the next step of a scenario. Returns `None` if it does not come, which ends the scenario.
-    fn step_when(&self, is_done: impl Fn() -> bool) -> Option<()> {
+    pub(super) fn step_when(&self, is_done: impl Fn() -> bool) -> Option<()> {
         self.run_until(STEP_MS_MAX, is_done).then_some(())
     }
 
     fn is_active(&self, machine: &Machine) -> bool {
-        self.controller.borrow().is_active(machine.id)
+        self.history.is_active(machine.id)
     }
 
-    fn kill_all_but(&self, survivor: &Machine) {
-        let others = self.machines.iter().filter(|machine| machine.id != survivor.id);
-        others.for_each(|machine| machine.crash(Crash::Kill));
+    /// The controllers notice a killed broker at once, and a power cut when the session ends.
+    fn crash_all_but(&self, survivor: &Machine, crash: Crash) {
+        let others = self.brokers().iter().filter(|machine| machine.id != survivor.id);
+        others.for_each(|machine| machine.crash(crash));
     }
 
     /// The session of `last` ends last, so it stays wherever it is in sync.
     fn cut_power_after_others_fail(&self, last: &Machine) -> Option<()> {
-        self.kill_all_but(last);
+        self.crash_all_but(last, Crash::Kill);
         self.wait(SESSION_MS / 2);
         last.crash(Crash::PowerCut);
         self.step_when(|| !self.is_active(last))
     }
 
     fn fail_links_to_brokers(&self, isolated: NodeId) {
-        for other in self.brokers.iter().filter(|id| **id != isolated) {
-            self.wire.fail_link(link(isolated, *other));
-            self.wire.fail_link(link(*other, isolated));
-        }
+        self.fail_links(isolated, &self.layout.brokers);
     }
 
     /// Lets no change of in-sync replicas reach the controller.
     fn lose_proposals(&self) {
         let (kind, api) = (FailureKind::LostRequest, Some(ApiKey::AlterPartition));
-        self.server.failure.set(Some(MessageFailure { kind, api, percent: 100 }));
+        self.relay.failure.set(Some(MessageFailure { kind, api, percent: 100 }));
     }
 
     /// Separates a broker from the others, but not from clients and the controller. Leaders have to continue without their followers.
     fn isolate_broker(&self, targets: &[Target]) -> Option<()> {
-        let isolated = *self.context.rng.choose(&self.brokers)?;
+        let isolated = *self.context.rng.choose(&self.layout.brokers)?;
         self.note(FailureKind::Isolation, || format!("broker {isolated}"));
         self.fail_links_to_brokers(isolated);
         // As in Kafka, a follower that has every record stays in sync, and some producers pause for longer than the isolation.
         self.append_everywhere(targets);
         self.wait(ISOLATION_MS);
         for target in targets {
-            let partition =
-                self.controller.borrow().image().topics.partition(target.id).cloned()?;
+            let partition = self.history.partition(target.id)?;
             let is_apart = |id: &&NodeId| (**id == isolated) != (partition.leader == isolated);
             if let Some(lagging) = partition.isr.iter().find(is_apart) {
                 self.context.fail(format!(
@@ -174,7 +177,7 @@ impl Cluster {
         self.step_when(|| !self.is_active(follower))?;
         self.lose_proposals();
         follower.is_durable.set(false);
-        self.start_broker(follower.id);
+        self.start_node(follower.id);
         self.step_when(|| self.coverage.borrow().of(FailureKind::LostRequest) > 0)?;
         // Its other partitions catch up, too.
         self.wait(WARM_UP_MS / 3);
@@ -183,15 +186,15 @@ impl Cluster {
         self.note(FailureKind::LossDuringProposal, || format!("broker {}", follower.id));
         follower.is_durable.set(true);
         self.fail_links_to_brokers(follower.id);
-        self.start_broker(follower.id);
+        self.start_node(follower.id);
         self.step_when(|| self.is_active(follower))?;
         // It opens its partitions. Then it can fetch, but not store what it gets.
         self.wait(WARM_UP_MS);
         follower.sim.add_fault(FaultRule::Every(String::new(), stall(STEP_MS_MAX + SESSION_MS)));
         self.wire.repair_all();
         self.wait(REQUEST_TIMEOUT_MS * 2);
-        self.server.failure.set(None);
-        self.run_until(REQUEST_TIMEOUT_MS * 2, || self.controller.borrow().is_in_sync(follower.id));
+        self.relay.failure.set(None);
+        self.run_until(REQUEST_TIMEOUT_MS * 2, || self.history.is_in_sync(follower.id));
         self.cut_power_after_others_fail(follower)
     }
 
@@ -210,7 +213,7 @@ impl Cluster {
     /// The followers shut down one after the other, and the leader takes records that it cannot commit. Then it fails. The follower
     /// that left last is not in sync, but has all committed records, so it leads when it returns (KIP-966).
     fn elect_eligible_replica(&self, id: TopicPartition) -> Option<()> {
-        let partition = || self.controller.borrow().image().topics.partition(id).cloned();
+        let partition = || self.history.partition(id);
         let before = partition()?;
         let mut followers = before.replicas.clone();
         followers.retain(|replica| *replica != before.leader);
@@ -223,7 +226,7 @@ impl Cluster {
         let leader = self.machine(before.leader)?;
         leader.crash(Crash::Kill);
         self.step_when(|| !self.is_active(leader))?;
-        followers.iter().for_each(|follower| self.start_broker(*follower));
+        followers.iter().for_each(|follower| self.start_node(*follower));
         let eligible = *followers.last()?;
         self.step_when(|| partition().is_some_and(|now| now.leader == eligible))?;
         self.wait(WARM_UP_MS);
@@ -243,23 +246,23 @@ impl Cluster {
     /// keep their records until an operator mounts the disk.
     fn unmount_last_replica(&self, id: TopicPartition) -> Option<()> {
         let (_, last) = self.leader_and_follower(id)?;
-        self.kill_all_but(last);
+        self.crash_all_but(last, Crash::PowerCut);
         self.wait(SESSION_MS / 2);
         self.note(FailureKind::UnmountedDisk, || format!("broker {}", last.id));
-        last.crash(Crash::Kill);
+        last.crash(Crash::PowerCut);
         last.unmount_disk();
-        self.start_broker(last.id);
+        self.start_node(last.id);
         // It may refuse to start.
         last.has_disk_fault.set(true);
         self.step_when(|| !self.is_active(last));
         self.step_when(|| self.is_active(last) || !last.is_running());
-        let others = self.brokers.iter().filter(|id| **id != last.id);
-        others.for_each(|id| self.start_broker(*id));
+        let others = self.layout.brokers.iter().filter(|id| **id != last.id);
+        others.for_each(|id| self.start_node(*id));
         self.wait(SESSION_MS);
         last.crash(Crash::Kill);
         self.step_when(|| !self.is_active(last));
         last.mount_disk();
-        self.start_broker(last.id);
+        self.start_node(last.id);
         // Random failures would start before the controller knows where the replicas are.
         self.run_until(RECOVERY_MS_MAX, || !self.has_lagging_replica()).then_some(())
     }
@@ -269,7 +272,7 @@ impl Cluster {
     fn move_loading_coordinator(&self) -> Option<()> {
         // Until then, the log is only in memory.
         self.wait(WARM_UP_MS * 2);
-        let topic_id = self.controller.borrow().image().topics.id_of(CONSUMER_OFFSETS)?;
+        let topic_id = self.history.image().topics.id_of(CONSUMER_OFFSETS)?;
         for partition in 0..super::admin::OFFSETS_PARTITIONS {
             let id = TopicPartition { topic_id, partition };
             let (leader, slow) = self.leader_and_follower(id)?;
@@ -280,7 +283,9 @@ impl Cluster {
             for (next, ms) in
                 [(slow.id, LOAD_MS / 10), (leader, LOAD_MS / 2), (slow.id, LOAD_MS * 2)]
             {
-                self.controller.borrow_mut().prefer(id, next);
+                let mut replicas = self.history.partition(id)?.replicas;
+                replicas.sort_by_key(|other| *other != next);
+                self.move_partition(id, Some(replicas), true);
                 self.wait(ms);
             }
         }

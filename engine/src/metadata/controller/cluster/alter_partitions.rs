@@ -110,6 +110,7 @@ fn check_isr(partition: &PartitionImage, change: &IsrChange) -> Result<(), Contr
 fn check_eligible(cluster: &Cluster, change: &IsrChange) -> Result<(), ControllerError> {
     for &(id, epoch) in &change.isr {
         let problem = match cluster.broker(id) {
+            Some(_) if inject_fault!(AdmitIneligibleReplica) => continue,
             None => "is not registered",
             Some(broker) if broker.in_controlled_shutdown => "is shutting down",
             Some(broker) if broker.fenced => "is fenced",

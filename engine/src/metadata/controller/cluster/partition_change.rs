@@ -174,6 +174,8 @@ impl<'a> Target<'a> {
 
     fn clean_leader(&self) -> Option<NodeId> {
         let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
+        let complete =
+            if inject_fault!(ElectIncompleteReplica) { &self.replicas } else { complete };
         let preferred = self.replicas.first().filter(|_| self.election == Election::Preferred);
         let candidates = preferred.into_iter().chain([&self.current.leader]).chain(&self.replicas);
         candidates.copied().find(|id| complete.contains(id) && self.can_lead(*id))

@@ -61,18 +61,15 @@ pub struct TransactionClients {
 
 impl Cluster {
     /// Creates the topics and starts the workers.
-    pub fn start_transactions(
-        &self,
-        clients: &Rc<Clients>,
-        offsets: TopicId,
-    ) -> Rc<TransactionClients> {
+    pub fn start_transactions(&self, offsets: TopicId) -> Rc<TransactionClients> {
+        let clients = &self.clients;
         let (level, protocol) = match self.context.rng.below(4) {
             0 => (1, TransactionProtocol::V1),
             1 => (2, TransactionProtocol::V1),
             _ => (2, TransactionProtocol::V2),
         };
         self.context.trace(|| format!("transaction.version={level}, clients use {protocol:?}"));
-        self.controller.borrow_mut().set_feature(TRANSACTION_VERSION, level);
+        self.lower_feature(TRANSACTION_VERSION, level);
         self.create_topic(TRANSACTION_STATE, PARTITIONS_PER_TOPIC, &COORDINATOR_LOG_CONFIGS);
         let input = self.create_topic(INPUT, PARTITIONS_PER_TOPIC, &[("min.insync.replicas", "2")]);
         self.create_topic(OUTPUT, PARTITIONS_PER_TOPIC, &[]);

@@ -91,7 +91,7 @@ impl Transport for SimTransport {
         let broker = address.map_or_else(
             || clients.random_broker(),
             |address| {
-                let mut brokers = clients.machines.iter().map(|machine| machine.id);
+                let mut brokers = clients.brokers.iter().copied();
                 brokers.find(|id| host_port(*id).to_string() == address).expect("it is a broker")
             },
         );

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -357,6 +358,13 @@ impl RecoveryPoints {
             }
         }
     }
+}
+
+/// A new id for a directory or a cluster. The keys of a `RandomState` come from the operating system.
+#[must_use]
+pub fn random_uuid() -> millrace_engine::types::Uuid {
+    let random = || u128::from(RandomState::new().hash_one(()));
+    millrace_engine::metadata::bootstrap::random_uuid(&mut || random() << 64 | random())
 }
 
 /// An error that names the file or directory.

@@ -16,7 +16,7 @@ use millrace_engine::log::partition_metadata::PARTITION_METADATA;
 use millrace_engine::metadata::image::{MetadataImage, Provenance};
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::loader::{LoadError, LoadedMetadata, MetadataLoader};
-use millrace_engine::metadata::quorum_state::QuorumState;
+use millrace_engine::metadata::quorum_state::{QUORUM_STATE, QuorumState};
 use millrace_engine::metadata::snapshot::{self, SnapshotId};
 use millrace_engine::record::control::{ControlRecord, Voter, VoterEndpoint, VoterKey};
 use millrace_engine::types::{LeaderEpoch, NodeId, TimestampMs};
@@ -25,7 +25,6 @@ use crate::directory::{LogDirectory, PartitionFiles, lock_error, with_path};
 use crate::segment::{SegmentReader, TailContent};
 use crate::wal_dir::read_meta;
 
-const QUORUM_STATE: &str = "quorum-state";
 /// Added to the end of the log and to the next producer id.
 const OFFSET_MARGIN: i64 = 1_000_000_000;
 /// Added to the epoch of the quorum, and to both epochs of each partition.
@@ -86,9 +85,8 @@ pub fn recover(
         copy_files(&path, &copy_path(&path, id))?;
         replace_file(&path, &id.file_name(), bytes).map_err(|error| with_path(&path, &error))?;
     }
-    let state = QuorumState { leader_id: -1, leader_epoch: id.epoch, voted_id: -1 };
-    let no_node = VoterKey { id: -1, directory_id: Default::default() };
-    replace_file(&path, QUORUM_STATE, state.to_json(no_node, 1))
+    let state = QuorumState { epoch: id.epoch, ..QuorumState::default() };
+    replace_file(&path, QUORUM_STATE, state.to_json(true))
         .and_then(|()| remove_old_log(&path, id))
         .map_err(|error| with_path(&path, &error))?;
     print_next_steps(survivor.node_id, id, &copy_path(&path, id), out)
@@ -110,7 +108,7 @@ fn identify(survivor: &Survivor) -> io::Result<VoterKey> {
 }
 
 /// Loads the newest readable snapshot and the batches that continue it, and reports what it has to leave out.
-fn load(files: &PartitionFiles, out: &mut dyn Write) -> io::Result<LoadedMetadata> {
+pub(crate) fn load(files: &PartitionFiles, out: &mut dyn Write) -> io::Result<LoadedMetadata> {
     let ids = files.other_files.iter().filter_map(|name| SnapshotId::from_file_name(name));
     let ids: BTreeSet<_> = ids.filter(|id| id.end_offset > 0).collect();
     let mut loader = MetadataLoader::new();
@@ -179,8 +177,8 @@ fn describe(loaded: &LoadedMetadata, key: VoterKey, out: &mut dyn Write) -> io::
 
 /// KRaft may have reached a higher epoch than its log has. The margin covers that if the file is unreadable.
 fn last_epoch(dir: &Path, loaded: &LoadedMetadata) -> LeaderEpoch {
-    let text = fs::read_to_string(dir.join(QUORUM_STATE)).unwrap_or_default();
-    QuorumState::parse(&text).map_or(0, |state| state.leader_epoch).max(loaded.epoch)
+    let bytes = fs::read(dir.join(QUORUM_STATE)).unwrap_or_default();
+    QuorumState::parse(&bytes).map_or(0, |state| state.epoch).max(loaded.epoch)
 }
 
 /// Adds the margins.
@@ -253,6 +251,7 @@ fn print_next_steps(
         "  1. Start this controller.",
         "  2. Start the other controllers with empty metadata directories, and add them if they do not join by themselves.",
         "  3. Restart the brokers that have registered after the last change. Then check topics, ACLs and users.",
+        "  4. Partitions stay offline if their last leader is lost. Accept another replica with an unclean leader election.",
         "Never start another controller with its old metadata directory.",
     ] {
         writeln!(out, "{line}")?;

@@ -12,10 +12,11 @@ use millrace_engine::boot::cluster::{JoinCluster, JoinContext};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
+use millrace_engine::metadata::controller::call::AssignLogDir;
 use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::{CONTROLLER_SHARD, ShardClient};
 use millrace_engine::shard::call::{AwaitRecovery, GetLogDirAssignments};
-use millrace_engine::types::{NodeId, Uuid};
+use millrace_engine::types::{NodeId, Offset, Uuid};
 
 use super::connection::NodeErrorCause;
 use super::controlled_shutdown::ShutdownRequest;
@@ -155,6 +156,8 @@ struct Status {
     is_suspended: bool,
     wants_shutdown: bool,
     offline_log_dirs: Vec<Uuid>,
+    /// The offset of the metadata while a broker shuts down, which waits until the others have reported it.
+    awaited_offset: Option<Offset>,
 }
 
 impl<E: Env> Member<E> {
@@ -210,6 +213,8 @@ impl<E: Env> Member<E> {
         for call in calls {
             call.await;
         }
+        // The controllers elect a broker when they unfence it, but only for replicas in the log directories that it has now.
+        self.send_log_dirs(&self.unreported_log_dirs().await).await;
         self.is_recovered.set(true);
         self.recovered.raise();
         while self.is_fenced.get() {
@@ -229,7 +234,7 @@ impl<E: Env> Member<E> {
         if !registered.log_dirs.is_empty() && !registered.log_dirs.iter().any(|id| own.contains(id))
         {
             tracing::warn!(
-                "THE LOG DIRECTORIES ARE NEW to the cluster, which knows node.id={} with others: all replicas are copied from other \
+                "THE LOG DIRECTORIES ARE NEW to the cluster, which knows node.id={} with others: missing replicas are copied from other \
                  brokers; if a disk is only not mounted, stop this broker, mount it and start again",
                 self.settings.node_id
             );
@@ -360,7 +365,11 @@ impl<E: Env> Member<E> {
     }
 
     fn status(&self) -> Status {
+        let image = self.client.image();
+        let mut brokers = image.cluster.brokers.values();
+        let is_awaited = brokers.any(|broker| broker.in_controlled_shutdown && !broker.fenced);
         Status {
+            awaited_offset: is_awaited.then_some(image.provenance.offset),
             is_recovered: self.is_recovered.get(),
             is_suspended: self.client.signals().suspension.is_active(),
             wants_shutdown: self.shutdown.is_requested(),
@@ -390,7 +399,12 @@ impl<E: Env> Member<E> {
                             "no controller has answered heartbeats for broker.session.timeout.ms ({session_ms} ms): if \
                              the quorum is available to others, they lead this broker's partitions now");
                     }
-                    if status.wants_shutdown && is_expired {
+                    // The whole cluster may be stopping, and a container has only 10 s for that.
+                    let is_gone = matches!(
+                        error.cause,
+                        NodeErrorCause::Connect(_) | NodeErrorCause::Resolve(_)
+                    );
+                    if status.wants_shutdown && (is_expired || is_gone) {
                         self.shutdown.finish();
                     }
                     Some(self.settings.cluster.heartbeat_interval_ms.min(REGISTRATION_RETRY_MS))
@@ -511,28 +525,33 @@ impl<E: Env> Member<E> {
         let (mut reported, mut repeat_at) = (Vec::new(), env.now());
         while !self.client.is_stopping() {
             self.pause(HEARTBEAT_CHECK_INTERVAL_MS).await;
-            if self.client.image().features.metadata_version() < LOG_DIRS_VERSION {
-                continue;
-            }
-            let replicas = self.client.call(CONTROLLER_SHARD, GetLogDirAssignments).await;
+            let replicas = self.unreported_log_dirs().await;
             // The metadata contain them soon after the controllers have accepted the report.
             if replicas.is_empty() || (replicas == reported && env.now() < repeat_at) {
                 continue;
             }
-            let (node_id, epoch) = (self.settings.node_id, self.client.broker_epoch());
-            for request in log_dir_assignments::requests(node_id, epoch, &replicas) {
-                let error = match self.controllers.call(&request).await {
-                    Ok(response) if response.error_code == 0 => continue,
-                    Ok(response) => format!("error {}", response.error_code),
-                    Err(error) => error.to_string(),
-                };
-                tracing::warn!(
-                    error,
-                    "cannot report the log directories of replicas: trying again"
-                );
-            }
+            self.send_log_dirs(&replicas).await;
             reported = replicas;
             repeat_at = env.now().plus_ms(self.settings.cluster.heartbeat_interval_ms);
+        }
+    }
+
+    async fn unreported_log_dirs(&self) -> Vec<AssignLogDir> {
+        if self.client.image().features.metadata_version() < LOG_DIRS_VERSION {
+            return Vec::new();
+        }
+        self.client.call(CONTROLLER_SHARD, GetLogDirAssignments).await
+    }
+
+    async fn send_log_dirs(&self, replicas: &[AssignLogDir]) {
+        let (node_id, epoch) = (self.settings.node_id, self.client.broker_epoch());
+        for request in log_dir_assignments::requests(node_id, epoch, replicas) {
+            let error = match self.controllers.call(&request).await {
+                Ok(response) if response.error_code == 0 => continue,
+                Ok(response) => format!("error {}", response.error_code),
+                Err(error) => error.to_string(),
+            };
+            tracing::warn!(error, "cannot report the log directories of replicas: trying again");
         }
     }
 

@@ -22,6 +22,9 @@ use crate::quantity::quantity;
 impl Backup<'_> {
     pub(super) fn copy_metadata(&mut self) -> io::Result<()> {
         let dir = FileName { log_dir: 0, path: METADATA_DIR.to_owned() };
+        if self.source.has_controller {
+            return self.snapshot_metadata(&dir);
+        }
         let (snapshot_end, log) = self.copy_snapshots_and_log(&dir)?;
         // A broker of a cluster has only snapshots, which may be older than its partitions.
         if log.end < snapshot_end.max(1) {

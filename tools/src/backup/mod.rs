@@ -12,6 +12,7 @@
 //! the two reads finds each record.
 
 pub mod command;
+mod controller;
 mod copy_log;
 mod manifest;
 mod metadata;
@@ -134,12 +135,10 @@ impl Backup<'_> {
         let stopped_at = self.source.stopped_at();
         for name in self.source.small_files()? {
             if name.path == META_PROPERTIES
-                && let meta @ MetaProperties { wal: Some(_), .. } =
-                    read_meta(&self.source.log_dirs()[name.log_dir])?
+                && let Some(meta) = self.changed_meta(name.log_dir)?
             {
-                // The segments of a backup have all records, so it needs no WAL directory.
                 let mut file = self.output.create(&name)?;
-                file.write(MetaProperties { wal: None, ..meta }.to_text().as_bytes());
+                file.write(meta.to_text().as_bytes());
                 file.finish(None)?;
             } else if let Some(file) = source::open_if_present(&self.source.path(&name))? {
                 self.output.copy(&name, &file)?;
@@ -164,6 +163,16 @@ impl Backup<'_> {
         repairs.apply(&mut self.output)?;
         self.problems.extend(repairs.problems);
         Ok(true)
+    }
+
+    /// The `meta.properties` of a directory's copy, if it differs from the original.
+    fn changed_meta(&self, log_dir: usize) -> io::Result<Option<MetaProperties>> {
+        let meta = read_meta(&self.source.log_dirs()[log_dir])?;
+        let is_of_voter = log_dir == 0 && self.source.has_controller;
+        let directory_id = meta.directory_id.filter(|_| !is_of_voter);
+        // The segments of a backup have all records, so it needs no WAL directory.
+        let copy = MetaProperties { directory_id, wal: None, ..meta.clone() };
+        Ok((copy != meta).then_some(copy))
     }
 
     /// Copies `__transaction_state`, and returns the time of the cut.

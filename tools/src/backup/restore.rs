@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use super::controller::assign_directory_id;
 use super::manifest::{Checksum, FileName, Manifest, log_dir_path};
 use super::output::Output;
 use super::source::open_if_present;
@@ -51,6 +52,7 @@ pub fn restore(
         verify_files(backup, &manifest, |name, file| output.copy(name, file))?;
         let repairs = find_repairs(&manifest, log_dirs)?;
         repairs.apply(&mut output)?;
+        assign_directory_id(&mut output, &log_dirs[0])?;
         output.finish().map(|_| repairs)
     };
     let repairs = copy().map_err(|error| targets.discard(&error))?;

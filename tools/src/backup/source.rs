@@ -7,7 +7,6 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use millrace_controller::STATE_FILE;
 use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::boot::first_release::is_first_release_file_name;
 use millrace_engine::boot::lock::RESTORE_MARKER;
@@ -26,6 +25,7 @@ use millrace_engine::types::{NodeId, TopicPartition, Uuid};
 use rustix::fs::OFlags;
 
 use super::ATTEMPTS_MAX;
+use super::controller::has_log_of_quorum;
 use super::manifest::FileName;
 use crate::directory::{LogDirectory, RecoveryPoints, with_path};
 use crate::wal_dir::read_meta;
@@ -35,6 +35,8 @@ pub(super) struct Source {
     paths: Vec<PathBuf>,
     pub node_id: NodeId,
     pub ids: LogDirs,
+    /// Whether the first directory is that of a controller of a quorum.
+    pub has_controller: bool,
     /// The offsets that the logs had at least reached when the backup began.
     pub recovery_points: LogOffsets,
 }
@@ -57,11 +59,8 @@ impl Source {
                     "has the format of the first release: start this release on it first",
                 );
             }
-            if path.join(METADATA_DIR).join(STATE_FILE).exists() {
-                return refuse(
-                    "belongs to a controller of a quorum, and a restored copy would vote with an old log: make backups on nodes with \
-                     process.roles=broker",
-                );
+            if index > 0 && has_log_of_quorum(path) {
+                return refuse("has the metadata log of a controller: name it first");
             }
             if let RecoveryPoints::ByLog(points) = read_log_directory(path)?.recovery_points() {
                 merge_offsets(&mut recovery_points, points);
@@ -82,7 +81,7 @@ impl Source {
             }
             if index == 0 && !names.contains(METADATA_DIR) {
                 return refuse(&format!(
-                    "has no {METADATA_DIR}: name all directories of log.dirs, in their order"
+                    "has no {METADATA_DIR}: name all directories of log.dirs, in their order, after the metadata.log.dir of a controller"
                 ));
             }
             metas.push(meta);
@@ -90,7 +89,8 @@ impl Source {
         let node_id = metas.first().and_then(|meta| meta.node_id).unwrap_or_default();
         let ids = metas.iter().map(|meta| Some(meta.directory_id.unwrap_or_default()));
         let ids = LogDirs::new(node_id, ids.collect());
-        Ok(Self { paths: paths.to_vec(), node_id, ids, recovery_points })
+        let has_controller = paths.first().is_some_and(|path| has_log_of_quorum(path));
+        Ok(Self { paths: paths.to_vec(), node_id, ids, has_controller, recovery_points })
     }
 
     pub fn log_dirs(&self) -> &[PathBuf] {

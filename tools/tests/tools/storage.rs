@@ -1,6 +1,6 @@
 //! Tests of `storage`, and of the other commands on the directory of a controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,6 +20,7 @@ use crate::test_log_dir::{TOPIC_ID, TestLogDir};
 
 const DYNAMIC: &str = "controller.quorum.bootstrap.servers=a:9093,b:9093";
 const STATIC: &str = "controller.quorum.voters=1@a:9093,2@b:9093";
+const SINGLE: &str = "process.roles=broker,controller\ncontroller.quorum.bootstrap.servers=a:9093";
 const VOTERS: &str = "2@[::1]:9093:MvDxzVmcRsaTz33bUuRU6A,1@a:9093:JEXY6aqzQY-32P5TStzaFg";
 const SEGMENT: &str = "00000000000000000000.log";
 
@@ -174,6 +175,14 @@ fn format_gives_no_new_identity_to_an_old_log() {
 }
 
 #[test]
+fn format_keeps_the_metadata_of_a_single_node_in_its_first_log_directory() {
+    let node = Node::new("single", &format!("{SINGLE}\nlog.dirs=data,another"));
+    let output = node.storage("format -t c -s", 0);
+    assert!(output.contains("metadata voter directory data "), "{output}");
+    assert!(node.path("data").join(METADATA_DIR).is_dir() && !node.path("meta").exists());
+}
+
+#[test]
 fn recovery_makes_the_survivor_the_only_voter_and_can_be_repeated() {
     let node = Node::with_log("recovery");
     let before = files(&node.log());
@@ -191,8 +200,8 @@ fn recovery_makes_the_survivor_the_only_voter_and_can_be_repeated() {
     let id = SnapshotId { end_offset: 1_000_000_003, epoch: 1_000_003 };
     let after = files(&node.log());
     assert_eq!(after.keys().collect::<Vec<_>>(), [&id.file_name(), STATE_FILE, "quorum-state"]);
-    let state = QuorumState::parse(std::str::from_utf8(&after["quorum-state"]).unwrap()).unwrap();
-    assert_eq!(state.leader_epoch, id.epoch);
+    let state = QuorumState::parse(&after["quorum-state"]).unwrap();
+    assert_eq!(state.epoch, id.epoch);
     let Snapshot { image, voters, .. } = read_snapshot(&node.log().join(id.file_name()));
     let keys: Vec<_> = voters.iter().map(|it| (it.key.id, Some(it.key.directory_id))).collect();
     assert_eq!(keys, [(1, node.meta("meta").directory_id)]);
@@ -226,13 +235,12 @@ fn recovery_uses_what_precedes_damage_and_refuses_an_empty_log() {
 }
 
 #[test]
-fn offline_commands_read_the_log_of_a_voter_but_neither_change_nor_copy_it() {
+fn offline_commands_read_the_log_of_a_voter_but_do_not_change_it() {
     let node = Node::with_log("offline");
     fs::write(node.path("meta/.kafka_cleanshutdown"), r#"{"version":0,"brokerEpoch":1}"#).unwrap();
     node.run("verify meta --deep", 0);
     assert!(node.run(&format!("inspect meta/{METADATA_DIR} --records"), 0).contains("orders"));
     assert!(node.run("repair meta --accept-loss", 0).contains("no corrupt records"));
-    assert!(node.run("backup meta --to copy", 2).contains("would vote with an old log"));
 
     let mut bytes = fs::read(node.log().join(SEGMENT)).unwrap();
     bytes[70] ^= 0x55;
@@ -240,4 +248,39 @@ fn offline_commands_read_the_log_of_a_voter_but_neither_change_nor_copy_it() {
     node.run("verify meta", 1);
     assert!(node.run("repair meta --accept-loss", 1).contains("a voter must not lose records"));
     assert_eq!(fs::read(node.log().join(SEGMENT)).unwrap(), bytes);
+}
+
+#[test]
+fn restored_controller_has_the_metadata_but_is_no_voter() {
+    let node = Node::with_log("backup");
+    let (voter, data) = (node.meta("meta"), node.meta("data"));
+    assert!(node.run("backup data meta --to copy", 2).contains("after the metadata.log.dir"));
+    node.run("backup meta data --to copy", 0);
+    let mut ids = BTreeSet::from([voter.directory_id, None]);
+    for _ in 0..2 {
+        for dir in ["meta", "data"] {
+            fs::remove_dir_all(node.path(dir)).unwrap();
+        }
+        node.run("restore copy --to meta data", 0);
+        let restored = node.meta("meta");
+        assert!(ids.insert(restored.directory_id), "{restored:?}");
+        assert_eq!(MetaProperties { directory_id: voter.directory_id, ..restored }, voter);
+        assert_eq!(node.meta("data"), data);
+    }
+    let snapshot = SnapshotId { end_offset: 3, epoch: 3 }.file_name();
+    assert_eq!(files(&node.log()).keys().collect::<Vec<_>>(), [&snapshot]);
+    let output = node.storage("recover-quorum --execute", 0);
+    assert!(output.contains("LastOffset:  2") && output.contains("Topics:      1"), "{output}");
+}
+
+#[test]
+fn backup_reports_a_damaged_log_of_a_controller_and_refuses_an_empty_one() {
+    let node = Node::with_log("backup-damage");
+    let mut bytes = fs::read(node.log().join(SEGMENT)).unwrap();
+    let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    bytes[last] ^= 0x55;
+    fs::write(node.log().join(SEGMENT), bytes).unwrap();
+    assert!(node.run("backup meta --to copy", 1).contains("the metadata may be outdated"));
+    fs::remove_file(node.log().join(SEGMENT)).unwrap();
+    assert!(node.run("backup meta --to other", 2).contains("has no readable metadata"));
 }

@@ -5,7 +5,6 @@ mod info;
 pub(super) mod release;
 pub(super) mod voters;
 
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -14,9 +13,8 @@ use clap::{Args, Subcommand};
 use millrace::config::storage::StorageConfig;
 use millrace_client::clock::unix_ms;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::metadata::bootstrap;
 use millrace_engine::record::control::VoterEndpoint;
-use millrace_engine::types::Uuid;
+use millrace_tools::directory::random_uuid;
 use millrace_tools::quorum_recovery::{self, Survivor};
 
 use super::error::{CommandError, invalid};
@@ -107,10 +105,4 @@ pub(super) fn read_meta(dir: &Path) -> Result<Option<MetaProperties>, CommandErr
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => invalid(format!("Error loading {}: {error}", path.display())),
     }
-}
-
-/// The keys of a `RandomState` come from the operating system.
-fn random_uuid() -> Uuid {
-    let random = || u128::from(RandomState::new().hash_one(()));
-    bootstrap::random_uuid(&mut || random() << 64 | random())
 }

@@ -100,11 +100,11 @@ pub enum LaunchError {
     },
     /// A controller would begin a new metadata log although the node has one.
     #[error(
-        "the metadata log is in {}, and not in metadata.log.dir: move that directory to {}, or delete it if this node was only \
-         a broker", found.display(), expected.display()
+        "the metadata log is in {}, but metadata.log.dir, or else the first of log.dirs, puts it in {}: correct these settings, \
+         move that directory, or delete it if this node was only a broker", found.display(), expected.display()
     )]
     LogOutsideMetadataLogDir {
-        /// The log in the first of `log.dirs`.
+        /// The log in one of `log.dirs`.
         found: PathBuf,
         /// Its place in `metadata.log.dir`.
         expected: PathBuf,

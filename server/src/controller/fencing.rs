@@ -46,6 +46,7 @@ enum Probe {
 struct Watched {
     epoch: i64,
     is_fenced: bool,
+    endpoints: Vec<HostPort>,
     /// The addresses that have accepted a connection.
     addresses: Vec<SocketAddr>,
     /// The client's end of the open connection with the last heartbeat.
@@ -73,15 +74,21 @@ impl<E: Env> EarlyFencing<E> {
         for broker in registered {
             let (id, epoch) = (broker.id, broker.epoch);
             let watched = known.remove(&id).filter(|watched| watched.epoch == epoch);
-            let watched =
-                watched.unwrap_or(Watched { epoch, is_fenced: true, ..Watched::default() });
-            let is_new = watched.is_fenced && !broker.fenced && watched.addresses.is_empty();
-            self.brokers.borrow_mut().insert(id, Watched { is_fenced: broker.fenced, ..watched });
-            if is_new {
+            let watched = watched.unwrap_or_else(|| {
                 let endpoints = broker.endpoints.iter().take(PROBED_MAX);
                 let endpoints =
                     endpoints.map(|it| HostPort { host: it.host.to_string(), port: it.port });
-                self.env.spawn(Rc::clone(self).learn(id, epoch, endpoints.collect()));
+                Watched {
+                    epoch,
+                    is_fenced: true,
+                    endpoints: endpoints.collect(),
+                    ..Watched::default()
+                }
+            });
+            let is_new = watched.is_fenced && !broker.fenced && watched.addresses.is_empty();
+            self.brokers.borrow_mut().insert(id, Watched { is_fenced: broker.fenced, ..watched });
+            if is_new {
+                self.env.spawn(Rc::clone(self).learn(id, epoch));
             }
         }
     }
@@ -124,7 +131,8 @@ impl<E: Env> EarlyFencing<E> {
     /// unless the directory is a copy.
     pub async fn on_successor(&self, id: NodeId, epoch: i64) {
         let Some(addresses) = self.addresses_without_heartbeats(id, epoch) else { return };
-        if addresses.is_empty() {
+        // A fenced broker leads nothing, and usually has no session.
+        if addresses.is_empty() && self.with_broker(id, epoch, |it| it.is_fenced) == Some(false) {
             self.pause(HEARTBEAT_WAIT_MS).await;
         }
         if self.probe_all(&addresses).await >= Probe::Silent
@@ -153,7 +161,9 @@ impl<E: Env> EarlyFencing<E> {
         self.env.sleep_until(self.env.now().plus_ms(ms)).await;
     }
 
-    async fn learn(self: Rc<Self>, id: NodeId, epoch: i64, mut endpoints: Vec<HostPort>) {
+    async fn learn(self: Rc<Self>, id: NodeId, epoch: i64) {
+        let mut endpoints =
+            self.with_broker(id, epoch, |it| it.endpoints.clone()).unwrap_or_default();
         for delay_ms in LEARNING_DELAYS_MS {
             self.pause(delay_ms).await;
             if endpoints.is_empty() || self.with_broker(id, epoch, |it| !it.is_fenced) != Some(true)
@@ -172,11 +182,27 @@ impl<E: Env> EarlyFencing<E> {
         let addresses = resolve(&self.env, endpoint).await.unwrap_or_default();
         for address in addresses.into_iter().take(PROBED_MAX) {
             if self.probe(address).await == Probe::Accepted {
-                self.with_broker(id, epoch, |watched| watched.addresses.push(address));
+                self.with_broker(id, epoch, |watched| {
+                    watched.addresses.retain(|known| *known != address);
+                    watched.addresses.insert(0, address);
+                    watched.addresses.truncate(PROBED_MAX);
+                });
                 return true;
             }
         }
         false
+    }
+
+    /// Whether an endpoint accepts a connection, perhaps at a new address of its name.
+    async fn is_reachable(&self, id: NodeId, epoch: i64) -> bool {
+        let endpoints = self.with_broker(id, epoch, |it| it.endpoints.clone()).unwrap_or_default();
+        let attempts = endpoints.iter().map(|endpoint| {
+            race(self.learn_endpoint(id, epoch, endpoint), async {
+                self.pause(PROBE_TIMEOUT_MS).await;
+                false
+            })
+        });
+        join_all(attempts).await.contains(&true)
     }
 
     /// Ends the session if all addresses give at least `evidence`, twice in a row. A heartbeat ends the check.
@@ -187,6 +213,7 @@ impl<E: Env> EarlyFencing<E> {
             let Some(addresses) = suspect() else { return };
             if self.probe_all(&addresses).await >= evidence
                 && self.probe_all(&addresses).await >= evidence
+                && !self.is_reachable(id, epoch).await
                 && suspect().is_some()
             {
                 if self.with_broker(id, epoch, |watched| watched.is_fenced) == Some(false) {

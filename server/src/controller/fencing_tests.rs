@@ -3,19 +3,21 @@
 use std::future::Future;
 
 use millrace_engine::io::network::{ListenSocket, Network};
-use millrace_engine::io::sim::SimEnv;
+use millrace_engine::io::sim::{Sim, SimEnv, Wire};
 use millrace_engine::metadata::record::{Endpoint, RegisterBroker};
 
 use super::*;
-use crate::cluster::test_node::on_shard;
 
 const ID: NodeId = 4;
 const EPOCH: i64 = 17;
 
 /// A controller, and a broker that accepts no connection itself, like a paused process.
 struct Scene {
+    sim: Rc<Sim>,
     fencing: Rc<EarlyFencing<SimEnv>>,
     listener: Option<<SimEnv as Network>::Listener>,
+    /// Another endpoint of the broker, on which nothing listens at first.
+    late: SocketAddr,
     /// The broker's end of the connection with its heartbeats.
     client: SocketAddr,
 }
@@ -25,7 +27,9 @@ fn is_ended<F: Future<Output = Scene>>(
     is_reachable: bool,
     events: impl FnOnce(Scene) -> F + 'static,
 ) -> bool {
-    let ended = on_shard(|env| async move {
+    let machine = Rc::new(Sim::new(1));
+    let (sim, env) = (Rc::clone(&machine), machine.env(0));
+    let ended = machine.run(async move {
         let ended = Rc::new(RefCell::new(Vec::new()));
         let log = Rc::clone(&ended);
         let fencing = EarlyFencing::new(env.clone(), move |id, epoch| {
@@ -35,20 +39,26 @@ fn is_ended<F: Future<Output = Scene>>(
         let listener = env.listen("127.0.0.1:0".parse().unwrap(), 64).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let listener = is_reachable.then_some(listener);
+        let late: SocketAddr = "127.0.0.1:9092".parse().unwrap();
+        let endpoint = |port| Endpoint { host: "127.0.0.1".into(), port, ..Endpoint::default() };
         let broker = BrokerImage::from_record(RegisterBroker {
             broker_id: ID,
             broker_epoch: EPOCH,
-            end_points: vec![Endpoint { host: "127.0.0.1".into(), port, ..Endpoint::default() }],
+            end_points: vec![
+                endpoint(port),
+                Endpoint { name: "LATE".into(), ..endpoint(late.port()) },
+            ],
             fenced: false,
             ..RegisterBroker::default()
         });
         fencing.on_brokers([&broker].into_iter());
         fencing.pause(1_000).await;
-        let scene =
-            events(Scene { fencing, listener, client: "127.0.0.1:7".parse().unwrap() }).await;
+        let client = "127.0.0.1:7".parse().unwrap();
+        let scene = events(Scene { sim, fencing, listener, late, client }).await;
         scene.fencing.pause(60_000).await;
         ended.take()
     });
+    let ended = ended.unwrap();
     assert!(ended.iter().all(|session| *session == (ID, EPOCH)), "{ended:?}");
     !ended.is_empty()
 }
@@ -106,4 +116,61 @@ fn process_with_the_same_log_directory_does_not_replace_a_running_one() {
         };
         assert_eq!(is_ended(true, events), expected, "{has_heartbeats} {is_listening}");
     }
+}
+
+#[test]
+fn silence_counts_only_against_the_leader_that_has_closed_its_connections() {
+    for (lost_leader, expected) in [(Some(ID), true), (Some(ID + 1), false), (None, false)] {
+        let events = move |scene: Scene| async move {
+            // This network delivers nothing.
+            scene.sim.attach(&Wire::new(1), "10.0.0.1".parse().unwrap());
+            scene.fencing.on_activation(lost_leader);
+            scene
+        };
+        assert_eq!(is_ended(true, events), expected, "{lost_leader:?}");
+    }
+}
+
+#[test]
+fn endpoint_that_listens_later_than_another_one_keeps_the_session() {
+    assert!(!is_ended(true, |mut scene| async move {
+        let late = scene.fencing.env.listen(scene.late, 64).await.unwrap();
+        scene.fencing.pause(10_000).await;
+        scene.listener = Some(late);
+        scene.fencing.on_heartbeat(ID, EPOCH, Some(scene.client));
+        scene.fencing.on_disconnect(scene.client);
+        scene
+    }));
+}
+
+#[test]
+fn broker_without_a_known_address_has_time_for_a_heartbeat_before_it_is_replaced() {
+    for is_running in [false, true] {
+        let events = move |scene: Scene| async move {
+            let heartbeat = async {
+                scene.fencing.pause(2_000).await;
+                scene.fencing.on_heartbeat(ID, EPOCH, is_running.then_some(scene.client));
+            };
+            futures_lite::future::zip(scene.fencing.on_successor(ID, EPOCH), heartbeat).await;
+            scene
+        };
+        assert_eq!(is_ended(false, events), !is_running);
+    }
+}
+
+#[test]
+fn successor_of_a_fenced_broker_does_not_wait_for_a_heartbeat() {
+    assert!(is_ended(false, |scene| async move {
+        let record = RegisterBroker {
+            broker_id: ID,
+            broker_epoch: EPOCH,
+            fenced: true,
+            ..RegisterBroker::default()
+        };
+        scene.fencing.on_brokers([&BrokerImage::from_record(record)].into_iter());
+        let began = scene.fencing.env.now();
+        scene.fencing.on_successor(ID, EPOCH).await;
+        assert_eq!(scene.fencing.env.now().ms_since(began), 0);
+        scene
+    }));
 }

@@ -21,19 +21,21 @@ const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 pub(super) fn check_metadata_log(config: &BrokerConfig) -> Result<(), LaunchError> {
     let Some(first) = config.log_dirs.first() else { return Ok(()) };
     let configured = config.settings.explicit("metadata.log.dir").map(|dir| Path::new(dir.trim()));
-    let (used, ignored) = match &config.controller {
-        Some(controller) => (&controller.metadata_dir, Some(first.as_path())),
-        None => (first, configured.filter(|_| config.cluster.is_none())),
+    let (used, ignored): (_, Vec<_>) = match &config.controller {
+        Some(controller) => {
+            (&controller.metadata_dir, config.log_dirs.iter().map(PathBuf::as_path).collect())
+        }
+        None => (first, configured.filter(|_| config.cluster.is_none()).into_iter().collect()),
     };
-    let mut dirs = [used.as_path()].into_iter().chain(ignored).map(|dir| dir.join(METADATA_DIR));
+    let expected = used.join(METADATA_DIR);
+    let mut ignored = ignored.iter().map(|dir| dir.join(METADATA_DIR));
     if config.controller.is_none()
-        && let Some(found) = dirs.find(|dir| belongs_to_quorum(dir))
+        && let Some(found) =
+            [expected.clone()].into_iter().chain(ignored.clone()).find(|dir| belongs_to_quorum(dir))
     {
         return Err(LaunchError::LogOfQuorum { found });
     }
-    let expected = used.join(METADATA_DIR);
-    let found = ignored.map(|dir| dir.join(METADATA_DIR));
-    match found.filter(|found| found.exists() && !expected.exists()) {
+    match ignored.find(|found| found.exists() && !expected.exists()) {
         None => Ok(()),
         Some(found) if config.controller.is_some() => {
             Err(LaunchError::LogOutsideMetadataLogDir { found, expected })
@@ -114,6 +116,28 @@ mod tests {
         assert!(error.contains("metadata.log.dir: move"), "{error}");
         std::fs::rename(&metadata, &data).unwrap();
         check_metadata_log(&config).unwrap();
+        std::fs::remove_dir_all(root).unwrap();
+    }
+
+    #[test]
+    fn controller_refuses_a_metadata_log_in_a_later_log_directory() {
+        let root = std::env::temp_dir().join(format!("millrace-reordered-{}", std::process::id()));
+        std::fs::create_dir_all(root.join("a").join(METADATA_DIR)).unwrap();
+        let check = |dirs: &str| {
+            let text = format!(
+                "process.roles=controller\nnode.id=1\nlisteners=C://:9093\ncontroller.listener.names=C\n\
+                 controller.quorum.voters=1@a:9093\n{}",
+                dirs.replace('/', &format!("{}/", root.display()))
+            );
+            let host = HostEnvironment { cores: 1, host_name: None };
+            check_metadata_log(&load(text.as_bytes(), &[], &host).unwrap().config)
+        };
+        check("log.dirs=/a,/b").unwrap();
+        check("log.dirs=/b,/a\nmetadata.log.dir=/a").unwrap();
+        for dirs in ["log.dirs=/b,/a", "log.dirs=/b,/a\nmetadata.log.dir=/c"] {
+            let error = check(dirs).unwrap_err().to_string();
+            assert!(error.contains("correct these settings"), "{dirs}: {error}");
+        }
         std::fs::remove_dir_all(root).unwrap();
     }
 

@@ -2,6 +2,7 @@
 
 use millrace::protocol::messages::create_topics::CreateTopicsRequestTopic;
 use millrace::protocol::messages::{CreateTopicsRequest, DescribeClusterRequest, MetadataRequest};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::broker::{Broker, pause, unused_port, wait_until};
 
@@ -69,6 +70,24 @@ fn signal_ends_the_wait_for_a_quorum() {
     node.wait_for_log("the controller accepts connections");
     node.terminate();
     assert!(node.process.wait().unwrap().success(), "{}", node.log());
+}
+
+#[test]
+fn signal_ends_a_registration_that_gets_no_response() {
+    let combined = settings(0, &[unused_port()]);
+    let enable = "millrace.controller.quorum.enable=true";
+    let voters = combined[2].replace("bootstrap.servers=", "voters=0@");
+    let controller =
+        Broker::start("registered", &[texts(&combined), vec![enable, &voters]].concat());
+    // The id is in use, so the broker keeps trying.
+    let own = ["process.roles=broker", "listeners=PLAINTEXT://127.0.0.1:0"];
+    let mut broker = Broker::spawn("registering", &[&texts(&combined), &own[..]].concat());
+    broker.wait_for_log("waiting to register with the controllers");
+    kill_process(Pid::from_child(&controller.process), Signal::STOP).unwrap();
+    pause(500);
+    broker.terminate();
+    wait_until(|| broker.process.try_wait().unwrap().is_some());
+    assert!(broker.process.wait().unwrap().success(), "{}", broker.log());
 }
 
 #[test]

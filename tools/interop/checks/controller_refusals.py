@@ -95,7 +95,7 @@ def bad_nodes(context: Context) -> None:
         for original in cluster.nodes:
             twin = CombinedNode(cluster, original.id)
             twin.data, twin.log, twin.file = (context.work / f"twin-{twin.id}{suffix}" for suffix in ("", ".log", ".properties"))
-            expect_refusal(twin, f"node.id={twin.id}", "an id of its own")
+            expect_refusal(twin, f"node.id={twin.id}", "give each node an id")
             expect(not (twin.data / "meta.properties").exists(), f"the second node {twin.id} has got an identity")
         expect(voters(cluster) == before, "a node with a duplicate id has changed the voters")
 

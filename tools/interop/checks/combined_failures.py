@@ -1,4 +1,4 @@
-"""The transaction checker of `millrace-bench verify`, while combined nodes in network namespaces are killed, frozen and cut off."""
+"""The transaction checker of `millrace-bench verify`, while combined nodes in network namespaces are killed, frozen and isolated."""
 
 import json
 import random
@@ -22,7 +22,7 @@ from .idempotent_producers import Process
 PASSES = max(2, ROUNDS // 10) if IS_LONG or ROUNDS else 1
 # Enough that most workers have had their turn.
 COMMITS_MIN = 10
-# How long a fenced node stays frozen or cut off. Requests and transactions time out after 30 s.
+# How long a fenced node stays frozen or isolated. Requests and transactions time out after 30 s.
 UNAWARE_SECONDS_MAX = 2 if PASSES == 1 else 40
 
 
@@ -120,7 +120,7 @@ class NodeFailures(Failures):
         return [*of_nodes, self.cut_between_brokers, self.cut_from_clients]
 
 
-@check("controllers: the transaction checker finds no anomaly while combined nodes are killed, frozen and cut off",
+@check("controllers: the transaction checker finds no anomaly while combined nodes are killed, frozen and isolated",
        needs=("venv", "network"), stage=FRESH, targets=("millrace",), seconds=400 if PASSES == 1 else 900 * PASSES, quick=False)
 def transactions(context: Context) -> None:
     settings = {**SETTINGS, **SHORT_SESSIONS, "millrace.shards": 2, "transaction.state.log.num.partitions": 4}

@@ -93,10 +93,11 @@ def bad_nodes(context: Context) -> None:
     with three_nodes(context) as cluster:
         before = start_with_records(context, 300)
         for original in cluster.nodes:
-            twin = CombinedNode(cluster, original.id)
-            twin.data, twin.log, twin.file = (context.work / f"twin-{twin.id}{suffix}" for suffix in ("", ".log", ".properties"))
-            expect_refusal(twin, f"node.id={twin.id}", "give each node an id")
-            expect(not (twin.data / "meta.properties").exists(), f"the second node {twin.id} has got an identity")
+            second = CombinedNode(cluster, original.id)
+            second.data = context.work / f"second-{second.id}"
+            second.log, second.file = second.data.with_suffix(".log"), second.data.with_suffix(".properties")
+            expect_refusal(second, f"node.id={second.id}", "give each node an id")
+            expect(not (second.data / "meta.properties").exists(), f"the second node {second.id} has got an identity")
         expect(voters(cluster) == before, "a node with a duplicate id has changed the voters")
 
         node = cluster.active_controller()

@@ -261,7 +261,7 @@ pub const METADATA_RESERVED_BYTES: u64 = bound(1024 * 1024, 64 * 1024);
 pub const METADATA_RETAINED_BYTES: usize = bound(2 << 20, 1024);
 
 /// A request from one controller to another ends with the message that exceeds this many bytes. It is also the size of a snapshot's parts.
-pub const QUORUM_REQUEST_BYTES: usize = bound(1 << 20, 2048);
+pub const QUORUM_REQUEST_BYTES: usize = bound(256 << 10, 2048);
 
 /// If a write of a coordinator takes longer than this many milliseconds, the disk counts as stalled, and no
 /// session expires until the write has completed.

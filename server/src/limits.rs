@@ -186,6 +186,9 @@ pub const CONTROLLER_CONNECT_TIMEOUT_MS: u64 = 2_000;
 /// `controller.socket.timeout.ms` is set. Milliseconds.
 pub const CONTROLLER_RESPONSE_TIMEOUT_MS: u64 = 5_000;
 
+/// How long a host name may take to resolve. The C library waits 5 s for each name server that is down. Milliseconds.
+pub const RESOLVE_TIMEOUT_MS: u64 = 12_000;
+
 /// Delay before a request to the active controller is sent again. Milliseconds.
 pub const CONTROLLER_RETRY_MS: u64 = 50;
 
@@ -224,6 +227,9 @@ pub const ASSIGNED_REPLICAS_MAX: usize = 2_250;
 
 /// How long a shutdown waits until other brokers lead the partitions of this one, as in Kafka. Seconds.
 pub const CONTROLLED_SHUTDOWN_TIMEOUT_S: u64 = 300;
+
+/// The largest request with which a controller replicates its log. Its listeners accept this size whatever `socket.request.max.bytes` is.
+pub const QUORUM_REQUEST_BYTES_MAX: usize = 16 << 20;
 
 /// How long the controlled shutdown of a node with both roles waits for a quorum, whose nodes may all be stopping. Milliseconds.
 pub const SHUTDOWN_WITHOUT_QUORUM_MS: u64 = 1_500;

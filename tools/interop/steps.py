@@ -164,6 +164,8 @@ def main():
     os.environ.setdefault("MILLRACE_FUZZ_ROUNDS", "5" if arguments.long else "1")
     if arguments.long:
         os.environ["INTEROP_LONG"] = "1"
+        os.environ.setdefault("QUORUM_STEP", "1")
+        os.environ.setdefault("QUORUM_SEEDS", "0..200")
     else:
         # The step `simulate` has many more crashes.
         os.environ.setdefault("JOBS_SEEDS", "2")

@@ -60,10 +60,13 @@ impl Cluster<'_> {
         let port = free_ports(self.brokers)?;
         let cluster_id = cluster_id(port);
         let controller_address = format!("127.0.0.1:{}", port + CONTROLLER_PORT_OFFSET);
-        let role = format!(
+        let mut role = format!(
             "process.roles=controller\nlisteners=CONTROLLER://{controller_address}\n\
                      millrace.cluster.id={cluster_id}\nmillrace.admin.listener=\n"
         );
+        if !matches!(self.controller, Product::Kafka(_)) {
+            role += &format!("controller.quorum.voters={CONTROLLER_ID}@{controller_address}\n");
+        }
         let settings = self.write_settings(CONTROLLER_ID, &controller_address, &role)?;
         if let Product::Kafka(libraries) = &self.controller {
             kafka::format_storage(libraries, &settings, &cluster_id, &[kafka::STANDALONE])?;

@@ -39,7 +39,7 @@ use crate::metadata::MetadataImage;
 use crate::metadata::bootstrap::{self, NewEpoch};
 use crate::metadata::controller::Controller;
 use crate::metadata::controller::call::BrokerRegistration;
-use crate::metadata::quorum_state::QuorumState;
+use crate::metadata::quorum_state::{QUORUM_STATE, QuorumState};
 use crate::metadata::snapshot::SnapshotId;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::metadata::topics::DIRECTORY_LOST;
@@ -56,7 +56,6 @@ use crate::topic_config::TopicConfig;
 use crate::types::{ShardId, TopicPartition, Uuid};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
-const QUORUM_STATE: &str = "quorum-state";
 const QUORUM_STATE_BYTES_MAX: usize = 64 * 1024;
 
 /// How often to check whether the start is cancelled.
@@ -537,11 +536,7 @@ async fn read_quorum_state<E: Env>(env: &E, dir: &Path) -> Result<Option<QuorumS
     let path = dir.join(QUORUM_STATE);
     let malformed = |reason: String| BootError::Malformed { path: path.clone(), reason };
     match env.read_file(&path, QUORUM_STATE_BYTES_MAX).await {
-        Ok(bytes) => {
-            let text = String::from_utf8(bytes).map_err(|error| malformed(error.to_string()))?;
-            let state = QuorumState::parse(&text).map_err(|error| malformed(error.to_string()))?;
-            Ok(Some(state))
-        }
+        Ok(bytes) => QuorumState::parse(&bytes).map(Some).map_err(|it| malformed(it.to_string())),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(BootError::Io { path, source }),
     }

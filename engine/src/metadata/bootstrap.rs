@@ -215,7 +215,7 @@ pub fn begin_epoch(
     if !voters.is_empty() && voters != [node_id] {
         return Err(BeginEpochError::Voters(voters));
     }
-    let last = loaded.epoch.max(last_state.map_or(0, |state| state.leader_epoch));
+    let last = loaded.epoch.max(last_state.map_or(0, |state| state.epoch));
     let epoch = last.checked_add(1).ok_or(BeginEpochError::Epoch(last))?;
     let options = |base_offset| BatchOptions {
         base_offset,
@@ -249,8 +249,7 @@ pub fn begin_epoch(
     let provenance = Provenance { offset: next_offset - 1, epoch, timestamp_ms: now_ms };
     let mut image = state.finish(provenance).image;
     imply_new_features(Arc::make_mut(&mut image), node_id);
-    let quorum_state =
-        QuorumState::single_voter(node_id, epoch).to_json(voter, loaded.kraft_version);
+    let quorum_state = QuorumState::single_voter(voter, epoch).to_json(loaded.kraft_version > 0);
     Ok(NewEpoch { epoch, quorum_state, batches, image, next_offset })
 }
 

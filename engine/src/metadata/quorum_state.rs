@@ -7,17 +7,22 @@
 use serde_json::Value;
 
 use crate::record::control::VoterKey;
-use crate::types::{LeaderEpoch, NodeId};
+use crate::types::{LeaderEpoch, NodeId, Uuid};
+
+/// The name of the file in the directory of the metadata log.
+pub const QUORUM_STATE: &str = "quorum-state";
 
 /// The content of the file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct QuorumState {
-    /// The leader, or -1.
-    pub leader_id: NodeId,
+    /// The leader of the epoch.
+    pub leader_id: Option<NodeId>,
     /// The leader epoch.
-    pub leader_epoch: LeaderEpoch,
-    /// The candidate for which this node has voted in the epoch, or -1.
-    pub voted_id: NodeId,
+    pub epoch: LeaderEpoch,
+    /// The candidate for which this node has voted in the epoch. Version 0 has no directory id.
+    pub voted: Option<VoterKey>,
+    /// The voters, which only version 0 has.
+    pub static_voters: Vec<NodeId>,
 }
 
 /// The file is malformed. The value is the name of the missing or invalid field, or `JSON`.
@@ -26,47 +31,53 @@ pub struct QuorumState {
 pub struct QuorumStateError(pub &'static str);
 
 impl QuorumState {
-    /// The state of a node that is the only voter and leads `leader_epoch`.
-    #[must_use]
-    pub const fn single_voter(node_id: NodeId, leader_epoch: LeaderEpoch) -> Self {
-        Self { leader_id: node_id, leader_epoch, voted_id: node_id }
+    /// The state of a node that is the only voter and leads `epoch`.
+    pub fn single_voter(key: VoterKey, epoch: LeaderEpoch) -> Self {
+        Self { leader_id: Some(key.id), epoch, voted: Some(key), static_voters: vec![key.id] }
     }
 
-    /// Formats the file for a quorum whose only voter is `voter`.
-    #[must_use]
-    pub fn to_json(&self, voter: VoterKey, kraft_version: i16) -> String {
-        let Self { leader_id, leader_epoch, voted_id } = self;
-        let VoterKey { id, directory_id } = voter;
-        if kraft_version > 0 {
+    /// Formats the file: in version 1 if the voters are in the log, and otherwise in version 0.
+    pub fn to_json(&self, has_voters_in_log: bool) -> String {
+        let voted = self.voted.unwrap_or(VoterKey { id: -1, directory_id: Uuid::ZERO });
+        let (leader_id, epoch) = (self.leader_id.unwrap_or(-1), self.epoch);
+        let election =
+            format!(r#""leaderId":{leader_id},"leaderEpoch":{epoch},"votedId":{}"#, voted.id);
+        if has_voters_in_log {
+            let directory_id = voted.directory_id;
             return format!(
-                "{{\"leaderId\":{leader_id},\"leaderEpoch\":{leader_epoch},\"votedId\":{voted_id},\
-                 \"votedDirectoryId\":\"{directory_id}\",\"data_version\":1}}"
+                r#"{{{election},"votedDirectoryId":"{directory_id}","data_version":1}}"#
             );
         }
+        let voters = self.static_voters.iter().map(|id| format!(r#"{{"voterId":{id}}}"#));
+        let voters = voters.collect::<Vec<_>>().join(",");
         format!(
-            "{{\"clusterId\":\"\",\"leaderId\":{leader_id},\"leaderEpoch\":{leader_epoch},\
-             \"votedId\":{voted_id},\"appliedOffset\":0,\
-             \"currentVoters\":[{{\"voterId\":{id}}}],\"data_version\":0}}"
+            r#"{{"clusterId":"",{election},"appliedOffset":0,"currentVoters":[{voters}],"data_version":0}}"#
         )
     }
 
     /// Parses the file.
     ///
     /// # Errors
-    /// [`QuorumStateError`] if the text is not JSON, a number is missing or the version is unknown.
-    pub fn parse(text: &str) -> Result<Self, QuorumStateError> {
-        let json: Value = text.parse().map_err(|_| QuorumStateError("JSON"))?;
-        let number = |name: &'static str| {
-            let number = json.get(name).and_then(Value::as_i64);
+    /// [`QuorumStateError`] if the bytes are not JSON, a number is missing or the version is unknown.
+    pub fn parse(bytes: &[u8]) -> Result<Self, QuorumStateError> {
+        let json: Value = serde_json::from_slice(bytes).map_err(|_| QuorumStateError("JSON"))?;
+        let number = |of: &Value, name: &'static str| {
+            let number = of.get(name).and_then(Value::as_i64);
             number.and_then(|number| i32::try_from(number).ok()).ok_or(QuorumStateError(name))
         };
-        if !(0..=1).contains(&number("data_version")?) {
+        if !(0..=1).contains(&number(&json, "data_version")?) {
             return Err(QuorumStateError("data_version"));
         }
+        let directory_id = json.get("votedDirectoryId").and_then(Value::as_str);
+        let directory_id = directory_id.map_or(Ok(Uuid::ZERO), str::parse);
+        let directory_id = directory_id.map_err(|_| QuorumStateError("votedDirectoryId"))?;
+        let voters = json.get("currentVoters").and_then(Value::as_array).into_iter().flatten();
         Ok(Self {
-            leader_id: number("leaderId")?,
-            leader_epoch: number("leaderEpoch")?,
-            voted_id: number("votedId")?,
+            leader_id: Some(number(&json, "leaderId")?).filter(|id| *id >= 0),
+            epoch: number(&json, "leaderEpoch")?,
+            voted: Some(VoterKey { id: number(&json, "votedId")?, directory_id })
+                .filter(|key| key.id >= 0),
+            static_voters: voters.map(|it| number(it, "voterId")).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -74,13 +85,11 @@ impl QuorumState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Uuid;
 
     #[test]
     fn both_versions_round_trip() {
-        let state = QuorumState::single_voter(7, 12);
-        let voter = VoterKey { id: 7, directory_id: Uuid::METADATA_TOPIC };
-        let text = state.to_json(voter, 0);
+        let state = QuorumState::single_voter(VoterKey { id: 7, directory_id: Uuid::ZERO }, 12);
+        let text = state.to_json(false);
         assert_eq!(
             text,
             concat!(
@@ -88,8 +97,10 @@ mod tests {
                 r#""currentVoters":[{"voterId":7}],"data_version":0}"#
             )
         );
-        assert_eq!(QuorumState::parse(&text), Ok(state));
-        let text = state.to_json(voter, 1);
+        assert_eq!(QuorumState::parse(text.as_bytes()), Ok(state.clone()));
+        let voted = Some(VoterKey { id: 7, directory_id: Uuid::METADATA_TOPIC });
+        let state = QuorumState { voted, static_voters: Vec::new(), ..state };
+        let text = state.to_json(true);
         assert_eq!(
             text,
             concat!(
@@ -97,7 +108,7 @@ mod tests {
                 r#""votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAQ","data_version":1}"#
             )
         );
-        assert_eq!(QuorumState::parse(&text), Ok(state));
+        assert_eq!(QuorumState::parse(text.as_bytes()), Ok(state));
     }
 
     #[test]
@@ -106,12 +117,12 @@ mod tests {
             r#"{"leaderId":1,"leaderEpoch":3,"votedId":-1,"#,
             r#""votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#
         );
-        let state = QuorumState { leader_id: 1, leader_epoch: 3, voted_id: -1 };
-        assert_eq!(QuorumState::parse(text), Ok(state));
+        let state = QuorumState { leader_id: Some(1), epoch: 3, ..QuorumState::default() };
+        assert_eq!(QuorumState::parse(text.as_bytes()), Ok(state));
         for bad in ["", "{}", "{\"leaderId\":1}", "{\"data_version\":2,\"leaderId\":1}"] {
-            assert!(QuorumState::parse(bad).is_err(), "{bad}");
+            assert!(QuorumState::parse(bad.as_bytes()).is_err(), "{bad}");
         }
         let huge = text.replace(":3", ":99999999999");
-        assert_eq!(QuorumState::parse(&huge), Err(QuorumStateError("leaderEpoch")));
+        assert_eq!(QuorumState::parse(huge.as_bytes()), Err(QuorumStateError("leaderEpoch")));
     }
 }

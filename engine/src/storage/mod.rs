@@ -291,7 +291,7 @@ fn read_error(action: &'static str, path: &Path, error: io::Error) -> StorageErr
 }
 
 /// Whether the disk or a quota is full.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -271,12 +271,16 @@ impl<E: Env> Quorum<E> {
         RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }
     }
 
-    /// Answers another controller of millrace, or the command that hands the cluster back to Kafka.
+    /// Answers another controller of millrace, or a command that hands the cluster over or back.
     pub async fn exchange(&self, request: MillraceQuorumRequest) -> MillraceQuorumResponse {
         let response = match PeerRequest::from_bytes(0, request.payload) {
             Ok(PeerRequest { hand_back: Some(batch), .. }) => self
                 .hand_back(&batch)
                 .await
+                .map_or_else(PeerResponse::objecting, |()| PeerResponse::default()),
+            Ok(PeerRequest { take_over: Some(cluster_id), .. }) => self
+                .shared
+                .with(|node| node.take_over(&cluster_id))
                 .map_or_else(PeerResponse::objecting, |()| PeerResponse::default()),
             Ok(request) => self.shared.with(|node| node.on_request(request)),
             Err(error) => PeerResponse::objecting(format!("malformed request: {error}")),

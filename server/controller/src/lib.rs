@@ -27,7 +27,7 @@ mod transport;
 mod voters;
 
 pub use handle::{NotController, Quorum};
-pub use peer_protocol::{hand_back_request, hand_back_result};
+pub use peer_protocol::{hand_back_request, move_result, take_over_request};
 pub use settings::{Address, QuorumSettings};
 pub use status::{QuorumStatus, Role};
 pub use store::{OpenError, STATE_FILE, belongs_to_quorum};

@@ -39,6 +39,10 @@ pub struct Link {
     wants_poll: bool,
     last_used: Nanos,
     pub found: Found,
+    /// When the first of the requests failed that have all failed since.
+    pub failing_since: Option<Nanos>,
+    /// When the last request was sent.
+    pub sent: Nanos,
     wake: Notify,
 }
 
@@ -79,8 +83,8 @@ impl Link {
     }
 
     /// The next request, without its sender.
-    pub fn take_request(&mut self) -> PeerRequest {
-        self.wants_poll = false;
+    pub fn take_request(&mut self, now: Nanos) -> PeerRequest {
+        (self.wants_poll, self.sent) = (false, now);
         let (mut request, mut bytes) = (PeerRequest::default(), 0);
         while bytes < QUORUM_REQUEST_BYTES
             && let Some(message) = self.messages.pop_front()
@@ -128,6 +132,8 @@ impl Links {
                 wants_poll: false,
                 last_used: now,
                 found: Found::Nothing("it has not answered yet".to_owned()),
+                failing_since: None,
+                sent: now,
                 wake,
             };
             self.all.insert(address.clone(), link);

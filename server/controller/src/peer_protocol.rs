@@ -16,13 +16,15 @@ use crate::state::{Founding, Generation, StoredPosition};
 use crate::voters;
 
 message! {
-    /// A request of a controller, or of the command that hands the cluster back to Kafka.
+    /// A request of a controller, or of a command that hands the cluster over or back.
     pub struct PeerRequest(0..=0, flexible 0..) {
         sender: Option<PeerStatus> [.., null ..] = None,
         messages: Vec<RaftMessage>,
         snapshot: Option<SnapshotPart> [.., null ..] = None,
         /// A control batch that names the controller of Kafka which gets the log.
         hand_back: Option<Bytes> [.., null ..] = None,
+        /// The id of the cluster whose hand-over the receiver is to complete.
+        take_over: Option<Str> [.., null ..] = None,
     }
 
     /// The answer to a [`PeerRequest`].
@@ -43,6 +45,8 @@ message! {
         directory_id: Uuid,
         cluster_id: Option<Str> [.., null ..] = None,
         is_member: bool,
+        /// Whether it would still be a member after a crash.
+        is_durable: bool,
         generation: Generation,
         log_epoch: LeaderEpoch,
         log_end: Offset,
@@ -52,6 +56,8 @@ message! {
         leader_host: Str,
         leader_port: u16,
         wants_to_vote: bool,
+        /// Of two processes with copies of one directory, the younger one stops.
+        uptime_ms: i64,
         /// The end of the record with which its generation has handed the log to Kafka.
         retirement: Option<StoredPosition> [.., null ..] = None,
         nonce: Uuid,
@@ -128,11 +134,18 @@ pub fn hand_back_request(voter: Voter) -> MillraceQuorumRequest {
     MillraceQuorumRequest { payload: encode(&request) }
 }
 
-/// Interprets the response to a [`hand_back_request`].
+/// The request that makes a voter take the metadata log over, if Kafka's last voter has resigned and cannot be elected again.
+#[must_use]
+pub fn take_over_request(cluster_id: &str) -> MillraceQuorumRequest {
+    let request = PeerRequest { take_over: Some(cluster_id.into()), ..PeerRequest::default() };
+    MillraceQuorumRequest { payload: encode(&request) }
+}
+
+/// Interprets the response to a [`hand_back_request`] or a [`take_over_request`].
 ///
 /// # Errors
-/// Why the log was not handed back, or why that is unknown.
-pub fn hand_back_result(response: &MillraceQuorumResponse) -> Result<(), String> {
+/// Why the log has not changed hands, or why that is unknown.
+pub fn move_result(response: &MillraceQuorumResponse) -> Result<(), String> {
     let response = PeerResponse::from_bytes(0, response.payload.clone());
     let response = response.map_err(|error| format!("malformed response: {error}"))?;
     response.objection.map_or(Ok(()), |objection| Err(objection.to_string()))

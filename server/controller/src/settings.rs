@@ -1,6 +1,7 @@
 //! The settings of a controller.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -17,6 +18,15 @@ pub struct Address {
     pub host: String,
     /// The TCP port.
     pub port: u16,
+}
+
+impl Address {
+    /// Whether it means the machine that uses it.
+    pub(crate) fn is_local(&self) -> bool {
+        let ip = self.host.parse::<IpAddr>();
+        ip.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
+            || ["", "localhost"].contains(&&*self.host)
+    }
 }
 
 impl fmt::Display for Address {

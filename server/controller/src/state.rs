@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use millrace_formats::codec::Str;
 use millrace_formats::message;
-use millrace_formats::record::control::VoterKey;
-use millrace_formats::types::{LeaderEpoch, NodeId, Offset, Uuid};
-use serde_json::{Value, json};
+use millrace_formats::types::{LeaderEpoch, Offset, Uuid};
 
 use crate::batch::Batch;
 use crate::log::Position;
@@ -78,46 +76,5 @@ impl From<Position> for StoredPosition {
 impl From<&StoredPosition> for Position {
     fn from(stored: &StoredPosition) -> Self {
         Self { index: stored.index.cast_unsigned(), offset: stored.offset, epoch: stored.epoch }
-    }
-}
-
-/// The content of Kafka's file `quorum-state`, which a node keeps while it follows Kafka's controllers.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct KraftState {
-    pub epoch: LeaderEpoch,
-    pub voted: Option<VoterKey>,
-    /// The voters while `kraft.version` is 0.
-    pub static_voters: Vec<NodeId>,
-}
-
-impl KraftState {
-    pub fn parse(bytes: &[u8]) -> Option<Self> {
-        let json: Value = serde_json::from_slice(bytes).ok()?;
-        let number = |of: &Value, name: &str| i32::try_from(of.get(name)?.as_i64()?).ok();
-        (0..=1).contains(&number(&json, "data_version")?).then_some(())?;
-        let directory = json.get("votedDirectoryId").and_then(Value::as_str);
-        let directory_id = directory.map_or(Ok(Uuid::ZERO), str::parse).ok()?;
-        let voted = VoterKey { id: number(&json, "votedId")?, directory_id };
-        let voters = json.get("currentVoters").and_then(Value::as_array).into_iter().flatten();
-        Some(Self {
-            epoch: number(&json, "leaderEpoch")?,
-            voted: (voted.id >= 0).then_some(voted),
-            static_voters: voters.map(|voter| number(voter, "voterId")).collect::<Option<_>>()?,
-        })
-    }
-
-    /// Names no leader, because Kafka refuses one whose address it does not know.
-    pub fn to_json(&self, recorded: &Voters) -> String {
-        let voted = self.voted.unwrap_or(VoterKey { id: -1, directory_id: Uuid::ZERO });
-        let mut json = json!({ "leaderId": -1, "leaderEpoch": self.epoch, "votedId": voted.id });
-        if recorded.is_empty() {
-            let ids = self.static_voters.iter().map(|id| json!({ "voterId": id }));
-            (json["clusterId"], json["appliedOffset"]) = (json!(""), json!(0));
-            (json["currentVoters"], json["data_version"]) = (ids.collect(), json!(0));
-        } else {
-            json["votedDirectoryId"] = json!(voted.directory_id.to_string());
-            json["data_version"] = json!(1);
-        }
-        json.to_string()
     }
 }

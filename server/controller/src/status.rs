@@ -44,6 +44,8 @@ pub struct QuorumStatus {
     pub is_active: bool,
     /// Whether its image has what was committed when it found its quorum.
     pub is_loaded: bool,
+    /// False while its disk completes no write, and while it waits to become a voter. Until then, no other voter should be stopped.
+    pub is_dependable: bool,
     /// The leader of `epoch`, if it is known to lead.
     pub leader_id: Option<NodeId>,
     /// The epoch that the node reports to brokers.
@@ -54,7 +56,7 @@ pub struct QuorumStatus {
     pub log_end: Offset,
     /// The committed voters.
     pub voters: Vec<Voter>,
-    /// The voters from which the leader has not heard for a while; 0 on other nodes.
+    /// The voters that have not answered the leader for a while; 0 on other nodes.
     pub unreachable_voters: usize,
     /// How many new leaders the process has seen.
     pub elections: u64,

@@ -6,6 +6,7 @@ use futures_lite::future::or;
 use millrace_engine::io::Env;
 use millrace_engine::io::notify::Notify;
 use millrace_engine::metadata::snapshot;
+use millrace_engine::storage::is_full;
 use millrace_formats::codec::Message;
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::{DescribeClusterRequest, MillraceQuorumRequest};
@@ -14,7 +15,7 @@ use crate::log::EncodedSnapshot;
 use crate::node::{KraftRequest, Node};
 use crate::peer_protocol::{PeerResponse, encode};
 use crate::shared::Shared;
-use crate::store::{Store, is_full};
+use crate::store::Store;
 use crate::{Address, Connection, QuorumSettings, Transport};
 
 /// How often all waiting tasks look at the node, which also drops the wakers of those that have ended.
@@ -22,6 +23,8 @@ const WAKE_INTERVAL_TICKS: u64 = 10;
 const FULL_DISK_RETRY_MS: u64 = 200;
 /// A node that has closed its connection is gone if it does not accept a new one within this many ticks.
 const RECONNECT_TICKS: u64 = 3;
+/// The slowest link on which large requests arrive in time.
+const BYTES_PER_MS_MIN: u64 = 32;
 /// DescribeCluster: describe the controllers.
 const CONTROLLERS: i8 = 2;
 
@@ -167,7 +170,8 @@ impl<E: Env, T: Transport> Tasks<E, T> {
         match connection.offered_versions(ApiKey::MillraceQuorum) {
             Some((0, _)) => {
                 let payload = encode(&self.shared.with(|node| node.next_request(address)));
-                let response = connection.call(&MillraceQuorumRequest { payload }, timeout_ms).await?;
+                let timeout_ms = timeout_ms + payload.len() as u64 / BYTES_PER_MS_MIN;
+let response = connection.call(&MillraceQuorumRequest { payload }, timeout_ms).await?;
                 let response = PeerResponse::from_bytes(0, response.payload);
                 let response = response.map_err(|error| format!("it does not accept this node, which needs ClusterAction: {error}"))?;
                 self.shared.with(|node| node.on_response(address, response));

@@ -27,6 +27,8 @@ pub(super) enum Health {
     Offline,
     /// The process is only a controller, and its quorum has no leader that it knows of.
     NoQuorum,
+    /// The quorum cannot count on its controller, so no other one should be stopped.
+    ControllerLags,
     /// The thread of the controller does not respond.
     ControllerStuck,
 }
@@ -41,6 +43,7 @@ impl Health {
             Some(report) if !broker.config.has_broker() => {
                 return match (report.is_stopping.load(Ordering::Relaxed), report.has_quorum()) {
                     (true, _) => Self::Stopping,
+                    (false, true) if !report.is_dependable() => Self::ControllerLags,
                     (false, true) => Self::Running { offline_log_dirs: 0 },
                     (false, false) => Self::NoQuorum,
                 };
@@ -67,6 +70,9 @@ impl Health {
         let unserved_partitions = running.signals.readiness.unserved_partitions();
         if unserved_partitions > 0 {
             return Self::Incomplete { unserved_partitions };
+        }
+        if broker.controller.get().is_some_and(|report| !report.is_dependable()) {
+            return Self::ControllerLags;
         }
         let offline = broker.log_dirs().filter(|log_dir| !log_dir.is_online);
         Self::Running { offline_log_dirs: offline.count() }
@@ -108,6 +114,7 @@ impl Health {
                 format!("shard {shard} is stuck: its partitions and connections are blocked")
             }
             Self::NoQuorum => "the controller waits for a leader of its quorum, which needs a majority of the voters".to_owned(),
+            Self::ControllerLags => "the controller waits to become a voter, or for its disk: see the log".to_owned(),
             Self::ControllerStuck => "the controller is stuck".to_owned(),
             Self::Offline => {
                 "the log directory with the metadata log is offline, or all are: all writes fail until the disk is repaired \

@@ -25,7 +25,7 @@ use super::login::NodeSession;
 use crate::config::cluster::{ClusterConfig, NodeSecurity};
 pub use crate::config::listeners::Endpoint as HostPort;
 use crate::event::{Event, Slot, race};
-use crate::limits::{NODE_RESPONSE_BYTES_MAX, NODE_RESPONSE_STEP_BYTES};
+use crate::limits::{NODE_RESPONSE_BYTES_MAX, NODE_RESPONSE_STEP_BYTES, RESOLVE_TIMEOUT_MS};
 use crate::protocol::frame::{SIZE_BYTES, frame_size, request_frame, split_frame};
 use crate::protocol::header::get_response_header;
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request};
@@ -305,8 +305,15 @@ impl<E: Env> NodeConnection<E> {
         security: &NodeSecurity,
     ) -> Result<Self, NodeError> {
         let node = Arc::from(address.to_string());
+        // A slow name server says nothing about the node, so its time does not count.
+        let resolved = race(resolve(env, address), async {
+            env.sleep_until(env.now().plus_ms(timeout_ms.max(RESOLVE_TIMEOUT_MS))).await;
+            Err(NodeErrorCause::Resolve("the name server does not answer".to_owned()))
+        });
+        let candidates =
+            resolved.await.map_err(|cause| NodeError { node: Arc::clone(&node), cause })?;
         let deadline = env.now().plus_ms(timeout_ms);
-        let connected = race(open_transport(env, address, security), async {
+        let connected = race(open_transport(env, &address.host, candidates, security), async {
             env.sleep_until(deadline).await;
             Err(NodeErrorCause::Connect(format!("no connection within {timeout_ms} ms")))
         });
@@ -507,24 +514,25 @@ pub(super) fn broker_address(
 /// Connects, with TLS if the protocol has it.
 async fn open_transport<E: Env>(
     env: &E,
-    address: &HostPort,
+    host: &str,
+    candidates: Vec<SocketAddr>,
     security: &NodeSecurity,
 ) -> Result<EitherStream<E, E::Stream>, NodeErrorCause> {
-    let stream = open(env, address).await?;
+    let stream = open(env, candidates).await?;
     if !security.protocol.has_tls() {
         return Ok(Either::Plain(stream));
     }
     let config = security.tls.as_ref().and_then(|context| context.client());
     let config =
         config.ok_or_else(|| NodeErrorCause::Tls("no certificates are loaded".to_owned()))?;
-    let connected = Box::pin(TlsStream::connect(env, stream, config, &address.host)).await;
+    let connected = Box::pin(TlsStream::connect(env, stream, config, host)).await;
     connected.map(Either::Tls).map_err(|error| NodeErrorCause::Tls(error.to_string()))
 }
 
 /// Tries the addresses of the host until one accepts the connection.
-async fn open<E: Env>(env: &E, address: &HostPort) -> Result<E::Stream, NodeErrorCause> {
+async fn open<E: Env>(env: &E, candidates: Vec<SocketAddr>) -> Result<E::Stream, NodeErrorCause> {
     let mut failure = "the host has no address".to_owned();
-    for candidate in resolve(env, address).await? {
+    for candidate in candidates {
         match env.connect(candidate).await {
             Ok(stream) => {
                 // Only delays requests if it fails.

@@ -140,6 +140,10 @@ impl<E: Env> ControllerChannel<E> {
             let mut current = self.connection.borrow_mut();
             if current.as_ref().is_some_and(|current| Rc::ptr_eq(current, &connection)) {
                 *current = None;
+                if matches!(error.cause, NodeErrorCause::Timeout { .. }) {
+                    // The next search would begin with the controller that is silent.
+                    self.take_next();
+                }
             }
         }
         Err(error)
@@ -165,10 +169,13 @@ impl<E: Env> ControllerChannel<E> {
         Ok(connection)
     }
 
+    fn take_next(&self) -> usize {
+        self.next.replace((self.next.get() + 1) % self.controllers.len().max(1))
+    }
+
     /// Asks the next configured controller for the active one, and connects to that.
     async fn find(&self) -> Result<NodeConnection<E>, NodeError> {
-        let index = self.next.get();
-        self.next.set((index + 1) % self.controllers.len().max(1));
+        let index = self.take_next();
         let address = self.controllers.get(index).expect("at least one controller is configured");
         let asked = self.connect(address).await?;
         match find_leader(&asked, self.attempt.connect_ms).await? {

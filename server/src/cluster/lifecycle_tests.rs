@@ -7,6 +7,8 @@ use std::time::Duration;
 use millrace_engine::boot::BrokerSignals;
 use millrace_engine::codec::Message;
 use millrace_engine::io::sim::SimEnv;
+use millrace_engine::metadata::cluster::BrokerImage;
+use millrace_engine::metadata::record::RegisterBroker;
 
 use super::*;
 use crate::cluster::connection::HostPort;
@@ -143,4 +145,41 @@ fn suspended_broker_is_fenced_until_it_serves_again() {
             assert_eq!(member.is_fenced.get(), is_suspended);
         }
     });
+}
+
+#[test]
+fn broker_reports_new_metadata_at_once_only_while_another_one_shuts_down() {
+    for (in_controlled_shutdown, fenced, is_early) in
+        [(true, false, true), (true, true, false), (false, false, false)]
+    {
+        let waited_ms = on_shard(move |env| async move {
+            let controller = start_controller(&env, &[ErrorCode::None]).await;
+            let (member, _shutdown) = member(&env, controller, 1_000);
+            let (sent, mut image) = (member.status(), MetadataImage::default());
+            let other = RegisterBroker { in_controlled_shutdown, fenced, ..Default::default() };
+            let other = Arc::new(BrokerImage::from_record(other));
+            Arc::make_mut(&mut image.cluster).brokers.insert(0, other);
+            image.provenance.offset = 7;
+            member.client.set_image(Arc::new(image));
+            let start = env.now();
+            member.await_next_heartbeat(&sent, 2_000).await;
+            env.now().ms_since(start)
+        });
+        assert_eq!(waited_ms < 2_000, is_early, "{in_controlled_shutdown} {fenced}");
+    }
+}
+
+#[test]
+fn shutdown_does_not_wait_a_whole_session_for_controllers_that_have_stopped() {
+    let is_allowed = on_shard(|env| async move {
+        let stopped = HostPort { host: "127.0.0.1".to_owned(), port: 1 };
+        let (member, shutdown) = member(&env, stopped, 1_000);
+        let member = Rc::new(member);
+        let sender = Rc::clone(&member);
+        shutdown.request();
+        env.spawn(async move { sender.send_heartbeats().await });
+        member.pause(member.settings.cluster.session_timeout_ms * 2 / 3).await;
+        shutdown.wait(Duration::ZERO)
+    });
+    assert!(is_allowed);
 }

@@ -109,8 +109,8 @@ By default the controller is embedded in the broker, so the listeners in `contro
 With `process.roles=broker`, the broker joins the cluster of the controllers in `controller.quorum.bootstrap.servers` or
 `controller.quorum.voters`, which can be those of millrace or of Apache Kafka. With `process.roles=controller`, the node is one of these
 controllers. With both roles it is a broker and a controller of a cluster if these settings name another node, or if
-`millrace.controller.quorum.enable=true`. A single bootstrap server counts as another node only if its port or IP address differs from those
-of the controller listeners. Each node of a cluster needs its own `node.id`. Brokers connect to each other on the listener
+`millrace.controller.quorum.enable=true`. One bootstrap server alone does not count as another node.
+Each node of a cluster needs its own `node.id`. Brokers connect to each other on the listener
 `inter.broker.listener.name`. [cluster](../operate/cluster.md) has complete examples.
 ";
 

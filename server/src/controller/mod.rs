@@ -36,7 +36,8 @@ pub struct QuorumController<E: Env> {
     /// The image of the quorum that the client has a copy of.
     published: RefCell<Arc<MetadataImage>>,
     has_authorizer: bool,
-    report: Arc<ControllerReport>,
+    /// What other threads know about it.
+    pub report: Arc<ControllerReport>,
 }
 
 impl<E: Env> QuorumController<E> {

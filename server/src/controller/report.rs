@@ -46,9 +46,12 @@ pub struct ControllerReport {
     pub gauges: ControllerGauges,
     /// Whether the controller's thread has stopped responding. The main thread sets it.
     pub is_stuck: AtomicBool,
+    /// Whether a broker runs in the process. The main thread sets it.
+    pub has_broker: AtomicBool,
     /// Whether the controller has to stop. The main thread sets it.
     pub is_stopping: AtomicBool,
     has_quorum: AtomicBool,
+    is_dependable: AtomicBool,
     cluster_id: OnceLock<String>,
     failure: OnceLock<String>,
     creator: Thread,
@@ -60,8 +63,10 @@ impl Default for ControllerReport {
         let report = Self {
             gauges: ControllerGauges::default(),
             is_stuck: AtomicBool::new(false),
+            has_broker: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             has_quorum: AtomicBool::new(false),
+            is_dependable: AtomicBool::new(false),
             cluster_id: OnceLock::new(),
             failure: OnceLock::new(),
             creator: thread::current(),
@@ -85,6 +90,11 @@ impl ControllerReport {
     /// Whether this node has the metadata, and knows a leader that can commit changes.
     pub fn has_quorum(&self) -> bool {
         self.has_quorum.load(Ordering::Relaxed)
+    }
+
+    /// See [`QuorumStatus::is_dependable`].
+    pub fn is_dependable(&self) -> bool {
+        self.is_dependable.load(Ordering::Relaxed)
     }
 
     /// Only the first failure is kept.
@@ -112,6 +122,7 @@ impl ControllerReport {
         let has_majority = status.unreachable_voters * 2 < status.voters.len().max(1);
         let has_quorum = status.is_loaded && status.leader_id.is_some() && has_majority;
         self.has_quorum.store(has_quorum, Ordering::Relaxed);
+        self.is_dependable.store(status.is_dependable, Ordering::Relaxed);
         if let Some(failure) = &status.failure {
             self.fail(failure);
         } else if let Some(id) = &status.cluster_id {

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use millrace_engine::io::Env;
 
@@ -19,15 +20,26 @@ pub(super) async fn open<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), LaunchErr
     let (env, config, current) =
         (broker.client.env(), Arc::clone(&broker.config), broker.current_config());
     env.run_blocking(move || config.tls.open(&current.tls)).await.map_err(engine_error)??;
-    if broker.client.shard() == 0 {
-        env.spawn(watch(Rc::clone(broker)));
-    }
+    watch(broker);
     Ok(())
 }
 
-async fn watch<E: Env>(broker: Rc<Broker<E>>) {
+pub(super) fn watch<E: Env>(broker: &Rc<Broker<E>>) {
+    if broker.client.shard() == 0 && !broker.config.tls.contexts.is_empty() {
+        broker.client.env().spawn(refresh(Rc::clone(broker)));
+    }
+}
+
+/// Whether this thread keeps the certificates and keys of all listeners up to date. A controller does until a broker runs beside it.
+pub(super) fn is_responsible<E: Env>(broker: &Broker<E>) -> bool {
+    let is_relieved =
+        broker.controller.as_ref().is_some_and(|it| it.report.has_broker.load(Ordering::Relaxed));
+    !is_relieved && !broker.client.is_stopping()
+}
+
+async fn refresh<E: Env>(broker: Rc<Broker<E>>) {
     let env = broker.client.env();
-    while !broker.client.is_stopping() {
+    while is_responsible(&broker) {
         env.sleep_until(env.now().plus_ms(RELOAD_INTERVAL_MS)).await;
         let (config, current) = (Arc::clone(&broker.config), broker.current_config());
         if let Err(error) = env.run_blocking(move || config.tls.refresh(&current.tls)).await {

@@ -137,9 +137,11 @@ impl ControllerTemplate {
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: RefCell::new((Arc::clone(&config), limits)),
         });
-        // Otherwise the broker keeps the certificates and keys of all listeners up to date.
-        if !config.has_broker() {
-            token_keys::watch(&acceptor.broker);
+        token_keys::watch(&acceptor.broker);
+        if config.has_broker() {
+            // The broker checks the certificates of its listeners when it has their dynamic settings.
+            certificates::watch(&acceptor.broker);
+        } else {
             certificates::open(&acceptor.broker).await?;
         }
         super::shard_server::listen(&acceptor, &addresses).await?;

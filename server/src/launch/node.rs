@@ -152,6 +152,7 @@ impl Node<'_> {
             let cluster_id = identity.cluster_id.clone();
             self.admin_state.set_running(RunningBroker { cluster_id, signals: signals.clone() });
             announce(self.config, &addresses, &identity, shards);
+            self.controller.inspect(|it| it.report.has_broker.store(true, Ordering::Relaxed));
             self.notify_ready();
             self.watch_until_signal(Some(&signals));
             has_failed = signals.shutdown.has_started();

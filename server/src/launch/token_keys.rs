@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use millrace_engine::io::Env;
 
+use super::certificates::is_responsible;
 use super::{LaunchError, engine_error};
 use crate::api::Broker;
 use crate::config::BrokerConfig;
@@ -42,7 +43,7 @@ pub(super) fn watch<E: Env>(broker: &Rc<Broker<E>>) {
 async fn refresh<E: Env>(broker: Rc<Broker<E>>, keys: Arc<KeySource>) {
     let env = broker.client.env();
     let mut last = env.now();
-    while !broker.client.is_stopping() {
+    while is_responsible(&broker) {
         env.sleep_until(env.now().plus_ms(CHECK_INTERVAL_MS)).await;
         if env.now().ms_since(last) >= keys.interval_ms() {
             let keys = Arc::clone(&keys);

@@ -22,8 +22,8 @@ use super::session::{NextStep, Session};
 use crate::api::{self, Broker, Peer};
 use crate::event::{Event, race_woken};
 use crate::limits::{
-    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, SEND_BYTES, STALL_CHECK_INTERVAL_MS,
-    STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
+    ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, QUORUM_REQUEST_BYTES_MAX, SEND_BYTES,
+    STALL_CHECK_INTERVAL_MS, STALL_PROGRESS_BYTES_MIN, STALL_TIMEOUT_MS,
 };
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::metrics::AuthenticationResult;
@@ -70,7 +70,9 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
     /// Creates the state of a new connection. `budget` limits the memory of its requests.
     #[must_use]
     pub fn new(broker: Rc<Broker<E>>, stream: S, peer: Rc<Peer>, budget: &MemoryBudget) -> Self {
-        let session = RefCell::new(Session::new(broker.config.network.request_bytes_max));
+        let least = if broker.controller.is_some() { QUORUM_REQUEST_BYTES_MAX } else { 0 };
+        let session =
+            RefCell::new(Session::new(broker.config.network.request_bytes_max.max(least)));
         let now = broker.client.env().now();
         Self {
             broker,

@@ -13,6 +13,7 @@ pub fn unix_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64
 }
 
-pub(crate) fn sleep(time: Duration) {
+/// Blocks the thread.
+pub fn sleep(time: Duration) {
     std::thread::sleep(time);
 }

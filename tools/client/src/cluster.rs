@@ -118,6 +118,11 @@ impl Cluster {
         }
     }
 
+    /// How long [`retry`](Self::retry) repeats an attempt.
+    pub const fn api_timeout(&self) -> Duration {
+        self.settings.api_timeout
+    }
+
     /// The result of the last [`refresh_metadata`](Self::refresh_metadata).
     pub fn last_metadata(&self) -> &ClusterMetadata {
         &self.metadata

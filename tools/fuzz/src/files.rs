@@ -404,7 +404,7 @@ fn fuzz_checkpoints(input: &[u8]) {
             LeaderEpochs::from_text(&epochs.to_text()).expect("a written checkpoint can be parsed");
         assert_eq!(again.to_text(), epochs.to_text());
     }
-    QuorumState::parse(&text).map_or_else(drop, drop);
+    QuorumState::parse(input).map_or_else(drop, drop);
     if let Some(file) = LogFileName::parse(&text) {
         assert!(text.contains(file.kind.suffix()));
     }

@@ -13,7 +13,7 @@ use millrace_engine::log::index::{OffsetIndex, TimeIndex};
 use millrace_engine::log::meta_properties::META_PROPERTIES;
 use millrace_engine::log::partition_metadata::PARTITION_METADATA;
 use millrace_engine::log::transaction_index::AbortedTransaction;
-use millrace_engine::metadata::quorum_state::QuorumState;
+use millrace_engine::metadata::quorum_state::{QUORUM_STATE, QuorumState};
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::segment_checkpoint::{self, SegmentCheckpoint};
@@ -163,11 +163,11 @@ fn print_other_file(path: &Path, name: &str, out: &mut dyn Write) -> io::Result<
         return writeln!(out, "{name}: {bytes}, not text");
     };
     writeln!(out, "{name}:")?;
-    if name == "quorum-state"
-        && let Ok(state) = QuorumState::parse(&text)
+    if name == QUORUM_STATE
+        && let Ok(QuorumState { leader_id, epoch, voted, .. }) = QuorumState::parse(text.as_bytes())
     {
-        let QuorumState { leader_id, leader_epoch, voted_id } = state;
-        return writeln!(out, "  leader {leader_id}, epoch {leader_epoch}, voted for {voted_id}");
+        let (leader_id, voted_id) = (leader_id.unwrap_or(-1), voted.map_or(-1, |key| key.id));
+        return writeln!(out, "  leader {leader_id}, epoch {epoch}, voted for {voted_id}");
     }
     text.lines().try_for_each(|line| writeln!(out, "  {line}"))
 }

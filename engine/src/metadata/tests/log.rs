@@ -90,7 +90,7 @@ fn each_start_begins_an_epoch_after_the_last() {
     assert_eq!(loaded.image, first.image);
     assert_eq!((loaded.next_offset, loaded.epoch, loaded.has_records), (4, 1, true));
 
-    let state = Some(QuorumState::parse(&first.quorum_state).unwrap());
+    let state = Some(QuorumState::parse(first.quorum_state.as_bytes()).unwrap());
     let second = bootstrap::begin_epoch(&loaded, state, 4, 20).unwrap();
     assert_eq!((second.epoch, second.next_offset, second.batches.len()), (2, 5, 1));
     log.extend(second.batches.concat());
@@ -105,9 +105,9 @@ fn each_start_begins_an_epoch_after_the_last() {
     assert!(pending.is_empty());
     assert_eq!(loader.finish().image, second.image);
     // `quorum-state` may be ahead of the log.
-    let ahead = Some(QuorumState::single_voter(4, 41));
+    let ahead = Some(QuorumState { epoch: 41, ..QuorumState::default() });
     assert_eq!(bootstrap::begin_epoch(&loaded, ahead, 4, 20).unwrap().epoch, 42);
-    let last = Some(QuorumState::single_voter(4, i32::MAX));
+    let last = Some(QuorumState { epoch: i32::MAX, ..QuorumState::default() });
     let refused = bootstrap::begin_epoch(&loaded, last, 4, 20);
     assert_eq!(refused, Err(BeginEpochError::Epoch(i32::MAX)));
 }

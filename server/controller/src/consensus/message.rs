@@ -32,6 +32,15 @@ impl RaftMessage {
         PeerId(self.to.cast_unsigned())
     }
 
+    /// Whether it proves that messages arrive in both directions.
+    pub fn is_response(&self) -> bool {
+        use MessageType as T;
+        matches!(
+            self.message_type(),
+            Some(T::MsgAppendResponse | T::MsgHeartbeatResponse | T::MsgRequestVoteResponse)
+        )
+    }
+
     pub fn is_snapshot(&self) -> bool {
         self.message_type() == Some(MessageType::MsgSnapshot)
     }

@@ -171,6 +171,11 @@ impl Consensus {
         self.committed
     }
 
+    /// Whether a majority has stored batches that this node has not.
+    pub fn is_outrun(&self) -> bool {
+        self.raw.raft.raft_log.committed > self.raw.raft.raft_log.persisted
+    }
+
     /// On the leader, the index of the last batch that a node has stored. `None` if the leader does not send it any.
     pub fn matched(&self, peer: PeerId) -> Option<u64> {
         self.raw.raft.prs().get(peer.0).map(|progress| progress.matched)

@@ -70,6 +70,7 @@ impl Node {
             self.submit(EndSession { broker_id, broker_epoch });
         }
         self.register_controllers();
+        self.poll_all();
     }
 
     /// Whether the node accepts changes.
@@ -100,6 +101,7 @@ impl Node {
         let is_active = self.is_active();
         let active = self.active.as_mut().filter(|_| is_active)?;
         active.controller.set_time(self.clock.monotonic);
+        active.controller.share_image(&self.applied.image);
         let result =
             active.controller.call(self.clock.wall_ms, call, &mut || self.random.next_u128());
         let written = Written { epoch: active.epoch, offset: active.controller.next_offset() };

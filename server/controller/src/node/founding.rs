@@ -8,7 +8,7 @@ use millrace_engine::metadata::bootstrap::{random_uuid, store_implied_features};
 use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::snapshot;
 use millrace_formats::record::control::{ControlRecord, Voter};
-use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Uuid};
+use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Offset, Uuid};
 
 use super::Node;
 use crate::Address;
@@ -24,6 +24,9 @@ use crate::voters::{self, VOTERS_MAX, Voters};
 const LISTEN_TICKS: u64 = 8;
 /// How long the only voter waits for Kafka's leader to confirm its own removal.
 const RESIGNATION_MS: u64 = 2_000;
+/// How far an adopted log jumps ahead. A node of Kafka ignores all changes of the voters before the end of its own log, even in a snapshot
+/// that replaces it, and that log may end with records that were never committed.
+const ADOPTION_GAP: i64 = 1_000_000;
 /// How long a node waits for the others before it logs that.
 const WAITING_LOG_DELAY_MS: u64 = 3_000;
 
@@ -121,8 +124,8 @@ impl Node {
                 Ok(self.settings.bootstrap_servers.iter().map(|at| (None, at.clone())).collect())
             }
             _ => {
-                Err("this node is no voter, and has not found a leader at the configured addresses"
-                    .to_owned())
+                Err("this node is no voter, and has not found a leader at the configured addresses: start the voters; if they are lost for \
+                     good, or all nodes were restored from backups, see `millrace-tools storage recover-quorum`".to_owned())
             }
         }
     }
@@ -177,6 +180,15 @@ impl Node {
 
     fn agree(&mut self) -> Result<(), String> {
         let others = self.survey()?;
+        // Each node that an alias or a load balancer leads to would begin a cluster, and so would the only listed one with a new disk.
+        if others.is_empty()
+            && self.settings.voters.is_empty()
+            && !self.format.is_formatted
+            && self.log.borrow().end().offset == 0
+        {
+            return Err("controller.quorum.bootstrap.servers lead only to this node: list each controller there; for a new cluster with one \
+                        controller, name it in controller.quorum.voters, or run `millrace-tools storage format --standalone`".to_owned());
+        }
         let mut keys: Vec<_> = others.iter().map(PeerStatus::key).chain([self.key]).collect();
         keys.sort_unstable_by_key(|key| key.id);
         let circle =
@@ -207,6 +219,12 @@ impl Node {
             return Err("no controller has a metadata log, but the log directories have partitions, which a new cluster would not know: \
                         restore __cluster_metadata-0 on one node, or empty all log directories".to_owned());
         }
+        if others.iter().map(|it| it.log_end).fold(end.offset, Offset::max) < self.state.known_end {
+            return Err(
+                "Kafka's controllers have committed more than these nodes have copied: start them"
+                    .to_owned(),
+            );
+        }
         // No controller of Kafka is left, so the log stays as it is from now on.
         self.kraft.stop();
         if self.search.nonce_jobs.is_none() {
@@ -232,8 +250,11 @@ impl Node {
     }
 
     fn found(&mut self, cluster_id: Option<String>, others: &[PeerStatus]) {
-        let mut voters: Vec<_> =
-            others.iter().map(PeerStatus::voter).chain([self.own_voter()]).collect();
+        let mut voters: Vec<_> = others
+            .iter()
+            .map(|it| self.as_configured(it.voter()))
+            .chain([self.own_voter()])
+            .collect();
         voters.sort_unstable_by_key(|voter| voter.key.id);
         let founding = Founding {
             cluster_id: cluster_id.unwrap_or_else(|| self.random_id().to_string()).into(),
@@ -260,7 +281,7 @@ impl Node {
 
     /// Becomes the only voter of a generation that begins with a snapshot of the whole log, in a later epoch. Readers with records that
     /// this log lacks get that snapshot, because their epoch is older.
-    fn adopt(&mut self, epoch_of_others: LeaderEpoch) {
+    pub(super) fn adopt(&mut self, epoch_of_others: LeaderEpoch) {
         let end = self.log.borrow().end();
         self.apply_until(end.index);
         let Some(cluster_id) =
@@ -272,9 +293,10 @@ impl Node {
         let image = std::mem::replace(&mut self.applied, empty).finish();
         let mut image = store_implied_features(&image, self.key.id);
         let epoch = end.epoch.max(self.kraft.state.epoch).max(epoch_of_others).saturating_add(1);
-        let position = Position { index: Position::START.index, offset: end.offset + 1, epoch };
+        let offset = end.offset.saturating_add(ADOPTION_GAP);
+        let position = Position { index: Position::START.index, offset, epoch };
         image.provenance =
-            Provenance { offset: end.offset, epoch, timestamp_ms: self.clock.wall_ms };
+            Provenance { offset: offset - 1, epoch, timestamp_ms: self.clock.wall_ms };
         let encoded = snapshot::write(
             &image,
             &voters::quorum_records(&[self.own_voter()]),

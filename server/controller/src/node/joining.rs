@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use millrace_engine::inject_fault;
+use millrace_engine::metadata::MetadataImage;
 use millrace_formats::types::Offset;
 
 use super::Node;
@@ -15,10 +16,20 @@ use crate::voters::{self, PeerId};
 
 impl Node {
     /// Whether the node asks to become a voter when it has joined.
-    pub(super) fn joins_by_itself(&self) -> bool {
+    fn joins_by_itself(&self) -> bool {
         self.settings.static_address(self.key.id).is_some()
             || self.settings.auto_join.unwrap_or(!self.format.is_formatted)
             || self.is_voter_of_kafka()
+    }
+
+    /// Whether the node should be a voter and is none. Another directory has its place after a start without its disk.
+    pub(super) fn wants_to_vote(&self) -> bool {
+        let is_replaced =
+            || self.applied.voters.iter().any(|it| it.key.id == self.key.id && it.key != self.key);
+        match self.consensus {
+            Some(_) => self.state.join_after >= 0 || (is_replaced() && self.joins_by_itself()),
+            None => self.joins_by_itself(),
+        }
     }
 
     /// Whether the node has taken the place of a voter of Kafka.
@@ -34,7 +45,7 @@ impl Node {
             let has_later_log = other.log_epoch >= self.log.borrow().end().epoch
                 || self.log.borrow().end().offset == 0;
             self.search.has_seen_quorum |=
-                other.is_member && other.log_end > 0 && has_later_log && !is_retired;
+                other.is_durable && other.log_end > 0 && has_later_log && !is_retired;
             let is_own = |it: &&Founding| {
                 it.nonces.contains(&self.state.nonce) && self.log.borrow().end().offset == 0
             };
@@ -80,8 +91,9 @@ impl Node {
 
     pub(super) fn duplicate(&self, other: &PeerStatus, is_final: bool) -> PeerResponse {
         let id = other.key().id;
-        let problem =
-            format!("another running controller has node.id={id}: give each node an id of its own");
+        let problem = format!(
+            "another running controller has node.id={id}: give each node an id and a directory of its own"
+        );
         PeerResponse { is_final, ..PeerResponse::objecting(problem) }
     }
 
@@ -93,17 +105,20 @@ impl Node {
         let (status, key) = (peer.status.clone(), peer.status.key());
         let namesake =
             self.applied.voters.iter().find(|voter| voter.key.id == key.id).map(|voter| voter.key);
-        // The old process of a replaced node was last heard before its successor, apart from messages on their way.
-        let since = peer.first_heard.plus_ms(self.settings.tick_ms());
+
         let rival = namesake.filter(|it| *it != key).and_then(|it| self.peers.get(&it.into()));
-        if rival.is_some_and(|rival| rival.heard > since) {
+        if rival.is_some_and(|rival| rival.confirmed > Some(peer.first_heard)) {
             return self.duplicate(&status, true);
         }
         if status.is_member {
             self.replicate_to(&status);
             return PeerResponse::default();
         }
-        if self.state.founding.as_ref().is_some_and(|it| it.nonces.contains(&status.nonce)) {
+        // Joining changes the node's directory, so it waits until the voter with its id has proved to be silent.
+        let is_contested = rival.is_some_and(|rival| self.is_alive(rival.status.key().into()));
+        if is_contested
+            || self.state.founding.as_ref().is_some_and(|it| it.nonces.contains(&status.nonce))
+        {
             return PeerResponse::default();
         }
         if status.log_epoch > self.applied.position.epoch {
@@ -154,6 +169,11 @@ impl Node {
             return;
         };
         tracing::info!(%cluster_id, leader = leader.key().id, "joining the quorum of the controllers");
+        if self.applied.is_loaded() {
+            // The leader has to authenticate before it can send its snapshot.
+            self.first_image =
+                Arc::new(MetadataImage { topics: Arc::default(), ..(*self.applied.image).clone() });
+        }
         self.enter(cluster_id, leader.generation.clone());
         self.loaded_at = admitted_at;
         self.state.known_end = if inject_fault!(VoteWithEmptyDisk) { 0 } else { admitted_at };

@@ -1,6 +1,7 @@
 //! Follows the controllers of Apache Kafka by their own rules. The node fetches and votes, but never becomes a candidate.
 
 use millrace_engine::log::file_names::METADATA_TOPIC;
+use millrace_engine::metadata::quorum_state::QuorumState;
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_formats::record::control::VoterKey;
 use millrace_formats::types::{LeaderEpoch, Nanos, NodeId, Uuid};
@@ -23,12 +24,12 @@ use millrace_protocol::messages::{
 
 use super::Node;
 use super::snapshots::Download;
+use super::take_over::Vacancy;
 use crate::Address;
 use crate::applied::Applied;
 use crate::batch::Batch;
 use crate::links::Found;
 use crate::log::{Log, Position};
-use crate::state::KraftState;
 use crate::store::Job;
 use crate::voters;
 
@@ -36,9 +37,10 @@ const FETCH_BYTES: i32 = 1 << 20;
 
 #[derive(Debug)]
 pub struct KraftFollower {
-    pub state: KraftState,
+    pub state: QuorumState,
     leader: Option<(NodeId, Address)>,
     pub has_leader_seen: bool,
+    pub vacancy: Option<Vacancy>,
     fetched: Option<Nanos>,
     /// A static voter that began without a log may have lost its former one, and must not vote before it has caught up.
     has_caught_up: bool,
@@ -48,13 +50,16 @@ pub struct KraftFollower {
 }
 
 impl KraftFollower {
-    pub fn new(state: KraftState, log_epoch: LeaderEpoch) -> Self {
+    pub fn new(state: QuorumState, log_epoch: LeaderEpoch) -> Self {
         let voted = state.voted.filter(|_| state.epoch >= log_epoch);
-        let state = KraftState { epoch: state.epoch.max(log_epoch), voted, ..state };
+        // The file names no leader, because Kafka refuses one whose address it does not know.
+        let state =
+            QuorumState { leader_id: None, epoch: state.epoch.max(log_epoch), voted, ..state };
         Self {
             state,
             leader: None,
             has_leader_seen: false,
+            vacancy: None,
             fetched: None,
             has_caught_up: log_epoch > 0,
             round: 0,
@@ -72,7 +77,7 @@ impl KraftFollower {
 
     /// Forgets the leader, and the request in flight.
     pub fn stop(&mut self) {
-        (self.leader, self.fetched) = (None, None);
+        (self.leader, self.fetched, self.vacancy) = (None, None, None);
         self.round += 1;
     }
 }
@@ -94,7 +99,7 @@ impl Node {
             leader_epoch: active.epoch,
             ..Default::default()
         };
-        let endpoints = self.settings.endpoints.iter();
+        let endpoints = self.own_voter().endpoints.into_iter();
         Some(BeginQuorumEpochRequest {
             cluster_id: self.state.cluster_id.clone(),
             voter_id: -1,
@@ -104,8 +109,8 @@ impl Node {
             }],
             leader_endpoints: endpoints
                 .map(|it| BeginQuorumEpochRequestLeaderEndpoint {
-                    name: it.name.clone(),
-                    host: it.host.clone(),
+                    name: it.name.into(),
+                    host: it.host.into(),
                     port: it.port,
                 })
                 .collect(),
@@ -117,10 +122,10 @@ impl Node {
             self.kraft.state.static_voters =
                 self.settings.voters.iter().map(|(id, _)| *id).collect();
         }
-        self.jobs.push(Job::KraftState(self.kraft.state.to_json(&self.last_voters())));
+        self.jobs.push(Job::KraftState(self.kraft.state.to_json(!self.last_voters().is_empty())));
     }
 
-    fn follows_kraft(&self) -> bool {
+    pub(super) fn follows_kraft(&self) -> bool {
         self.consensus.is_none() && self.failure.is_none()
     }
 
@@ -194,6 +199,7 @@ impl Node {
     pub fn on_kraft_failure(&mut self, address: &Address, reason: &str) {
         tracing::debug!(%address, reason, "cannot fetch from a controller of Apache Kafka");
         self.kraft.leader.take_if(|(_, at)| at == address);
+        self.watch_vacancy(address, None);
     }
 
     /// Interprets the error of a whole response. Returns whether there is none.
@@ -274,6 +280,7 @@ impl Node {
         };
         let (id, epoch) =
             (partition.current_leader.leader_id, partition.current_leader.leader_epoch);
+        self.watch_vacancy(address, Some((id, epoch)));
         let named = response.node_endpoints.iter().find(|node| node.node_id == id);
         let named = named.and_then(|node| {
             Some(Address { host: node.host.to_string(), port: node.port.try_into().ok()? })
@@ -378,6 +385,7 @@ impl Node {
 
     /// Decides a vote for a candidate of Kafka. The answer has to wait for the disk.
     pub fn vote(&mut self, request: &VoteRequestPartition) -> bool {
+        self.note_candidate(request.replica_id);
         let candidate =
             VoterKey { id: request.replica_id, directory_id: request.replica_directory_id };
         let is_addressed =

@@ -138,6 +138,9 @@ impl Node {
     }
 
     pub(super) fn step(&mut self, from: PeerId, message: &RaftMessage) {
+        if let Some(peer) = self.peers.get_mut(&from).filter(|_| message.is_response()) {
+            peer.responded = Some(self.clock.monotonic);
+        }
         if let Some(Err(_)) = self.with_consensus(|consensus| consensus.step(from, message)) {
             self.fail(format!(
                 "the metadata log in {} lacks records that this controller has acknowledged, so it was restored from a backup, copied \
@@ -198,9 +201,28 @@ impl Node {
         }
     }
 
+    pub(super) fn is_stalled(&self) -> bool {
+        self.stalled_ticks * self.settings.tick_ms() >= 2 * self.settings.leader_timeout_ms
+    }
+
+    /// Heartbeats do not wait for the disk, but replies do. So a leader whose disk hangs has to give way to voters whose disks work.
+    pub(super) fn watch_disk(&mut self) {
+        self.stalled_ticks += u64::from(!self.jobs.is_idle());
+        if self.is_stalled() {
+            self.complain(format!(
+                "writes to the metadata log in {} do not complete: check the disk",
+                self.settings.dir.display()
+            ));
+            if self.consensus.as_ref().is_some_and(Consensus::is_outrun) {
+                self.resign();
+            }
+        }
+    }
+
     /// Begins to hand the leadership to another voter. Returns whether there is one to take it.
     pub fn resign(&mut self) -> bool {
-        let alive: Vec<_> = self.peers.keys().copied().filter(|id| self.is_alive(*id)).collect();
+        let alive: Vec<_> =
+            self.peers.keys().copied().filter(|id| self.is_following(*id)).collect();
         let has_majority =
             2 * self.applied.voters.iter().filter(|it| alive.contains(&it.key.into())).count()
                 >= self.applied.voters.len();

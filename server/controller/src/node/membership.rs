@@ -48,7 +48,7 @@ impl Node {
     fn is_caught_up(&self, id: PeerId) -> bool {
         let matched = self.consensus.as_ref().and_then(|consensus| consensus.matched(id));
         // A few batches may be on their way.
-        self.is_alive(id)
+        self.is_following(id)
             && matched.is_some_and(|index| index > 0 && index + 16 >= self.applied.position.index)
     }
 
@@ -90,7 +90,7 @@ impl Node {
         }
         let left: Vec<_> = self.applied.voters.iter().filter(|it| it.key != key).cloned().collect();
         let alive =
-            left.iter().filter(|it| it.key == self.key || self.is_alive(it.key.into())).count();
+            left.iter().filter(|it| it.key == self.key || self.is_following(it.key.into())).count();
         if 2 * alive <= left.len() {
             let message =
                 "The remaining voters would have no running majority: add or start one first.";

@@ -13,6 +13,7 @@ mod peers;
 mod retirement;
 mod serving;
 mod snapshots;
+mod take_over;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,8 @@ pub struct Node {
     /// The high watermark when the node found its quorum. Before it, the metadata may lack ACLs.
     loaded_at: Offset,
     pub jobs: JobQueue,
+    /// The ticks for which jobs have waited without one completing.
+    stalled_ticks: u64,
     pub links: Links,
     peers: BTreeMap<PeerId, Peer>,
     /// `None` in an outsider.
@@ -123,6 +126,7 @@ impl Node {
             log: Rc::new(RefCell::new(log)),
             applied,
             jobs: JobQueue::default(),
+            stalled_ticks: 0,
             links: Links::default(),
             peers: BTreeMap::new(),
             consensus: None,
@@ -165,6 +169,7 @@ impl Node {
         self.forget_silent_peers();
         self.with_consensus(Consensus::tick);
         self.tick_active();
+        self.watch_disk();
         self.save_commit();
         self.consider_generation();
         self.ticks += 1;
@@ -172,6 +177,7 @@ impl Node {
 
     pub fn on_jobs_completed(&mut self, count: u64) {
         self.jobs.completed += count;
+        self.stalled_ticks = 0;
         self.with_consensus(|_| ());
         self.consider_generation();
     }
@@ -305,12 +311,14 @@ impl Node {
             role: self.role(),
             is_active: self.is_active(),
             is_loaded: self.applied.is_loaded() && self.applied.position.offset >= self.loaded_at,
+            is_dependable: !self.is_stalled()
+                && (self.consensus.is_none() || !self.wants_to_vote()),
             leader_id,
             epoch,
             high_watermark: self.applied.position.offset,
             log_end: self.log.borrow().end().offset,
             voters: self.applied.voters.to_vec(),
-            unreachable_voters: others.filter(|voter| !self.is_alive(voter.key.into())).count(),
+            unreachable_voters: others.filter(|voter| !self.is_following(voter.key.into())).count(),
             elections: self.elections,
             lost_leader: self.lost_leader,
             failure: self.failure.clone(),
@@ -319,8 +327,11 @@ impl Node {
 
     /// Whether the node has found its cluster. A broker beside it must not touch the directory of a single node before it is adopted.
     fn has_cluster(&self) -> bool {
+        self.has_stored_membership() || self.kraft.has_leader_seen
+    }
+
+    fn has_stored_membership(&self) -> bool {
         self.search.member_jobs.is_some_and(|jobs| jobs <= self.jobs.completed)
-            || self.kraft.has_leader_seen
     }
 
     /// Counts a leader that is new.

@@ -21,6 +21,8 @@ const SEARCH_TICKS: u64 = 5;
 const ANNOUNCE_TICKS: u64 = 50;
 /// How long a new outsider polls at every tick, and a new leader as often as a node without one.
 const EAGER_MS: u64 = 10_000;
+/// How long a voter has to be unreachable before that is logged.
+const UNREACHABLE_LOG_DELAY_MS: u64 = 3_000;
 
 #[derive(Debug)]
 pub struct Peer {
@@ -28,21 +30,30 @@ pub struct Peer {
     /// When its process was first heard, and last.
     pub first_heard: Nanos,
     pub heard: Nanos,
+    /// When it last responded to a message of the consensus protocol.
+    pub responded: Option<Nanos>,
+    /// When the last request that it has answered was sent. Unlike its own requests, which may arrive late, this proves when it ran.
+    pub confirmed: Option<Nanos>,
 }
 
 impl Node {
     pub(super) fn is_alive(&self, id: PeerId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| self.is_recent(peer))
+        self.peers.get(&id).is_some_and(|peer| self.is_recent(peer.heard))
     }
 
-    fn is_recent(&self, peer: &Peer) -> bool {
+    /// On the leader, whether a node gets its messages. One that the leader cannot reach is heard nevertheless.
+    pub(super) fn is_following(&self, id: PeerId) -> bool {
+        self.peers.get(&id).and_then(|peer| peer.responded).is_some_and(|at| self.is_recent(at))
+    }
+
+    fn is_recent(&self, time: Nanos) -> bool {
         let timeout_ms =
             self.settings.leader_timeout_ms.max(4 * SEARCH_TICKS * self.settings.tick_ms());
-        self.now().ms_since(peer.heard) < timeout_ms
+        self.now().ms_since(time) < timeout_ms
     }
 
     pub(super) fn live_peers(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(|peer| self.is_recent(peer))
+        self.peers.values().filter(|peer| self.is_recent(peer.heard))
     }
 
     pub(super) fn forget_silent_peers(&mut self) {
@@ -55,7 +66,18 @@ impl Node {
     }
 
     pub(super) fn own_voter(&self) -> Voter {
-        voters::voter(self.key, &self.settings.endpoints)
+        self.as_configured(voters::voter(self.key, &self.settings.endpoints))
+    }
+
+    /// Puts the address in `controller.quorum.voters` into the first listener, which such a quorum often does not advertise. A node may name
+    /// itself there with an address that only it can use.
+    pub(super) fn as_configured(&self, mut voter: Voter) -> Voter {
+        let configured = self.settings.static_address(voter.key.id);
+        let configured = configured.filter(|it| voter.key != self.key || !it.is_local());
+        if let Some((endpoint, address)) = voter.endpoints.first_mut().zip(configured) {
+            (endpoint.host, endpoint.port) = (address.host.clone(), address.port);
+        }
+        voter
     }
 
     /// A controller with its listeners, as it has last described them, or else as the log has them.
@@ -64,7 +86,7 @@ impl Node {
             return Some(self.own_voter());
         }
         let recorded = || self.applied.voters.iter().find(|it| id == it.key.into()).cloned();
-        self.peers.get(&id).map(|peer| peer.status.voter()).or_else(recorded)
+        self.peers.get(&id).map(|peer| self.as_configured(peer.status.voter())).or_else(recorded)
     }
 
     pub(super) fn address_of_voter(&self, voter: &Voter) -> Option<Address> {
@@ -123,6 +145,7 @@ impl Node {
 
     fn own_status(&self, has_founding: bool) -> PeerStatus {
         let (end, is_member) = (self.log.borrow().end(), self.consensus.is_some());
+        let is_durable = is_member && self.has_stored_membership();
         let leader =
             self.consensus.as_ref().and_then(Consensus::leader).and_then(|id| self.address_of(id));
         PeerStatus {
@@ -130,34 +153,33 @@ impl Node {
             directory_id: self.key.directory_id,
             cluster_id: self.cluster_id().map(Into::into),
             is_member,
+            is_durable,
             generation: self.state.generation.clone(),
             log_epoch: end.epoch,
             log_end: end.offset,
             kraft_epoch: self.kraft.state.epoch,
             leader_port: leader.as_ref().map_or(0, |address| address.port),
             leader_host: leader.map(|address| address.host).unwrap_or_default().into(),
-            wants_to_vote: if is_member {
-                self.state.join_after >= 0 && end.offset >= self.state.known_end
-            } else {
-                self.joins_by_itself()
-            },
+            wants_to_vote: self.wants_to_vote()
+                && (!is_member || end.offset >= self.state.known_end),
+            uptime_ms: self.now().ms_since(self.started).cast_signed(),
             retirement: self.state.retirement.clone(),
             nonce: self.state.nonce,
             circle: self.search.circle.clone(),
             is_ready: self.search.is_ready,
             has_partitions: self.has_partitions,
             // Only what is durable here may be repeated by others.
-            founding: self
-                .state
-                .founding
-                .clone()
-                .filter(|_| has_founding && is_member && self.has_cluster()),
+            founding: self.state.founding.clone().filter(|_| has_founding && is_durable),
         }
     }
 
     /// The next request for a controller of millrace.
     pub fn next_request(&mut self, address: &Address) -> PeerRequest {
-        let request = self.links.get(address).map(|link| link.take_request()).unwrap_or_default();
+        let request = self
+            .links
+            .get(address)
+            .map(|link| link.take_request(self.clock.monotonic))
+            .unwrap_or_default();
         PeerRequest { sender: Some(self.own_status(self.applied.position.offset == 0)), ..request }
     }
 
@@ -177,7 +199,7 @@ impl Node {
         // Learning of the sender may have made this node a member.
         let is_fellow = is_fellow
             || self.peers.get(&id).is_some_and(|peer| is_member && self.is_fellow(&peer.status));
-        if is_fellow && !response.is_final {
+        if is_fellow && response.objection.is_none() {
             request.messages.iter().for_each(|message| self.step(id, message));
             request.snapshot.iter().for_each(|part| self.on_snapshot_part(id, part));
         }
@@ -200,10 +222,24 @@ impl Node {
             let objection = "the node id is negative, or the listeners are too long";
             return Err(PeerResponse::objecting(objection).into());
         }
-        match sender.key().id == self.key.id {
-            true => Err(self.duplicate(sender, self.active.is_some()).into()),
-            false => Ok(true),
+        if sender.key().id == self.key.id {
+            let is_older = self.now().ms_since(self.started) > sender.uptime_ms.cast_unsigned();
+            let is_final = if sender.key() == self.key { is_older } else { self.active.is_some() };
+            return Err(self.duplicate(sender, is_final).into());
         }
+        // A copy of a directory must not answer for the original. It stops when it meets that.
+        let is_copy = self.peers.get(&sender.key().into()).is_some_and(|it| {
+            self.is_recent(it.heard)
+                && it.status.process() != sender.process()
+                && it.status.voter() != sender.voter()
+        });
+        if is_copy {
+            return Err(PeerResponse::objecting(
+                "a process at another address has just used this node's directory, or a copy of it",
+            )
+            .into());
+        }
+        Ok(true)
     }
 
     /// Notes the status of another node, and acts on it. Returns false if it was not kept.
@@ -217,8 +253,12 @@ impl Node {
         if is_stale || (self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&id)) {
             return false;
         }
-        let first_heard = known.map_or(now, |peer| peer.first_heard);
-        self.peers.insert(id, Peer { status: status.clone(), first_heard, heard: now });
+        let (first_heard, responded, confirmed) =
+            known.map_or((now, None, None), |it| (it.first_heard, it.responded, it.confirmed));
+        self.peers.insert(
+            id,
+            Peer { status: status.clone(), first_heard, heard: now, responded, confirmed },
+        );
         self.meet(&status);
         true
     }
@@ -233,7 +273,8 @@ impl Node {
         };
         let id = PeerId::from(sender.key());
         let Some(link) = self.links.get(address) else { return };
-        link.found = Found::Millrace(id);
+        (link.found, link.failing_since) = (Found::Millrace(id), None);
+        let sent = link.sent;
         if let Some(peer) = link.on_delivered() {
             self.with_consensus(|consensus| consensus.report_snapshot(peer, true));
         }
@@ -250,6 +291,7 @@ impl Node {
             None => {}
         }
         if self.check_sender(&sender) == Ok(true) && self.learn(sender.clone()) {
+            self.peers.entry(id).and_modify(|peer| peer.confirmed = Some(sent));
             // An observer that hears its last leader's node sends no request, although that node may lead a later epoch.
             self.replicate_to(&sender);
             if response.admitted_at >= 0 {
@@ -259,13 +301,29 @@ impl Node {
         self.consider_generation();
     }
 
+    /// Whether a voter or a running observer of this node's generation should be at this address.
+    fn is_member_at(&self, address: &Address) -> bool {
+        let fellows = self.live_peers().filter(|peer| self.is_fellow(&peer.status));
+        let mut members =
+            fellows.map(|peer| peer.status.voter()).chain(self.applied.voters.iter().cloned());
+        self.consensus.is_some()
+            && members.any(|it| self.address_of_voter(&it).as_ref() == Some(address))
+    }
+
     /// A request has failed. `has_closed` is whether the other side closed its connection just before it refused a new one.
     pub fn on_unreachable(&mut self, address: &Address, reason: String, has_closed: bool) {
         let Some(link) = self.links.get(address) else { return };
         tracing::debug!(%address, reason, "cannot reach a controller");
-        let found = std::mem::replace(&mut link.found, Found::Nothing(reason));
+        let found = std::mem::replace(&mut link.found, Found::Nothing(reason.clone()));
+        let since = *link.failing_since.get_or_insert(self.clock.monotonic);
         if let Some(peer) = link.discard() {
             self.with_consensus(|consensus| consensus.report_snapshot(peer, false));
+        }
+        if self.now().ms_since(since) >= UNREACHABLE_LOG_DELAY_MS && self.is_member_at(address) {
+            self.complain(format!(
+                "cannot reach the controller at {address}: {reason}; if it runs, check that this is its address, and that it accepts this \
+                 node's credentials"
+));
         }
         let Found::Millrace(peer) = found else { return };
         self.with_consensus(|consensus| consensus.report_unreachable(peer));

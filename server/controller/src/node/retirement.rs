@@ -19,7 +19,7 @@ impl Node {
         let (key, now_ms) = (successor.key, self.clock.wall_ms);
         let is_ours = key.id == self.key.id
             || self.applied.voters.iter().any(|voter| voter.key.id == key.id)
-            || self.peers.contains_key(&key.into());
+            || self.is_alive(key.into());
         let active = self.active.as_mut().expect("this has just been checked");
         let reader = active.readers.get(&(key.id, key.directory_id));
         let is_following = reader.is_some_and(|it| now_ms - it.caught_up_ms <= CAUGHT_UP_MS);

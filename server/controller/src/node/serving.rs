@@ -323,7 +323,11 @@ impl Node {
         let matched = self.consensus.as_ref().and_then(|consensus| consensus.matched(id));
         let offset =
             matched.and_then(|index| log.position(index)).map_or(-1, |position| position.offset);
-        let heard = self.peers.get(&id).filter(|peer| peer.status.is_member).map(|peer| peer.heard);
+        let heard = self
+            .peers
+            .get(&id)
+            .filter(|peer| peer.status.is_member)
+            .and_then(|peer| peer.responded);
         let heard_ms =
             heard.map_or(-1, |at| now_ms.saturating_sub_unsigned(self.now().ms_since(at)));
         let fetched_ms = if key == self.key { now_ms } else { heard_ms };

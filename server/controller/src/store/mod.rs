@@ -2,6 +2,8 @@
 //!
 //! Nothing is changed before the first job. Jobs complete in order, and each one is durable when it completes. A job that fails on a full
 //! disk can be repeated.
+//!
+//! Kafka and the controller of a single node write `quorum-state` when they start. While it exists, the state file says nothing about the log.
 
 mod open;
 mod read_segments;
@@ -16,8 +18,10 @@ use bytes::Bytes;
 use millrace_engine::io::{Env, File, OpenMode};
 use millrace_engine::log::file_names::{FileKind, FileState, LogFileName};
 use millrace_engine::log::meta_properties::META_PROPERTIES;
+use millrace_engine::metadata::quorum_state::QUORUM_STATE;
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::metadata::snapshot_schedule::{SnapshotFile, SnapshotSettings};
+use millrace_engine::storage::is_full;
 use millrace_formats::types::Offset;
 
 pub use self::open::{Format, OpenError, SNAPSHOT_BYTES_MAX, Stored, belongs_to_quorum, open};
@@ -27,9 +31,6 @@ use self::state_file::StateFile;
 use crate::batch::Batch;
 use crate::log::{EncodedSnapshot, Position};
 use crate::state::NodeState;
-
-/// Kafka and the controller of a single node write this file when they start. While it exists, the state file says nothing about the log.
-const KRAFT_STATE_FILE: &str = "quorum-state";
 
 #[derive(Debug, Clone)]
 pub enum Job {
@@ -86,10 +87,6 @@ impl JobQueue {
     }
 }
 
-pub fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}
-
 pub struct Store<E: Env> {
     env: E,
     dir: PathBuf,
@@ -121,7 +118,7 @@ impl<E: Env> Store<E> {
                 self.state_file.write(&self.state).await
             }
             Job::KraftState(text) => {
-                let path = self.dir.join(KRAFT_STATE_FILE);
+                let path = self.dir.join(QUORUM_STATE);
                 self.env.write_file_atomically(&path, text.clone().into()).await
             }
             Job::Append(batches) => self.segments.append(batches).await,
@@ -205,7 +202,7 @@ impl<E: Env> Store<E> {
             let has_void_segments = !self.segments.is_empty();
             self.state = NodeState { base: start.into(), has_void_segments, ..state.clone() };
             self.state_file.write(&self.state).await?;
-            match self.env.remove_file(&self.dir.join(KRAFT_STATE_FILE)).await {
+            match self.env.remove_file(&self.dir.join(QUORUM_STATE)).await {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 removed => removed.and(self.env.sync_dir(&self.dir).await)?,
             }

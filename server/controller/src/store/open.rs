@@ -9,8 +9,9 @@ use millrace_engine::io::{DirEntry, Env};
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
 use millrace_engine::log::file_names::PartitionDirectoryName;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::metadata::bootstrap::{cluster_records, random_uuid};
+use millrace_engine::metadata::bootstrap::{BOOTSTRAP_FILE, cluster_records, random_uuid};
 use millrace_engine::metadata::features::METADATA_VERSION;
+use millrace_engine::metadata::quorum_state::{QUORUM_STATE, QuorumState};
 use millrace_engine::metadata::record::MetadataRecord;
 use millrace_engine::metadata::snapshot::{self, SnapshotId};
 use millrace_formats::record::control::Voter;
@@ -19,13 +20,12 @@ use millrace_formats::types::NodeId;
 use super::read_segments::{SegmentContents, read_segments};
 use super::segments::Segments;
 use super::state_file::{self, STATE_FILE, StateFile, Unreadable};
-use super::{KRAFT_STATE_FILE, Store, list_snapshots};
+use super::{Store, list_snapshots};
 use crate::QuorumSettings;
 use crate::applied::Applied;
 use crate::log::{EncodedSnapshot, Log, Position};
-use crate::state::{Founding, KraftState, NodeState};
+use crate::state::{Founding, NodeState};
 
-const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 const SMALL_FILE_BYTES_MAX: usize = 16 << 20;
 pub const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
@@ -115,7 +115,7 @@ pub struct Format {
 pub struct Stored {
     pub meta: Option<MetaProperties>,
     pub state: NodeState,
-    pub kraft: KraftState,
+    pub kraft: QuorumState,
     pub log: Log,
     /// The metadata at the start of the log.
     pub applied: Applied,
@@ -128,7 +128,7 @@ pub struct Stored {
 pub fn belongs_to_quorum(metadata_dir: &Path) -> bool {
     let Ok(bytes) = std::fs::read(metadata_dir.join(STATE_FILE)) else { return false };
     let is_member = state_file::decode(&bytes).map_or(true, |state| state.is_member);
-    is_member && !metadata_dir.join(KRAFT_STATE_FILE).exists()
+    is_member && !metadata_dir.join(QUORUM_STATE).exists()
 }
 
 struct Opener<'a, E> {
@@ -144,7 +144,7 @@ pub async fn open<E: Env>(
     let opener = Opener { env, settings, dir: settings.dir.join(METADATA_DIR) };
     let dir = &opener.dir;
     let meta = opener.read_meta().await?;
-    let kraft = opener.read(&dir.join(KRAFT_STATE_FILE), SMALL_FILE_BYTES_MAX).await?;
+    let kraft = opener.read(&dir.join(QUORUM_STATE), SMALL_FILE_BYTES_MAX).await?;
     let path = dir.join(STATE_FILE);
     let bytes = opener.read(&path, state_file::FILE_BYTES).await?;
     let found = match bytes.as_deref().map(state_file::decode).transpose() {
@@ -156,8 +156,8 @@ pub async fn open<E: Env>(
     let is_ours = found.is_some();
     let state_file = StateFile::new(env.clone(), path, bytes.as_deref().filter(|_| is_ours));
     let state = opener.identify(found.unwrap_or_default(), meta.as_ref(), kraft.is_some())?;
-    let kraft = kraft.map(|bytes| KraftState::parse(&bytes)).unwrap_or(Some(KraftState::default()));
-    let kraft = kraft.ok_or_else(|| opener.damaged(format!("{KRAFT_STATE_FILE} is malformed")))?;
+    let kraft = kraft.as_deref().map(QuorumState::parse).transpose();
+    let kraft = kraft.map_err(|error| opener.damaged(error.to_string()))?.unwrap_or_default();
     if !is_ours && kraft.static_voters == [settings.node_id] {
         opener.check_clean_shutdown().await?;
     }

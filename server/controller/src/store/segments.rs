@@ -8,10 +8,11 @@ use millrace_engine::io::{Env, File, OpenMode};
 use millrace_engine::limits::BLOCK_BYTES;
 use millrace_engine::log::file_names::{FileKind, LogFileName};
 use millrace_engine::memory::{align_down, align_up};
+use millrace_engine::storage::is_full;
 use millrace_formats::types::Offset;
 
 use super::read_segments::SegmentContents;
-use super::{is_full, write_blocks};
+use super::write_blocks;
 use crate::batch::Batch;
 
 /// The reserved space, in units of the engine's reserve for the log of a single node, which is small in simulations.

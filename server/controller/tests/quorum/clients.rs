@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use millrace_controller::Transport;
 use millrace_engine::io::Env;
 use millrace_engine::log::file_names::METADATA_TOPIC;
 use millrace_engine::metadata::bootstrap::feature_ranges;
@@ -27,7 +26,7 @@ use millrace_protocol::messages::fetch_snapshot::{
 use millrace_protocol::messages::{FetchRequest, FetchSnapshotRequest};
 
 use crate::cluster::{LISTENER, Ledger};
-use crate::network::{Port, Stream, address, sleep};
+use crate::network::{Port, Stream, sleep};
 
 const BROKER: NodeId = 100;
 const TIMEOUT_MS: u64 = 1_500;
@@ -51,7 +50,7 @@ impl Client {
     /// Connects to this host if it is one, or else to any.
     async fn connect(&self, host: Option<NodeId>) -> Result<Stream, String> {
         let any = self.hosts[self.port.env.random() as usize % self.hosts.len()];
-        self.port.connect(&address(host.unwrap_or(any)), TIMEOUT_MS).await
+        self.port.open(host.unwrap_or(any), TIMEOUT_MS).await
     }
 
     /// Tries one controller after the other, until one acknowledges the call.
@@ -115,13 +114,7 @@ impl Client {
             if self.ledger.borrow().stops_writing {
                 return;
             }
-            let name = format!("topic-{number}");
-            let topic =
-                NewTopic { name, partitions: 1, replication_factor: 1, ..NewTopic::default() };
-            let created = self
-                .call(CreateTopics { topics: vec![topic], validate_only: false })
-                .await
-                .remove(0);
+            let created = self.call(new_topic(format!("topic-{number}"))).await.remove(0);
             // It may exist from an attempt without a reply.
             if created.result.is_ok() {
                 self.ledger.borrow_mut().topics.push(created.name);
@@ -177,14 +170,9 @@ impl Client {
         let stream = self.connect(leader.id).await?;
         match target {
             FetchTarget::Log { offset, last_epoch, high_watermark } => {
-                let partition = FetchRequestPartition {
-                    current_leader_epoch: leader.epoch,
-                    fetch_offset: offset,
-                    last_fetched_epoch: last_epoch,
-                    high_watermark,
-                    ..Default::default()
-                };
-                fetch_log(&stream, partition).await
+                let mut request = fetch_request(leader.epoch, offset, last_epoch);
+                request.topics[0].partitions[0].high_watermark = high_watermark;
+                fetch_log(&stream, request).await
             }
             FetchTarget::Snapshot { id: SnapshotId { end_offset, epoch }, position } => {
                 let partition = FetchSnapshotRequestPartition {
@@ -203,22 +191,37 @@ fn reply(id: NodeId, epoch: LeaderEpoch, fetched: FetchedMetadata) -> ObserverRe
     ObserverReply { leader: QuorumLeader { id: (id >= 0).then_some(id), epoch }, fetched }
 }
 
-async fn fetch_log(
-    stream: &Stream,
-    partition: FetchRequestPartition,
-) -> Result<ObserverReply, String> {
+pub fn new_topic(name: String) -> CreateTopics {
+    let topic = NewTopic { name, partitions: 1, replication_factor: 1, ..NewTopic::default() };
+    CreateTopics { topics: vec![topic], validate_only: false }
+}
+
+pub fn fetch_request(
+    current_leader_epoch: LeaderEpoch,
+    fetch_offset: Offset,
+    last_fetched_epoch: LeaderEpoch,
+) -> FetchRequest {
+    let partition = FetchRequestPartition {
+        current_leader_epoch,
+        fetch_offset,
+        last_fetched_epoch,
+        ..Default::default()
+    };
     let topic = FetchRequestTopic {
         topic_id: Uuid::METADATA_TOPIC,
         partitions: vec![partition],
         ..Default::default()
     };
-    let request = FetchRequest {
+    FetchRequest {
         replica_id: BROKER,
         max_wait_ms: 500,
         max_bytes: FETCH_BYTES,
         topics: vec![topic],
         ..Default::default()
-    };
+    }
+}
+
+async fn fetch_log(stream: &Stream, request: FetchRequest) -> Result<ObserverReply, String> {
     let mut response = stream.ask(TIMEOUT_MS, async |it| it.fetch(request, LISTENER).await).await?;
     let found = response.responses.remove(0).partitions.remove(0);
     let (diverging, snapshot) = (found.diverging_epoch, found.snapshot_id);
@@ -241,12 +244,14 @@ async fn fetch_snapshot(
     stream: &Stream,
     partition: FetchSnapshotRequestPartition,
 ) -> Result<ObserverReply, String> {
+    // The parts grow, so that a large snapshot arrives between two restarts.
+    let max_bytes = FETCH_BYTES + partition.position as i32;
     let topic =
         FetchSnapshotRequestTopic { name: METADATA_TOPIC.into(), partitions: vec![partition] };
     let request = FetchSnapshotRequest {
         cluster_id: None,
         replica_id: BROKER,
-        max_bytes: FETCH_BYTES,
+        max_bytes,
         topics: vec![topic],
     };
     let mut response =

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use millrace_controller::{Quorum, QuorumSettings, QuorumStatus};
 use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Sim, TreeCopy};
+use millrace_engine::io::sim::{FileCopy, Sim, SimEnv, TreeCopy};
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::SUPPORTED_FEATURES;
 use millrace_engine::metadata::broker_config::FixedBrokerConfig;
@@ -23,6 +23,7 @@ use crate::network::{Network, Port, Process, address};
 pub const DIR: &str = "/data";
 pub const LOG_DIR: &str = "/data/__cluster_metadata-0";
 pub const LISTENER: &str = "CONTROLLER";
+pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 /// The machine of the clients.
 const CLIENTS: NodeId = 0;
 /// Later than the start of any machine.
@@ -56,7 +57,12 @@ impl Ledger {
 
     fn check(&mut self, before: &QuorumStatus, status: &QuorumStatus) {
         let QuorumStatus { epoch, high_watermark, .. } = *status;
-        assert!(high_watermark >= before.high_watermark, "{before:?} became {status:?}");
+        // A node that joins discards the log that it has copied from Kafka.
+        let has_joined = status.log_end == 0 && !status.is_loaded && status.leader_id.is_none();
+        assert!(
+            high_watermark >= before.high_watermark || has_joined,
+            "{before:?} became {status:?}"
+        );
         if let Some(id) = status.leader_id {
             self.check_leader(epoch, id);
         }
@@ -109,6 +115,23 @@ pub fn settings(id: NodeId, voters: NodeId) -> QuorumSettings {
         broker_config: Arc::new(FixedBrokerConfig::new(Default::default())),
         initial_credentials: Vec::new(),
     }
+}
+
+/// Three voters that have committed some topics, beside other machines that are not started. Returns the leader too.
+pub fn running(others: impl IntoIterator<Item = QuorumSettings>) -> (Cluster, NodeId) {
+    let voter = |id| QuorumSettings { cluster_id: Some(CLUSTER_ID.to_owned()), ..settings(id, 3) };
+    let mut cluster = Cluster::new(0, (1..=3).map(voter).chain(others));
+    (1..=3).for_each(|host| cluster.start(host));
+    cluster.wait_for_writes(10);
+    let leader = cluster.leader().expect("it has acknowledged writes");
+    (cluster, leader)
+}
+
+/// Repeats a scenario for more and more changes of a disk, until it returns that there were not so many. `QUORUM_STEP=1` leaves none out.
+pub fn at_each_change(scenario: impl Fn(u64) -> bool) {
+    let step: u64 = std::env::var("QUORUM_STEP").map_or(9, |text| text.parse().expect("a number"));
+    let count = (1..).take_while(|round| scenario(round * step)).count();
+    assert!(count > 0, "there were fewer than {step} changes");
 }
 
 pub struct Machine {
@@ -194,22 +217,11 @@ impl Cluster {
     }
 
     pub fn stop(&mut self, host: NodeId) {
-        let Some(process) = self.process(host).filter(|_| !self.machines[&host].is_paused) else {
-            return;
-        };
-        let is_stopped = Rc::new(Cell::new(false));
-        let flag = Rc::clone(&is_stopped);
-        self.note(&format!("ask {host} to stop"));
-        process.env.clone().spawn(async move {
-            process.quorum.stop().await;
-            flag.set(true);
-        });
-        let end = self.now.plus_ms(TIMEOUT_MS);
-        while !is_stopped.get() {
-            assert!(self.now < end, "{host} does not stop");
-            self.run_for(1);
+        if self.process(host).is_some() && !self.machines[&host].is_paused {
+            self.note(&format!("ask {host} to stop"));
+            self.on(host, async |quorum| quorum.stop().await);
+            self.kill(host);
         }
-        self.kill(host);
     }
 
     /// Kills a controller, and removes [`DIR`] or [`LOG_DIR`].
@@ -219,6 +231,87 @@ impl Cluster {
             .sim
             .replace_tree(Path::new(dir), &TreeCopy::new())
             .expect("it is removed");
+    }
+
+    /// Replaces [`DIR`].
+    pub fn install(&self, host: NodeId, tree: &TreeCopy) {
+        self.machines[&host].sim.replace_tree(Path::new(DIR), tree).expect("it is replaced");
+    }
+
+    pub fn edit_last_segment(&self, host: NodeId, edit: impl FnOnce(&mut Vec<u8>)) {
+        let mut tree = self.machines[&host].sim.copy_tree(Path::new(DIR));
+        let segment =
+            tree.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|it| it == "log"));
+        let file = segment.and_then(|(_, file)| file.as_mut()).expect("there is a segment");
+        let mut bytes = file.written_bytes();
+        edit(&mut bytes);
+        *file = FileCopy::new(&bytes);
+        self.install(host, &tree);
+    }
+
+    /// Cuts the power of a machine as soon as its disk has changed this often, and starts it again. Returns false if `is_over` comes first.
+    pub fn restart_after(
+        &mut self,
+        host: NodeId,
+        changes: u64,
+        is_over: impl Fn(&Self) -> bool,
+    ) -> bool {
+        let version = self.machines[&host].sim.disk_version() + changes;
+        let end = self.now.plus_ms(TIMEOUT_MS);
+        while !is_over(self) {
+            assert!(self.now < end, "the disk of {host} has stopped changing");
+            let Machine { sim, is_paused, .. } = &self.machines[&host];
+            while !is_paused
+                && sim.disk_version() < version
+                && sim.next_event().is_some_and(|at| at <= self.now.plus_ms(2))
+            {
+                sim.run_steps(1);
+            }
+            if sim.disk_version() >= version {
+                self.cut_power(host);
+                self.start(host);
+                return true;
+            }
+            self.run_for(1);
+        }
+        false
+    }
+
+    /// Cuts a machine off from the other controllers, but not from the clients.
+    pub fn isolate(&self, host: NodeId) {
+        let cuts = self.machines.keys().flat_map(|other| [(*other, host), (host, *other)]);
+        self.network.cuts.borrow_mut().extend(cuts);
+    }
+
+    /// Starts a controller that has to fail, and ends it. Returns its message.
+    pub fn failure_of(&mut self, host: NodeId) -> String {
+        self.start(host);
+        self.wait_for("a failure", |cluster| cluster.ledger.borrow().failures.contains_key(&host));
+        self.kill(host);
+        self.ledger.borrow_mut().failures.remove(&host).expect("it has failed")
+    }
+
+    /// Runs a task in the process of a controller, and waits for it.
+    pub fn on<T: 'static>(
+        &mut self,
+        host: NodeId,
+        task: impl AsyncFnOnce(&Quorum<SimEnv>) -> T + 'static,
+    ) -> T {
+        let (process, result) = (self.process(host).expect("it runs"), Rc::new(Cell::new(None)));
+        let slot = Rc::clone(&result);
+        process.env.clone().spawn(async move { slot.set(Some(task(&process.quorum).await)) });
+        let end = self.now.plus_ms(TIMEOUT_MS);
+        loop {
+            if let Some(result) = result.take() {
+                return result;
+            }
+            assert!(self.now < end, "a task on {host} does not end");
+            self.run_for(1);
+        }
+    }
+
+    pub fn image(&self, host: NodeId) -> Arc<MetadataImage> {
+        self.process(host).expect("it runs").quorum.image()
     }
 
     fn end(&mut self, host: NodeId, event: &str, end: fn(&Sim)) {
@@ -293,8 +386,12 @@ impl Cluster {
         for process in self.network.listening.borrow().values() {
             assert_eq!(process.quorum.image(), ledger.broker_image);
         }
-        let lost =
-            ledger.topics.iter().filter(|it| ledger.broker_image.topics.by_name(it).is_none());
+        self.check_nothing_is_lost(&ledger.broker_image);
+    }
+
+    pub fn check_nothing_is_lost(&self, image: &MetadataImage) {
+        let ledger = self.ledger.borrow();
+        let lost = ledger.topics.iter().filter(|it| image.topics.by_name(it).is_none());
         assert_eq!(lost.collect::<BTreeSet<_>>(), BTreeSet::new(), "acknowledged topics are lost");
     }
 

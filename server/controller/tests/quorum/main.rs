@@ -2,6 +2,11 @@
 
 mod clients;
 mod cluster;
+mod kafka;
+mod known_bugs;
+mod migration;
 mod network;
 mod random;
+mod repairs;
 mod scenarios;
+mod take_over;

@@ -11,12 +11,16 @@ use millrace_controller::{Address, Connection, Quorum, Transport};
 use millrace_engine::io::Env;
 use millrace_engine::io::notify::Notify;
 use millrace_engine::io::sim::SimEnv;
-use millrace_formats::codec::Message;
+
 use millrace_formats::types::NodeId;
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::{MillraceQuorumRequest, Request};
 
+use crate::kafka::{KAFKA, KafkaLeader, convert};
+
 const RETRANSMIT_MS: u64 = 200;
+/// How long Kafka takes for an answer.
+const KAFKA_MS: u64 = 20;
 
 pub async fn sleep(env: &SimEnv, ms: u64) {
     env.sleep_until(env.now().plus_ms(ms)).await;
@@ -52,6 +56,9 @@ pub struct Network {
     pub cuts: RefCell<BTreeSet<(NodeId, NodeId)>>,
     /// Machines without power, which do not even refuse connections.
     pub dark: RefCell<BTreeSet<NodeId>>,
+    pub kafka: RefCell<Option<KafkaLeader>>,
+    /// A machine whose link is slow, and the bytes per millisecond that it receives.
+    pub slow: Cell<Option<(NodeId, usize)>>,
 }
 
 impl Network {
@@ -85,13 +92,9 @@ impl Port {
         };
         or(work, timeout).await
     }
-}
 
-impl Transport for Port {
-    type Connection = Stream;
-
-    async fn connect(&self, address: &Address, timeout_ms: u64) -> Result<Stream, String> {
-        let peer = address.host.parse().expect("hosts are numbers");
+    /// Connects to a controller of millrace.
+    pub async fn open(&self, peer: NodeId, timeout_ms: u64) -> Result<Stream, String> {
         let handshake = async {
             self.network.carry(&self.env, self.host, peer).await;
             self.network.carry(&self.env, peer, self.host).await;
@@ -100,6 +103,28 @@ impl Transport for Port {
         };
         self.within(timeout_ms, handshake).await
     }
+
+    async fn ask_kafka<R: Request>(&self, request: &R) -> Result<R::Response, String> {
+        self.network.carry(&self.env, self.host, KAFKA).await;
+        sleep(&self.env, KAFKA_MS).await;
+        self.network.kafka.borrow_mut().as_mut().ok_or("closed")?.answer(request)
+    }
+}
+
+impl Transport for Port {
+    type Connection = Link;
+
+    async fn connect(&self, address: &Address, timeout_ms: u64) -> Result<Link, String> {
+        match address.host.parse().expect("hosts are numbers") {
+            KAFKA if self.network.kafka.borrow().is_some() => Ok(Link::Kafka(self.clone())),
+            peer => self.open(peer, timeout_ms).await.map(Link::Millrace),
+        }
+    }
+}
+
+pub enum Link {
+    Millrace(Stream),
+    Kafka(Port),
 }
 
 pub struct Stream {
@@ -137,20 +162,6 @@ impl Stream {
         };
         self.port.within(timeout_ms, or(replied, closed)).await
     }
-}
-
-impl Connection for Stream {
-    fn offered_versions(&self, _: ApiKey) -> Option<(i16, i16)> {
-        Some((0, 0))
-    }
-
-    async fn call<R: Request>(&self, request: &R, timeout_ms: u64) -> Result<R::Response, String> {
-        assert_eq!(R::API, ApiKey::MillraceQuorum, "there is no controller of Kafka");
-        let request = MillraceQuorumRequest::from_bytes(0, request.to_bytes(0).expect("encodes"));
-        let request = request.expect("decodes");
-        let response = self.ask(timeout_ms, async |quorum| quorum.exchange(request).await).await?;
-        Ok(R::Response::from_bytes(0, response.to_bytes(0).expect("encodes")).expect("decodes"))
-    }
 
     async fn closed(&self) {
         poll_fn(|cx| {
@@ -162,5 +173,35 @@ impl Connection for Stream {
         })
         .await;
         self.port.network.carry(&self.port.env, self.peer, self.port.host).await;
+    }
+}
+
+impl Connection for Link {
+    fn offered_versions(&self, api: ApiKey) -> Option<(i16, i16)> {
+        (matches!(self, Self::Millrace(_)) || api != ApiKey::MillraceQuorum).then_some((0, 0))
+    }
+
+    async fn call<R: Request>(&self, request: &R, timeout_ms: u64) -> Result<R::Response, String> {
+        let stream = match self {
+            Self::Millrace(stream) => stream,
+            Self::Kafka(port) => return port.within(timeout_ms, port.ask_kafka(request)).await,
+        };
+        assert_eq!(R::API, ApiKey::MillraceQuorum, "this is no controller of Kafka");
+        let request: MillraceQuorumRequest = convert(0, request);
+        let slow = stream.port.network.slow.get().filter(|(host, _)| *host == stream.peer);
+        let delay_ms = slow.map_or(0, |(_, rate)| (request.payload.len() / rate) as u64);
+        if delay_ms > 0 {
+            sleep(&stream.port.env, delay_ms.min(timeout_ms)).await;
+        }
+        let left_ms = timeout_ms.checked_sub(delay_ms).ok_or("timed out")?;
+        let response = stream.ask(left_ms, async |quorum| quorum.exchange(request).await).await?;
+        Ok(convert(0, &response))
+    }
+
+    async fn closed(&self) {
+        match self {
+            Self::Millrace(stream) => stream.closed().await,
+            Self::Kafka(_) => std::future::pending().await,
+        }
     }
 }

@@ -148,17 +148,8 @@ impl Run {
                 self.cluster.start(host);
             }
             3 => {
-                // While it writes.
-                let sim = &self.cluster.machines[&host].sim;
-                let (version, end) =
-                    (sim.disk_version() + self.prng.below(8), self.cluster.now.plus_ms(500));
-                while self.cluster.machines[&host].sim.disk_version() <= version
-                    && self.cluster.now < end
-                {
-                    self.cluster.run_for(1);
-                }
-                self.cluster.cut_power(host);
-                self.cluster.start(host);
+                let end = self.cluster.now.plus_ms(500);
+                self.cluster.restart_after(host, 1 + self.prng.below(8), |it| it.now >= end);
             }
             4 if self.prng.one_in(2) => hosts.iter().for_each(|host| self.cluster.cut_power(*host)),
             5 => {

@@ -1,35 +1,14 @@
 //! Mistakes of operators, and single failures.
 
-use std::path::Path;
-
 use millrace_controller::{QuorumSettings, Role};
-use millrace_engine::boot::METADATA_DIR;
-use millrace_engine::io::sim::{Fault, FaultRule, FileCopy, OpKind};
-use millrace_formats::types::NodeId;
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
+use millrace_engine::metadata::controller::acls::CreateAcls;
+use millrace_engine::metadata::record::AccessControlEntry;
 
-use crate::cluster::{Cluster, DIR, LOG_DIR, settings};
+use crate::cluster::{CLUSTER_ID, Cluster, DIR, LOG_DIR, at_each_change, running, settings};
 use crate::network::address;
 
-const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const OTHER_CLUSTER_ID: &str = "q1Sh-9_ISia_zwGINzRvyQ";
-
-/// Three voters that have committed some topics, beside other machines that are not started. Returns the leader too.
-fn running(others: impl IntoIterator<Item = QuorumSettings>) -> (Cluster, NodeId) {
-    let voter = |id| QuorumSettings { cluster_id: Some(CLUSTER_ID.to_owned()), ..settings(id, 3) };
-    let mut cluster = Cluster::new(0, (1..=3).map(voter).chain(others));
-    (1..=3).for_each(|host| cluster.start(host));
-    cluster.wait_for_writes(10);
-    let leader = cluster.leader().expect("it has acknowledged writes");
-    (cluster, leader)
-}
-
-/// Starts a controller that has to fail, and ends it. Returns its message.
-fn failure_of(cluster: &mut Cluster, host: NodeId) -> String {
-    cluster.start(host);
-    cluster.wait_for("a failure", |cluster| cluster.ledger.borrow().failures.contains_key(&host));
-    cluster.kill(host);
-    cluster.ledger.borrow_mut().failures.remove(&host).expect("it has failed")
-}
 
 fn check_nothing_is_founded(cluster: &mut Cluster) {
     cluster.run_for(6_000);
@@ -75,9 +54,9 @@ fn a_wrong_cluster_id_is_refused() {
     let (mut cluster, _) = running([]);
     cluster.kill(3);
     cluster.machine(3).settings.cluster_id = Some(OTHER_CLUSTER_ID.to_owned());
-    let with_log = failure_of(&mut cluster, 3);
+    let with_log = cluster.failure_of(3);
     cluster.lose(3, DIR);
-    for message in [with_log, failure_of(&mut cluster, 3)] {
+    for message in [with_log, cluster.failure_of(3)] {
         assert!(message.contains(CLUSTER_ID) && message.contains(OTHER_CLUSTER_ID), "{message}");
     }
     cluster.check_convergence();
@@ -92,7 +71,9 @@ fn a_second_node_with_the_id_of_a_running_voter_stops() {
     let (mut cluster, leader) = running((1..=3).map(namesake));
     let voters = cluster.status(leader).voters;
     for id in 1..=3 {
-        let message = failure_of(&mut cluster, id + 3);
+        let untouched = cluster.machines[&(id + 3)].sim.disk_fingerprint();
+        let message = cluster.failure_of(id + 3);
+        assert_eq!(cluster.machines[&(id + 3)].sim.disk_fingerprint(), untouched);
         assert!(
             message.contains(&format!("another running controller has node.id={id}")),
             "{message}"
@@ -107,16 +88,9 @@ fn a_damaged_segment_is_refused_and_can_be_copied_again() {
     let (mut cluster, _) = running([]);
     cluster.run_for(2_000);
     cluster.kill(3);
-    let sim = &cluster.machines[&3].sim;
-    let mut tree = sim.copy_tree(Path::new(DIR));
-    let segment = tree.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|it| it == "log"));
-    let file = segment.and_then(|(_, file)| file.as_mut()).expect("there is a segment");
-    let mut bytes = file.written_bytes();
-    bytes[100] ^= 1;
-    *file = FileCopy::new(&bytes);
-    sim.replace_tree(Path::new(DIR), &tree).expect("it is replaced");
-    let damaged = sim.disk_fingerprint();
-    let message = failure_of(&mut cluster, 3);
+    cluster.edit_last_segment(3, |bytes| bytes[100] ^= 1);
+    let damaged = cluster.machines[&3].sim.disk_fingerprint();
+    let message = cluster.failure_of(3);
     assert!(message.contains("missing or corrupt"), "{message}");
     assert_eq!(cluster.machines[&3].sim.disk_fingerprint(), damaged);
 
@@ -148,22 +122,6 @@ fn full_disks_cause_no_election() {
     (1..=3).for_each(|host| cluster.cut_power(host));
     cluster.start_all();
     cluster.check_convergence();
-}
-
-/// KAFKA-15489: brokers that still reach it must not keep it as their controller.
-#[test]
-fn an_isolated_leader_resigns() {
-    let (mut cluster, leader) = running([]);
-    let cuts = (1..=3).flat_map(|host| [(host, leader), (leader, host)]);
-    cluster.network.cuts.borrow_mut().extend(cuts);
-    cluster.run_for(2 * cluster.machines[&leader].settings.leader_timeout_ms + 500);
-    let status = cluster.status(leader);
-    assert_eq!((status.is_active, status.leader_id), (false, None));
-    cluster.wait_for_writes(3);
-    let leaders = cluster.ledger.borrow().leaders.clone();
-    cluster.network.cuts.take();
-    cluster.check_convergence();
-    assert_eq!(cluster.ledger.borrow().leaders, leaders, "its return causes no election");
 }
 
 /// The observer reconnects before the new epoch begins, and then has no reason to send a request.
@@ -199,7 +157,7 @@ fn a_former_only_voter_does_not_lead_with_an_old_snapshot() {
     [2, 3].into_iter().for_each(|host| cluster.start(host));
     cluster.wait_for("three voters", |it| (1..=3).all(|host| it.status(host).voters.len() == 3));
     cluster.kill(1);
-    cluster.lose(1, &format!("{DIR}/{METADATA_DIR}"));
+    cluster.lose(1, LOG_DIR);
     cluster.start(1);
     cluster.wait_for("the admission", |cluster| cluster.status(1).role == Role::Observer);
     // The batches after the snapshot follow within milliseconds.
@@ -213,5 +171,111 @@ fn a_former_only_voter_does_not_lead_with_an_old_snapshot() {
     let status = cluster.status(1);
     assert_eq!((status.voters.len(), status.role), (1, Role::Follower));
     cluster.network.cuts.borrow_mut().clear();
+    cluster.check_convergence();
+}
+
+#[test]
+fn a_power_cut_at_any_moment_does_not_prevent_the_founding() {
+    for host in [1, 2] {
+        at_each_change(|changes| {
+            let bootstrap_servers: Vec<_> = (1..=3).map(address).collect();
+            let unformatted = |id| QuorumSettings {
+                bootstrap_servers: bootstrap_servers.clone(),
+                ..settings(id, 0)
+            };
+            let mut cluster = Cluster::new(changes, (1..=3).map(unformatted));
+            cluster.start_all();
+            let was_cut = cluster.restart_after(host, changes, |it| it.status(host).is_loaded);
+            cluster.check_convergence();
+            was_cut
+        });
+    }
+}
+
+/// Before that, it would authorize requests with old ACLs.
+#[test]
+fn a_new_node_is_loaded_only_with_all_that_was_committed() {
+    let joining = QuorumSettings { bootstrap_servers: vec![address(1)], ..settings(4, 0) };
+    let (mut cluster, _) = running([joining]);
+    let acknowledged = cluster.ledger.borrow().topics.len();
+    cluster.start(4);
+    let mut had_old_snapshot = false;
+    for _ in 0..10_000 {
+        let status = cluster.status(4);
+        if status.is_loaded {
+            break;
+        }
+        had_old_snapshot |= status.high_watermark > 0;
+        cluster.run_for(1);
+    }
+    assert!(had_old_snapshot && cluster.image(4).topics.iter().count() >= acknowledged);
+}
+
+/// A new leader fences the broker of the lost one with less evidence.
+#[test]
+fn a_lost_leader_is_forgotten_at_the_election_after_the_next() {
+    let (mut cluster, first) = running([]);
+    cluster.kill(first);
+    cluster.wait_for_writes(1);
+    let second = cluster.leader().expect("it has acknowledged a write");
+    assert_eq!(cluster.status(second).lost_leader, Some(first));
+    cluster.start(first);
+    cluster.wait_for_writes(5);
+    cluster.isolate(second);
+    cluster.wait_for("another leader", |it| it.leader().is_some_and(|id| id != second));
+    cluster.wait_for_writes(2);
+    assert_eq!(cluster.status(6 - first - second).lost_leader, None);
+}
+
+/// Makes the leader write more than 1 MiB of metadata. Returns whether that was acknowledged.
+fn write_much(cluster: &mut Cluster, round: usize) -> bool {
+    cluster.wait_for("a leader", |it| it.leader().is_some());
+    let entry = |number: usize| AccessControlEntry {
+        resource_type: 2,
+        resource_name: format!("{round}-{number}-{}", "x".repeat(30_000)).into(),
+        pattern_type: 3,
+        principal: "User:a".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+        ..Default::default()
+    };
+    let call = CreateAcls((0..40).map(entry).collect());
+    let leader = cluster.leader().expect("there is one");
+    let reply = cluster.on(leader, async |quorum| quorum.call(call).await);
+    reply.is_ok_and(|results| results.iter().all(Result::is_ok))
+}
+
+#[test]
+fn a_large_snapshot_arrives_over_a_slow_link_despite_a_restart_of_its_receiver() {
+    let eager = |id| {
+        let mut settings = settings(id, 3);
+        settings.snapshots.record_bytes_max = 1 << 20;
+        settings
+    };
+    let mut cluster = Cluster::new(0, (1..=3).map(eager));
+    cluster.start_all();
+    cluster.wait_for_writes(1);
+    cluster.kill(3);
+    assert!((0..3).all(|round| write_much(&mut cluster, round)));
+    cluster.network.slow.set(Some((3, 100)));
+    cluster.start(3);
+    cluster.run_for(8_000);
+    assert!(cluster.image(3).access.acls.is_empty(), "the snapshot is still on its way");
+    cluster.cut_power(3);
+    cluster.start(3);
+    cluster.check_convergence();
+}
+
+#[test]
+fn the_others_go_on_when_the_leader_has_used_up_its_reserve() {
+    let (mut cluster, leader) = running([]);
+    cluster.machines[&leader].sim.set_disk_capacity(Some(0));
+    for round in 0..8 {
+        write_much(&mut cluster, round);
+    }
+    cluster.wait_for_writes(3);
+    assert!(cluster.leader().is_some_and(|id| id != leader));
+    cluster.machines[&leader].sim.set_disk_capacity(None);
     cluster.check_convergence();
 }

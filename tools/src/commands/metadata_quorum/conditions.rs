@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::{ApiVersionsRequest, DescribeAclsRequest};
+use millrace::protocol::messages::vote::{VoteRequestPartition, VoteRequestTopic};
+use millrace::protocol::messages::{ApiVersionsRequest, DescribeAclsRequest, VoteRequest};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_engine::log::file_names::METADATA_TOPIC;
 use millrace_engine::metadata::features::KRAFT_VERSION;
 use millrace_engine::metadata::{MetadataImage, support};
 use millrace_engine::record::control::{Voter, VoterEndpoint, VoterKey};
@@ -20,6 +22,9 @@ use crate::commands::storage::voters::{endpoint, voter};
 
 /// The first version of ApiVersions that lists all features.
 const API_VERSIONS_VERSION: i16 = 4;
+/// The first version of Vote with pre-votes, which change nothing.
+const VOTE_VERSION: i16 = 2;
+const NOT_FOLLOWING: &str = "does not follow the log, or has not caught up: its controller.quorum.bootstrap.servers must reach the current controllers";
 /// Matches any value in a filter for ACLs.
 const ANY: i8 = 1;
 
@@ -50,6 +55,8 @@ pub(super) struct Conditions<'a> {
 struct Probe {
     product: Product,
     nodes: ClusterNodes,
+    /// The node id, if it runs Kafka and follows the log.
+    kafka_id: Option<NodeId>,
     features: BTreeMap<String, (i16, i16)>,
     /// Whether the cluster has ACLs that it would not enforce.
     ignores_acls: bool,
@@ -121,7 +128,36 @@ impl Conditions<'_> {
         };
         let ignores_acls = !self.image.access.acls.is_empty()
             && client.request(&filter)?.error_code == ErrorCode::SecurityDisabled.code();
-        Ok(Probe { product: product(client)?, nodes, features: features.collect(), ignores_acls })
+        let product = product(client)?;
+        let is_kafka = product == Product::Kafka && nodes.id == self.quorum.cluster.id;
+        let kafka_id = if is_kafka { self.identify_kafka(client)? } else { None };
+        Ok(Probe { product, nodes, kafka_id, features: features.collect(), ignores_acls })
+    }
+
+    /// Kafka's controllers cannot register while millrace leads, and never name their id. But they reject a pre-vote that is meant for
+    /// another replica.
+    fn identify_kafka(&self, client: &mut BlockingClient) -> Result<Option<NodeId>, RequestError> {
+        let log = &self.quorum.log;
+        for replica in log.current_voters.iter().chain(&log.observers) {
+            let partitions = vec![VoteRequestPartition {
+                replica_epoch: log.leader_epoch,
+                replica_id: log.leader_id,
+                voter_directory_id: replica.replica_directory_id,
+                pre_vote: true,
+                ..Default::default()
+            }];
+            let request = VoteRequest {
+                cluster_id: Some(self.quorum.cluster.id.as_str().into()),
+                voter_id: replica.replica_id,
+                topics: vec![VoteRequestTopic { topic_name: METADATA_TOPIC.into(), partitions }],
+            };
+            let response = client.send_and_receive(VOTE_VERSION, &request)?;
+            check_error_code("asking for its node id", response.error_code, None)?;
+            if response.topics.iter().flat_map(|it| &it.partitions).any(|it| it.error_code == 0) {
+                return Ok(Some(replica.replica_id));
+            }
+        }
+        Ok(None)
     }
 
     /// The error continues a sentence that begins with the address.
@@ -164,7 +200,9 @@ impl Conditions<'_> {
         let registered = probe.nodes.addresses.iter().chain(&self.quorum.cluster.addresses);
         let mut ids: BTreeSet<_> =
             registered.filter(|(_, it)| **it == target.address).map(|(id, _)| *id).collect();
-        if ids.len() > 1 {
+        if probe.product == Product::Kafka {
+            ids = [probe.kafka_id.ok_or(NOT_FOLLOWING)?].into();
+        } else if ids.len() > 1 {
             // Registrations outlive their controllers.
             ids.retain(|id| self.replica_key(*id).is_ok());
         }
@@ -190,10 +228,7 @@ impl Conditions<'_> {
         dirs.retain(|dir| !dir.is_zero());
         match dirs[..] {
             [directory_id] => Ok(VoterKey { id, directory_id }),
-            [] => Err(format!(
-                "(node {id}) does not follow the log, or has not caught up: its controller.quorum.bootstrap.servers must reach the \
-                 current controllers"
-            )),
+            [] => Err(format!("(node {id}) {NOT_FOLLOWING}")),
             _ => Err(format!("has node id {id}, like another running node: change node.id")),
         }
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace::protocol::ErrorCode;
+use millrace_client::clock::{now, sleep};
 use millrace_client::cluster::{Cluster, parse_bootstrap};
+use millrace_client::error_code::is_retriable;
 use millrace_client::request_error::RequestError;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::record::control::VoterKey;
@@ -19,6 +21,9 @@ use crate::terminal::EscapedLines;
 
 /// How long unmet conditions are checked again. A new leader knows its replicas only after they have fetched.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// How long a step may take without a warning. A move includes elections.
+const QUIET_TIME: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
 pub(super) struct MoveArgs {
@@ -47,6 +52,47 @@ fn not_yet(what: String) -> RequestError {
     RequestError::from_code(what, ErrorCode::RequestTimedOut)
 }
 
+/// Like [`Cluster::retry`], but polls more often, and does not warn at first while the controllers answer that it is too early.
+fn poll<T>(
+    cluster: &mut Cluster,
+    mut attempt: impl FnMut(&mut Cluster) -> Result<T, RequestError>,
+) -> Result<T, RequestError> {
+    let quiet_until = now() + QUIET_TIME.min(cluster.api_timeout() / 2);
+    let is_early = |error: &RequestError| error.code().is_some_and(|it| is_retriable(it.code()));
+    cluster.retry(|cluster| {
+        loop {
+            match attempt(cluster) {
+                Err(error) if is_early(&error) && now() < quiet_until => sleep(POLL_INTERVAL),
+                result => return result,
+            }
+        }
+    })
+}
+
+/// Finds the leader. Without one, a hand-over may have been interrupted in its last removal, which only a target can complete.
+struct LeaderSearch<'a> {
+    locator: &'a mut Locator,
+    cluster_id: &'a str,
+    /// The controllers that are asked to take the log over.
+    successors: &'a [TargetAddress],
+}
+
+impl LeaderSearch<'_> {
+    fn find(&mut self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<Quorum, RequestError> {
+        self.locator.find_leader(cluster).inspect_err(|_| {
+            for TargetAddress { address, .. } in self.successors {
+                let take_over = |client: &mut _| requests::take_over(client, self.cluster_id);
+                if cluster.with_broker(address, take_over).is_ok_and(|has_taken| has_taken) {
+                    report(
+                        out,
+                        &format!("Kafka's last voter has resigned: {address} takes the log over."),
+                    );
+                }
+            }
+        })
+    }
+}
+
 fn parse_target(text: &str) -> Result<TargetAddress, CommandError> {
     let (id, address) = text.split_once('@').map_or((None, text), |(id, it)| (Some(id), it));
     match (id.map(|id| id.trim().parse()).transpose(), parse_bootstrap(address).as_deref()) {
@@ -69,15 +115,18 @@ impl MoveArgs {
         let cluster_id = cluster.retry(|cluster| locator.identify(cluster))?;
         targets.iter().for_each(|target| locator.add_address(&target.address));
         report(out, &format!("Checking the conditions in cluster {cluster_id}."));
-        let image = cluster.retry(|cluster| {
-            let quorum = locator.find_leader(cluster)?;
+        let successors =
+            if goal == Product::Millrace && !self.dry_run { &targets[..] } else { &[] };
+        let search = &mut LeaderSearch { locator, cluster_id: &cluster_id, successors };
+        let image = poll(cluster, |cluster| {
+            let quorum = search.find(cluster, out)?;
             let epoch = quorum.log.leader_epoch;
             cluster.with_broker(&quorum.address, |client| metadata::read(client, epoch))
         })?;
         let image = image.or_else(|error| {
             invalid(format!("this release cannot read the metadata: {error}; nothing was changed"))
         })?;
-        let (quorum, found) = check(goal, &image, &targets, cluster, locator)?;
+        let (quorum, found) = check(goal, &image, &targets, cluster, search.locator)?;
         let mut state = Move { goal, kraft_version: image.features.kraft_version(), found };
         report(out, "All conditions are met.");
         if self.dry_run {
@@ -87,7 +136,7 @@ impl MoveArgs {
             report(out, "Nothing was changed.");
             return Ok(());
         }
-        let quorum = state.execute(cluster, locator, out).or_else(|error| {
+        let quorum = state.execute(cluster, search, out).or_else(|error| {
             invalid(format!(
                 "{error}. The move is incomplete: keep all controllers running, and run this command again"
             ))
@@ -104,11 +153,11 @@ fn check(
     cluster: &mut Cluster,
     locator: &mut Locator,
 ) -> Result<(Quorum, Findings), CommandError> {
-    let deadline = millrace_client::clock::now() + SETTLE_TIME;
-    let (quorum, found) = cluster.retry(|cluster| {
+    let deadline = now() + SETTLE_TIME;
+    let (quorum, found) = poll(cluster, |cluster| {
         let quorum = locator.find_leader(cluster)?;
         let found = Conditions { goal, quorum: &quorum, image }.check(cluster, targets);
-        if found.problems.is_empty() || millrace_client::clock::now() >= deadline {
+        if found.problems.is_empty() || now() >= deadline {
             return Ok((quorum, found));
         }
         Err(not_yet("checking the conditions".into()))
@@ -149,13 +198,13 @@ impl Move {
     fn execute(
         &mut self,
         cluster: &mut Cluster,
-        locator: &mut Locator,
+        search: &mut LeaderSearch<'_>,
         out: &mut dyn Write,
     ) -> Result<Quorum, RequestError> {
         let (mut printed, mut completed) = (None, None);
         loop {
-            let (step, quorum) = cluster.retry(|cluster| {
-                let quorum = locator.find_leader(cluster)?;
+            let (step, quorum) = poll(cluster, |cluster| {
+                let quorum = search.find(cluster, out)?;
                 let step = self.position(&quorum).next_step();
                 if step != Step::Done && printed.replace(step) != Some(step) {
                     report(out, &format!("Step: {step}."));
@@ -191,14 +240,14 @@ impl Move {
             }
             Step::Done => Ok(()),
         });
-        result.map_err(|error| match error.code() {
-            // The quorum has changed since it was described, or does not have the new `kraft.version` yet.
-            Some(
-                ErrorCode::DuplicateVoter
-                | ErrorCode::VoterNotFound
-                | ErrorCode::UnsupportedVersion,
-            ) => not_yet(format!("the step to {step} ({error})")),
-            _ => error,
+        result.or_else(|error| match error.code() {
+            // The change was made since the quorum was described: an empty controller of millrace becomes a voter by itself.
+            Some(ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound) => Ok(()),
+            // The quorum does not have the new `kraft.version` yet.
+            Some(ErrorCode::UnsupportedVersion) => {
+                Err(not_yet(format!("the step to {step} ({error})")))
+            }
+            _ => Err(error),
         })
     }
 }

@@ -77,8 +77,17 @@ pub(super) fn raise_kraft_version(
 pub(super) fn hand_back(client: &mut BlockingClient, voter: &Voter) -> Result<(), RequestError> {
     let response = client.request(&millrace_controller::hand_back_request(voter.clone()))?;
     // Most refusals pass, for example when the leader changes. The last one is shown if they do not.
-    millrace_controller::hand_back_result(&response).or_else(|reason| {
+    millrace_controller::move_result(&response).or_else(|reason| {
         let code = millrace::protocol::ErrorCode::RequestTimedOut.code();
         check_error_code("handing the quorum back", code, Some(&reason.to_string().into()))
     })
+}
+
+/// Returns whether the controller has taken the log over.
+pub(super) fn take_over(
+    client: &mut BlockingClient,
+    cluster_id: &str,
+) -> Result<bool, RequestError> {
+    let response = client.request(&millrace_controller::take_over_request(cluster_id))?;
+    Ok(millrace_controller::move_result(&response).is_ok())
 }

@@ -82,6 +82,13 @@ impl Controller {
         self.cluster.voters = voters;
     }
 
+    /// Continues with the host's image if that has all records so far, so that the metadata are in memory only once.
+    pub fn share_image(&mut self, image: &Arc<MetadataImage>) {
+        if image.provenance.offset + 1 == self.next_offset {
+            self.image = Arc::clone(image);
+        }
+    }
+
     /// Accounts for records that the host has appended itself, and that do not change the metadata.
     pub const fn skip_offsets(&mut self, count: i64) {
         self.next_offset = self.next_offset.saturating_add(count);

@@ -34,10 +34,11 @@ class Identity:
 
 
 class Authority(Identity):
-    """A certificate authority in a directory of its own."""
+    """A certificate authority in a directory of its own. Its certificates are also valid for the IP addresses `hosts`."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, hosts=()):
         super().__init__(directory, "authority")
+        self.addresses = ",".join(f"IP:{host}" for host in ("127.0.0.1", *hosts))
         directory.mkdir(parents=True)
         run(["openssl", "req", "-x509", *NEW_KEY, "-subj", f"/CN={directory.name}", "-addext", "keyUsage=keyCertSign",
              "-keyout", self.key, "-out", self.certificate])
@@ -52,7 +53,7 @@ class Authority(Identity):
         (directory / "ca.cnf").write_text("[ca]\ndefault_ca=own\n[own]\ndatabase=index\nnew_certs_dir=.\nrand_serial=yes\n"
                                           "default_md=sha256\ncopy_extensions=copy\npolicy=names\n[names]\nO=supplied\nCN=supplied\n")
         run(["openssl", "req", "-new", *NEW_KEY, "-subj", f"/O=Tests/CN={name}", "-keyout", identity.key, "-out", "request",
-             "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"], cwd=directory)
+             "-addext", f"subjectAltName=DNS:localhost,{self.addresses}"], cwd=directory)
         dates = ("-enddate", "20210101000000Z") if is_expired else ("-days", "365")
         run(["openssl", "ca", "-batch", "-notext", "-config", "ca.cnf", "-cert", self.certificate, "-keyfile", self.key,
              "-startdate", "20200101000000Z", *dates, "-in", "request", "-out", identity.certificate], cwd=directory)

@@ -1,3 +1,5 @@
+import java.io.FileReader;
+import java.io.IOException;
 import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
@@ -6,7 +8,8 @@ import org.apache.kafka.streams.kstream.Materialized;
 
 /**
  * A Kafka Streams application with exactly-once semantics, a repartition topic and a RocksDB state store. It groups numbers by their
- * last digit, and writes `digit count sum` for each. Arguments: the brokers, the input topic, the output topic, the state directory.
+ * last digit, and writes `digit count sum` for each. Arguments: the brokers, the input topic, the output topic, the state directory,
+ * and optionally a file with further settings.
  */
 public class StreamsCounter {
     private static String add(String digit, String number, String total) {
@@ -14,7 +17,7 @@ public class StreamsCounter {
         return (Long.parseLong(parts[0]) + 1) + " " + (Long.parseLong(parts[1]) + Long.parseLong(number));
     }
 
-    public static void main(String[] arguments) {
+    public static void main(String[] arguments) throws IOException {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", arguments[0]);
         settings.put("application.id", "counter");
@@ -26,6 +29,9 @@ public class StreamsCounter {
         settings.put("statestore.cache.max.bytes", 0);
         settings.put("reconnect.backoff.max.ms", 200);
         settings.put("retry.backoff.max.ms", 200);
+        if (arguments.length > 4) {
+            settings.load(new FileReader(arguments[4]));
+        }
 
         StreamsBuilder builder = new StreamsBuilder();
         builder.<String, String>stream(arguments[1])

@@ -40,7 +40,8 @@ class Numbers(threading.Thread):
         self.topic, self.count, self.failed, self.done = topic, 0, [], threading.Event()
         # A broker that becomes the leader between two pipelined batches rejects the second one as out of order. librdkafka then sends
         # the first one again with a new epoch, which duplicates it if the previous leader has replicated it.
-        self.client = Producer({"bootstrap.servers": context.bootstrap, "enable.idempotence": True, "max.in.flight": 1, **RECONNECT})
+        self.client = Producer({"bootstrap.servers": context.bootstrap, "enable.idempotence": True, "max.in.flight": 1,
+                                **confluent.QUIET, **RECONNECT})
         self.send()
         self.start()
 
@@ -101,11 +102,11 @@ def expect_sequence(what, found, wanted):
 
 
 class StreamsCounter:
-    """`StreamsCounter.java`, which reads the topic of `numbers`."""
+    """`StreamsCounter.java`, which reads the topic of `numbers`. `options` are its optional arguments."""
 
-    def __init__(self, context, numbers, replicas=1):
+    def __init__(self, context, numbers, replicas=1, options=()):
         self.numbers, self.output = numbers, Output(context, "totals", replicas)
-        command = java_application("StreamsCounter", context.bootstrap, numbers.topic, "totals", context.work / "streams-state")
+        command = java_application("StreamsCounter", context.bootstrap, numbers.topic, "totals", context.work / "streams-state", *options)
         self.client = Process(context, "streams", command)
 
     def wait_for_progress(self, what):

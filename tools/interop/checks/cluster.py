@@ -150,10 +150,11 @@ def compare_replicas(context, cluster):
     expect(dumps[0] and all(dump == dumps[0] for dump in dumps), "kafka-dump-log shows different batches")
 
 
-def elect_preferred(context):
-    """Gives every broker its share of the leaders again."""
+def elect_preferred(context, *options):
+    """Gives every broker its share of the leaders again. `options` are further arguments of kafka-leader-election."""
     def is_elected():
-        [(code, out)] = tools([(ELECT, "--bootstrap-server", context.bootstrap, "--election-type", "preferred", "--all-topic-partitions")])
+        [(code, out)] = tools([(ELECT, "--bootstrap-server", context.bootstrap, "--election-type", "preferred", "--all-topic-partitions",
+                                *options)])
         # On a busy machine, a replica may have left the in-sync replicas for a moment.
         expect(code == 0 or "PreferredLeaderNotAvailable" in out, f"kafka-leader-election: {out}")
         return code == 0

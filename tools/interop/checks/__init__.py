@@ -7,7 +7,7 @@ from . import sigkill, error_codes, bad_input, memory, read_cache, partitions, f
 from . import log_dirs, corruption, kafka_log_dirs, supervision, daily_use, settings  # noqa: F401
 from . import compaction, compaction_oracle, monitoring, cluster, cluster_failures, cluster_members  # noqa: F401
 from . import backup, cluster_log_dirs, cluster_tools, controllers, features, same_answers, same_metadata  # noqa: F401
-from . import combined_backup, combined_failures, controller_refusals  # noqa: F401
+from . import combined_backup, combined_failures, controller_refusals, controller_surroundings  # noqa: F401
 from . import packages, released_names, releases, shared_flushes, versions, wal_dirs  # noqa: F401
 from . import chart, commands, commands_compared, examples, image  # noqa: F401
 from . import consumer_protocol, exactly_once, quotas, transactions  # noqa: F401

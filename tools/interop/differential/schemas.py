@@ -1,4 +1,4 @@
-"""Encodes requests and decodes responses with the message schemas in Apache Kafka's client library.
+"""Encodes requests and decodes responses with the message schemas in Apache Kafka's libraries.
 
 A message is a dictionary with the field names of its schema. Fields that a version lacks are left out, and missing ones get their defaults.
 """
@@ -31,10 +31,12 @@ def version_range(text: str) -> range:
 
 @functools.cache
 def schemas() -> dict[str, Message]:
-    """All schemas by name, such as `FetchRequest`."""
-    [path] = provision.JARS.glob("kafka-clients-*.jar")
-    with zipfile.ZipFile(path) as jar:
-        texts = [jar.read(name).decode() for name in jar.namelist() if re.fullmatch(r"common/message/\w+\.json", name)]
+    """All schemas by name, such as `FetchRequest` or `TopicRecord`."""
+    texts = []
+    for library in ("clients", "metadata"):
+        [path] = provision.JARS.glob(f"kafka-{library}-*.jar")
+        with zipfile.ZipFile(path) as jar:
+            texts += [jar.read(name).decode() for name in jar.namelist() if re.fullmatch(r"common/(message|metadata)/\w+\.json", name)]
     parsed = (json.loads(re.sub(r"^\s*//.*$", "", text, flags=re.MULTILINE)) for text in texts)
     return {schema["name"]: schema for schema in parsed}
 

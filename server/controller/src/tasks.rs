@@ -171,7 +171,8 @@ impl<E: Env, T: Transport> Tasks<E, T> {
             Some((0, _)) => {
                 let payload = encode(&self.shared.with(|node| node.next_request(address)));
                 let timeout_ms = timeout_ms + payload.len() as u64 / BYTES_PER_MS_MIN;
-let response = connection.call(&MillraceQuorumRequest { payload }, timeout_ms).await?;
+                let response =
+                    connection.call(&MillraceQuorumRequest { payload }, timeout_ms).await?;
                 let response = PeerResponse::from_bytes(0, response.payload);
                 let response = response.map_err(|error| format!("it does not accept this node, which needs ClusterAction: {error}"))?;
                 self.shared.with(|node| node.on_response(address, response));

@@ -25,6 +25,8 @@ fn settings(id: usize, ports: &[u16]) -> Vec<String> {
         "controller.listener.names=C".to_owned(),
         // Only the end of a process can explain a fenced broker.
         "broker.session.timeout.ms=600000".to_owned(),
+        // Controllers send larger requests to each other.
+        "socket.request.max.bytes=512".to_owned(),
     ]
 }
 

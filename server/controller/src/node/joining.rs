@@ -22,12 +22,25 @@ impl Node {
             || self.is_voter_of_kafka()
     }
 
-    /// Whether the node should be a voter and is none. Another directory has its place after a start without its disk.
+    /// A node that has become a voter does not ask for that again, so that an operator can remove it. But it does if another directory
+    /// has taken its place, as after a start without its disk.
+    pub(super) fn note_own_vote(&mut self) {
+        let offset = self.applied.position.offset;
+        match self.applied.voters.iter().find(|voter| voter.key.id == self.key.id) {
+            Some(voter) if offset > self.state.join_after && voter.key == self.key => {
+                self.state.join_after = -1
+            }
+            Some(_) if offset > self.state.join_after && self.joins_by_itself() => {
+                self.state.join_after = offset
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether the node should be a voter and is none.
     pub(super) fn wants_to_vote(&self) -> bool {
-        let is_replaced =
-            || self.applied.voters.iter().any(|it| it.key.id == self.key.id && it.key != self.key);
         match self.consensus {
-            Some(_) => self.state.join_after >= 0 || (is_replaced() && self.joins_by_itself()),
+            Some(_) => self.state.join_after >= 0,
             None => self.joins_by_itself(),
         }
     }

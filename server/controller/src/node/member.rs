@@ -179,14 +179,6 @@ impl Node {
         self.store_commit();
     }
 
-    /// A node that has become a voter does not ask for that again, so that an operator can remove it.
-    fn note_own_vote(&mut self) {
-        let is_current = self.applied.position.offset > self.state.join_after;
-        if is_current && voters::contains(&self.applied.voters, self.key) {
-            self.state.join_after = -1;
-        }
-    }
-
     pub(super) fn save_commit(&mut self) {
         if self.ticks.is_multiple_of(COMMIT_INTERVAL_TICKS) && self.jobs.is_idle() {
             self.store_commit();

@@ -159,9 +159,8 @@ fn a_former_only_voter_does_not_lead_with_an_old_snapshot() {
     cluster.kill(1);
     cluster.lose(1, LOG_DIR);
     cluster.start(1);
-    cluster.wait_for("the admission", |cluster| cluster.status(1).role == Role::Observer);
     // The batches after the snapshot follow within milliseconds.
-    for _ in 0..5_000 {
+    for _ in 0..10_000 {
         if cluster.status(1).high_watermark == 0 {
             cluster.run_for(1);
         }

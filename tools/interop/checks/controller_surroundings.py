@@ -25,11 +25,12 @@ def corrected_certificates(context: Context) -> None:
                 "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"}
     with three_nodes(context, settings) as cluster:
         last = cluster.nodes[-1]
-        last.overrides |= mistaken.settings()
+        last.overrides |= mistaken.settings() | wrong.trust
         for node in cluster.nodes:
             node.launch()
         controllers.wait_for_line(last, "waiting for the quorum of the controllers")
         shutil.copyfile(identity.pem, mistaken.pem)
+        shutil.copyfile(right.certificate, wrong.certificate)
         for node in cluster.nodes:
             node.wait()
         controllers.wait_for_brokers(cluster)

@@ -75,7 +75,7 @@ failure_kinds! {
     /// The disk of a controller is full.
     FullControllerDisk = 2,
     /// A controller starts with an empty disk, and replaces its former self as a voter.
-    EmptyControllerDisk = 5,
+    EmptyControllerDisk = 8,
     /// An operator removes a voter.
     VoterRemoval = 4,
     /// An operator adds a voter.

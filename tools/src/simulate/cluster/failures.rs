@@ -20,6 +20,8 @@ const INTERVAL_MS_MAX: u64 = 700;
 const DURATION_MS_MAX: u64 = 3_000;
 /// A power cut of controllers waits for up to this many changes of a disk: a vote or a snapshot takes several.
 const DISK_CHANGES_MAX: u64 = 12;
+/// How long only brokers fail at first. Few records are written while controllers fail too. Milliseconds.
+const BROKERS_ONLY_MS: u64 = 3_000;
 
 /// What happens at a later time.
 #[derive(Debug, Clone)]
@@ -45,11 +47,14 @@ pub struct Failures {
     events: BTreeMap<(Nanos, u64), Event>,
     planned: u64,
     power_cut: Option<PowerCut>,
+    brokers_only_until: Nanos,
 }
 
 impl Failures {
     pub fn new(now: Nanos) -> Self {
-        let mut failures = Self { events: BTreeMap::new(), planned: 0, power_cut: None };
+        let brokers_only_until = now.plus_ms(BROKERS_ONLY_MS);
+        let mut failures =
+            Self { events: BTreeMap::new(), planned: 0, power_cut: None, brokers_only_until };
         failures.plan(now, Event::Fail);
         failures
     }
@@ -128,7 +133,9 @@ impl Failures {
         let rng = &cluster.context.rng;
         let (kind, duration_ms) = (choose_kind(rng), rng.log_uniform(DURATION_MS_MAX));
         let end = now.plus_ms(duration_ms);
-        let machine = choose_machine(cluster, kind).filter(|machine| machine.is_running())?;
+        let is_any = now >= self.brokers_only_until;
+        let may_fail = |machine: &&Machine| machine.is_running() && (machine.is_broker || is_any);
+        let machine = choose_machine(cluster, kind).filter(may_fail)?;
         let partition = rng.choose(&cluster.history.partitions())?.0;
         let id = machine.id;
         let mut details = format!("node {id} for {duration_ms} ms");
@@ -141,7 +148,9 @@ impl Failures {
                 });
                 self.plan(end, Event::StartNode(id));
             }
-            FailureKind::TotalPowerCut => self.cut_power(now, cluster.machines.iter(), rng),
+            FailureKind::TotalPowerCut => {
+                self.cut_power(now, cluster.machines.iter().filter(may_fail), rng)
+            }
             FailureKind::Shutdown | FailureKind::ControllerShutdown => machine.request_shutdown(),
             FailureKind::Suspension | FailureKind::ControllerSuspension => {
                 machine.suspended_until.set(end)

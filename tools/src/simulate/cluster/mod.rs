@@ -231,8 +231,13 @@ impl Cluster {
         self.run_scenario(seed, &targets);
         self.repair();
         self.run_quorum_scenario(seed);
-        clients.extra_pause_ms.set(0);
         self.repair();
+        // Random failures would hardly let a cluster work that has not recovered from the scenarios.
+        self.step_when(|| {
+            self.active_controller().is_some()
+                && self.brokers().iter().all(|it| it.client().is_some())
+        });
+        clients.extra_pause_ms.set(0);
         self.failures.replace(Some(Failures::new(self.now())));
         self.wait(FAILURES_MS);
         self.failures.replace(None);

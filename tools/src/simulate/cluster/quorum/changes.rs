@@ -148,7 +148,7 @@ impl Clients {
 
 impl Cluster {
     /// Makes a change while nothing fails.
-    fn change<R: Request + 'static>(&self, request: R) {
+    fn change<R: Request + 'static>(&self, request: R) -> Option<R::Response> {
         let (clients, result) = (Rc::clone(&self.clients), Rc::new(RefCell::new(None)));
         let slot = Rc::clone(&result);
         self.clients.env.spawn(async move {
@@ -157,14 +157,15 @@ impl Cluster {
         });
         self.run_until(RECOVERY_MS_MAX, || result.borrow().is_some());
         match result.take() {
-            Some(Ok(response)) if is_success(&response) => {}
+            Some(Ok(response)) if is_success(&response) => return Some(response),
             other => self.context.fail(format!("{} fails without a reason: {other:?}", R::API)),
         }
+        None
     }
 
     pub fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> TopicId {
-        self.change(self.clients.create_request(name, partitions, configs));
-        self.history.image().topics.id_of(name).unwrap_or_default()
+        let response = self.change(self.clients.create_request(name, partitions, configs));
+        response.map(|response| response.topics[0].topic_id).unwrap_or_default()
     }
 
     pub fn lower_feature(&self, name: &str, max_version_level: i16) {

@@ -56,7 +56,7 @@ message! {
         leader_host: Str,
         leader_port: u16,
         wants_to_vote: bool,
-        /// Of two processes with copies of one directory, the younger one stops.
+        /// How long its process has run.
         uptime_ms: i64,
         /// The end of the record with which its generation has handed the log to Kafka.
         retirement: Option<StoredPosition> [.., null ..] = None,

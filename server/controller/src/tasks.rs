@@ -175,6 +175,7 @@ impl<E: Env, T: Transport> Tasks<E, T> {
                     connection.call(&MillraceQuorumRequest { payload }, timeout_ms).await?;
                 let response = PeerResponse::from_bytes(0, response.payload);
                 let response = response.map_err(|error| format!("it does not accept this node, which needs ClusterAction: {error}"))?;
+                self.shared.with(|node| node.check_responder(address, &response))?;
                 self.shared.with(|node| node.on_response(address, response));
                 Ok(())
             }

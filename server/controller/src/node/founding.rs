@@ -136,7 +136,7 @@ impl Node {
         for (id, address) in self.participants()? {
             let status = match self.links.found(&address) {
                 _ if id == Some(self.key.id) => None,
-                Some(Found::Millrace(peer)) if *peer == self.id() => None,
+                Some(Found::Millrace(peer)) if *peer == self.id() && id.is_none() => None,
                 Some(Found::Millrace(peer)) if self.is_alive(*peer) => {
                     self.peers.get(peer).map(|it| &it.status)
                 }

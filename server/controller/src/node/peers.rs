@@ -223,8 +223,11 @@ impl Node {
             return Err(PeerResponse::objecting(objection).into());
         }
         if sender.key().id == self.key.id {
-            let is_older = self.now().ms_since(self.started) > sender.uptime_ms.cast_unsigned();
-            let is_final = if sender.key() == self.key { is_older } else { self.active.is_some() };
+            // Of two copies of a directory, the one that has a leader stays, or else the older one.
+            let has_leader = self.consensus.as_ref().and_then(Consensus::leader).is_some();
+            let stays = (has_leader, self.now().ms_since(self.started))
+                > (sender.leader_port != 0, sender.uptime_ms.cast_unsigned());
+            let is_final = if sender.key() == self.key { stays } else { self.active.is_some() };
             return Err(self.duplicate(sender, is_final).into());
         }
         // A copy of a directory must not answer for the original. It stops when it meets that.
@@ -261,6 +264,25 @@ impl Node {
         );
         self.meet(&status);
         true
+    }
+
+    /// Rejects the answer of this node itself at the address of another voter, and that of a copy of this node which does not make it stop.
+    /// The address is then tried again, with a new connection.
+    pub fn check_responder(
+        &self,
+        address: &Address,
+        response: &PeerResponse,
+    ) -> Result<(), String> {
+        let Some(sender) = response.sender.as_ref().filter(|it| it.key() == self.key) else {
+            return Ok(());
+        };
+        if sender.process() != self.registration.incarnation_id && !response.is_final {
+            return Err("a copy of this node's directory runs there".to_owned());
+        }
+        match self.settings.voters.iter().any(|(id, at)| at == address && *id != self.key.id) {
+            true => Err("this address leads to the node itself".to_owned()),
+            false => Ok(()),
+        }
     }
 
     pub fn on_response(&mut self, address: &Address, response: PeerResponse) {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use millrace_controller::{QuorumSettings, Role};
+use millrace_controller::{Address, QuorumSettings, Role};
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
 use millrace_formats::types::NodeId;
 
@@ -50,6 +50,20 @@ fn a_copy_of_a_running_voter_stops_and_changes_nothing() {
 }
 
 #[test]
+fn a_copy_that_starts_before_its_original_stops() {
+    let copy = QuorumSettings { endpoints: settings(4, 0).endpoints, ..settings(3, 3) };
+    let (mut cluster, _) = running([copy]);
+    cluster.kill(3);
+    cluster.install(4, &cluster.machines[&3].sim.copy_tree(Path::new(DIR)));
+    cluster.start(4);
+    cluster.run_for(3_000);
+    cluster.start(3);
+    let message = cluster.failure_of(4);
+    assert!(message.contains("a directory of its own"), "{message}");
+    cluster.check_convergence();
+}
+
+#[test]
 fn a_voter_gets_its_place_back_after_a_start_without_its_disk() {
     let (mut cluster, leader) = running([]);
     let (host, voters) = (leader % 3 + 1, cluster.status(leader).voters);
@@ -68,9 +82,10 @@ fn a_voter_gets_its_place_back_after_a_start_without_its_disk() {
 }
 
 #[test]
-fn bootstrap_servers_that_lead_only_to_the_node_itself_found_nothing() {
-    let alone = |id| QuorumSettings { bootstrap_servers: vec![address(id)], ..settings(id, 0) };
-    let mut cluster = Cluster::new(0, (1..=2).map(alone));
+fn addresses_that_lead_only_to_the_node_itself_found_nothing() {
+    let dynamic = QuorumSettings { bootstrap_servers: vec![address(1)], ..settings(1, 0) };
+    let voters = (1..=3).map(|id| (id, Address { port: 9000 + id as u16, ..address(2) })).collect();
+    let mut cluster = Cluster::new(0, [dynamic, QuorumSettings { voters, ..settings(2, 0) }]);
     cluster.start_all();
     cluster.run_for(6_000);
     assert_eq!([1, 2].map(|host| cluster.status(host).role), [Role::Unattached; 2]);

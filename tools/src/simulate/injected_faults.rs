@@ -97,10 +97,9 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::AssumeInSyncChange => &[Detector::Clusters(Scenario::LostShrink)],
         InjectedFault::ReplicateBeforeFlush => &[Detector::Clusters(Scenario::PowerCutDuringStall)],
         InjectedFault::ElectIncompleteReplica => &[Detector::Clusters(Scenario::LostShrink)],
-        InjectedFault::ForgetVote | InjectedFault::ReplyBeforeCommit => {
-            &[Detector::Controllers(QuorumScenario::SecondVote)]
-        }
+        InjectedFault::ForgetVote => &[Detector::Controllers(QuorumScenario::SecondVote)],
         InjectedFault::ReplicateMetadataBeforeFlush
+        | InjectedFault::ReplyBeforeCommit
         | InjectedFault::ServeBeforeApplying
         | InjectedFault::SkipMetadataRecord => &[Detector::Controllers(QuorumScenario::SlowVoters)],
         InjectedFault::VoteWithEmptyDisk => &[Detector::Controllers(QuorumScenario::EmptyVoter)],

@@ -13,7 +13,7 @@ use millrace::launch::ServerTemplate;
 use millrace_controller::QuorumStatus;
 use millrace_engine::boot::{EngineSettings, ShardServer};
 use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv, Wire};
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim, SimEnv, TreeCopy, Wire};
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::metadata::broker_config::FixedBrokerConfig;
@@ -379,10 +379,6 @@ impl Machine {
     pub fn replace_disk(&self) {
         self.remove_dirs();
         self.create_wal_dirs();
-        if !self.wal_dirs.is_empty() {
-            // The simulated disk identifies directories by path, so a power failure would bring back the files of the removed ones.
-            self.for_each_log_dir(async |env, dir| drop(env.sync_dir(dir).await));
-        }
     }
 
     fn create_wal_dirs(&self) {
@@ -393,11 +389,11 @@ impl Machine {
         }
     }
 
+    /// Flushes the whole disk too. It identifies directories by path, so a power failure could otherwise bring files back into new ones.
     fn remove_dirs(&self) {
-        self.for_each_log_dir(async |env, log_dir| {
-            // Fails if there is nothing to remove.
-            env.remove_dir(log_dir).await.ok();
-        });
+        for dir in self.log_dirs.iter().chain(&self.wal_dirs) {
+            self.sim.replace_tree(Path::new(dir), &TreeCopy::new()).expect("nothing is created");
+        }
     }
 
     /// Hides the content of the disk. No process may be running.

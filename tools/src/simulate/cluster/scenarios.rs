@@ -194,7 +194,9 @@ impl Cluster {
         self.wire.repair_all();
         self.wait(REQUEST_TIMEOUT_MS * 2);
         self.relay.failure.set(None);
-        self.run_until(REQUEST_TIMEOUT_MS * 2, || self.history.is_in_sync(follower.id));
+        let is_admitted =
+            || self.history.partition(id).is_some_and(|it| it.isr.contains(&follower.id));
+        self.run_until(REQUEST_TIMEOUT_MS * 2, is_admitted);
         self.cut_power_after_others_fail(follower)
     }
 

@@ -9,7 +9,6 @@ use crate::tree::{Source, SourceTree};
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("IDS", "the tests compare all record types with Kafka's"),
     ("SKIPPED_COMMITS_MAX", "it was released"),
-    ("is_same_state", "tests and fuzz targets compare images of different positions"),
     ("markdown", "a test generates the reference pages"),
     ("read_ahead_hits", "its effect cannot be observed otherwise"),
     ("replay_record", "it was released; tests use it to replay single records"),

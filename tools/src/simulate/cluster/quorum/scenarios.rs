@@ -47,7 +47,7 @@ impl Cluster {
         machine.quorum_status().is_some_and(|status| status.role == role)
     }
 
-    /// The leader is cut off, and takes changes that it cannot commit. The others elect a successor, but lose power before they get its
+    /// The leader is isolated, and takes changes that it cannot commit. The others elect a successor, but lose power before they get its
     /// first record. Then the old leader asks them for their votes in the same epoch.
     fn ask_for_second_vote(&self, old: &Machine, followers: &[&Machine]) -> Option<()> {
         self.fail_links(old.id, &self.layout.controllers);

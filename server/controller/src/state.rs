@@ -34,6 +34,8 @@ message! {
         /// node alone, so the node neither campaigns with it nor adopts it.
         known_end: Offset,
         retirement: Option<StoredPosition> [.., null ..] = None,
+        /// Whether the node has been a voter of its generation.
+        was_voter: bool [.., tag 0],
     }
 
     /// One history of a cluster's log. Founding, taking the log over and recovering from a survivor each begin one, and only nodes of the

@@ -25,6 +25,8 @@ const FULL_DISK_RETRY_MS: u64 = 200;
 const RECONNECT_TICKS: u64 = 3;
 /// The slowest link on which large requests arrive in time.
 const BYTES_PER_MS_MIN: u64 = 32;
+/// A node whose machine vanishes during a request gets no other one for at most this long.
+const TRANSFER_MS_MAX: u64 = 60_000;
 /// DescribeCluster: describe the controllers.
 const CONTROLLERS: i8 = 2;
 
@@ -170,7 +172,8 @@ impl<E: Env, T: Transport> Tasks<E, T> {
         match connection.offered_versions(ApiKey::MillraceQuorum) {
             Some((0, _)) => {
                 let payload = encode(&self.shared.with(|node| node.next_request(address)));
-                let timeout_ms = timeout_ms + payload.len() as u64 / BYTES_PER_MS_MIN;
+                let transfer_ms = (payload.len() as u64 / BYTES_PER_MS_MIN).min(TRANSFER_MS_MAX);
+                let timeout_ms = timeout_ms + transfer_ms;
                 let response =
                     connection.call(&MillraceQuorumRequest { payload }, timeout_ms).await?;
                 let response = PeerResponse::from_bytes(0, response.payload);

@@ -126,8 +126,9 @@ impl<E: Env> ControllerChannel<E> {
         request: &R,
         deadline: Nanos,
     ) -> Result<R::Response, NodeError> {
-        let connection = self.connection(deadline).await?;
+        // A connection that has taken long to open is not given up before its first request has had a chance.
         let left_ms = deadline.ms_since(self.env.now()).max(1);
+        let connection = self.connection(deadline).await?;
         let response = connection.call(request, left_ms.min(self.attempt.response_ms)).await;
         let error = match response {
             Ok(response) if !is_not_controller(&response) => return Ok(response),

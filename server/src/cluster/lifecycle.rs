@@ -214,7 +214,10 @@ impl<E: Env> Member<E> {
             call.await;
         }
         // The controllers elect a broker when they unfence it, but only for replicas in the log directories that it has now.
-        self.send_log_dirs(&self.unreported_log_dirs().await).await;
+        while !self.send_log_dirs(&self.unreported_log_dirs().await).await {
+            self.check_running()?;
+            self.pause(REGISTRATION_RETRY_MS).await;
+        }
         self.is_recovered.set(true);
         self.recovered.raise();
         while self.is_fenced.get() {
@@ -543,16 +546,22 @@ impl<E: Env> Member<E> {
         self.client.call(CONTROLLER_SHARD, GetLogDirAssignments).await
     }
 
-    async fn send_log_dirs(&self, replicas: &[AssignLogDir]) {
+    /// Returns false if a request has not reached the active controller, but may later.
+    async fn send_log_dirs(&self, replicas: &[AssignLogDir]) -> bool {
+        let mut has_arrived = true;
         let (node_id, epoch) = (self.settings.node_id, self.client.broker_epoch());
         for request in log_dir_assignments::requests(node_id, epoch, replicas) {
             let error = match self.controllers.call(&request).await {
                 Ok(response) if response.error_code == 0 => continue,
                 Ok(response) => format!("error {}", response.error_code),
-                Err(error) => error.to_string(),
+                Err(error) => {
+                    has_arrived &= !error.cause.is_retriable();
+                    error.to_string()
+                }
             };
             tracing::warn!(error, "cannot report the log directories of replicas: trying again");
         }
+        has_arrived
     }
 
     /// Registers again if the registration has no log directories although the cluster supports them by now, after an upgrade of

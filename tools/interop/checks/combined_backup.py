@@ -51,6 +51,7 @@ def expect_whole(context: Context, cluster: CombinedCluster, count: int) -> dict
 @check("backup: a combined node is restored as a new voter, and a whole cluster with recover-quorum", **OPTIONS)
 def combined_nodes(context: Context) -> None:
     with three_nodes(context, SHORT_SESSIONS) as cluster:
+        cluster.format()
         first = start_with_records(context, 300)
         create_topic(context, SINGLE, replicas=1)
         confluent.produce(context, SINGLE, [(partition, "only") for partition in range(PARTITIONS)])

@@ -9,7 +9,7 @@ from check import Context, check
 from client import run
 from credentials import Authority
 
-from . import controllers
+from . import confluent, controllers
 from .controllers import OPTIONS, SETTINGS, three_nodes
 
 # Longer than the time in which a connection to a controller has to be open.
@@ -47,7 +47,7 @@ def answer_slowly(server: socket.socket) -> None:
         threading.Timer(LOOK_UP_SECONDS, server.sendto, (header + question + answers * record, client)).start()
 
 
-@check("controllers: a cluster begins although each look-up of a name takes seconds",
+@check("controllers: a cluster begins and fails over although each look-up of a name takes seconds",
        **{**OPTIONS, "needs": ("venv", "network")}, long=True)
 def slow_name_server(context: Context) -> None:
     namespaces.enter_network()
@@ -67,3 +67,7 @@ def slow_name_server(context: Context) -> None:
         controllers.create_topic(context, controllers.TOPIC)
         controllers.write(context, range(30))
         controllers.expect_records(context, 30)
+        cluster.active_controller().kill()
+        confluent.create(context, "later", replicas=2)
+        controllers.write(context, range(30, 60))
+        controllers.expect_records(context, 60)

@@ -17,6 +17,7 @@ use millrace_engine::log::file_names::{
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::log::offset_checkpoint::{LogOffsets, merge_offsets};
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
+use millrace_engine::metadata::bootstrap::BOOTSTRAP_FILE;
 use millrace_engine::metadata::placement::LogDirs;
 use millrace_engine::partition::epochs;
 use millrace_engine::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
@@ -118,7 +119,9 @@ impl Source {
                     || parse_wal_file_name(&name).is_some()
                     || is_reserve_file_name(&name)
                     || is_segment_checkpoints_file_name(&name);
-                if is_known && !is_of_this_run && dir.join(&name).is_file() {
+                // A formatted controller would wait until an operator makes it a voter.
+                let is_format = self.has_controller && name == BOOTSTRAP_FILE;
+                if is_known && !is_of_this_run && !is_format && dir.join(&name).is_file() {
                     files.push(FileName { log_dir, path: name });
                 }
             }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use millrace_engine::inject_fault;
 use millrace_engine::metadata::MetadataImage;
+use millrace_formats::record::control::VoterKey;
 use millrace_formats::types::Offset;
 
 use super::Node;
@@ -26,14 +27,36 @@ impl Node {
     /// has taken its place, as after a start without its disk.
     pub(super) fn note_own_vote(&mut self) {
         let offset = self.applied.position.offset;
-        match self.applied.voters.iter().find(|voter| voter.key.id == self.key.id) {
-            Some(voter) if offset > self.state.join_after && voter.key == self.key => {
-                self.state.join_after = -1
-            }
-            Some(_) if offset > self.state.join_after && self.joins_by_itself() => {
-                self.state.join_after = offset
-            }
-            _ => {}
+        let Some(key) = self.voter_with_own_id().filter(|_| offset > self.state.join_after) else {
+            return;
+        };
+        if key == self.key {
+            (self.state.join_after, self.state.was_voter) = (-1, true);
+        } else if self.joins_by_itself()
+            || (self.state.was_voter && self.settings.auto_join != Some(false))
+        {
+            self.state.join_after = offset;
+        }
+    }
+
+    fn voter_with_own_id(&self) -> Option<VoterKey> {
+        self.applied.voters.iter().map(|voter| voter.key).find(|key| key.id == self.key.id)
+    }
+
+    /// Whether the quorum lacks this member's vote: it asks to become a voter, or another directory has its place.
+    pub(super) fn is_vote_missing(&self) -> bool {
+        self.consensus.is_some()
+            && (self.wants_to_vote() || self.voter_with_own_id().is_some_and(|key| key != self.key))
+    }
+
+    pub(super) fn check_own_place(&mut self) {
+        if let Some(VoterKey { id, directory_id }) =
+            self.voter_with_own_id().filter(|_| self.is_vote_missing() && !self.wants_to_vote())
+        {
+            self.complain(format!(
+                "another directory is the voter with this node's id: if it is lost, run `metadata-quorum remove-controller --controller-id {id} \
+                 --controller-directory-id {directory_id}`, and then add-controller"
+));
         }
     }
 

@@ -37,6 +37,7 @@ impl Node {
             start,
         ));
         self.search.member_jobs = Some(self.jobs.issued);
+        self.note_own_vote();
         self.with_consensus(|_| ());
         self.campaign_if_first(None);
     }

@@ -170,6 +170,7 @@ impl Node {
         self.with_consensus(Consensus::tick);
         self.tick_active();
         self.watch_disk();
+        self.check_own_place();
         self.save_commit();
         self.consider_generation();
         self.ticks += 1;
@@ -311,8 +312,7 @@ impl Node {
             role: self.role(),
             is_active: self.is_active(),
             is_loaded: self.applied.is_loaded() && self.applied.position.offset >= self.loaded_at,
-            is_dependable: !self.is_stalled()
-                && (self.consensus.is_none() || !self.wants_to_vote()),
+            is_dependable: !self.is_stalled() && !self.is_vote_missing(),
             leader_id,
             epoch,
             high_watermark: self.applied.position.offset,

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use millrace_controller::{Address, QuorumSettings, Role};
-use millrace_engine::io::sim::{Fault, FaultRule, OpKind};
+use millrace_engine::io::sim::{Fault, FaultRule, FileCopy, OpKind};
+use millrace_engine::metadata::bootstrap::BOOTSTRAP_FILE;
+use millrace_engine::metadata::{MetadataImage, snapshot};
 use millrace_formats::types::NodeId;
 
 use crate::cluster::{Cluster, DIR, running, settings};
@@ -64,11 +66,16 @@ fn a_copy_that_starts_before_its_original_stops() {
 }
 
 #[test]
-fn a_voter_gets_its_place_back_after_a_start_without_its_disk() {
-    let (mut cluster, leader) = running([]);
+fn a_formatted_voter_gets_its_place_back_after_a_start_without_its_disk() {
+    let mut cluster = Cluster::new(0, (1..=3).map(|id| dynamic(id, id)));
+    cluster.start_all();
+    cluster.wait_for_writes(5);
+    let leader = cluster.leader().expect("it has acknowledged writes");
     let (host, voters) = (leader % 3 + 1, cluster.status(leader).voters);
     cluster.kill(host);
-    let disk = cluster.machines[&host].sim.copy_tree(Path::new(DIR));
+    let mut disk = cluster.machines[&host].sim.copy_tree(Path::new(DIR));
+    let format = snapshot::write(&MetadataImage::default(), &[], 0).expect("it is empty");
+    disk.insert(Path::new(DIR).join(BOOTSTRAP_FILE), Some(FileCopy::new(&format)));
     cluster.lose(host, DIR);
     cluster.start(host);
     cluster.wait_for("readiness", |it| it.status(host).is_loaded && it.status(host).is_dependable);

@@ -63,6 +63,15 @@ async fn join<E: Env>(
     });
     if let Some(epoch) = predecessor {
         controller.fencing.on_successor(id, epoch).await;
+        // The sender may have died while it waited, and must not displace a later process.
+        let is_overtaken = broker
+            .image()
+            .cluster
+            .broker(id)
+            .is_some_and(|it| it.epoch != epoch && it.incarnation_id != request.incarnation_id);
+        if is_overtaken {
+            return Err(ErrorCode::DuplicateBrokerRegistration);
+        }
     }
     let call = JoinBroker {
         previous_broker_epoch: request.previous_broker_epoch,

@@ -25,6 +25,7 @@ use millrace_engine::types::{TopicId, TopicPartition};
 use super::admin::OFFSETS_PARTITIONS;
 use super::clients::Clients;
 use super::coverage::{Coverage, FailureKind};
+use super::machine::Machine;
 use super::{COORDINATOR_LOG_CONFIGS, Cluster, PARTITIONS_PER_TOPIC, RECOVERY_MS_MAX};
 use transport::SimTransport;
 
@@ -100,6 +101,10 @@ impl Cluster {
 
     /// Checks the history after the cluster has recovered. Coordinators have to end the transactions that are still open.
     pub fn check_transactions(&self, shared: &Rc<TransactionClients>) {
+        // The machines' wall clocks are minutes apart. As in Kafka, a transaction times out by that of its present coordinator.
+        let wall_ms = |machine: &Machine| machine.sim.env(0).wall_ms();
+        let latest_ms = self.machines.iter().map(wall_ms).max().unwrap_or_default();
+        self.machines.iter().for_each(|it| it.sim.adjust_wall_clock(latest_ms - wall_ms(it)));
         let is_done = Rc::new(Cell::new(false));
         let (task, done) = (Rc::clone(shared), Rc::clone(&is_done));
         shared.clients.env.spawn(async move {

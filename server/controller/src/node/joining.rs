@@ -56,7 +56,7 @@ impl Node {
             self.complain(format!(
                 "another directory is the voter with this node's id: if it is lost, run `metadata-quorum remove-controller --controller-id {id} \
                  --controller-directory-id {directory_id}`, and then add-controller"
-));
+            ));
         }
     }
 

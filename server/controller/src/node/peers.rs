@@ -345,7 +345,7 @@ impl Node {
             self.complain(format!(
                 "cannot reach the controller at {address}: {reason}; if it runs, check that this is its address, and that it accepts this \
                  node's credentials"
-));
+            ));
         }
         let Found::Millrace(peer) = found else { return };
         self.with_consensus(|consensus| consensus.report_unreachable(peer));

@@ -1,7 +1,7 @@
 //! Completes a hand-over whose last change of the voters has not reached this node.
 //!
 //! Kafka's leader stops being a voter when it writes its own removal. If it restarts before this node has fetched that record, it never
-//! stands for election again, and this node never does. Every commit has needed this node, so its log is complete, and it can take over.
+//! becomes a candidate again, and neither does this node. This node acknowledged every commit, so its log is complete and it can take over.
 //! It cannot read Kafka's log to confirm this, so it acts only on the operator's command, and only if Kafka behaves like a non-voter.
 
 use millrace_formats::record::control::Voter;

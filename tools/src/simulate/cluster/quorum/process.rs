@@ -22,7 +22,7 @@ use super::super::network::{BEHIND_RELAY_PORT, address};
 use super::history::History;
 use super::relay::Relay;
 
-/// Stands for the thread of the controller. No broker has so many shards.
+/// The shard id of the controller's thread. It is higher than that of any simulated broker's shard.
 pub const CONTROLLER_THREAD: ShardId = 9;
 
 #[derive(Default)]

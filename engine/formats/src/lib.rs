@@ -6,6 +6,8 @@
 
 pub mod codec;
 #[cfg_attr(doc, doc(hidden))]
+pub mod config_providers;
+#[cfg_attr(doc, doc(hidden))]
 pub mod deprecated;
 pub mod proc_file;
 pub mod record;

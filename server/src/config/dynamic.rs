@@ -12,10 +12,10 @@ use millrace_engine::metadata::broker_config::{
 };
 use millrace_engine::metadata::configs::{ConfigMap, ResourceKind};
 use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
+use millrace_formats::config_providers::PROVIDERS;
 
 use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
-use super::providers::PROVIDERS;
 use super::quotas::LISTENER_LIMITS;
 use super::settings::listener_setting;
 use super::{BrokerConfig, client_metrics, group_settings, sasl, tls};

@@ -27,6 +27,7 @@ pub const FORMAT_LAYERS: &[Layer] = &[
     layer("proc_file", &[], &[]),
     layer("splitmix", &[], &[]),
     layer("user_file", &["text"], &[]),
+    layer("config_providers", &["text", "user_file"], &[]),
     layer("codec", &["splitmix", "types"], &[]),
     layer("record", &["types"], &[]),
     layer("scram", &["codec"], &[]),

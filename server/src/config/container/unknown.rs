@@ -1,6 +1,7 @@
 //! Decides which variables that name no setting stop the start. Other images give them a meaning, or they are misspelled.
 
-use crate::config::providers::PROVIDERS;
+use millrace_formats::config_providers::PROVIDERS;
+
 use crate::config::settings::listener_setting;
 use crate::config::suggest::nearest;
 use crate::config::{authorizer, definitions, dynamic};

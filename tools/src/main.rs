@@ -1,6 +1,7 @@
 //! The command line tool `millrace-tools`.
 
 mod commands;
+mod output;
 mod terminal;
 
 use std::io::{self, Write};

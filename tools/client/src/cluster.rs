@@ -52,6 +52,11 @@ impl ClusterSettings {
             warn,
         })
     }
+
+    /// How each connection is made.
+    pub const fn connection(&self) -> &ConnectionSettings {
+        &self.connection
+    }
 }
 
 /// Splits a list of `host:port`. Like Kafka, accepts the name of a listener before an address, and an empty host for this machine.
@@ -116,6 +121,11 @@ impl Cluster {
             coordinators: self.coordinators.clone(),
             ..Self::new(self.settings.clone())
         }
+    }
+
+    /// The settings with which it was created.
+    pub const fn settings(&self) -> &ClusterSettings {
+        &self.settings
     }
 
     /// How long [`retry`](Self::retry) repeats an attempt.

@@ -1,12 +1,13 @@
 //! Client settings from a properties file and the command line.
 //!
-//! Each part of a program takes the settings that it implements. What is left over is refused, so no setting is ignored.
+//! Each part of a program takes the settings that it implements. It can refuse what is left over.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
+use millrace_formats::config_providers::{PROVIDERS, Providers};
 use millrace_formats::text::properties;
 use millrace_formats::user_file::{self, FileFormat};
 
@@ -17,10 +18,16 @@ pub struct SettingError(pub String);
 
 /// The settings that have not been taken yet.
 #[derive(Debug, Default)]
-pub struct ClientProperties(BTreeMap<String, String>);
+pub struct ClientProperties {
+    settings: BTreeMap<String, String>,
+    /// Why a reference in a setting cannot be resolved. That is an error only if the setting is needed.
+    unresolved: BTreeMap<String, String>,
+    /// The first of these that was needed.
+    failure: Option<String>,
+}
 
 impl ClientProperties {
-    /// Reads `file`, and then the `key=value` pairs, which take precedence.
+    /// Reads `file`, and then the `key=value` pairs, which take precedence. References to `config.providers` are resolved.
     pub fn load(file: Option<&Path>, pairs: &[String]) -> Result<Self, SettingError> {
         let mut settings = BTreeMap::new();
         if let Some(path) = file {
@@ -36,17 +43,44 @@ impl ClientProperties {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             settings.insert(key.to_owned(), value.to_owned());
         }
-        Ok(Self(settings))
+        let providers = Providers::declared(&settings);
+        let mut properties = Self::default();
+        settings.retain(|key, _| key != PROVIDERS && !key.starts_with("config.providers."));
+        for (key, text) in settings {
+            let resolved = providers.resolve(&text);
+            if let Some(error) = resolved.errors.first() {
+                properties.unresolved.insert(key, error.clone());
+            } else {
+                properties.settings.insert(key, resolved.value.unwrap_or(text));
+            }
+        }
+        Ok(properties)
     }
 
     /// Replaces a setting by the value of a flag, if that was given.
     pub fn override_with(&mut self, key: &str, value: Option<impl ToString>) {
-        self.0.extend(value.map(|value| (key.to_owned(), value.to_string())));
+        if let Some(value) = value {
+            self.unresolved.remove(key);
+            self.settings.insert(key.to_owned(), value.to_string());
+        }
     }
 
     /// Takes a setting as it is written.
     pub fn take(&mut self, key: &str) -> Option<String> {
-        self.0.remove(key)
+        if let Some(cause) = self.unresolved.remove(key) {
+            self.failure.get_or_insert(format!("{key}: {cause}"));
+        }
+        self.settings.remove(key)
+    }
+
+    /// Fails if a setting was taken whose reference to a provider cannot be resolved.
+    pub fn check_references(&self) -> Result<(), SettingError> {
+        self.failure.clone().map_or(Ok(()), |text| Err(SettingError(text)))
+    }
+
+    /// The settings that have not been taken.
+    pub fn remaining(&self) -> impl Iterator<Item = &str> {
+        self.settings.keys().chain(self.unresolved.keys()).map(String::as_str)
     }
 
     /// Takes an integer that is not negative.
@@ -92,7 +126,8 @@ impl ClientProperties {
 
     /// Fails if a setting has not been taken. The message omits the values, which may be passwords.
     pub fn refuse_remaining(self) -> Result<(), SettingError> {
-        let keys: Vec<_> = self.0.into_keys().collect();
+        self.check_references()?;
+        let keys: Vec<_> = self.remaining().collect();
         match keys.as_slice() {
             [] => Ok(()),
             [key] => Err(SettingError(format!("the setting {key} is not supported: remove it"))),

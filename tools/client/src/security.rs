@@ -21,6 +21,21 @@ const JAAS_CONFIG: &str = "sasl.jaas.config";
 const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 const SECTION: &str = "KafkaClient";
 
+/// The beginnings of settings that belong to brokers or to another mechanism, or that only say when a login is repeated.
+const WITHOUT_EFFECT: [&str; 11] = [
+    "sasl.enabled.mechanisms",
+    "sasl.kerberos.",
+    "sasl.login.connect.",
+    "sasl.login.read.",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "sasl.mechanism.",
+    "sasl.oauthbearer.",
+    "sasl.server.",
+    "security.inter.broker.protocol",
+    "ssl.principal.mapping.rules",
+];
+
 /// Whether each protocol has TLS, and whether it has SASL.
 const PROTOCOLS: [(&str, (bool, bool)); 4] = [
     ("PLAINTEXT", (false, false)),
@@ -48,6 +63,7 @@ impl Security {
             let names = oauth::client::SETTINGS.into_iter();
             settings.extend(names.filter_map(|name| Some((name, properties.take(name)?))));
         }
+        properties.check_references()?;
         // Kafka would use plaintext, which the author of such a file does not expect.
         if let (None, Some(name)) = (protocol, settings.keys().next()) {
             return Err(SettingError(format!(
@@ -63,6 +79,25 @@ impl Security {
         Ok(Self {
             tls: tls.transpose().map_err(|error| SettingError(error.to_string()))?,
             login: has_sasl.then(|| login(&get)).transpose()?,
+        })
+    }
+
+    /// Fails if one of the settings that have not been taken would change how Kafka's client protects its connections.
+    pub fn refuse_unsupported(&self, properties: &ClientProperties) -> Result<(), SettingError> {
+        properties.check_references()?;
+        let applies = |key: &&str| match key.split_once('.') {
+            _ if key.starts_with("sasl.oauthbearer.assertion.") => {
+                self.login.as_ref().is_some_and(|it| it.mechanism() == Mechanism::OAuthBearer)
+            }
+            _ if WITHOUT_EFFECT.iter().any(|prefix| key.starts_with(prefix)) => false,
+            Some(("ssl", _)) => self.tls.is_some(),
+            Some(("sasl", _)) => self.login.is_some(),
+            Some(("security", _)) => !self.is_plaintext(),
+            _ => false,
+        };
+        let unsupported = properties.remaining().find(applies);
+        unsupported.map_or(Ok(()), |key| {
+            Err(SettingError(format!("the security setting {key} is not supported: remove it")))
         })
     }
 
@@ -123,6 +158,26 @@ mod tests {
         let unused = "security.protocol=plaintext\nssl.truststore.location=/missing";
         assert!(configured(unused).unwrap().is_plaintext());
         assert!(configured("").unwrap().is_plaintext());
+    }
+
+    #[test]
+    fn only_security_settings_with_an_effect_are_refused() {
+        let scram = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
+                     sasl.jaas.config=a.ScramLoginModule required username=a password=b;";
+        for (base, setting, is_refused) in [
+            ("", "sasl.login.class=a.B", false),
+            (scram, "schema.registry.ssl.truststore.location=/missing", false),
+            (scram, "sasl.kerberos.service.name=kafka", false),
+            (scram, "sasl.oauthbearer.assertion.file=/missing", false),
+            (scram, "ssl.ca.location=/missing", false),
+            (scram, "sasl.client.callback.handler.class=a.B", true),
+            (scram, "security.providers=a.B", true),
+        ] {
+            let pairs: Vec<_> = base.lines().chain([setting]).map(str::to_owned).collect();
+            let mut properties = ClientProperties::load(None, &pairs).unwrap();
+            let security = Security::configured(&mut properties).unwrap();
+            assert_eq!(security.refuse_unsupported(&properties).is_err(), is_refused, "{setting}");
+        }
     }
 
     #[test]

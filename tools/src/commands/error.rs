@@ -35,7 +35,7 @@ pub(super) fn print_warning(text: &str) {
 }
 
 /// The exceptions that scripts look for in the output of Kafka's tools, with their default messages.
-const EXCEPTIONS: [(ErrorCode, &str, &str); 7] = [
+const EXCEPTIONS: &[(ErrorCode, &str, &str)] = &[
     (
         ErrorCode::UnknownTopicOrPartition,
         "UnknownTopicOrPartition",
@@ -44,6 +44,49 @@ const EXCEPTIONS: [(ErrorCode, &str, &str); 7] = [
     (ErrorCode::InvalidGroupId, "InvalidGroupId", "The group id is invalid."),
     (ErrorCode::TopicAuthorizationFailed, "TopicAuthorization", "Topic authorization failed."),
     (ErrorCode::GroupAuthorizationFailed, "GroupAuthorization", "Group authorization failed."),
+    (
+        ErrorCode::ClusterAuthorizationFailed,
+        "ClusterAuthorization",
+        "Cluster authorization failed.",
+    ),
+    (
+        ErrorCode::TransactionalIdAuthorizationFailed,
+        "TransactionalIdAuthorization",
+        "Transactional Id authorization failed.",
+    ),
+    (
+        ErrorCode::TransactionalIdNotFound,
+        "TransactionalIdNotFound",
+        "The transactionalId could not be found.",
+    ),
+    (ErrorCode::SecurityDisabled, "SecurityDisabled", "Security features are disabled."),
+    (ErrorCode::InvalidRequest, "InvalidRequest", "The request is invalid."),
+    (ErrorCode::InvalidConfig, "InvalidConfiguration", "Configuration is invalid."),
+    (
+        ErrorCode::InvalidReplicaAssignment,
+        "InvalidReplicaAssignment",
+        "Replica assignment is invalid.",
+    ),
+    (
+        ErrorCode::OffsetOutOfRange,
+        "OffsetOutOfRange",
+        "The requested offset is not within the range of offsets maintained by the server.",
+    ),
+    (
+        ErrorCode::PolicyViolation,
+        "PolicyViolation",
+        "Request parameters do not satisfy the configured policy.",
+    ),
+    (
+        ErrorCode::PreferredLeaderNotAvailable,
+        "PreferredLeaderNotAvailable",
+        "The preferred leader was not available.",
+    ),
+    (
+        ErrorCode::EligibleLeadersNotAvailable,
+        "EligibleLeadersNotAvailable",
+        "Eligible topic partition leaders are not available.",
+    ),
     (ErrorCode::NonEmptyGroup, "GroupNotEmpty", "The group is not empty."),
     (ErrorCode::GroupIdNotFound, "GroupIdNotFound", "The group id does not exist."),
     (

@@ -1,5 +1,6 @@
-//! Kafka's everyday commands, with Kafka's flags, output and exit codes (docs/use/commands.md).
+//! Kafka's commands, with Kafka's flags, output and exit codes (docs/use/commands.md).
 
+mod admin;
 mod api_versions;
 mod connection;
 mod console_consumer;
@@ -8,19 +9,22 @@ mod consumer_groups;
 mod error;
 mod metadata_quorum;
 mod pattern;
+mod quorum;
 mod signals;
 mod storage;
+mod table;
 mod topics;
 
 use std::ffi::OsString;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter};
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Args, FromArgMatches, Subcommand};
+use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
 
 use self::error::{CommandError, print_error};
+use crate::output::{self, Output};
 
 /// `kafka-` and the name of a command is the name of Kafka's script.
 #[derive(Subcommand)]
@@ -50,7 +54,7 @@ struct ApiVersionsArgs {
 /// Adds the commands to the help of a program.
 pub fn with_subcommands(program: clap::Command) -> clap::Command {
     let about = program.get_about().cloned().unwrap_or_default();
-    KafkaCommand::augment_subcommands(program).about(about).long_about(None)
+    KafkaCommand::augment_subcommands(program).about(about).long_about(None).arg(output::flag())
 }
 
 /// Runs the command that the name of the program or its first argument selects, if there is one.
@@ -72,9 +76,9 @@ pub fn run_if_selected(args: &[OsString]) -> Option<ExitCode> {
     let line = [args[0].clone(), name.into()].into_iter().chain(flags);
     let parsed = program
         .try_get_matches_from(line)
-        .and_then(|matches| KafkaCommand::from_arg_matches(&matches));
+        .and_then(|matches| Ok((KafkaCommand::from_arg_matches(&matches)?, matches)));
     Some(match parsed {
-        Ok(command) => run(command, &shown),
+        Ok((command, matches)) => run(command, &matches, &shown),
         Err(error) => report_usage(&error, &shown),
     })
 }
@@ -103,22 +107,38 @@ fn report_usage(error: &clap::Error, shown: &str) -> ExitCode {
     if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn run(command: KafkaCommand, shown: &str) -> ExitCode {
-    let out = &mut BufWriter::with_capacity(64 * 1024, io::stdout().lock());
-    let ends_cleanly =
-        matches!(command, KafkaCommand::ConsoleProducer(_) | KafkaCommand::ConsoleConsumer(_));
-    let result =
-        signals::install(ends_cleanly).map_err(CommandError::from).and_then(|()| match command {
-            KafkaCommand::Topics(args) => args.run(out),
-            KafkaCommand::ConsoleProducer(args) => args.run(out),
-            KafkaCommand::ConsoleConsumer(args) => args.run(out),
-            KafkaCommand::ConsumerGroups(args) => args.run(out),
-            KafkaCommand::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
-            KafkaCommand::Storage(args) => args.run(out),
-            KafkaCommand::MetadataQuorum(args) => args.run(out),
-        });
-    let code = match result.and_then(|code| Ok(out.flush().map(|()| code)?)) {
-        Ok(code) => code,
+impl KafkaCommand {
+    /// Whether the command notices a signal, and ends by itself.
+    const fn ends_cleanly(&self) -> bool {
+        matches!(self, Self::ConsoleProducer(_) | Self::ConsoleConsumer(_))
+    }
+
+    fn run(self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
+        signals::install(self.ends_cleanly())?;
+        match self {
+            Self::Topics(args) => args.run(out),
+            Self::ConsoleProducer(args) => args.run(out),
+            Self::ConsoleConsumer(args) => args.run(out),
+            Self::ConsumerGroups(args) => args.run(out),
+            Self::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
+            Self::Storage(args) => args.run(out),
+            Self::MetadataQuorum(args) => args.run(out),
+        }
+    }
+}
+
+fn run(command: KafkaCommand, matches: &ArgMatches, shown: &str) -> ExitCode {
+    let stdout = &mut BufWriter::with_capacity(64 * 1024, io::stdout().lock());
+    let mut out = Output::new(stdout, matches);
+    let result = command.run(&mut out);
+    if let Err(error) = &result {
+        out.record_error(&error.to_string());
+    }
+    let finished = out.finish();
+    let code = match result.and_then(|code| Ok((code, finished?))) {
+        // Some of Kafka's tools exit with 0 after an error. No script relies on that with JSON.
+        Ok((code, true)) if code == ExitCode::SUCCESS => ExitCode::FAILURE,
+        Ok((code, _)) => code,
         // The reader of our output has closed the pipe, as `head` does.
         Err(CommandError::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS

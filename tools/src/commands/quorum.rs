@@ -135,10 +135,13 @@ impl Locator {
         }
     }
 
-    /// The id of the cluster to which the bootstrap addresses belong.
-    pub fn identify(&mut self, cluster: &mut Cluster) -> Result<String, RequestError> {
-        let nodes = self.try_each(cluster, |_, nodes| Ok(nodes))?;
-        Ok(nodes.id)
+    pub const fn asks_controllers(&self) -> bool {
+        self.asks_controllers
+    }
+
+    /// The cluster to which the bootstrap addresses belong.
+    pub fn find_nodes(&mut self, cluster: &mut Cluster) -> Result<ClusterNodes, RequestError> {
+        self.try_each(cluster, |_, nodes| Ok(nodes))
     }
 
     /// Asks each known node once.

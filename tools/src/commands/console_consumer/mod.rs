@@ -16,10 +16,12 @@ use millrace_client::properties::ClientProperties;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::formatter::{Formatter, UndecodableRecord};
-use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
+use super::connection::{ConnectionArgs, REQUEST_TIMEOUT, ignore_unless};
 use super::error::{CommandError, invalid, print_error};
 use super::pattern;
 use super::signals::is_interrupted;
+
+const RANGE_ASSIGNOR: &str = "org.apache.kafka.clients.consumer.RangeAssignor";
 
 #[derive(Args)]
 #[command(mut_arg("command_config", |flag| flag.visible_alias("consumer.config")))]
@@ -167,6 +169,10 @@ impl ConsumerArgs {
             (None, None) => Subscription::Topic(topic),
         };
         properties.override_with("auto.offset.reset", reset);
+        for key in ["client.rack", "group.instance.id", "interceptor.classes"] {
+            ignore_unless(&mut properties, key, "");
+        }
+        ignore_unless(&mut properties, "partition.assignment.strategy", RANGE_ASSIGNOR);
         let settings = ConsumerSettings::new(&mut properties)?;
         let cluster = self.connection.cluster("console-consumer", REQUEST_TIMEOUT, properties)?;
         Ok(Consumer::new(cluster, settings, subscription))

@@ -14,7 +14,7 @@ use millrace_client::properties::ClientProperties;
 
 use self::line_format::LineFormat;
 use self::lines::{InputLines, Line};
-use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
+use super::connection::{ConnectionArgs, REQUEST_TIMEOUT, ignore_unless};
 use super::error::{CommandError, print_error};
 use super::signals::is_interrupted;
 
@@ -126,6 +126,10 @@ impl ProducerArgs {
         // Kafka's tool replaces these, too.
         properties.take("key.serializer");
         properties.take("value.serializer");
+        for key in ["interceptor.classes", "partitioner.class", "transactional.id"] {
+            ignore_unless(&mut properties, key, "");
+        }
+        ignore_unless(&mut properties, "partitioner.ignore.keys", "false");
         properties.override_with("compression.type", self.compression_codec.as_ref());
         properties.override_with("acks", self.request_required_acks.as_ref());
         for (key, flag) in [

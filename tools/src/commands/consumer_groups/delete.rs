@@ -15,8 +15,8 @@ use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::text::escape::escape;
 
 use super::print_failure;
-use super::table::{self, Column, or_missing};
 use crate::commands::error::{CommandError, exception, message};
+use crate::commands::table::{self, Column, or_missing};
 
 pub(super) fn delete_groups(
     cluster: &mut Cluster,

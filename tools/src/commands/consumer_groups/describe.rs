@@ -13,9 +13,9 @@ use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
 
 use super::group::{GroupDescription, MemberDescription, describe_group};
-use super::table::{self, Column, MISSING, or_missing};
 use super::{GroupsArgs, markers, print_failure};
 use crate::commands::error::{CommandError, invalid, print_error};
+use crate::commands::table::{self, Column, MISSING, or_missing};
 
 pub(super) fn print(
     args: &GroupsArgs,

@@ -11,8 +11,8 @@ use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::text::escape::escape;
 
 use super::GroupsArgs;
-use super::table::{self, Column};
 use crate::commands::error::{CommandError, invalid};
+use crate::commands::table::{self, Column};
 
 const STATES: [&str; 7] = [
     "PreparingRebalance",

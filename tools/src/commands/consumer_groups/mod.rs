@@ -7,7 +7,6 @@ mod list;
 mod markers;
 mod reset;
 mod reset_file;
-mod table;
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -18,7 +17,7 @@ use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_engine::text::escape::escape;
 
-use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
+use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
 use super::error::{CommandError, exception, invalid};
 
 /// The default of `--timeout`.
@@ -83,7 +82,7 @@ impl GroupsArgs {
         let mut properties = self.connection.properties(&[])?;
         let timeout = self.timeout.or(properties.take_number("default.api.timeout.ms")?);
         properties.override_with("default.api.timeout.ms", timeout.or(Some(TIMEOUT_MS)));
-        let cluster = &mut self.connection.cluster("adminclient-1", REQUEST_TIMEOUT, properties)?;
+        let cluster = &mut self.connection.cluster(ADMIN_CLIENT_ID, REQUEST_TIMEOUT, properties)?;
         match self.execute(cluster, out) {
             // Kafka's tool exits with 0 unless the command line is wrong.
             Err(CommandError::Request(error)) => print_command_failure(&exception(&error), out)?,

@@ -19,9 +19,9 @@ use millrace_client::request_error::RequestError;
 use millrace_engine::text::escape::escape;
 
 use super::group::describe_group;
-use super::table::{self, Column};
 use super::{GroupsArgs, print_failure, reset_file};
 use crate::commands::error::{CommandError, invalid, print_error, print_warning};
+use crate::commands::table::{self, Column};
 
 #[derive(Args)]
 #[group(conflicts_with_all = ["list", "describe", "delete", "delete_offsets"])]

@@ -15,8 +15,8 @@ use millrace_engine::record::control::{Voter, VoterEndpoint, VoterKey};
 use millrace_engine::types::NodeId;
 use millrace_tools::hand_over::Product;
 
-use super::quorum::{ClusterNodes, Quorum, describe_cluster, product, show_address};
 use super::requests;
+use crate::commands::quorum::{ClusterNodes, Quorum, describe_cluster, product, show_address};
 use crate::commands::storage::release::{DYNAMIC_QUORUM_LEVEL, name_of};
 use crate::commands::storage::voters::{endpoint, voter};
 

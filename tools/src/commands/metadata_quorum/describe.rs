@@ -8,8 +8,8 @@ use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
 
-use super::quorum::{Locator, Quorum, Replica, show_endpoint};
 use crate::commands::error::CommandError;
+use crate::commands::quorum::{Locator, Quorum, Replica, show_endpoint};
 use crate::terminal::EscapedLines;
 
 const TITLES: [&str; 7] = [

@@ -14,9 +14,9 @@ use millrace_engine::record::control::VoterKey;
 use millrace_tools::hand_over::{Member, Position, Product, Step};
 
 use super::conditions::{Conditions, Findings, TargetAddress};
-use super::quorum::{Locator, Quorum, Replica};
 use super::{metadata, requests};
 use crate::commands::error::{CommandError, invalid, print_error};
+use crate::commands::quorum::{Locator, Quorum, Replica};
 use crate::terminal::EscapedLines;
 
 /// How long unmet conditions are checked again. A new leader knows its replicas only after they have fetched.
@@ -112,7 +112,7 @@ impl MoveArgs {
         let targets: Vec<_> =
             self.to.iter().map(|text| parse_target(text)).collect::<Result<_, _>>()?;
         // The targets may be the leader by now, but they must not decide which cluster is meant.
-        let cluster_id = cluster.retry(|cluster| locator.identify(cluster))?;
+        let cluster_id = cluster.retry(|cluster| locator.find_nodes(cluster))?.id;
         targets.iter().for_each(|target| locator.add_address(&target.address));
         report(out, &format!("Checking the conditions in cluster {cluster_id}."));
         let successors =

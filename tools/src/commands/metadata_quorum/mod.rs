@@ -4,40 +4,29 @@ mod conditions;
 mod describe;
 mod hand_over;
 mod metadata;
-mod quorum;
 mod requests;
 
 use std::io::Write;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{ArgGroup, Args, Subcommand};
-use millrace_client::cluster::{Cluster, parse_bootstrap};
-use millrace_client::properties::ClientProperties;
+use clap::{Args, Subcommand};
+use millrace_client::cluster::Cluster;
 use millrace_engine::record::control::VoterKey;
 use millrace_engine::types::Uuid;
 use millrace_tools::hand_over::Product;
 
-use self::quorum::{Locator, show_endpoint};
-use super::connection::{REQUEST_TIMEOUT, configure_cluster};
+use super::admin::{Admin, AdminArgs};
 use super::error::{CommandError, invalid};
+use super::quorum::{Locator, show_endpoint};
 use super::storage;
 use crate::terminal::EscapedLines;
 
 const SECURITY_PROTOCOL: &str = "security.protocol";
 
 #[derive(Args)]
-#[command(group = ArgGroup::new("bootstrap").required(true))]
 pub(super) struct QuorumArgs {
-    /// The brokers to ask.
-    #[arg(long, group = "bootstrap", value_name = "HOST:PORT,...")]
-    bootstrap_server: Option<String>,
-    /// The controllers to ask first.
-    #[arg(long, group = "bootstrap", value_name = "HOST:PORT,...")]
-    bootstrap_controller: Option<String>,
-    /// A properties file with client settings. For add-controller, it is also the configuration of the new controller.
-    #[arg(long, global = true, value_name = "FILE")]
-    command_config: Option<PathBuf>,
+    #[command(flatten)]
+    connection: AdminArgs,
     #[command(subcommand)]
     action: Action,
 }
@@ -46,7 +35,7 @@ pub(super) struct QuorumArgs {
 enum Action {
     /// Prints the state of the quorum.
     Describe(describe::DescribeArgs),
-    /// Makes the controller of --command-config a voter. It must be running.
+    /// Makes the controller whose configuration is in --command-config a voter. It must be running.
     AddController {
         /// Only print what would be done.
         #[arg(long)]
@@ -78,16 +67,12 @@ struct RemoveArgs {
 
 impl QuorumArgs {
     pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
-        let bootstrap = self.bootstrap_controller.as_ref().or(self.bootstrap_server.as_ref());
-        let bootstrap = bootstrap.map_or("", String::as_str);
-        let cluster = &mut self.cluster(bootstrap)?;
-        let asks_controllers = self.bootstrap_controller.is_some();
-        let locator = &mut Locator::new(parse_bootstrap(bootstrap)?, asks_controllers);
+        let Admin { cluster, locator } = &mut self.admin()?;
         match &self.action {
             Action::Describe(args) => args.run(cluster, locator, out)?,
             Action::AddController { dry_run } => self.add(cluster, locator, *dry_run, out)?,
             Action::RemoveController(args) => args.run(cluster, locator, out)?,
-            Action::HandOver(_) | Action::HandBack(_) if !asks_controllers => {
+            Action::HandOver(_) | Action::HandBack(_) if !locator.asks_controllers() => {
                 return invalid("this command needs --bootstrap-controller");
             }
             Action::HandOver(args) => args.run(Product::Millrace, cluster, locator, out)?,
@@ -96,21 +81,14 @@ impl QuorumArgs {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn cluster(&self, bootstrap: &str) -> Result<Cluster, CommandError> {
-        let mut properties = ClientProperties::load(self.command_config.as_deref(), &[])?;
-        properties.take("bootstrap.controllers");
-        let has_server_settings = matches!(self.action, Action::AddController { .. });
-        if has_server_settings {
+    fn admin(&self) -> Result<Admin, CommandError> {
+        let mut properties = self.connection.properties()?;
+        if matches!(self.action, Action::AddController { .. }) {
             // The settings of TLS may be meant for the controller alone.
             let protocol = properties.take(SECURITY_PROTOCOL).unwrap_or("PLAINTEXT".into());
             properties.override_with(SECURITY_PROTOCOL, Some(protocol));
         }
-        let cluster =
-            configure_cluster(bootstrap, "adminclient-1", REQUEST_TIMEOUT, &mut properties)?;
-        if !has_server_settings {
-            properties.refuse_remaining()?;
-        }
-        Ok(cluster)
+        Ok(self.connection.admin_with(properties)?)
     }
 
     fn add(
@@ -120,7 +98,7 @@ impl QuorumArgs {
         dry_run: bool,
         out: &mut dyn Write,
     ) -> Result<(), CommandError> {
-        let Some(path) = &self.command_config else {
+        let Some(path) = &self.connection.command_config else {
             return invalid(
                 "add-controller needs the configuration of the new controller in --command-config",
             );

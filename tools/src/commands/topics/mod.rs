@@ -11,7 +11,7 @@ use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_engine::text::escape::escape;
 
-use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
+use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
 use super::error::{CommandError, invalid, message};
 use super::pattern;
 
@@ -72,7 +72,7 @@ impl TopicsArgs {
             return invalid("--create takes either --partitions or --replica-assignment");
         }
         let properties = self.connection.properties(&[])?;
-        let cluster = &mut self.connection.cluster("adminclient-1", REQUEST_TIMEOUT, properties)?;
+        let cluster = &mut self.connection.cluster(ADMIN_CLIENT_ID, REQUEST_TIMEOUT, properties)?;
         let text = match self.execute(cluster, out) {
             Ok(()) => return Ok(ExitCode::SUCCESS),
             Err(CommandError::Request(error)) => message(&error),

@@ -14,7 +14,13 @@ from . import confluent
 from .kafka_tools import CONSUME, GROUPS, PRODUCE, TOPICS
 
 CLASSES = {"topics": TOPICS, "console-producer": PRODUCE, "console-consumer": CONSUME, "consumer-groups": GROUPS,
-           "broker-api-versions": "org.apache.kafka.tools.BrokerApiVersionsCommand"}
+           "configs": "kafka.admin.ConfigCommand", "storage": "kafka.tools.StorageTool",
+           **{name: f"org.apache.kafka.tools.{tool}" for name, tool in {
+               "acls": "AclCommand", "broker-api-versions": "BrokerApiVersionsCommand", "cluster": "ClusterTool",
+               "delete-records": "DeleteRecordsCommand", "features": "FeatureCommand", "get-offsets": "GetOffsetShell",
+               "groups": "GroupsCommand", "leader-election": "LeaderElectionCommand", "log-dirs": "LogDirsCommand",
+               "metadata-quorum": "MetadataQuorumCommand", "reassign-partitions": "reassign.ReassignPartitionsCommand",
+               "transactions": "TransactionsCommand"}.items()}}
 INPUTS = {
     "plain": "one\r\ntwo ü\n\n\x1b[1mfour\rfive",
     "keyed": "".join(f"key{number}:value:{number}\n" for number in range(20)),

@@ -25,7 +25,6 @@ use std::sync::Arc;
 
 use millrace_engine::boot::lock::DirLocks;
 use millrace_engine::io::backend::BackendChoice;
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -44,6 +43,7 @@ use crate::cli::Cli;
 use crate::config::resource_limits::ResourceLimits;
 use crate::config::tls::ListenerTlsError;
 use crate::config::{BrokerConfig, HostEnvironment, Level, LoadedConfig, document};
+use crate::log_levels;
 use crate::repeated_warnings::RepeatedWarnings;
 
 /// The broker cannot start. The message says what to do about it.
@@ -135,12 +135,16 @@ fn remedy(error: &io::Error) -> &'static str {
 #[inline]
 #[must_use]
 pub fn run(cli: &Cli) -> ExitCode {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
     // Lines that cannot be written, for example to a full disk, are dropped. Reporting that on stderr would panic.
-    let log = tracing_subscriber::fmt().log_internal_errors(false);
-    let log = log.fmt_fields(EscapedFields).with_env_filter(filter).with_writer(io::stderr);
+    let log = tracing_subscriber::fmt::layer().log_internal_errors(false);
+    let log =
+        log.fmt_fields(EscapedFields).with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
     let repeated = RepeatedWarnings::default();
-    log.with_ansi(io::stderr().is_terminal()).finish().with(repeated.clone()).init();
+    tracing_subscriber::registry()
+        .with(log_levels::filter())
+        .with(log)
+        .with(repeated.clone())
+        .init();
     if !cli.print_config {
         tracing::info!("millrace {} is starting", millrace_version::TEXT);
         if millrace_version::IS_DEVELOPMENT_BUILD {

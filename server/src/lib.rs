@@ -25,6 +25,7 @@ mod handshake_memory;
 pub mod launch;
 #[cfg_attr(doc, doc(hidden))]
 pub mod limits;
+mod log_levels;
 mod memory_budget;
 mod metrics;
 #[cfg_attr(doc, doc(hidden))]

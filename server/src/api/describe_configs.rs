@@ -2,9 +2,7 @@
 //!
 //! Describes the configuration of topics, groups, client metrics subscriptions and this broker with the source of each
 //! value, optionally with synonyms (KIP-226), and from version 3 with types and documentation (KIP-569). An empty broker
-//! name requests the dynamic default configuration of all brokers.
-//!
-//! Not supported: loggers, whose configuration is empty.
+//! name requests the dynamic default configuration of all brokers. Loggers have their levels as settings.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
@@ -15,7 +13,7 @@ use millrace_engine::types::NodeId;
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
-use super::{Broker, RequestContext};
+use super::{Broker, RequestContext, loggers};
 use crate::config::BrokerConfig;
 use crate::config::describe::{
     ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_client_metrics,
@@ -122,7 +120,7 @@ fn describe(
         ResourceKind::BROKER_LOGGER if name.is_empty() => Err(empty_name_error("Broker id")),
         ResourceKind::BROKER_LOGGER => {
             check_broker(config.node_id, name, "")?;
-            Ok(Vec::new())
+            Ok(loggers::describe())
         }
         ResourceKind::CLIENT_METRICS if name.is_empty() => {
             Err(empty_name_error("Client metrics subscription name"))
@@ -138,7 +136,7 @@ fn empty_name_error(what: &str) -> ApiError {
     ApiError::with_message(ErrorCode::InvalidRequest, format!("{what} must not be empty"))
 }
 
-fn check_broker(expected: NodeId, name: &str, or: &str) -> Result<(), ApiError> {
+pub(super) fn check_broker(expected: NodeId, name: &str, or: &str) -> Result<(), ApiError> {
     let message = match name.parse::<NodeId>() {
         Ok(id) if id == expected => return Ok(()),
         Ok(_) => format!("Unexpected broker id, expected {expected}{or} but received {name}"),

@@ -26,7 +26,7 @@ use super::authorization::{Operation, Resource};
 use super::{
     Broker, Outcome, RequestContext, RequestError, ResponseFuture, alter_configs, count_errors,
     create_partitions, create_topics, decode_body, delete_topics, elect_leaders,
-    incremental_alter_configs, respond,
+    incremental_alter_configs, loggers, respond,
 };
 use crate::cluster::forwarding::{Controllers, ForwardedClient};
 use crate::config::dynamic::ServerProperties;
@@ -57,7 +57,7 @@ pub(super) trait Forwarded: Request + 'static {
         true
     }
 
-    /// Removes what this broker rejects itself, and returns the response for that.
+    /// Removes what this broker rejects or handles itself, and returns the response for that.
     fn take_rejected<E: Env>(
         &mut self,
         _broker: &Broker<E>,
@@ -356,9 +356,9 @@ fn validate_configs<E: Env>(broker: &Broker<E>, call: ControllerCall) -> Vec<Alt
     }
 }
 
-/// Implements [`Forwarded`] for a request with changes of configurations.
+/// Implements [`Forwarded`] for a request with changes of configurations. `take_local` handles those that belong to this process.
 macro_rules! config_requests {
-    ($($request:ident $response:ident $resource:ident $call:ident $changes:path, $has_value:expr;)*) => {
+    ($($request:ident $response:ident $resource:ident $call:ident $changes:path, $has_value:expr, $take_local:expr;)*) => {
         $(
             impl Forwarded for $request {
                 fn failed(&self, _version: i16, error: ApiError) -> $response {
@@ -372,6 +372,7 @@ macro_rules! config_requests {
                 }
 
                 fn take_rejected<E: Env>(&mut self, broker: &Broker<E>, context: &RequestContext) -> Option<Rejected<Self>> {
+                    let mut responses = $take_local(broker, context, self);
                     let checked = self.resources.iter().filter(|resource| {
                         let mut keys = BTreeSet::new();
                         // The controllers would take a null value for a deletion, and the last of two values of a key.
@@ -396,7 +397,6 @@ macro_rules! config_requests {
                         let results = validate_configs(broker, call).into_iter();
                         errors.extend(results.map(|it| (it.kind, it.name, ApiError::from(&it.result))));
                     }
-                    let mut responses = Vec::new();
                     for (kind, name, error) in errors {
                         if error == ApiError::NONE {
                             continue;
@@ -422,10 +422,11 @@ macro_rules! config_requests {
 
 config_requests! {
     AlterConfigsRequest AlterConfigsResponse AlterConfigsResponseResource AlterConfigs
-        alter_configs::values_of, |config| config.value.is_some();
+        alter_configs::values_of, |config| config.value.is_some(), |_, _, _: &mut _| Vec::new();
     IncrementalAlterConfigsRequest IncrementalAlterConfigsResponse IncrementalAlterConfigsResponseResource
         IncrementalAlterConfigs incremental_alter_configs::changes_of,
-        |config| config.value.is_some() || ConfigOp::from_id(config.config_operation) == Some(ConfigOp::Delete);
+        |config| config.value.is_some() || ConfigOp::from_id(config.config_operation) == Some(ConfigOp::Delete),
+        loggers::take_changes;
 }
 
 #[cfg(test)]

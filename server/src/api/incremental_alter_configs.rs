@@ -3,8 +3,6 @@
 //! Changes individual configuration entries of topics, brokers, groups and client metrics subscriptions (KIP-339): set,
 //! delete, append or subtract, or with `validate_only` only checks the changes. The response is sent when the changes are
 //! durable in the metadata log and known to every shard.
-//!
-//! Not supported: changing the configuration of loggers.
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::configs::{ConfigResource, ResourceKind};
@@ -14,7 +12,7 @@ use millrace_engine::metadata::controller::call::{
 
 use super::api_error::ApiError;
 use super::authorization::Operation;
-use super::{Broker, RequestContext};
+use super::{Broker, RequestContext, loggers};
 use crate::config::definitions::{self, Definition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::incremental_alter_configs::{
@@ -25,8 +23,12 @@ use crate::protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlter
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
-    request: IncrementalAlterConfigsRequest,
+    mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
+    let of_loggers = loggers::take_changes(broker, context, &mut request);
+    if request.resources.is_empty() {
+        return IncrementalAlterConfigsResponse { responses: of_loggers, ..Default::default() };
+    }
     let check = |resource: &IncrementalAlterConfigsRequestResource| {
         let is_added = |op| matches!(ConfigOp::from_id(op), Some(ConfigOp::Set | ConfigOp::Append));
         let added = resource.configs.iter().filter(|config| is_added(config.config_operation));
@@ -64,7 +66,7 @@ pub(super) async fn handle<E: Env>(
         }
     });
     IncrementalAlterConfigsResponse {
-        responses: responses.collect(),
+        responses: responses.chain(of_loggers).collect(),
         ..IncrementalAlterConfigsResponse::default()
     }
 }
@@ -81,7 +83,7 @@ pub(super) fn check_resource<'a, E: Env>(
     let kind = ResourceKind(resource_type);
     broker.authorize_configs(context, Operation::AlterConfigs, kind, name)?;
     if kind == ResourceKind::BROKER_LOGGER {
-        let message = "Log levels cannot be changed dynamically.";
+        let message = "Log levels can only be changed with IncrementalAlterConfigs.";
         return Err(ApiError::with_message(ErrorCode::InvalidRequest, message));
     }
     // Only a broker knows its directories.

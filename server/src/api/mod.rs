@@ -68,6 +68,7 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod loggers;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
@@ -104,6 +105,7 @@ use stage::Stage;
 pub use transactions::marker_delivery::deliver_markers;
 
 use crate::fetch_sessions::is_follower;
+use crate::log_levels::REQUESTS;
 use crate::memory_budget::Reservation;
 use crate::metrics::Metrics;
 use crate::protocol::frame::response_frame;
@@ -343,6 +345,7 @@ pub fn dispatch<E: Env>(
     sasl::admit(broker, peer, header.api)?;
     broker.metrics.count_request(header.api, broker.client.stats());
     let context = RequestContext { header, peer: Rc::clone(peer) };
+    tracing::debug!(target: REQUESTS, api = %context.header.api, version = context.version(), bytes, client = %context, "request");
     let broker = Rc::clone(broker);
     match context.header.api {
         _ if broker.controller.is_some() => on_controller::dispatch(broker, context, reader),

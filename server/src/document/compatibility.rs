@@ -67,7 +67,7 @@ kafka_apis! {
     29 DescribeAcls 1 3 ACLS;
     30 CreateAcls 1 3 ACLS;
     31 DeleteAcls 1 3 ACLS;
-    32 DescribeConfigs 1 4 "loggers have no settings";
+    32 DescribeConfigs 1 4 "";
     33 AlterConfigs 0 2 "not loggers";
     34 AlterReplicaLogDirs 1 2 "";
     35 DescribeLogDirs 1 5 "";
@@ -79,7 +79,7 @@ kafka_apis! {
     41 DescribeDelegationToken 1 3 NO_TOKENS;
     42 DeleteGroups 0 3 "";
     43 ElectLeaders 0 2 "";
-    44 IncrementalAlterConfigs 0 1 "not loggers";
+    44 IncrementalAlterConfigs 0 1 "";
     45 AlterPartitionReassignments 0 1 "";
     46 ListPartitionReassignments 0 0 "";
     47 OffsetDelete 0 0 "";
@@ -177,7 +177,7 @@ const TOOLS: &str = "
 | `kafka-console-producer`, `kafka-console-consumer` | everything |
 | `kafka-consumer-groups` | everything: list, describe (offsets, members, state), reset and delete offsets, delete |
 | `kafka-groups` | list |
-| `kafka-configs` | everything for topics, brokers, groups, client metrics, users, clients and IP addresses; loggers have no settings |
+| `kafka-configs` | everything for topics, brokers, groups, client metrics, users, clients, IP addresses and [loggers](metrics.md#log) |
 | `kafka-get-offsets`, `kafka-delete-records`, `kafka-log-dirs` | everything |
 | `kafka-leader-election`, `kafka-reassign-partitions` | everything |
 | `kafka-features`, `kafka-cluster` | everything, within the limits of UpdateFeatures and UnregisterBroker above |

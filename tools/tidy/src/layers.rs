@@ -214,6 +214,7 @@ pub const SERVER: &[Layer] = &[
     layer("memory_budget", &["limits"], &[]),
     layer("repeated_warnings", &["limits"], &[]),
     layer("event", &[], &[]),
+    layer("log_levels", &[], &[]),
     layer(
         "error_mapping",
         &["protocol"],
@@ -280,6 +281,7 @@ pub const SERVER: &[Layer] = &[
             "fetch_reader",
             "fetch_sessions",
             "limits",
+            "log_levels",
             "metrics",
             "pacer",
             "protocol",
@@ -360,6 +362,7 @@ pub const SERVER: &[Layer] = &[
             "controller",
             "fetch_sessions",
             "limits",
+            "log_levels",
             "metrics",
             "net",
             "protocol",

@@ -19,7 +19,7 @@ LIBRARY_PACKAGES = {"libgcc_s.so.1": "libgcc-s1", "libstdc++.so.6": "libstdc++6"
 CONFIGURATION = "etc/millrace/server.properties"
 
 
-def build(project: Project, programs: Programs, work: Path, *, fast: bool) -> Path:
+def build(project: Project, programs: Programs, share: Path, work: Path, *, fast: bool) -> Path:
     root = work / "debian"
     values = {
         "version": project.version.replace("-", "~"),
@@ -31,6 +31,7 @@ def build(project: Project, programs: Programs, work: Path, *, fast: bool) -> Pa
     }
     programs.install(root / "usr/bin")
     link_kafka_commands(root / "usr")
+    shutil.copytree(share, root / "usr/share")
     documents.install(root / "usr/share/doc/millrace", programs.architecture)
     write(root / "usr/share/doc/millrace/changelog.gz", gzip.compress(fill("changelog", values), mtime=0))
     write(root / "usr/share/doc/millrace/copyright", (SOURCES / "copyright").read_bytes())

@@ -8,10 +8,11 @@ from programs import Programs, commit_of, link_kafka_commands
 from project import ROOT, Project, run
 
 
-def build(project: Project, programs: Programs, work: Path, *, fast: bool) -> Path:
+def build(project: Project, programs: Programs, share: Path, work: Path, *, fast: bool) -> Path:
     prefix = work / f"millrace-{project.version}"
     programs.install(prefix / "bin")
     link_kafka_commands(prefix)
+    shutil.copytree(share, prefix / "share")
     manual = prefix / "share" / "doc" / "millrace"
     documents.install(manual, programs.architecture)
     shutil.copyfile(ROOT / "LICENSE", manual / "LICENSE")

@@ -1,6 +1,7 @@
 //! The command line tool `millrace-tools`.
 
 mod commands;
+mod help;
 mod output;
 mod terminal;
 
@@ -16,7 +17,9 @@ use millrace_tools::inspect::{self, Detail};
 #[cfg(feature = "simulate")]
 use millrace_tools::simulate;
 use millrace_tools::{compare, repair, verify};
+use serde_json::{Value, json};
 
+use crate::output::{Messages, Output};
 use crate::terminal::EscapedLines;
 
 #[global_allocator]
@@ -39,9 +42,9 @@ Examples:
 #[cfg(not(feature = "simulate"))]
 const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, run: cargo build --release -p millrace-tools --features simulate";
 
-/// Inspects, verifies and repairs log directories of millrace and Apache Kafka while no broker uses
-/// them, and backs them up at any time. Only `repair --accept-loss`, `detach-wal` and `storage recover-quorum --execute` change existing files. Also has Kafka's everyday
-/// commands for running brokers.
+/// Administers clusters of millrace and Apache Kafka with Kafka's commands. Also inspects, verifies and repairs their log directories while no
+/// broker uses them, and backs them up at any time. Only `repair --accept-loss`, `detach-wal` and `storage recover-quorum --execute` change
+/// existing files.
 #[derive(Parser)]
 #[command(name = "millrace-tools", version = millrace_version::TEXT, after_help = EXAMPLES)]
 struct Cli {
@@ -108,6 +111,17 @@ enum Command {
     /// Verifies a backup and copies it into empty log directories. Exits with 1 if `backup` did, and with 2 if the
     /// backup is incomplete or corrupt.
     Restore(RestoreArgs),
+    /// Prints a script with which a shell completes the commands and their flags.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Writes a manual page for each command.
+    #[command(hide = true)]
+    ManualPages {
+        /// An existing directory.
+        dir: PathBuf,
+    },
     /// Runs a whole broker in a deterministic simulation, crashes it repeatedly, and checks that it
     /// keeps every promise to its clients. Exits with 1 if a check fails.
     #[cfg(feature = "simulate")]
@@ -125,11 +139,19 @@ fn main() -> ExitCode {
     if let Some(code) = commands::run_if_selected(&args) {
         return code;
     }
-    let mut out = EscapedLines(io::stdout().lock());
+
     let args = command_line::translate(TOOLS, args, &mut io::stderr());
-    let matches = commands::with_subcommands(Cli::command()).get_matches_from(args);
+    let matches = program().get_matches_from(args);
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    match run(&cli.command, &mut out) {
+    let stdout = &mut io::stdout().lock();
+    let mut out = Output::new(stdout, &matches);
+    let result = run(&cli.command, &mut out);
+    if let Err(error) = &result {
+        out.record_error(&error.to_string());
+    }
+    // The exit code says what has happened to the files, even if that cannot be printed.
+    drop(out.finish());
+    match result {
         Ok(code) => code,
         // The reader of our output has closed the pipe, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
@@ -141,39 +163,44 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(command: &Command, out: &mut dyn Write) -> io::Result<ExitCode> {
-    match command {
+fn run(command: &Command, output: &mut Output<'_>) -> io::Result<ExitCode> {
+    let out = &mut EscapedLines(Messages::new(output));
+    let (is_ok, summary) = match command {
         Command::Inspect { path, batches, records } => {
-            inspect::inspect(
-                path,
-                Detail { batches: *batches || *records, records: *records },
-                out,
-            )?;
-            Ok(ExitCode::SUCCESS)
+            let detail = Detail { batches: *batches || *records, records: *records };
+            inspect::inspect(path, detail, out)?;
+            (true, Value::Null)
         }
         Command::Verify { dir, deep } => {
             let summary = verify::verify(dir, *deep, out)?;
-            Ok(if summary.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            (summary.is_ok(), json!(summary))
         }
         Command::Compare { dirs, complete } => {
             let summary = compare::compare(dirs, *complete, out)?;
-            Ok(if summary.differences == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            (summary.differences == 0, json!(summary))
         }
         Command::DetachWal { dir, accept_loss } => {
-            let is_detached = millrace_tools::wal_dir::detach(dir, *accept_loss, out)?;
-            Ok(if is_detached { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            (millrace_tools::wal_dir::detach(dir, *accept_loss, out)?, Value::Null)
         }
-        Command::Backup(args) => args.run(out),
-        Command::Restore(args) => args.run(out),
+        Command::Backup(args) => args.run(out).map(|it| (it.problems.is_empty(), json!(it)))?,
+        Command::Restore(args) => args.run(out).map(|it| (it.problems.is_empty(), json!(it)))?,
         Command::Repair { dir, accept_loss } => {
             let summary = repair::repair(dir, *accept_loss, out)?;
-            let is_whole = summary.corrupt_ranges == summary.repaired_ranges;
-            Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            (summary.corrupt_ranges == summary.repaired_ranges, json!(summary))
         }
+        Command::Completions { shell } => return help::completions(*shell, program(), output),
+        Command::ManualPages { dir } => return help::manual_pages(program(), dir),
         #[cfg(feature = "simulate")]
         // Its reports have several lines, and contain only its own text.
-        Command::Simulate(args) => simulate::run_command(args, &mut io::stdout().lock()),
+        Command::Simulate(args) => return simulate::run_command(args, &mut out.0),
         #[cfg(not(feature = "simulate"))]
-        Command::Simulate { .. } => Err(io::Error::other(NO_SIMULATOR)),
-    }
+        Command::Simulate { .. } => return Err(io::Error::other(NO_SIMULATOR)),
+    };
+    output.set_all(summary);
+    output.set("ok", is_ok);
+    Ok(if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn program() -> clap::Command {
+    commands::with_subcommands(Cli::command())
 }

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use clap::{Arg, ArgMatches};
 use millrace_engine::text::escape::{escape, escape_utf16};
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 const FLAG: &str = "output";
 const ERRORS: &str = "errors";
@@ -47,6 +47,13 @@ impl<'a> Output<'a> {
         }
     }
 
+    /// Sets the fields that `value` has.
+    pub fn set_all(&mut self, value: impl Serialize) {
+        if let (Some(object), Value::Object(fields)) = (&mut self.object, to_value(value)) {
+            object.extend(fields);
+        }
+    }
+
     /// Appends items to a field that is a list. The field exists afterwards, even without items.
     pub fn extend(&mut self, field: &str, items: impl IntoIterator<Item = impl Serialize>) {
         let list = self.object.as_mut().map(|it| it.entry(field).or_insert(Value::Array(vec![])));
@@ -76,6 +83,16 @@ impl<'a> Output<'a> {
         self.push(ERRORS, text.trim());
     }
 
+    /// Whether the field `errors` exists. It never does for text.
+    pub fn has_errors(&self) -> bool {
+        self.object.as_ref().is_some_and(|object| object.contains_key(ERRORS))
+    }
+
+    /// Declares that the output consists of events, so that it is empty if there are none.
+    pub const fn expect_events(&mut self) {
+        self.has_events = true;
+    }
+
     /// Prints an object on a line of its own without waiting for the end, for records and progress.
     pub fn event(&mut self, value: impl Serialize) -> io::Result<()> {
         self.has_events = true;
@@ -84,8 +101,9 @@ impl<'a> Output<'a> {
 
     /// Prints the object, unless there were only events. Returns whether it has errors.
     pub fn finish(mut self) -> io::Result<bool> {
+        let has_errors = self.has_errors();
         let object = self.object.take().filter(|object| !(self.has_events && object.is_empty()));
-        let has_errors = object.as_ref().is_some_and(|object| object.contains_key(ERRORS));
+
         if let Some(object) = object {
             self.print(&Value::Object(object))?;
         }
@@ -95,6 +113,36 @@ impl<'a> Output<'a> {
     /// JSON needs no escapes for some characters on which a terminal acts, but allows them.
     fn print(&mut self, value: &Value) -> io::Result<()> {
         writeln!(self.writer, "{}", escape_utf16(&value.to_string()))
+    }
+}
+
+/// The report of a command for log directories. For JSON, each of its lines is an event with the field `message`.
+pub struct Messages<'a, 'b> {
+    out: &'a mut Output<'b>,
+    line: Vec<u8>,
+}
+
+impl<'a, 'b> Messages<'a, 'b> {
+    pub const fn new(out: &'a mut Output<'b>) -> Self {
+        Self { out, line: Vec::new() }
+    }
+}
+
+impl Write for Messages<'_, '_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.out.is_json() {
+            return self.out.write(bytes);
+        }
+        self.line.extend(bytes);
+        if let Some(line) = self.line.strip_suffix(b"\n") {
+            self.out.event(json!({"message": String::from_utf8_lossy(line)}))?;
+            self.line.clear();
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }
 

@@ -39,7 +39,7 @@ use crate::segment::{SegmentReader, TailContent};
 use crate::wal;
 
 /// Number of corrupt ranges found and repaired.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     /// Ranges of corrupt records. A missing partition counts as one.
     pub corrupt_ranges: usize,

@@ -185,7 +185,6 @@ def inputs(context):
         for name, *arguments, wanted in [
             ("topics", "--list", "--zookeeper", "localhost:2181", "--zookeeper is not supported"),
             ("consumer-groups", "--validate-regex", "a", "--validate-regex is not supported"),
-            ("console-producer", "--topic", "t", "--command-property", "transactional.id=a", "transactional.id is not supported"),
             ("console-consumer", "--topic", "t", "--command-property", "security.protocol=SASL_SSL", "GSSAPI is not supported"),
             ("console-consumer", "--topic", "t", "--property", "print.kye=true", "print.kye is not supported"),
             ("console-consumer", "--topic", "t", "--formatter", "my.Formatter", "my.Formatter is not supported"),

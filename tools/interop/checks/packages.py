@@ -3,6 +3,7 @@
 The quick checks package the programs under test. The long ones compile what a user gets. The image and the chart have checks of their own.
 """
 
+import gzip
 import json
 import os
 import platform
@@ -27,6 +28,9 @@ BUILD = ROOT / "tools" / "dist" / "build"
 PROGRAMS = ("millrace", "millrace-bench", "millrace-tools")
 HOST = platform.machine()
 HOURS = 3600
+COMPLETE = """source "$0"; COMP_WORDS=(millrace-tools topics --replicat) COMP_CWORD=2
+$(complete -p millrace-tools | awk '{print $(NF - 1)}') millrace-tools --replicat topics; echo "${COMPREPLY[@]}"
+"""
 # `tools/test` trades speed of the programs for that of their build.
 USER_ENVIRONMENT = builds.user_environment()
 
@@ -92,6 +96,10 @@ def tarball(context):
         prefix = unpack(only_file(output, f"millrace-*-linux-{HOST}.tar.gz"), directory)
         expect(sorted(os.listdir(prefix / "bin")) == list(PROGRAMS), f"bin/ has {os.listdir(prefix / 'bin')}")
         expect((prefix / "lib/millrace/bin/kafka-topics.sh").exists(), "kafka-topics.sh is missing")
+        page = gzip.decompress((prefix / "share/man/man1/millrace-tools-topics.1.gz").read_bytes()).decode()
+        expect("replication\\-factor" in page, f"the manual page lacks a flag: {page}")
+        completed, _ = run(["bash", "-c", COMPLETE, prefix / "share/bash-completion/completions/millrace-tools"])
+        expect(completed == "--replication-factor\n", f"bash completes {completed!r}")
         licenses = (prefix / "share/doc/millrace/THIRD-PARTY-LICENSES").read_text()
         expect("Meta Platforms" in licenses, "the license of the C library zstd is missing")
         expect_working_prefix(context, prefix)

@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::Args;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -62,12 +61,12 @@ impl BackupArgs {
     ///
     /// # Errors
     /// See [`super::backup`].
-    pub fn run(&self, out: &mut dyn Write) -> io::Result<ExitCode> {
+    pub fn run(&self, out: &mut dyn Write) -> io::Result<Summary> {
         // All files of a partition are open at once. If the limit stays too low, the error says so.
         let maximum = getrlimit(Resource::Nofile).maximum;
         setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap_or_default();
         let summary = super::backup(&self.log_dirs, &self.to, self.copy.options(), out)?;
-        Ok(report("backup complete", &summary, out))
+        Ok(report("backup complete", summary, out))
     }
 }
 
@@ -76,17 +75,17 @@ impl RestoreArgs {
     ///
     /// # Errors
     /// See [`super::restore`].
-    pub fn run(&self, out: &mut dyn Write) -> io::Result<ExitCode> {
+    pub fn run(&self, out: &mut dyn Write) -> io::Result<Summary> {
         if self.check {
-            return Ok(report("backup verified", &super::check(&self.backup)?, out));
+            return Ok(report("backup verified", super::check(&self.backup)?, out));
         }
         let summary = super::restore(&self.backup, &self.to, self.copy.options(), out)?;
-        Ok(report("restore complete", &summary, out))
+        Ok(report("restore complete", summary, out))
     }
 }
 
 /// Prints the result. The exit code does not depend on whether that works.
-fn report(result: &str, summary: &Summary, out: &mut dyn Write) -> ExitCode {
+fn report(result: &str, summary: Summary, out: &mut dyn Write) -> Summary {
     for problem in &summary.problems {
         drop(writeln!(out, "problem: {problem}"));
     }
@@ -98,5 +97,5 @@ fn report(result: &str, summary: &Summary, out: &mut dyn Write) -> ExitCode {
         summary.bytes.div_ceil(MIB),
         quantity(summary.problems.len(), "problem"),
     ));
-    if summary.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    summary
 }

@@ -61,7 +61,7 @@ pub struct Options {
 }
 
 /// What a backup contains.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     /// Number of log directories.
     pub log_dirs: usize,

@@ -9,9 +9,11 @@ use millrace::protocol::ApiKey;
 use millrace_client::blocking_client::ApiVersions;
 use millrace_client::metadata::TopicSelection;
 use millrace_engine::text::escape::escape;
+use serde_json::json;
 
 use super::connection::ConnectionArgs;
 use super::error::CommandError;
+use crate::output::Output;
 
 /// That of Kafka's tool, which does not retry either. Health checks rely on a quick failure.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,17 +56,27 @@ const OTHER_APIS: [(i16, &str, (i16, i16)); 17] = [
 
 pub(super) fn run(
     connection: &ConnectionArgs,
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<ExitCode, CommandError> {
     let mut cluster =
         connection.cluster("admin-1", REQUEST_TIMEOUT, connection.properties(&[])?)?;
     cluster.refresh_metadata(TopicSelection::Named(&[]))?;
     for node in cluster.last_metadata().nodes.clone() {
-        let text = match cluster
-            .with_broker(&node.address, |client| client.api_versions().map(describe))
-        {
-            Ok(lines) => format!("(\n\t{}\n)", lines.join(",\n\t")),
-            Err(error) => format!("ERROR: {}", escape(&error.to_string())),
+        let offered = cluster.with_broker(&node.address, |client| client.api_versions().cloned());
+        let apis = offered.iter().flatten().map(|(key, (min, max))| {
+            json!({"key": key, "name": name_of(*key), "min_version": min, "max_version": max})
+        });
+        let apis: Vec<_> = apis.collect();
+        out.push(
+            "brokers",
+            json!({"id": node.id, "address": node.address, "rack": node.rack, "apis": apis}),
+        );
+        let text = match offered {
+            Ok(offered) => format!("(\n\t{}\n)", describe(&offered).join(",\n\t")),
+            Err(error) => {
+                out.record_error(&error.to_string());
+                format!("ERROR: {}", escape(&error.to_string()))
+            }
         };
         let rack = escape(node.rack.as_deref().unwrap_or("null"));
         writeln!(
@@ -75,6 +87,11 @@ pub(super) fn run(
         )?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn name_of(key: i16) -> Option<&'static str> {
+    let ours = ApiKey::ALL.iter().find(|api| api.code() == key).map(|api| api.spec().name);
+    ours.or(OTHER_APIS.iter().find(|(other, ..)| *other == key).map(|(_, name, _)| *name))
 }
 
 /// A line for each API that the broker offers, or that Kafka's brokers do.

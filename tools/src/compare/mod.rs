@@ -27,7 +27,7 @@ use crate::wal;
 use replica::{Content, NewestRecord};
 
 /// The result of a comparison.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     /// Partitions with at least two replicas.
     pub partitions: usize,

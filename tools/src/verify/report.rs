@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use crate::quantity::quantity;
 
 /// The result of a check.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     /// Number of partitions checked.
     pub partitions: usize,

@@ -41,6 +41,11 @@ pub struct FetchedRecords {
 }
 
 impl FetchedRecords {
+    /// The partition of the records.
+    pub const fn partition(&self) -> &NamedPartition {
+        &self.partition
+    }
+
     /// Calls `on_record` for each record until it breaks. Skips transaction markers and aborted records.
     pub fn read(
         &mut self,

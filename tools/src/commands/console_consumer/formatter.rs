@@ -1,8 +1,11 @@
 //! Formats a record like Kafka's `DefaultMessageFormatter`. Its content is not escaped.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use millrace_client::consumer::ConsumerRecord;
 use millrace_client::properties::{ClientProperties, SettingError};
 use millrace_engine::record::batch::TimestampType;
+use serde_json::{Value, json};
 
 /// The present and the earlier name of Kafka's class.
 const CLASSES: [&str; 2] = [
@@ -52,6 +55,10 @@ const DESERIALIZERS: [(&str, Deserializer); 5] = [
 pub(super) struct UndecodableRecord(Deserializer, usize);
 
 impl Deserializer {
+    fn read(self, bytes: &[u8]) -> Result<String, UndecodableRecord> {
+        self.text(bytes).ok_or(UndecodableRecord(self, bytes.len()))
+    }
+
     fn text(self, bytes: &[u8]) -> Option<String> {
         Some(match self {
             Self::String => String::from_utf8_lossy(bytes).into_owned(),
@@ -156,6 +163,35 @@ impl Formatter {
         Ok(())
     }
 
+    /// Has every part of the record. Without a deserializer, content that is not UTF-8 is an object with the field `base64`.
+    pub(super) fn to_json(
+        &self,
+        topic: &str,
+        record: &ConsumerRecord<'_>,
+    ) -> Result<Value, UndecodableRecord> {
+        let content = |bytes: Option<&[u8]>, deserializer: Option<Deserializer>| {
+            let Some(bytes) = bytes else { return Ok(Value::Null) };
+            Ok(match (deserializer, str::from_utf8(bytes)) {
+                (Some(deserializer), _) => deserializer.read(bytes)?.into(),
+                (None, Ok(text)) => text.into(),
+                (None, Err(_)) => json!({"base64": STANDARD.encode(bytes)}),
+            })
+        };
+        let headers = record.content.headers.iter().map(|(key, value)| {
+            Ok(json!({"key": content(Some(key), None)?, "value": content(value, self.headers_deserializer)?}))
+        });
+        Ok(json!({
+            "topic": topic,
+            "partition": record.partition,
+            "offset": record.offset,
+            "timestamp": record.timestamp.map(|(_, ms)| ms),
+            "timestamp_type": record.timestamp.map(|(kind, _)| format!("{kind:?}")),
+            "key": content(record.content.key, self.key_deserializer)?,
+            "value": content(record.content.value, self.value_deserializer)?,
+            "headers": headers.collect::<Result<Value, UndecodableRecord>>()?,
+        }))
+    }
+
     fn push_content(
         &self,
         content: Option<&[u8]>,
@@ -165,14 +201,7 @@ impl Formatter {
         match (content, deserializer) {
             (None, _) => line.extend_from_slice(self.null_literal.as_bytes()),
             (Some(bytes), None) => line.extend_from_slice(bytes),
-            (Some(bytes), Some(deserializer)) => {
-                line.extend(
-                    deserializer
-                        .text(bytes)
-                        .ok_or(UndecodableRecord(deserializer, bytes.len()))?
-                        .bytes(),
-                );
-            }
+            (Some(bytes), Some(deserializer)) => line.extend(deserializer.read(bytes)?.bytes()),
         }
         Ok(())
     }

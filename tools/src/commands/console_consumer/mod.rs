@@ -20,6 +20,7 @@ use super::connection::{ConnectionArgs, REQUEST_TIMEOUT, ignore_unless};
 use super::error::{CommandError, invalid, print_error};
 use super::pattern;
 use super::signals::is_interrupted;
+use crate::output::Output;
 
 const RANGE_ASSIGNOR: &str = "org.apache.kafka.clients.consumer.RangeAssignor";
 
@@ -94,7 +95,7 @@ enum Interruption {
 }
 
 impl ConsumerArgs {
-    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         let mut format =
             ClientProperties::load(self.formatter_config.as_deref(), &self.formatter_property)?;
         format.override_with("key.deserializer", self.key_deserializer.as_ref());
@@ -102,6 +103,7 @@ impl ConsumerArgs {
         let formatter = Formatter::new(self.formatter.as_deref(), format)?;
         let mut consumer = self.consumer()?;
         let mut count = 0;
+        out.expect_events();
         let result = self.print_records(&mut consumer, &formatter, &mut count, out);
         match &result {
             Err(Interruption::Output(_)) => {
@@ -112,6 +114,9 @@ impl ConsumerArgs {
                 print_error(&format!(
                     "ERROR Error processing message, terminating consumer process: {error}"
                 ));
+                if !matches!(error, Interruption::Timeout(_)) {
+                    out.record_error(&error.to_string());
+                }
             }
             _ => {}
         }
@@ -183,7 +188,7 @@ impl ConsumerArgs {
         consumer: &mut Consumer,
         formatter: &Formatter,
         count: &mut u64,
-        out: &mut dyn Write,
+        out: &mut Output<'_>,
     ) -> Result<(), Interruption> {
         // Negative values mean no limit.
         let count_max =
@@ -195,12 +200,16 @@ impl ConsumerArgs {
         while *count < count_max && !is_interrupted() {
             let count_before = *count;
             for mut fetched in consumer.poll(timeout.map(|timeout| last_record_at + timeout))? {
-                let mut printed = Ok(());
+                let (topic, mut printed) = (fetched.partition().topic.clone(), Ok(()));
                 let read = fetched.read(|record| {
                     *count += 1;
                     line.clear();
-                    match formatter.format(record, &mut line) {
-                        Ok(()) => printed = out.write_all(&line).map_err(Interruption::Output),
+                    let written = match out.is_json() {
+                        true => formatter.to_json(&topic, record).map(|value| out.event(value)),
+                        false => formatter.format(record, &mut line).map(|()| out.write_all(&line)),
+                    };
+                    match written {
+                        Ok(written) => printed = written.map_err(Interruption::Output),
                         Err(error) if self.skip_message_on_error => {
                             print_error(&format!(
                                 "ERROR Error processing message, skipping this message: {error}"

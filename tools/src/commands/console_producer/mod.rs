@@ -17,6 +17,7 @@ use self::lines::{InputLines, Line};
 use super::connection::{ConnectionArgs, REQUEST_TIMEOUT, ignore_unless};
 use super::error::{CommandError, print_error};
 use super::signals::is_interrupted;
+use crate::output::Output;
 
 #[derive(Args)]
 #[command(mut_arg("command_config", |flag| flag.visible_alias("producer.config")))]
@@ -69,7 +70,7 @@ pub(super) struct ProducerArgs {
 }
 
 impl ProducerArgs {
-    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         let format = LineFormat::new(ClientProperties::load(
             self.reader_config.as_deref(),
             &self.reader_property,
@@ -92,21 +93,24 @@ impl ProducerArgs {
                 line_number += 1;
                 let has_failed = match line {
                     Line::TooLong(bytes) => {
-                        print_error(&format!(
-                            "ERROR Error when sending message to topic {}: line {line_number} has {bytes} bytes, which is more \
+                        report_loss(
+                            out,
+                            &format!(
+                                "ERROR Error when sending message to topic {}: line {line_number} has {bytes} bytes, which is more \
                              than max.request.size ({line_bytes_max})",
-                            self.topic
-                        ));
+                                self.topic
+                            ),
+                        );
                         true
                     }
                     Line::Complete(bytes) => match format.parse(&bytes, line_number) {
-                        Ok(record) if self.sync => !self.send(&mut producer, vec![record]),
+                        Ok(record) if self.sync => !self.send(&mut producer, vec![record], out),
                         Ok(record) => {
                             records.push(record);
                             false
                         }
                         Err(error) => {
-                            self.send(&mut producer, records);
+                            self.send(&mut producer, records, out);
                             return Err(error);
                         }
                     },
@@ -115,7 +119,7 @@ impl ProducerArgs {
                     return Ok(ExitCode::FAILURE);
                 }
             }
-            self.send(&mut producer, records);
+            self.send(&mut producer, records, out);
         }
         // Like Kafka's tool, also if records have failed.
         Ok(ExitCode::SUCCESS)
@@ -147,7 +151,12 @@ impl ProducerArgs {
     }
 
     /// Reports each record that fails. Returns whether all are acknowledged.
-    fn send(&self, producer: &mut Producer, records: Vec<ProducerRecord>) -> bool {
+    fn send(
+        &self,
+        producer: &mut Producer,
+        records: Vec<ProducerRecord>,
+        out: &mut Output<'_>,
+    ) -> bool {
         let size = |part: &Option<Bytes>| {
             part.as_ref().map_or("null".into(), |bytes| format!("{} bytes", bytes.len()))
         };
@@ -155,10 +164,18 @@ impl ProducerArgs {
         producer.send(records, &mut |record, error| {
             is_complete = false;
             let (topic, key, value) = (&self.topic, size(&record.key), size(&record.value));
-            print_error(&format!(
+            report_loss(out, &format!(
                 "ERROR Error when sending message to topic {topic} with key: {key}, value: {value} with error: {error}"
             ));
         });
         is_complete
+    }
+}
+
+/// Only the first loss is kept for JSON, because the input may never end.
+fn report_loss(out: &mut Output<'_>, text: &str) {
+    print_error(text);
+    if !out.has_errors() {
+        out.record_error(text);
     }
 }

@@ -13,17 +13,22 @@ use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::text::escape::escape;
+use serde_json::json;
 
 use super::print_failure;
 use crate::commands::error::{CommandError, exception, message};
 use crate::commands::table::{self, Column, or_missing};
+use crate::output::Output;
+
+const SUCCESSFUL: &str = "Successful";
 
 pub(super) fn delete_groups(
     cluster: &mut Cluster,
     groups: &BTreeSet<String>,
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     let (mut deleted, mut failures) = (Vec::new(), Vec::new());
+    out.set("deleted", json!([]));
     for group in groups {
         let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
         let result = cluster.retry(|cluster| {
@@ -34,6 +39,7 @@ pub(super) fn delete_groups(
                 })
             })
         });
+        out.extend("deleted", result.is_ok().then_some(group));
         let group = escape(group);
         match result {
             Ok(()) => deleted.push(format!("'{group}'")),
@@ -51,7 +57,7 @@ pub(super) fn delete_groups(
         )?);
     }
     print_failure("Deletion of some consumer groups failed:", out)?;
-    writeln!(out, "{}", failures.join("\n"))?;
+    failures.iter().try_for_each(|failure| out.error(failure))?;
     if !deleted.is_empty() {
         writeln!(out, "\nThese consumer groups were deleted successfully: {deleted}")?;
     }
@@ -62,10 +68,10 @@ pub(super) fn delete_offsets(
     cluster: &mut Cluster,
     group: &str,
     (topics, mut partitions): (Vec<String>, Vec<NamedPartition>),
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     let status = |error: Option<&RequestError>| {
-        error.map_or("Successful".into(), |error| format!("Error: {}", exception(error)))
+        error.map_or(SUCCESSFUL.into(), |error| format!("Error: {}", exception(error)))
     };
     // A topic that does not exist has the partition -1.
     let mut rows: BTreeMap<NamedPartition, String> = BTreeMap::new();
@@ -120,6 +126,14 @@ pub(super) fn delete_offsets(
         Err(error) => {
             print_failure(&message(&error), out)?;
             rows.extend(partitions.into_iter().map(|partition| (partition, status(Some(&error)))));
+        }
+    }
+    for (partition, status) in &rows {
+        let NamedPartition { topic, index } = partition;
+        let index = (*index >= 0).then_some(index);
+        out.push("partitions", json!({"topic": topic, "partition": index, "status": status}));
+        if status != SUCCESSFUL {
+            out.record_error(&format!("{topic}: {status}"));
         }
     }
     writeln!(out)?;

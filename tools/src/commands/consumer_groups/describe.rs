@@ -11,23 +11,26 @@ use millrace_client::metadata::TopicSelection;
 use millrace_client::offsets::Offsets;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
+use serde_json::{Value, json};
 
 use super::group::{GroupDescription, MemberDescription, describe_group};
 use super::{GroupsArgs, markers, print_failure};
 use crate::commands::error::{CommandError, invalid, print_error};
 use crate::commands::table::{self, Column, MISSING, or_missing};
+use crate::output::Output;
 
 pub(super) fn print(
     args: &GroupsArgs,
     cluster: &mut Cluster,
     groups: &BTreeSet<String>,
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     if args.state.as_ref().is_some_and(|states| !states.is_empty()) {
         return invalid("--describe takes --state without a value");
     }
     let descriptions =
         groups.iter().map(|name| describe_group(cluster, name)).collect::<Result<Vec<_>, _>>()?;
+    out.set("groups", json!([]));
     for (name, group) in groups.iter().zip(&descriptions) {
         let remark = match group.state.as_str() {
             "Dead" => {
@@ -38,6 +41,12 @@ pub(super) fn print(
             "Empty" => Some(format!("Consumer group '{name}' has no active members.")),
             _ => Some(format!("Warning: Consumer group '{name}' is rebalancing.")),
         };
+        if out.is_json() {
+            let described =
+                group_json(cluster, name, group, !args.members && args.state.is_none())?;
+            out.push("groups", described);
+            continue;
+        }
         if let Some(remark) = remark {
             out.flush()?;
             print_error("");
@@ -48,7 +57,7 @@ pub(super) fn print(
         } else if args.state.is_some() {
             state_columns(cluster, name, group, args.verbose)?
         } else {
-            offset_columns(cluster, name, group, args.verbose)?
+            offset_columns(name, &offset_rows(cluster, name, group)?, args.verbose)
         };
         if !columns.is_empty() {
             writeln!(out)?;
@@ -58,13 +67,72 @@ pub(super) fn print(
     Ok(())
 }
 
-/// There are no columns if the group has neither offsets nor assigned partitions.
-fn offset_columns(
+fn group_json(
     cluster: &mut Cluster,
     name: &str,
     group: &GroupDescription,
-    is_verbose: bool,
-) -> Result<Vec<Column>, RequestError> {
+    has_offsets: bool,
+) -> Result<Value, RequestError> {
+    let partitions = |all: &BTreeSet<NamedPartition>| -> Value {
+        all.iter().map(|it| json!({"topic": it.topic, "partition": it.index})).collect()
+    };
+    let members = group.members.iter().map(|member| {
+        json!({
+            "member_id": member.id.as_str(),
+            "instance_id": Some(member.instance_id.as_str()).filter(|id| !id.is_empty()),
+            "host": member.host.as_str(),
+            "client_id": member.client_id.as_str(),
+            "epoch": member.epoch,
+            "assignment": partitions(&member.assignment),
+            "target_assignment": partitions(&member.target_assignment),
+        })
+    });
+    let mut described = json!({
+        "group": name,
+        "state": group.state.as_str(),
+        "coordinator": cluster.retry(|cluster| cluster.coordinator(name))?.id,
+        "assignor": Some(group.assignor.as_str()).filter(|name| !name.is_empty()),
+        "epoch": group.epoch,
+        "target_assignment_epoch": group.assignment_epoch,
+        "members": members.collect::<Value>(),
+    });
+    if has_offsets {
+        described["offsets"] =
+            offset_rows(cluster, name, group)?.iter().map(OffsetRow::to_json).collect();
+    }
+    Ok(described)
+}
+
+/// The progress of a group in a partition.
+struct OffsetRow<'a> {
+    partition: NamedPartition,
+    member: Option<&'a MemberDescription>,
+    offset: Option<i64>,
+    leader_epoch: Option<i32>,
+    end: Option<i64>,
+    lag: Option<i64>,
+}
+
+impl OffsetRow<'_> {
+    fn to_json(&self) -> Value {
+        json!({
+            "topic": self.partition.topic,
+            "partition": self.partition.index,
+            "offset": self.offset,
+            "leader_epoch": self.leader_epoch,
+            "log_end_offset": self.end,
+            "lag": self.lag,
+            "member_id": self.member.map(|member| member.id.as_str()),
+        })
+    }
+}
+
+/// The partitions that are assigned or have an offset.
+fn offset_rows<'a>(
+    cluster: &mut Cluster,
+    name: &str,
+    group: &'a GroupDescription,
+) -> Result<Vec<OffsetRow<'a>>, RequestError> {
     let committed = cluster.retry(|cluster| cluster.committed_offsets(name, None))?;
     let mut members: Vec<_> = group.members.iter().collect();
     members.sort_by_key(|member| Reverse(member.assignment.len()));
@@ -85,9 +153,6 @@ fn offset_columns(
     let ends =
         end_offsets(cluster, &rows.iter().map(|(partition, _)| *partition).collect::<Vec<_>>())?;
     let partitions = || rows.iter().map(|(partition, _)| *partition);
-    let of_member = |field: fn(&MemberDescription) -> &str| {
-        rows.iter().map(move |(_, member)| member.map_or(MISSING, field))
-    };
     let offset = |partition| committed.get(partition).map(|committed| committed.offset);
     let unread = |partition| Some((partition, offset(partition)?..*ends.get(partition)?));
     let markers = markers::count(cluster, partitions().filter_map(unread));
@@ -95,29 +160,41 @@ fn offset_columns(
         let offsets = ends.get(partition)?.saturating_sub(offset(partition)?);
         Some(offsets - markers.get(partition).unwrap_or(&0))
     };
+    let row = |&(partition, member): &(_, _)| OffsetRow {
+        partition: NamedPartition::clone(partition),
+        member,
+        offset: offset(partition),
+        leader_epoch: committed.get(partition).map(|it| it.leader_epoch).filter(|it| *it >= 0),
+        end: ends.get(partition).copied(),
+        lag: lag(partition),
+    };
+    Ok(rows.iter().map(row).collect())
+}
+
+/// There are no columns without rows.
+fn offset_columns(name: &str, rows: &[OffsetRow<'_>], is_verbose: bool) -> Vec<Column> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    let of_member = |field: fn(&MemberDescription) -> &str| {
+        rows.iter().map(move |row| row.member.map_or(MISSING, field))
+    };
     let mut columns = vec![
         Column::fitted("GROUP", 15, repeat_n(name, rows.len())),
-        Column::fitted("TOPIC", 15, partitions().map(|partition| &partition.topic)),
-        Column::fixed("PARTITION", 10, partitions().map(|partition| partition.index)),
-        Column::fixed("CURRENT-OFFSET", 15, partitions().map(offset).map(or_missing)),
-        Column::fixed(
-            "LOG-END-OFFSET",
-            15,
-            partitions().map(|partition| or_missing(ends.get(partition))),
-        ),
-        Column::fixed("LAG", 15, partitions().map(lag).map(or_missing)),
+        Column::fitted("TOPIC", 15, rows.iter().map(|row| &row.partition.topic)),
+        Column::fixed("PARTITION", 10, rows.iter().map(|row| row.partition.index)),
+        Column::fixed("CURRENT-OFFSET", 15, rows.iter().map(|row| or_missing(row.offset))),
+        Column::fixed("LOG-END-OFFSET", 15, rows.iter().map(|row| or_missing(row.end))),
+        Column::fixed("LAG", 15, rows.iter().map(|row| or_missing(row.lag))),
         Column::fitted("CONSUMER-ID", 15, of_member(|member| &member.id)),
         Column::fitted("HOST", 15, of_member(|member| &member.host)),
         Column::fixed("CLIENT-ID", 0, of_member(|member| &member.client_id)),
     ];
     if is_verbose {
-        let epoch = |partition| {
-            committed.get(partition).map(|found| found.leader_epoch).filter(|epoch| *epoch >= 0)
-        };
-        columns
-            .insert(3, Column::fixed("LEADER-EPOCH", 15, partitions().map(epoch).map(or_missing)));
+        let epochs = rows.iter().map(|row| or_missing(row.leader_epoch));
+        columns.insert(3, Column::fixed("LEADER-EPOCH", 15, epochs));
     }
-    Ok(columns)
+    columns
 }
 
 /// Omits partitions without a leader.

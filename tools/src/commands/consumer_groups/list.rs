@@ -1,18 +1,18 @@
 //! `kafka-consumer-groups --list`.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 
 use millrace::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponseGroup};
 use millrace_client::cluster::Cluster;
 use millrace_client::consumer_protocol::PROTOCOL_TYPE;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::text::escape::escape;
+use serde_json::json;
 
 use super::GroupsArgs;
 use crate::commands::error::{CommandError, invalid};
 use crate::commands::table::{self, Column};
+use crate::output::Output;
 
 const STATES: [&str; 7] = [
     "PreparingRebalance",
@@ -55,14 +55,11 @@ pub(super) fn consumer_groups(
 pub(super) fn print(
     args: &GroupsArgs,
     cluster: &mut Cluster,
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     let states = parse_filter("--state", args.state.as_deref(), &STATES)?;
     let types = parse_filter("--type", args.kind.as_deref(), &TYPES)?;
     let groups = consumer_groups(cluster)?;
-    if args.state.is_none() && args.kind.is_none() {
-        return Ok(groups.keys().try_for_each(|name| writeln!(out, "{}", escape(name)))?);
-    }
     let rows = groups.iter().map(|(name, group)| {
         // Brokers that do not report a type have only classic groups.
         let kind = find(&TYPES, &group.group_type).unwrap_or(TYPES[0]);
@@ -71,6 +68,11 @@ pub(super) fn print(
     let rows = rows.filter(|(_, kind, state)| {
         (types.is_empty() || types.contains(kind)) && (states.is_empty() || states.contains(state))
     });
+    let as_json = |(name, kind, state)| json!({"group": name, "type": kind, "state": state});
+    out.extend("groups", rows.clone().map(as_json));
+    if args.state.is_none() && args.kind.is_none() {
+        return Ok(groups.keys().try_for_each(|name| out.line(name))?);
+    }
     let mut columns =
         vec![Column::fitted("GROUP", 15, rows.clone().map(|(name, ..)| name)).widened(10)];
     if args.kind.is_some() {

@@ -19,6 +19,7 @@ use millrace_engine::text::escape::escape;
 
 use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
 use super::error::{CommandError, exception, invalid};
+use crate::output::Output;
 
 /// The default of `--timeout`.
 const TIMEOUT_MS: u64 = 30_000;
@@ -78,7 +79,7 @@ pub(super) struct GroupsArgs {
 }
 
 impl GroupsArgs {
-    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         let mut properties = self.connection.properties(&[])?;
         let timeout = self.timeout.or(properties.take_number("default.api.timeout.ms")?);
         properties.override_with("default.api.timeout.ms", timeout.or(Some(TIMEOUT_MS)));
@@ -91,7 +92,7 @@ impl GroupsArgs {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn execute(&self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), CommandError> {
+    fn execute(&self, cluster: &mut Cluster, out: &mut Output<'_>) -> Result<(), CommandError> {
         if self.list {
             return list::print(self, cluster, out);
         }
@@ -133,10 +134,11 @@ impl GroupsArgs {
 }
 
 /// Kafka's tool prints errors to standard output.
-fn print_failure(text: &str, out: &mut dyn Write) -> io::Result<()> {
+fn print_failure(text: &str, out: &mut Output<'_>) -> io::Result<()> {
+    out.record_error(text);
     writeln!(out, "\nError: {}", escape(text))
 }
 
-fn print_command_failure(cause: &str, out: &mut dyn Write) -> io::Result<()> {
+fn print_command_failure(cause: &str, out: &mut Output<'_>) -> io::Result<()> {
     print_failure(&format!("Executing consumer group command failed due to {cause}"), out)
 }

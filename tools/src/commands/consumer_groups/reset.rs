@@ -17,11 +17,13 @@ use millrace_client::offsets::{Offsets, commit_request};
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
 use millrace_engine::text::escape::escape;
+use serde_json::json;
 
 use super::group::describe_group;
 use super::{GroupsArgs, print_failure, reset_file};
 use crate::commands::error::{CommandError, invalid, print_error, print_warning};
 use crate::commands::table::{self, Column};
+use crate::output::Output;
 
 #[derive(Args)]
 #[group(conflicts_with_all = ["list", "describe", "delete", "delete_offsets"])]
@@ -81,7 +83,7 @@ pub(super) fn reset_offsets(
     args: &GroupsArgs,
     cluster: &mut Cluster,
     groups: &BTreeSet<String>,
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     let reset = &args.reset;
     if !reset.all_topics && args.topic.is_empty() && reset.from_file.is_none() {
@@ -123,6 +125,9 @@ pub(super) fn reset_offsets(
             offsets.into_iter().map(|(partition, offset)| (group.as_str(), partition, offset)),
         );
     }
+    out.set("executed", reset.execute);
+    let as_json = |(group, partition, offset): &(&str, NamedPartition, i64)| json!({"group": group, "topic": partition.topic, "partition": partition.index, "offset": offset});
+    out.extend("offsets", rows.iter().map(as_json));
     if reset.export {
         for (group, partition, offset) in &rows {
             writeln!(
@@ -149,7 +154,7 @@ fn new_offsets(
     args: &GroupsArgs,
     cluster: &mut Cluster,
     group: &str,
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<Offsets, CommandError> {
     let reset = &args.reset;
     let committed = cluster.retry(|cluster| cluster.committed_offsets(group, None))?;

@@ -12,10 +12,10 @@ use millrace_client::admin::CONTROLLER_TIMEOUT_MS;
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::text::escape::escape;
 
 use super::TopicsArgs;
 use crate::commands::error::{CommandError, invalid};
+use crate::output::Output;
 
 /// How long to wait for all brokers to know of a change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) fn create(
     args: &TopicsArgs,
     cluster: &mut Cluster,
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     let name = args.topic.clone().unwrap_or_default();
     let assignment = args.replica_assignment.as_deref().map(parse_assignment).transpose()?;
@@ -49,6 +49,8 @@ pub(super) fn create(
     if args.partitions.is_some_and(|count| count < 1) {
         return invalid("The partitions must be greater than 0");
     }
+    out.extend("topics", [&name]);
+    out.set("created", false);
     let created = cluster.retry_with_controller(|client| match &assignment {
         Some(assignment) => client.create_assigned_topic(&name, assignment, &configs),
         None => client.create_topic(&name, args.partitions.unwrap_or(-1), replicas, &configs),
@@ -60,7 +62,8 @@ pub(super) fn create(
         created => created?,
     }
     wait_for_brokers(cluster, std::slice::from_ref(&name), |partitions| partitions > 0);
-    Ok(writeln!(out, "Created topic {}.", escape(&name))?)
+    out.set("created", true);
+    Ok(out.line(format!("Created topic {name}."))?)
 }
 
 pub(super) fn add_partitions(

@@ -13,16 +13,18 @@ use millrace::protocol::messages::describe_topic_partitions::{
 use millrace::protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponsePartition,
 };
-use millrace::protocol::messages::metadata::MetadataResponsePartition;
+use millrace::protocol::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use millrace_client::admin::ConfigResource;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::text::escape::escape;
+use serde_json::{Value, json};
 
 use super::TopicsArgs;
 use crate::commands::error::CommandError;
+use crate::output::Output;
 
 /// The source of a setting that neither the topic nor the broker overrides.
 const DEFAULT_CONFIG: i8 = 5;
@@ -91,7 +93,20 @@ impl PartitionDescription<'_> {
         })
     }
 
-    fn print(&self, topic: &str, out: &mut dyn Write) -> io::Result<()> {
+    fn to_json(&self) -> Value {
+        json!({
+            "partition": self.metadata.partition_index,
+            "leader": self.has_leader.then_some(self.metadata.leader_id),
+            "replicas": self.metadata.replica_nodes,
+            "isr": self.metadata.isr_nodes,
+            "adding_replicas": self.reassignment.map_or(&[][..], |it| &it.adding_replicas),
+            "removing_replicas": self.reassignment.map_or(&[][..], |it| &it.removing_replicas),
+            "elr": self.state.and_then(|it| it.eligible_leader_replicas.as_ref()),
+            "last_known_elr": self.state.and_then(|it| it.last_known_elr.as_ref()),
+        })
+    }
+
+    fn print(&self, topic: &str, out: &mut Output<'_>) -> io::Result<()> {
         let ids = |ids: &Vec<i32>| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
         let MetadataResponsePartition {
             partition_index, leader_id, replica_nodes, isr_nodes, ..
@@ -117,8 +132,9 @@ pub(super) fn print(
     args: &TopicsArgs,
     cluster: &mut Cluster,
     topics: &[String],
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
+    out.set("topics", json!([]));
     if topics.is_empty() {
         return Ok(());
     }
@@ -145,38 +161,58 @@ pub(super) fn print(
                 reassignment: moving.get(&key),
             }
         });
-        let partitions: Vec<_> = partitions.collect();
-        let (name, overrides) = (escape(name), overrides(entries));
-        if !(args.filter.selects_partitions()
-            || args.filter.topics_with_overrides && overrides.is_empty())
-        {
-            write!(out, "Topic: {name}")?;
-            if !topic.topic_id.is_zero() {
-                write!(out, "\tTopicId: {}", topic.topic_id)?;
-            }
-            let replicas = partitions.first().map_or(0, PartitionDescription::replication_factor);
-            let count = partitions.len();
-            writeln!(
-                out,
-                "\tPartitionCount: {count}\tReplicationFactor: {replicas}\tConfigs: {}",
-                escape(&overrides)
-            )?;
-        }
-        let in_sync_min = entries.iter().find(|entry| entry.name == "min.insync.replicas");
-        let in_sync_min =
-            in_sync_min.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
-        for partition in
-            partitions.iter().filter(|partition| args.filter.shows(partition, in_sync_min))
-        {
-            partition.print(&name, out)?;
-        }
+        print_topic(&args.filter, topic, entries, partitions.collect(), out)?;
     }
     Ok(())
 }
 
+fn print_topic(
+    filter: &FilterArgs,
+    topic: &MetadataResponseTopic,
+    entries: &[DescribeConfigsResponseConfig],
+    mut partitions: Vec<PartitionDescription<'_>>,
+    out: &mut Output<'_>,
+) -> io::Result<()> {
+    let (name, overrides) = (topic.name.as_deref().unwrap_or_default(), overrides(entries));
+    let replicas = partitions.first().map_or(0, PartitionDescription::replication_factor);
+    let count = partitions.len();
+    let in_sync_min = entries.iter().find(|entry| entry.name == "min.insync.replicas");
+    let in_sync_min = in_sync_min.and_then(|entry| entry.value.as_ref()?.parse().ok()).unwrap_or(1);
+    partitions.retain(|partition| filter.shows(partition, in_sync_min));
+    let has_header =
+        !(filter.selects_partitions() || filter.topics_with_overrides && overrides.is_empty());
+    if out.is_json() && (has_header || !partitions.is_empty()) {
+        let described = json!({
+            "name": name,
+            "topic_id": (!topic.topic_id.is_zero()).then(|| topic.topic_id.to_string()),
+            "partition_count": count,
+            "replication_factor": replicas,
+            "configs": overrides.iter().copied().collect::<BTreeMap<_, _>>(),
+            "partitions": partitions.iter().map(PartitionDescription::to_json).collect::<Value>(),
+        });
+        out.push("topics", described);
+    }
+    let name = escape(name);
+    if has_header {
+        write!(out, "Topic: {name}")?;
+        if !topic.topic_id.is_zero() {
+            write!(out, "\tTopicId: {}", topic.topic_id)?;
+        }
+        let pairs =
+            overrides.iter().map(|(key, value)| format!("{key}={}", value.unwrap_or("null")));
+        let configs = pairs.collect::<Vec<_>>().join(",");
+        let configs = escape(&configs);
+        writeln!(
+            out,
+            "\tPartitionCount: {count}\tReplicationFactor: {replicas}\tConfigs: {configs}"
+        )?;
+    }
+    partitions.iter().try_for_each(|partition| partition.print(&name, out))
+}
+
 /// The settings that differ from the defaults. Scripts compare the whole list, so it has Kafka's order, which is that of a
 /// `java.util.HashMap` with all settings.
-fn overrides(entries: &[DescribeConfigsResponseConfig]) -> String {
+fn overrides(entries: &[DescribeConfigsResponseConfig]) -> Vec<(&str, Option<&str>)> {
     let buckets = (entries.len() * 4).div_ceil(3).next_power_of_two().max(16);
     let mut changed: Vec<_> =
         entries.iter().filter(|entry| entry.config_source != DEFAULT_CONFIG).collect();
@@ -187,10 +223,7 @@ fn overrides(entries: &[DescribeConfigsResponseConfig]) -> String {
             .fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
         (hash ^ (hash >> 16)) as usize % buckets
     });
-    let pairs = changed
-        .iter()
-        .map(|entry| format!("{}={}", entry.name, entry.value.as_deref().unwrap_or("null")));
-    pairs.collect::<Vec<_>>().join(",")
+    changed.iter().map(|entry| (entry.name.as_str(), entry.value.as_deref())).collect()
 }
 
 /// Reads all pages of DescribeTopicPartitions. The result is empty if the broker does not have that API.

@@ -14,6 +14,7 @@ use millrace_engine::text::escape::escape;
 use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
 use super::error::{CommandError, invalid, message};
 use super::pattern;
+use crate::output::Output;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").required(true).args(["list", "describe", "create", "alter", "delete"]))]
@@ -67,7 +68,7 @@ pub(super) struct TopicsArgs {
 }
 
 impl TopicsArgs {
-    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         if self.create && self.partitions.is_some() && self.replica_assignment.is_some() {
             return invalid("--create takes either --partitions or --replica-assignment");
         }
@@ -79,15 +80,18 @@ impl TopicsArgs {
             Err(CommandError::Invalid(text)) => text,
             Err(error) => return Err(error),
         };
-        writeln!(out, "Error while executing topic command : {}", escape(&text))?;
+        out.error(format!("Error while executing topic command : {text}"))?;
         Ok(ExitCode::FAILURE)
     }
 
-    fn execute(&self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), CommandError> {
+    fn execute(&self, cluster: &mut Cluster, out: &mut Output<'_>) -> Result<(), CommandError> {
         if self.create {
             return change::create(self, cluster, out);
         }
         let topics = self.select(cluster)?;
+        if !self.describe {
+            out.set("topics", &topics);
+        }
         if self.list {
             let names: Vec<_> = topics.iter().map(|name| escape(name)).collect();
             Ok(writeln!(out, "{}", names.join("\n"))?)

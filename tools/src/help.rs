@@ -17,8 +17,11 @@ pub fn completions(
     // The generator panics if it cannot write.
     let (name, mut script) = (program.get_name().to_owned(), Vec::new());
     clap_complete::generate(shell, &mut program, name, &mut script);
-    out.set("script", String::from_utf8_lossy(&script));
-    out.write_all(&script).map(|()| ExitCode::SUCCESS)
+    // For Bash, the generator spells a name with a hyphen in two ways, and then finds no subcommand.
+    let script =
+        String::from_utf8_lossy(&script).replace("millrace__subcmd__tools", "millrace__tools");
+    out.set("script", &script);
+    out.write_all(script.as_bytes()).map(|()| ExitCode::SUCCESS)
 }
 
 pub fn manual_pages(program: Command, dir: &Path) -> io::Result<ExitCode> {

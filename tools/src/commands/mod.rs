@@ -2,11 +2,13 @@
 
 mod admin;
 mod api_versions;
+mod broker_dirs;
 mod connection;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
 mod error;
+mod log_dirs;
 mod metadata_quorum;
 mod pattern;
 mod quorum;
@@ -37,6 +39,8 @@ enum KafkaCommand {
     ConsoleConsumer(console_consumer::ConsumerArgs),
     /// Lists, describes and deletes consumer groups, and resets their offsets, like kafka-consumer-groups.sh.
     ConsumerGroups(consumer_groups::GroupsArgs),
+    /// Prints the log directories of brokers and the sizes of their replicas, like kafka-log-dirs.sh.
+    LogDirs(log_dirs::LogDirsArgs),
     /// Prints the API versions of each broker, like kafka-broker-api-versions.sh.
     BrokerApiVersions(ApiVersionsArgs),
     /// Formats the directories of a node, like kafka-storage.sh, and recovers a quorum that has lost its majority.
@@ -120,6 +124,7 @@ impl KafkaCommand {
             Self::ConsoleProducer(args) => args.run(out),
             Self::ConsoleConsumer(args) => args.run(out),
             Self::ConsumerGroups(args) => args.run(out),
+            Self::LogDirs(args) => args.run(out),
             Self::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
             Self::Storage(args) => args.run(out),
             Self::MetadataQuorum(args) => args.run(out),

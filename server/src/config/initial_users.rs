@@ -17,6 +17,9 @@ pub const INITIAL_USERS: &str = "millrace.initial.scram.credentials";
 const FORM: &str = "it must have the form SCRAM-SHA-512=[name=alice,password=secret], or SCRAM-SHA-256; separate \
                     several with commas";
 
+/// The key whose value names a file with the password. Only the commands of `millrace-tools` accept it.
+pub const PASSWORD_FILE: &str = "password-file";
+
 /// A user that a new metadata log begins with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitialUser {
@@ -71,6 +74,19 @@ pub(super) fn read(settings: &Settings, problems: &mut Vec<Problem>) -> Vec<Init
 /// # Errors
 /// What is wrong, without any secret.
 pub fn parse(text: &str) -> Result<Vec<InitialUser>, &'static str> {
+    parse_with_files(text, &mut |_| {
+        Err("only the commands of millrace-tools accept password-file: use config.providers here")
+    })
+}
+
+/// Like [`parse`], but a user can have a [`PASSWORD_FILE`], whose password `read` returns.
+///
+/// # Errors
+/// What is wrong, without any secret, or the error of `read`.
+pub fn parse_with_files<E: From<&'static str>>(
+    text: &str,
+    read: &mut dyn FnMut(&str) -> Result<Secret, E>,
+) -> Result<Vec<InitialUser>, E> {
     let mut users: Vec<(ScramHash, Vec<&str>)> = Vec::new();
     for part in text.split(',') {
         let start = part.trim_ascii_start().split_once("=[");
@@ -79,10 +95,14 @@ pub fn parse(text: &str) -> Result<Vec<InitialUser>, &'static str> {
             _ => users.last_mut().ok_or(FORM)?.1.push(part),
         }
     }
-    users.into_iter().map(|(hash, parts)| parse_user(hash, parts)).collect()
+    users.into_iter().map(|(hash, parts)| parse_user(hash, parts, read)).collect()
 }
 
-fn parse_user(hash: ScramHash, mut parts: Vec<&str>) -> Result<InitialUser, &'static str> {
+fn parse_user<E: From<&'static str>>(
+    hash: ScramHash,
+    mut parts: Vec<&str>,
+    read: &mut dyn FnMut(&str) -> Result<Secret, E>,
+) -> Result<InitialUser, E> {
     let last = parts.pop().and_then(|last| last.strip_suffix(']')).ok_or(FORM)?;
     let mut values = BTreeMap::new();
     for part in parts.into_iter().chain([last]) {
@@ -98,15 +118,17 @@ fn parse_user(hash: ScramHash, mut parts: Vec<&str>) -> Result<InitialUser, &'st
     let iterations = take("iterations").map_or(Ok(*ITERATIONS.start()), str::parse).ok();
     let iterations = iterations.filter(|count| ITERATIONS.contains(count));
     let iterations = iterations.ok_or("iterations must be a number from 4096 to 16384")?;
-    let password = match (take("password"), take("saltedpassword")) {
-        (Some(text), _) => Password::Clear(text.into()),
-        (None, Some(text)) if salt.is_some() => {
+    let password = match (take(PASSWORD_FILE), take("password"), take("saltedpassword")) {
+        (Some(path), None, None) => Password::Clear(read(path)?),
+        (Some(_), ..) => return Err("a user with a password-file cannot have a password".into()),
+        (None, Some(text), _) => Password::Clear(text.into()),
+        (None, None, Some(text)) if salt.is_some() => {
             decode(text).map(|_| Password::Salted(text.into()))?
         }
-        _ => return Err("each user needs a password, or a salt and a saltedpassword"),
+        _ => return Err("each user needs a password, or a salt and a saltedpassword".into()),
     };
     if !values.is_empty() {
-        return Err("a user can only have name, password, iterations, salt and saltedpassword");
+        return Err("a user can only have name, password, iterations, salt and saltedpassword".into());
     }
     Ok(InitialUser { hash, name, salt, iterations, password })
 }

@@ -1,13 +1,17 @@
 //! Kafka's commands, with Kafka's flags, output and exit codes (docs/use/commands.md).
 
+mod acls;
 mod admin;
 mod api_versions;
 mod broker_dirs;
+mod configs;
 mod connection;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
+mod double;
 mod error;
+mod input;
 mod log_dirs;
 mod metadata_quorum;
 mod pattern;
@@ -41,6 +45,10 @@ enum KafkaCommand {
     ConsumerGroups(consumer_groups::GroupsArgs),
     /// Prints the log directories of brokers and the sizes of their replicas, like kafka-log-dirs.sh.
     LogDirs(log_dirs::LogDirsArgs),
+    /// Describes and changes settings, quotas, SCRAM credentials and log levels, like kafka-configs.sh.
+    Configs(configs::ConfigsArgs),
+    /// Lists, adds and removes access control lists, like kafka-acls.sh.
+    Acls(acls::AclsArgs),
     /// Prints the API versions of each broker, like kafka-broker-api-versions.sh.
     BrokerApiVersions(ApiVersionsArgs),
     /// Formats the directories of a node, like kafka-storage.sh, and recovers a quorum that has lost its majority.
@@ -125,6 +133,8 @@ impl KafkaCommand {
             Self::ConsoleConsumer(args) => args.run(out),
             Self::ConsumerGroups(args) => args.run(out),
             Self::LogDirs(args) => args.run(out),
+            Self::Configs(args) => args.run(out),
+            Self::Acls(args) => args.run(out),
             Self::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
             Self::Storage(args) => args.run(out),
             Self::MetadataQuorum(args) => args.run(out),

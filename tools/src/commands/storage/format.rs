@@ -21,6 +21,7 @@ use millrace_engine::types::Uuid;
 use super::release::{self, Release, SCRAM_LEVEL};
 use super::{ConfigArg, endpoints, load_config, random_uuid, read_meta, voters};
 use crate::commands::error::{CommandError, invalid, print_warning};
+use crate::commands::input::PasswordFiles;
 
 #[derive(Args)]
 pub(super) struct FormatArgs {
@@ -38,7 +39,7 @@ pub(super) struct FormatArgs {
     /// The level of one feature. Can be repeated.
     #[arg(long, short, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
-    /// A user, such as 'SCRAM-SHA-512=[name=admin,password=secret]'. Can be repeated.
+    /// A user, such as 'SCRAM-SHA-512=[name=admin,password=secret]', or with password-file=PATH (- for standard input). Can be repeated.
     #[arg(long, short = 'S', value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
     /// Make this controller the only voter of a new quorum.
@@ -189,8 +190,9 @@ impl FormatArgs {
             let needed = release::name_of(SCRAM_LEVEL);
             return invalid(format!("--add-scram needs {METADATA_VERSION} {needed} or later"));
         }
+        let mut files = PasswordFiles::default();
         for text in &self.add_scram {
-            let users = initial_users::parse(text.trim())
+            let users = initial_users::parse_with_files(text.trim(), &mut |path| files.read(path))
                 .or_else(|reason| invalid(format!("--add-scram is invalid: {reason}")))?;
             records.extend(users.iter().map(|user| MetadataRecord::from(user.credential())));
         }

@@ -1,0 +1,166 @@
+//! The SCRAM credentials of users. Only a salted password leaves this process.
+
+use millrace::config::initial_users::PASSWORD_FILE;
+use millrace::protocol::ErrorCode;
+use millrace::protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsRequestDeletion,
+    AlterUserScramCredentialsRequestUpsertion,
+};
+use millrace::protocol::messages::describe_user_scram_credentials::{
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsRequestUser,
+    DescribeUserScramCredentialsResponseResult,
+};
+use millrace::sasl::scram::{ITERATIONS, ScramHash, random_text};
+use millrace::sasl::{Mechanism, Secret};
+use millrace_client::request_error::{RequestError, check_error_code};
+use serde_json::json;
+
+use super::changes::Changes;
+use crate::commands::admin::Admin;
+use crate::commands::error::{CommandError, invalid};
+use crate::commands::input::PasswordFiles;
+use crate::output::Output;
+
+const FORM: &str = "it must have the form [password=SECRET] or [password-file=PATH], with an \
+                    optional iterations=NUMBER, before the password";
+
+/// The hash function, if the name of a setting is that of a SCRAM mechanism.
+pub(super) fn hash_of(name: &str) -> Option<ScramHash> {
+    match Mechanism::parse(name)? {
+        Mechanism::Scram(hash) => Some(hash),
+        _ => None,
+    }
+}
+
+/// The mechanisms of one user, or of all. Omits a user that has none.
+fn fetch(
+    admin: &mut Admin,
+    user: Option<&str>,
+) -> Result<Vec<DescribeUserScramCredentialsResponseResult>, RequestError> {
+    let users =
+        user.map(|name| vec![DescribeUserScramCredentialsRequestUser { name: name.into() }]);
+    let request = DescribeUserScramCredentialsRequest { users };
+    let what = "describing SCRAM credentials";
+    admin.ask(|client| {
+        let response = client.request(&request)?;
+        check_error_code(what, response.error_code, response.error_message.as_ref())?;
+        let mut results = response.results;
+        results.retain(|result| result.error_code != ErrorCode::ResourceNotFound.code());
+        for result in &results {
+            check_error_code(what, result.error_code, result.error_message.as_ref())?;
+        }
+        Ok(results)
+    })
+}
+
+pub(super) fn describe(
+    admin: &mut Admin,
+    user: Option<&str>,
+    out: &mut Output<'_>,
+) -> Result<(), CommandError> {
+    let mut results = fetch(admin, user)?;
+    results.sort_by(|a, b| a.user.cmp(&b.user));
+    out.set("credentials", json!([]));
+    for mut result in results {
+        let user = result.user.as_str();
+        result.credential_infos.sort_by_key(|info| info.mechanism);
+        let mut texts = Vec::new();
+        for info in &result.credential_infos {
+            let (hash, iterations) = (ScramHash::from_code(info.mechanism), info.iterations);
+            let name = hash.map_or("UNKNOWN", |hash| Mechanism::Scram(hash).name());
+            out.push(
+                "credentials",
+                json!({"user": user, "mechanism": name, "iterations": iterations}),
+            );
+            texts.push(format!("{name}=iterations={iterations}"));
+        }
+        out.line(format!(
+            "SCRAM credential configs for user-principal '{user}' are {}",
+            texts.join(", ")
+        ))?;
+    }
+    Ok(())
+}
+
+/// Brokers refuse a request that names a user twice, so each mechanism has a request of its own. Deletions are last, so that a
+/// user who changes the mechanism always has one.
+pub(super) fn alter(admin: &mut Admin, user: &str, changes: &Changes) -> Result<(), CommandError> {
+    let mechanism = |name| match hash_of(name) {
+        Some(hash) => Ok(hash),
+        None => invalid(
+            "Cannot alter SCRAM credentials together with quotas or other settings: use two commands",
+        ),
+    };
+    let mut files = PasswordFiles::default();
+    let mut requests = Vec::new();
+    for (name, text) in &changes.added {
+        let hash = mechanism(name)?;
+        let (iterations, password) = parse(text, &mut files)
+            .or_else(|reason| invalid(format!("the value of {name} is invalid: {reason}")))?;
+        let salt = random_text().into_bytes();
+        let upsertion = AlterUserScramCredentialsRequestUpsertion {
+            name: user.into(),
+            mechanism: hash as i8,
+            iterations,
+            salted_password: hash.salted_password(password.expose(), &salt, iterations).into(),
+            salt: salt.into(),
+        };
+        requests.push(AlterUserScramCredentialsRequest {
+            upsertions: vec![upsertion],
+            deletions: vec![],
+        });
+    }
+    for name in &changes.deleted {
+        let mechanism = mechanism(name)? as i8;
+        let deletion = AlterUserScramCredentialsRequestDeletion { name: user.into(), mechanism };
+        requests.push(AlterUserScramCredentialsRequest {
+            upsertions: vec![],
+            deletions: vec![deletion],
+        });
+    }
+    if requests.len() > 1 && !changes.deleted.is_empty() {
+        check_deletions(admin, user, changes)?;
+    }
+    let what = format!("changing the credentials of `{user}`");
+    for request in &requests {
+        admin.ask(|client| {
+            client.request(request)?.results.iter().try_for_each(|result| {
+                check_error_code(&what, result.error_code, result.error_message.as_ref())
+            })
+        })?;
+    }
+    Ok(())
+}
+
+/// A deletion must not fail after another request has made its change.
+fn check_deletions(admin: &mut Admin, user: &str, changes: &Changes) -> Result<(), CommandError> {
+    let results = fetch(admin, Some(user))?;
+    let infos = results.iter().flat_map(|result| &result.credential_infos);
+    let hashes: Vec<_> = infos.map(|info| ScramHash::from_code(info.mechanism)).collect();
+    match changes.deleted.iter().find(|name| !hashes.contains(&hash_of(name))) {
+        Some(name) => invalid(format!("cannot delete {name}: `{user}` has no such credential")),
+        None => Ok(()),
+    }
+}
+
+/// Returns the iterations and the password. As in Kafka, the password or its path is the rest of the text, with any commas.
+fn parse(text: &str, files: &mut PasswordFiles) -> Result<(i32, Secret), String> {
+    let count = text.strip_prefix("iterations=").and_then(|rest| rest.split_once(','));
+    let (count, rest) = count.unwrap_or(("-1", text));
+    let iterations = match count.parse() {
+        Ok(-1) => *ITERATIONS.start(),
+        Ok(count) if ITERATIONS.contains(&count) => count,
+        _ => {
+            let (least, most) = ITERATIONS.into_inner();
+            return Err(format!("iterations must be a number from {least} to {most}"));
+        }
+    };
+    match rest.split_once('=') {
+        // Kafka's tool makes this a part of the password, with which the user then cannot log in.
+        _ if rest.contains(",iterations=") => Err(FORM.into()),
+        Some(("password", "")) => Err("the password is empty".into()),
+        Some(("password", password)) => Ok((iterations, password.into())),
+        Some((PASSWORD_FILE, path)) => Ok((iterations, files.read(path)?)),
+        _ => Err(FORM.into()),
+    }
+}

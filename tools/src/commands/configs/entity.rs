@@ -193,7 +193,9 @@ impl Args for EntityArgs {
     fn augment_args(command: Command) -> Command {
         let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);
         let named = |arg: Arg| arg.value_name("NAME").allow_hyphen_values(true);
-        let shortcut = |(name, _, help)| flag(name, help).conflicts_with_all([TYPE, NAME, DEFAULT]);
+        let shortcut = |(name, _, help)| {
+            flag(name, help).action(ArgAction::Set).conflicts_with_all([TYPE, NAME, DEFAULT])
+        };
         let general = [
             flag(TYPE, "What is configured. The types users and clients can be combined")
                 .value_name("TYPE")

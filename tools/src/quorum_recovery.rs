@@ -42,6 +42,7 @@ pub struct Survivor {
 }
 
 /// Prints what the survivor has. With `execute`, makes it the only voter. That can be repeated after a crash.
+/// Returns the position of the last change that it had.
 ///
 /// # Errors
 /// If the directory is in use, is not that of this controller, has no metadata, or cannot be read or written.
@@ -50,7 +51,7 @@ pub fn recover(
     execute: bool,
     now_ms: TimestampMs,
     out: &mut dyn Write,
-) -> io::Result<()> {
+) -> io::Result<Provenance> {
     // Locking would create a directory that does not exist.
     let key = identify(survivor)?;
     let _lock = DirLock::acquire(&survivor.dir).map_err(|error| lock_error(&error))?;
@@ -65,11 +66,12 @@ pub fn recover(
     }
     describe(&loaded, key, out)?;
     if !execute {
-        return writeln!(
+        writeln!(
             out,
             "Nothing was changed. Stop every surviving controller, and run this command on each. Choose the one with the highest \
              epoch, and among those the highest offset. Add --execute on that one only."
-        );
+        )?;
+        return Ok(loaded.image.provenance);
     }
     // A closed pipe ends the command here, and not between the writes.
     out.flush()?;
@@ -89,7 +91,8 @@ pub fn recover(
     replace_file(&path, QUORUM_STATE, state.to_json(true))
         .and_then(|()| remove_old_log(&path, id))
         .map_err(|error| with_path(&path, &error))?;
-    print_next_steps(survivor.node_id, id, &copy_path(&path, id), out)
+    print_next_steps(survivor.node_id, id, &copy_path(&path, id), out)?;
+    Ok(loaded.image.provenance)
 }
 
 fn refusal(path: &Path, reason: &str) -> io::Error {

@@ -4,14 +4,21 @@ mod acls;
 mod admin;
 mod api_versions;
 mod broker_dirs;
+mod cluster;
 mod configs;
 mod connection;
 mod console_consumer;
 mod console_producer;
 mod consumer_groups;
+mod delete_records;
 mod double;
 mod error;
+mod fan_out;
+mod features;
+mod get_offsets;
+mod groups;
 mod input;
+mod json_file;
 mod log_dirs;
 mod metadata_quorum;
 mod pattern;
@@ -20,6 +27,7 @@ mod signals;
 mod storage;
 mod table;
 mod topics;
+mod transactions;
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter};
@@ -55,6 +63,18 @@ enum KafkaCommand {
     Storage(storage::StorageArgs),
     /// Describes and changes the quorum of the controllers, like kafka-metadata-quorum.sh, and takes it over from Kafka.
     MetadataQuorum(metadata_quorum::QuorumArgs),
+    /// Prints the id and the nodes of a cluster, and unregisters brokers, like kafka-cluster.sh.
+    Cluster(cluster::ClusterArgs),
+    /// Describes and changes the levels of features, like kafka-features.sh.
+    Features(features::FeaturesArgs),
+    /// Prints the offsets of partitions, like kafka-get-offsets.sh.
+    GetOffsets(get_offsets::OffsetsArgs),
+    /// Deletes the oldest records of partitions, like kafka-delete-records.sh.
+    DeleteRecords(delete_records::DeleteRecordsArgs),
+    /// Lists the groups of all types, like kafka-groups.sh.
+    Groups(groups::ListGroupsArgs),
+    /// Describes transactions, and finds and aborts hanging ones, like kafka-transactions.sh.
+    Transactions(transactions::TransactionsArgs),
 }
 
 #[derive(Args)]
@@ -80,8 +100,14 @@ pub fn run_if_selected(args: &[OsString]) -> Option<ExitCode> {
     let name = command.get_name().to_owned();
     let shown =
         if position == 0 { format!("kafka-{name}.sh") } else { format!("millrace-tools {name}") };
-    let flags: Vec<_> =
-        args[position + 1..].iter().map(|arg| with_two_dashes(command, arg)).collect();
+    let flags = match storage::argument_files::expand(&name, &args[position + 1..]) {
+        Ok(flags) => flags,
+        Err(error) => {
+            print_error(&format!("{shown}: {error}"));
+            return Some(ExitCode::FAILURE);
+        }
+    };
+    let flags: Vec<_> = flags.iter().map(|arg| with_two_dashes(command, arg)).collect();
     let program = program.mut_subcommand(&name, |command| {
         command.bin_name(&shown).version(millrace_version::TEXT).arg_required_else_help(true)
     });
@@ -138,6 +164,12 @@ impl KafkaCommand {
             Self::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
             Self::Storage(args) => args.run(out),
             Self::MetadataQuorum(args) => args.run(out),
+            Self::Cluster(args) => args.run(out),
+            Self::Features(args) => args.run(out),
+            Self::GetOffsets(args) => args.run(out),
+            Self::DeleteRecords(args) => args.run(out),
+            Self::Groups(args) => args.run(out),
+            Self::Transactions(args) => args.run(out),
         }
     }
 }

@@ -11,3 +11,8 @@ pub(super) fn whole_name(pattern: &str) -> Result<Regex, CommandError> {
     compiled
         .map_err(|error| CommandError::Invalid(format!("{pattern} is an invalid regex: {error}")))
 }
+
+/// Like Kafka, also accepts a comma-separated list, and quotation marks that a shell has left.
+pub(super) fn topic_list(text: &str) -> Result<Regex, CommandError> {
+    whole_name(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
+}

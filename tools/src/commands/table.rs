@@ -49,6 +49,14 @@ pub(super) fn or_missing(value: Option<impl ToString>) -> String {
 }
 
 pub(super) fn print(columns: &[Column], out: &mut dyn Write) -> io::Result<()> {
+    print_with(columns, (" ", ""), out)
+}
+
+fn print_with(
+    columns: &[Column],
+    (separator, end): (&str, &str),
+    out: &mut dyn Write,
+) -> io::Result<()> {
     for line in 0..=columns.first().map_or(0, |column| column.cells.len()) {
         let cells = columns.iter().map(|column| {
             let text = line
@@ -58,7 +66,19 @@ pub(super) fn print(columns: &[Column], out: &mut dyn Write) -> io::Result<()> {
             // A group name can exceed the largest width that `format!` accepts.
             text.to_owned() + &" ".repeat(column.width.saturating_sub(text.chars().count()))
         });
-        writeln!(out, "{}", cells.collect::<Vec<_>>().join(" "))?;
+        writeln!(out, "{}{end}", cells.collect::<Vec<_>>().join(separator))?;
     }
     Ok(())
+}
+
+/// Prints a table in which a tab follows each cell, as Kafka's newer tools do.
+pub(super) fn print_tabbed(
+    titles: &[&'static str],
+    rows: &[Vec<String>],
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let columns = titles.iter().enumerate().map(|(index, title)| {
+        Column::fitted(title, title.len(), rows.iter().map(|row| &row[index]))
+    });
+    print_with(&columns.collect::<Vec<_>>(), ("\t", "\t"), out)
 }

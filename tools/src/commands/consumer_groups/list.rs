@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponseGroup};
+use millrace::protocol::messages::list_groups::ListGroupsResponseGroup;
 use millrace_client::cluster::Cluster;
-use millrace_client::consumer_protocol::PROTOCOL_TYPE;
-use millrace_client::metadata::TopicSelection;
-use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_client::request_error::RequestError;
 use serde_json::json;
 
 use super::GroupsArgs;
 use crate::commands::error::{CommandError, invalid};
+use crate::commands::groups::{is_consumer_group, list_all};
 use crate::commands::table::{self, Column};
 use crate::output::Output;
 
@@ -25,31 +24,13 @@ const STATES: [&str; 7] = [
 ];
 const TYPES: [&str; 2] = ["Classic", "Consumer"];
 
-/// The consumer groups of all brokers, by name. A group that has only committed offsets has no protocol type.
+/// The consumer groups of all brokers, by name.
 pub(super) fn consumer_groups(
     cluster: &mut Cluster,
 ) -> Result<BTreeMap<String, ListGroupsResponseGroup>, RequestError> {
-    cluster.retry(|cluster| {
-        cluster.refresh_metadata(TopicSelection::Named(&[]))?;
-        let mut groups = BTreeMap::new();
-        for node in cluster.last_metadata().nodes.clone() {
-            let response = cluster.with_broker(&node.address, |client| {
-                client.request(&ListGroupsRequest::default())
-            })?;
-            check_error_code(
-                &format!("listing the groups of broker {}", node.id),
-                response.error_code,
-                None,
-            )?;
-            groups.extend(
-                response.groups.into_iter().map(|group| (group.group_id.to_string(), group)),
-            );
-        }
-        groups.retain(|_, group| {
-            group.protocol_type.is_empty() || group.protocol_type == PROTOCOL_TYPE
-        });
-        Ok(groups)
-    })
+    let mut groups = list_all(cluster)?;
+    groups.retain(|_, group| is_consumer_group(group));
+    Ok(groups)
 }
 
 pub(super) fn print(

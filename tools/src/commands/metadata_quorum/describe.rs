@@ -7,9 +7,12 @@ use millrace::protocol::ErrorCode;
 use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
+use serde_json::{Value, json};
 
 use crate::commands::error::CommandError;
 use crate::commands::quorum::{Locator, Quorum, Replica, show_endpoint};
+use crate::commands::table::print_tabbed;
+use crate::output::Output;
 use crate::terminal::EscapedLines;
 
 const TITLES: [&str; 7] = [
@@ -41,7 +44,7 @@ impl DescribeArgs {
         &self,
         cluster: &mut Cluster,
         locator: &mut Locator,
-        out: &mut dyn Write,
+        out: &mut Output<'_>,
     ) -> Result<(), CommandError> {
         let (quorum, leader) = cluster.retry(|cluster| {
             let quorum = locator.find_leader(cluster)?;
@@ -54,8 +57,12 @@ impl DescribeArgs {
                 )),
             }
         })?;
+        let to_json = |replica| replica_to_json(&quorum, &leader, replica);
+        out.set("leader_id", quorum.log.leader_id);
+        out.extend("voters", quorum.log.current_voters.iter().map(to_json));
+        out.extend("observers", quorum.log.observers.iter().map(to_json));
         if self.status {
-            print_status(&quorum, &leader, &mut EscapedLines(out))?;
+            print_status(&quorum, &leader, out)?;
         } else {
             self.print_replication(&quorum, &leader, out)?;
         }
@@ -66,14 +73,14 @@ impl DescribeArgs {
         &self,
         quorum: &Quorum,
         leader: &Replica,
-        out: &mut dyn Write,
+        out: &mut Output<'_>,
     ) -> io::Result<()> {
         let time = |ms: i64| match self.human_readable && ms >= 0 {
             true => format!("{} ms ago", unix_ms().saturating_sub(ms).max(0)),
             false => ms.to_string(),
         };
         let row = |replica: &Replica, status: &str| {
-            [
+            vec![
                 replica.replica_id.to_string(),
                 replica.replica_directory_id.to_string(),
                 replica.log_end_offset.to_string(),
@@ -83,22 +90,30 @@ impl DescribeArgs {
                 status.to_owned(),
             ]
         };
-        let mut rows = vec![TITLES.map(str::to_owned), row(leader, "Leader")];
+        let mut rows = vec![row(leader, "Leader")];
         let followers = quorum.log.current_voters.iter().filter(|it| *it != leader);
         rows.extend(followers.map(|replica| row(replica, "Follower")));
         rows.extend(quorum.log.observers.iter().map(|replica| row(replica, "Observer")));
-        let widths: [usize; TITLES.len()] = std::array::from_fn(|column| {
-            rows.iter().map(|row| row[column].len()).max().unwrap_or_default()
-        });
-        for row in &rows {
-            row.iter().zip(widths).try_for_each(|(cell, width)| write!(out, "{cell:width$}\t"))?;
-            writeln!(out)?;
-        }
-        Ok(())
+        print_tabbed(&TITLES, &rows, out)
     }
 }
 
-fn print_status(quorum: &Quorum, leader: &Replica, out: &mut dyn Write) -> io::Result<()> {
+fn replica_to_json(quorum: &Quorum, leader: &Replica, replica: &Replica) -> Value {
+    let time = |ms: i64| (ms >= 0).then_some(ms);
+    let directory_id = Some(replica.replica_directory_id).filter(|id| !id.is_zero());
+    let endpoints = quorum.endpoints.get(&replica.replica_id).into_iter().flatten();
+    json!({
+        "id": replica.replica_id,
+        "directory_id": directory_id.map(|id| id.to_string()),
+        "endpoints": endpoints.map(show_endpoint).collect::<Vec<_>>(),
+        "log_end_offset": replica.log_end_offset,
+        "lag": leader.log_end_offset.saturating_sub(replica.log_end_offset),
+        "last_fetch_timestamp": time(replica.last_fetch_timestamp),
+        "last_caught_up_timestamp": time(replica.last_caught_up_timestamp),
+    })
+}
+
+fn print_status(quorum: &Quorum, leader: &Replica, out: &mut Output<'_>) -> io::Result<()> {
     let log = &quorum.log;
     let slowest = log.current_voters.iter().min_by_key(|it| it.log_end_offset).unwrap_or(leader);
     let lag_ms = match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
@@ -107,6 +122,11 @@ fn print_status(quorum: &Quorum, leader: &Replica, out: &mut dyn Write) -> io::R
         _ => -1,
     };
     let lag = leader.log_end_offset.saturating_sub(slowest.log_end_offset);
+    out.set_all(json!({
+        "cluster_id": quorum.cluster.id, "leader_epoch": log.leader_epoch, "high_watermark": log.high_watermark,
+        "max_follower_lag": lag, "max_follower_lag_time_ms": (lag_ms >= 0).then_some(lag_ms),
+    }));
+    let out = &mut EscapedLines(out);
     writeln!(out, "ClusterId:              {}", quorum.cluster.id)?;
     writeln!(out, "LeaderId:               {}", log.leader_id)?;
     writeln!(out, "LeaderEpoch:            {}", log.leader_epoch)?;

@@ -12,12 +12,13 @@ use millrace_client::request_error::RequestError;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::record::control::VoterKey;
 use millrace_tools::hand_over::{Member, Position, Product, Step};
+use serde_json::json;
 
 use super::conditions::{Conditions, Findings, TargetAddress};
 use super::{metadata, requests};
 use crate::commands::error::{CommandError, invalid, print_error};
 use crate::commands::quorum::{Locator, Quorum, Replica};
-use crate::terminal::EscapedLines;
+use crate::output::Output;
 
 /// How long unmet conditions are checked again. A new leader knows its replicas only after they have fetched.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
@@ -43,8 +44,12 @@ struct Move {
 }
 
 /// Prints at once. A closed output must not stop a move halfway.
-fn report(out: &mut dyn Write, line: &str) {
-    drop(writeln!(EscapedLines(&mut *out), "{line}").and_then(|()| out.flush()));
+fn report(out: &mut Output<'_>, line: &str) {
+    drop(
+        out.line(line)
+            .and_then(|()| out.event(json!({"message": line})))
+            .and_then(|()| out.flush()),
+    );
 }
 
 /// An error that is retried.
@@ -78,7 +83,11 @@ struct LeaderSearch<'a> {
 }
 
 impl LeaderSearch<'_> {
-    fn find(&mut self, cluster: &mut Cluster, out: &mut dyn Write) -> Result<Quorum, RequestError> {
+    fn find(
+        &mut self,
+        cluster: &mut Cluster,
+        out: &mut Output<'_>,
+    ) -> Result<Quorum, RequestError> {
         self.locator.find_leader(cluster).inspect_err(|_| {
             for TargetAddress { address, .. } in self.successors {
                 let take_over = |client: &mut _| requests::take_over(client, self.cluster_id);
@@ -107,7 +116,7 @@ impl MoveArgs {
         goal: Product,
         cluster: &mut Cluster,
         locator: &mut Locator,
-        out: &mut dyn Write,
+        out: &mut Output<'_>,
     ) -> Result<(), CommandError> {
         let targets: Vec<_> =
             self.to.iter().map(|text| parse_target(text)).collect::<Result<_, _>>()?;
@@ -115,6 +124,7 @@ impl MoveArgs {
         let cluster_id = cluster.retry(|cluster| locator.find_nodes(cluster))?.id;
         targets.iter().for_each(|target| locator.add_address(&target.address));
         report(out, &format!("Checking the conditions in cluster {cluster_id}."));
+        out.set_all(json!({"cluster_id": cluster_id, "dry_run": self.dry_run, "steps": []}));
         let successors =
             if goal == Product::Millrace && !self.dry_run { &targets[..] } else { &[] };
         let search = &mut LeaderSearch { locator, cluster_id: &cluster_id, successors };
@@ -131,6 +141,7 @@ impl MoveArgs {
         report(out, "All conditions are met.");
         if self.dry_run {
             for step in state.position(&quorum).remaining_steps() {
+                out.push("steps", step.to_string());
                 report(out, &format!("Would {step}."));
             }
             report(out, "Nothing was changed.");
@@ -199,7 +210,7 @@ impl Move {
         &mut self,
         cluster: &mut Cluster,
         search: &mut LeaderSearch<'_>,
-        out: &mut dyn Write,
+        out: &mut Output<'_>,
     ) -> Result<Quorum, RequestError> {
         let (mut printed, mut completed) = (None, None);
         loop {
@@ -207,6 +218,7 @@ impl Move {
                 let quorum = search.find(cluster, out)?;
                 let step = self.position(&quorum).next_step();
                 if step != Step::Done && printed.replace(step) != Some(step) {
+                    out.push("steps", step.to_string());
                     report(out, &format!("Step: {step}."));
                 }
                 if completed == Some(step) {
@@ -256,11 +268,12 @@ fn print_next_steps(
     goal: Product,
     quorum: &Quorum,
     targets: &[TargetAddress],
-    out: &mut dyn Write,
+    out: &mut Output<'_>,
 ) {
     let voters: Vec<_> = quorum.log.current_voters.iter().map(|it| it.replica_id).collect();
     let addresses: Vec<_> = targets.iter().map(|target| target.address.as_str()).collect();
     let leader = quorum.log.leader_id;
+    out.set_all(json!({"voters": voters, "leader_id": leader}));
     for line in [
         &format!("Done: the voters {voters:?} run {goal}, and controller {leader} leads. Next:"),
         "  1. Keep the old controllers running. They direct brokers to the new ones.",

@@ -14,16 +14,18 @@ use millrace_client::cluster::Cluster;
 use millrace_engine::record::control::VoterKey;
 use millrace_engine::types::Uuid;
 use millrace_tools::hand_over::Product;
+use serde_json::json;
 
 use super::admin::{Admin, AdminArgs};
 use super::error::{CommandError, invalid};
 use super::quorum::{Locator, show_endpoint};
 use super::storage;
-use crate::terminal::EscapedLines;
+use crate::output::Output;
 
 const SECURITY_PROTOCOL: &str = "security.protocol";
 
 #[derive(Args)]
+#[command(infer_long_args = true, infer_subcommands = true, args_override_self = true)]
 pub(super) struct QuorumArgs {
     #[command(flatten)]
     connection: AdminArgs,
@@ -66,7 +68,7 @@ struct RemoveArgs {
 }
 
 impl QuorumArgs {
-    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         let Admin { cluster, locator } = &mut self.admin()?;
         match &self.action {
             Action::Describe(args) => args.run(cluster, locator, out)?,
@@ -96,7 +98,7 @@ impl QuorumArgs {
         cluster: &mut Cluster,
         locator: &mut Locator,
         dry_run: bool,
-        out: &mut dyn Write,
+        out: &mut Output<'_>,
     ) -> Result<(), CommandError> {
         let Some(path) = &self.connection.command_config else {
             return invalid(
@@ -120,13 +122,15 @@ impl QuorumArgs {
             locator.change(cluster, |client| requests::add_voter(client, &cluster_id, &voter))?;
         }
         let endpoints: Vec<_> = node.endpoints.iter().map(show_endpoint).collect();
-        Ok(writeln!(
-            EscapedLines(out),
+        out.set_all(json!({
+            "controller_id": key.id, "directory_id": directory_id.to_string(), "endpoints": endpoints, "dry_run": dry_run,
+        }));
+        Ok(out.line(format!(
             "{} controller {} with directory id {directory_id} and endpoints: {}",
             if dry_run { "DRY RUN of adding" } else { "Added" },
             key.id,
             endpoints.join(", ")
-        )?)
+        ))?)
     }
 }
 
@@ -135,19 +139,23 @@ impl RemoveArgs {
         &self,
         cluster: &mut Cluster,
         locator: &mut Locator,
-        out: &mut dyn Write,
+        out: &mut Output<'_>,
     ) -> Result<(), CommandError> {
         let (id, directory_id) = (self.controller_id, self.controller_directory_id);
         if !self.dry_run {
             let key = VoterKey { id, directory_id };
             locator.change(cluster, |client| requests::remove_voter(client, None, key))?;
         }
+        out.set_all(json!({
+            "controller_id": id, "directory_id": directory_id.to_string(), "unregistered": false, "dry_run": self.dry_run,
+        }));
         let verb = if self.dry_run { "DRY RUN of removing" } else { "Removed" };
         writeln!(out, "{verb} KRaft controller {id} with directory id {directory_id}")?;
         if self.unregister {
             if !self.dry_run {
                 locator.change(cluster, |client| requests::unregister(client, id))?;
             }
+            out.set("unregistered", true);
             let verb = if self.dry_run { "DRY RUN of unregistering" } else { "Unregistered" };
             writeln!(out, "{verb} KRaft controller {id}")?;
         }

@@ -1,7 +1,7 @@
 //! `kafka-storage format`.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 use clap::Args;
@@ -17,11 +17,13 @@ use millrace_engine::metadata::record::{FeatureLevel, MetadataRecord};
 use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::record::control::{ControlRecord, Voter, VoterKey};
 use millrace_engine::types::Uuid;
+use serde_json::json;
 
 use super::release::{self, Release, SCRAM_LEVEL};
 use super::{ConfigArg, endpoints, load_config, random_uuid, read_meta, voters};
 use crate::commands::error::{CommandError, invalid, print_warning};
 use crate::commands::input::PasswordFiles;
+use crate::output::Output;
 
 #[derive(Args)]
 pub(super) struct FormatArgs {
@@ -54,7 +56,7 @@ pub(super) struct FormatArgs {
 }
 
 impl FormatArgs {
-    pub(super) fn run(&self, out: &mut dyn Write) -> Result<(), CommandError> {
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<(), CommandError> {
         let config = load_config(&self.config.config)?;
         self.check_cluster_id()?;
         let voters = self.initial_voters(&config)?;
@@ -62,8 +64,9 @@ impl FormatArgs {
         let records = self.records(&release)?;
         let own = voters.iter().map(|voter| voter.key).find(|key| key.id == config.node_id);
         let cluster_id = self.effective_cluster_id(&config)?;
+        out.set_all(json!({"cluster_id": cluster_id, "formatted": []}));
         if self.unformatted_dirs(&config, &cluster_id)?.is_empty() {
-            return Ok(writeln!(out, "All of the log directories are already formatted.")?);
+            return Ok(out.line("All of the log directories are already formatted.")?);
         }
         let mut locks = Vec::new();
         for dir in &config.dirs {
@@ -90,7 +93,13 @@ impl FormatArgs {
                 (true, _, Some(_)) => "dynamic metadata voter",
             };
             let (dir, version) = (dir.display(), release::name_of(release.metadata_version));
-            writeln!(out, "Formatting {kind} directory {dir} with {METADATA_VERSION} {version}.")?;
+            out.line(format!(
+                "Formatting {kind} directory {dir} with {METADATA_VERSION} {version}."
+            ))?;
+            out.push(
+                "formatted",
+                json!({"directory": dir.to_string(), "kind": kind, "release": version}),
+            );
         }
         Ok(())
     }

@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use millrace_engine::log::meta_properties::MetaProperties;
+use serde_json::json;
 
 use super::read_meta;
+use crate::output::Output;
 
-pub(super) fn print(dirs: &[PathBuf], out: &mut dyn Write) -> io::Result<ExitCode> {
+pub(super) fn print(dirs: &[PathBuf], out: &mut Output<'_>) -> io::Result<ExitCode> {
     let (mut found, mut problems) = (Vec::new(), Vec::new());
     let mut first: Option<MetaProperties> = None;
     for dir in dirs {
@@ -33,24 +35,31 @@ pub(super) fn print(dirs: &[PathBuf], out: &mut dyn Write) -> io::Result<ExitCod
         }
     }
     print_list(("log directory", "log directories"), &found, out)?;
+    let to_json = |meta: &MetaProperties| {
+        let directory_id = meta.directory_id.map(|id| id.to_string());
+        json!({"cluster_id": meta.cluster_id, "node_id": meta.node_id, "directory_id": directory_id, "version": meta.version})
+    };
+    out.set("directories", &found);
+    out.set("metadata", first.as_ref().map(to_json));
     if let Some(meta) = first {
         let text = meta.to_text();
         let properties: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
-        writeln!(out, "Found metadata: {{{}}}", properties.join(", "))?;
+        out.line(format!("Found metadata: {{{}}}", properties.join(", ")))?;
         writeln!(out)?;
         if meta.version == 0 {
             problems.push("The directories are formatted for a cluster with ZooKeeper.".into());
         }
     }
+    problems.iter().for_each(|problem| out.record_error(problem));
     print_list(("problem", "problems"), &problems, out)?;
     Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn print_list((one, many): (&str, &str), items: &[String], out: &mut dyn Write) -> io::Result<()> {
+fn print_list((one, many): (&str, &str), items: &[String], out: &mut Output<'_>) -> io::Result<()> {
     if items.is_empty() {
         return Ok(());
     }
     writeln!(out, "Found {}:", if items.len() == 1 { one } else { many })?;
-    items.iter().try_for_each(|item| writeln!(out, "  {item}"))?;
+    items.iter().try_for_each(|item| out.line(format!("  {item}")))?;
     writeln!(out)
 }

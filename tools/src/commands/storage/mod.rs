@@ -1,11 +1,13 @@
 //! `kafka-storage`, and the recovery of a quorum.
 
+pub(super) mod argument_files;
 mod format;
 mod info;
+pub(super) mod lookup;
 pub(super) mod release;
 pub(super) mod voters;
 
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -16,11 +18,14 @@ use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::record::control::VoterEndpoint;
 use millrace_tools::directory::random_uuid;
 use millrace_tools::quorum_recovery::{self, Survivor};
+use serde_json::json;
 
 use super::error::{CommandError, invalid};
+use crate::output::{Messages, Output};
 use crate::terminal::EscapedLines;
 
 #[derive(Args)]
+#[command(infer_long_args = true, infer_subcommands = true, args_override_self = true)]
 pub(super) struct StorageArgs {
     #[command(subcommand)]
     action: Action,
@@ -34,6 +39,8 @@ enum Action {
     Info(ConfigArg),
     /// Prepares the directories of a new node.
     Format(format::FormatArgs),
+    #[command(flatten)]
+    Lookup(lookup::Lookup),
     /// Shows what a stopped controller knows. With --execute, makes it the only voter after the majority is lost for good.
     RecoverQuorum {
         #[command(flatten)]
@@ -52,23 +59,35 @@ struct ConfigArg {
 }
 
 impl StorageArgs {
-    pub(super) fn run(&self, out: &mut dyn Write) -> Result<ExitCode, CommandError> {
-        let out = &mut EscapedLines(out);
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         match &self.action {
-            Action::RandomUuid => writeln!(out, "{}", random_uuid())?,
+            Action::RandomUuid => {
+                let id = random_uuid().to_string();
+                out.line(&id)?;
+                out.set("uuid", id);
+            }
             Action::Info(arg) => return Ok(info::print(&load_config(&arg.config)?.dirs, out)?),
             Action::Format(args) => args.run(out)?,
-            Action::RecoverQuorum { config, execute } => {
-                let survivor = load_controller(&config.config)?;
-                match quorum_recovery::recover(&survivor, *execute, unix_ms(), out) {
-                    // Other commands succeed when their output is closed, but this one may not have done its work.
-                    Err(error) if *execute => return invalid(error.to_string()),
-                    result => result?,
-                }
-            }
+            Action::Lookup(lookup) => lookup.run(out)?,
+            Action::RecoverQuorum { config, execute } => recover(&config.config, *execute, out)?,
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+fn recover(config: &Path, execute: bool, out: &mut Output<'_>) -> Result<(), CommandError> {
+    let survivor = load_controller(config)?;
+    let report = &mut EscapedLines(Messages::new(out));
+    let last = match quorum_recovery::recover(&survivor, execute, unix_ms(), report) {
+        // Other commands succeed when their output is closed, but this one may not have done its work.
+        Err(error) if execute => return invalid(error.to_string()),
+        result => result?,
+    };
+    out.set_all(json!({
+        "node_id": survivor.node_id, "last_epoch": last.epoch, "last_offset": last.offset,
+        "last_change_ms": (last.timestamp_ms > 0).then_some(last.timestamp_ms), "executed": execute,
+    }));
+    Ok(())
 }
 
 fn load_config(path: &Path) -> Result<StorageConfig, CommandError> {

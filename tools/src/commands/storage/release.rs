@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_engine::metadata::bootstrap::{INITIAL_METADATA_VERSION, SUPPORTED_FEATURES};
 use millrace_engine::metadata::features::{
     ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_MAX,
-    METADATA_VERSION_MIN, TRANSACTION_VERSION,
+    METADATA_VERSION_MIN, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
 };
 
 use crate::commands::error::{CommandError, invalid};
@@ -21,11 +21,22 @@ const NAMES: [&str; (METADATA_VERSION_MAX - METADATA_VERSION_MIN + 1) as usize] 
 pub(in crate::commands) const DYNAMIC_QUORUM_LEVEL: i16 = 21;
 /// The lowest one with SCRAM credentials: 3.5-IV2.
 pub(super) const SCRAM_LEVEL: i16 = 11;
-/// A feature, its default level, and the `metadata.version` from which that applies. Share and streams groups are not served.
-const DEFAULTS: [(&str, i16, i16); 3] =
-    [(GROUP_VERSION, 1, 22), (TRANSACTION_VERSION, 2, 24), (ELR_VERSION, 1, 26)];
+/// The lowest one with eligible leader replicas: 4.0-IV1.
+const ELR_LEVEL: i16 = 23;
+/// Each feature with its default levels, and the `metadata.version` from which each applies. The order is Kafka's.
+const DEFAULTS: [(&str, &[(i16, i16)]); 6] = [
+    (KRAFT_VERSION, &[(1, DYNAMIC_QUORUM_LEVEL)]),
+    (TRANSACTION_VERSION, &[(2, 24)]),
+    (GROUP_VERSION, &[(1, 22)]),
+    (ELR_VERSION, &[(1, 26)]),
+    (SHARE_VERSION, &[(1, 28), (2, 31)]),
+    (STREAMS_VERSION, &[(1, 29)]),
+];
+/// `format` gives these no default: the quorum decides the first, and share and streams groups are not served.
+const WITHOUT_DEFAULT: [&str; 3] = [KRAFT_VERSION, SHARE_VERSION, STREAMS_VERSION];
 /// The features that need a `metadata.version` above level 0.
-const DEPENDENCIES: [(&str, i16); 2] = [(KRAFT_VERSION, DYNAMIC_QUORUM_LEVEL), (ELR_VERSION, 23)];
+const DEPENDENCIES: [(&str, i16); 2] =
+    [(KRAFT_VERSION, DYNAMIC_QUORUM_LEVEL), (ELR_VERSION, ELR_LEVEL)];
 
 /// The features of a new cluster.
 pub(super) struct Release {
@@ -38,12 +49,29 @@ fn releases() -> impl Iterator<Item = (i16, &'static str)> + Clone {
     (METADATA_VERSION_MIN..).zip(NAMES)
 }
 
+pub(in crate::commands) fn known_name(level: i16) -> Option<&'static str> {
+    releases().find(|(it, _)| *it == level).map(|(_, name)| name)
+}
+
 pub(in crate::commands) fn name_of(level: i16) -> &'static str {
-    releases().find(|(it, _)| *it == level).map_or("unknown", |(_, name)| name)
+    known_name(level).unwrap_or("unknown")
+}
+
+/// The levels of the other features in the release with this `metadata.version`.
+pub(in crate::commands) fn default_levels(metadata_version: i16) -> [(&'static str, i16); 6] {
+    DEFAULTS.map(|(name, steps)| {
+        let reached = steps.iter().rfind(|(_, since)| metadata_version >= *since);
+        (name, reached.map_or(0, |(level, _)| *level))
+    })
+}
+
+/// The `metadata.version` that Kafka declares as necessary for a level. It declares none for `kraft.version`.
+pub(super) fn dependency(name: &str, level: i16) -> Option<i16> {
+    (name == ELR_VERSION && level > 0).then_some(ELR_LEVEL)
 }
 
 /// Accepts `4.0-IV1`, and `4.0` or `4.0.1` for the last level of a release.
-fn parse_release(text: &str, level_max: i16) -> Result<i16, CommandError> {
+pub(in crate::commands) fn parse_release(text: &str, level_max: i16) -> Result<i16, CommandError> {
     let key = text.split('.').take(2).collect::<Vec<_>>().join(".");
     let known = releases().filter(|(level, _)| *level <= level_max);
     let is_named = |name: &str| name == key || name.split('-').next() == Some(&key);
@@ -56,11 +84,17 @@ fn parse_release(text: &str, level_max: i16) -> Result<i16, CommandError> {
     }
 }
 
-fn parse_feature(text: &str) -> Result<(String, i16), CommandError> {
-    let parsed = text.split_once('=').map(|(name, level)| (name.trim(), level.trim().parse()));
-    let Some((name, Ok(level))) = parsed else {
-        return invalid(format!("--feature {text} must have the form name=level"));
-    };
+/// Splits `NAME=LEVEL`.
+pub(in crate::commands) fn parse_level(text: &str) -> Result<(&str, i16), CommandError> {
+    match text.split_once('=').map(|(name, level)| (name.trim(), level.trim().parse())) {
+        Some((name, Ok(level))) => Ok((name, level)),
+        _ => invalid(format!("--feature {text} must have the form name=level")),
+    }
+}
+
+/// Like [`parse_level`], for a feature and a level that this release knows.
+pub(super) fn parse_feature(text: &str) -> Result<(String, i16), CommandError> {
+    let (name, level) = parse_level(text)?;
     let mut known: BTreeMap<_, _> =
         SUPPORTED_FEATURES.iter().map(|&(name, min, max)| (name, min..=max)).collect();
     known.insert(KRAFT_VERSION, 0..=1);
@@ -99,8 +133,8 @@ impl Release {
             }
             (None, level) => level.unwrap_or(INITIAL_METADATA_VERSION),
         };
-        for (name, level, since) in DEFAULTS {
-            if metadata_version >= since {
+        for (name, level) in default_levels(metadata_version) {
+            if level > 0 && !WITHOUT_DEFAULT.contains(&name) {
                 levels.entry(name.to_owned()).or_insert(level);
             }
         }

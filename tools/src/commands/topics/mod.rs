@@ -106,11 +106,7 @@ impl TopicsArgs {
 
     /// The sorted names of the topics that the flags select. Afterwards, the metadata has all topics.
     fn select(&self, cluster: &mut Cluster) -> Result<Vec<String>, CommandError> {
-        // Like Kafka, accepts a comma-separated list, and quotation marks that a shell has left.
-        let compile = |text: &String| {
-            pattern::whole_name(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
-        };
-        let pattern = self.topic.as_ref().map(compile).transpose()?;
+        let pattern = self.topic.as_deref().map(pattern::topic_list).transpose()?;
         cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::All))?;
         let selected = cluster.last_metadata().topics.iter().filter(|(name, topic)| {
             let is_named = match &self.topic_id {

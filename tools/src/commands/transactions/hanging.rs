@@ -1,0 +1,83 @@
+//! Finds transactions that are open in a partition, and that no coordinator will end (KIP-664).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace::protocol::ErrorCode;
+use millrace::protocol::messages::ListTransactionsRequest;
+use millrace_client::clock::unix_ms;
+use millrace_client::cluster::Cluster;
+use millrace_client::partition::NamedPartition;
+use millrace_client::request_error::RequestError;
+use millrace_engine::types::NodeId;
+
+use super::requests::{self, Producer};
+use crate::commands::fan_out::find_leaders;
+
+#[derive(PartialEq)]
+pub(in crate::commands) struct HangingTransaction {
+    pub partition: NamedPartition,
+    pub producer: Producer,
+}
+
+/// Searches partitions on their leaders, or on `broker`, beginning with the last metadata. A transaction counts only if its last record is
+/// older than `idle_ms`.
+pub(in crate::commands) fn find(
+    cluster: &mut Cluster,
+    partitions: &[NamedPartition],
+    broker: Option<NodeId>,
+    idle_ms: i64,
+) -> Result<Vec<HangingTransaction>, RequestError> {
+    let mut found = idle_transactions(cluster, partitions, broker, idle_ms)?;
+    if found.is_empty() {
+        return Ok(found);
+    }
+    let coordinated = coordinated_partitions(cluster, &found)?;
+    found.retain(|it| {
+        !coordinated.get(&it.producer.producer_id).is_some_and(|all| all.contains(&it.partition))
+    });
+    if found.is_empty() {
+        return Ok(found);
+    }
+    // A transaction that has ended since the first request is unknown to its coordinator too.
+    let mut partitions: Vec<_> = found.iter().map(|it| it.partition.clone()).collect();
+    partitions.dedup();
+    find_leaders(cluster, &partitions)?;
+    let still_open = idle_transactions(cluster, &partitions, broker, idle_ms)?;
+    found.retain(|it| still_open.contains(it));
+    Ok(found)
+}
+
+fn idle_transactions(
+    cluster: &mut Cluster,
+    partitions: &[NamedPartition],
+    broker: Option<NodeId>,
+    idle_ms: i64,
+) -> Result<Vec<HangingTransaction>, RequestError> {
+    let producers = requests::producers(cluster, partitions, broker)?;
+    let now = unix_ms();
+    let idle = producers.into_iter().filter(|(_, it)| {
+        it.current_txn_start_offset >= 0 && now.saturating_sub(it.last_timestamp) > idle_ms
+    });
+    Ok(idle.map(|(partition, producer)| HangingTransaction { partition, producer }).collect())
+}
+
+/// The partitions to which coordinators will still write markers, by producer id.
+fn coordinated_partitions(
+    cluster: &mut Cluster,
+    open: &[HangingTransaction],
+) -> Result<BTreeMap<i64, Vec<NamedPartition>>, RequestError> {
+    let ids: BTreeSet<_> = open.iter().map(|it| it.producer.producer_id).collect();
+    let request =
+        ListTransactionsRequest { producer_id_filters: Vec::from_iter(ids), ..Default::default() };
+    let mut partitions = BTreeMap::new();
+    for listing in requests::list(cluster, &request)?.into_values().flatten() {
+        match requests::describe(cluster, &listing.transactional_id) {
+            Ok((_, found)) => {
+                partitions.insert(listing.producer_id, requests::partitions_of(&found));
+            }
+            Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(partitions)
+}

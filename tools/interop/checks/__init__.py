@@ -14,3 +14,4 @@ from . import consumer_protocol, exactly_once, quotas, transactions  # noqa: F40
 from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster  # noqa: F401
 from . import hand_over, runbook  # noqa: F401
 from . import commands_json  # noqa: F401
+from . import reassignments, rebalance  # noqa: F401

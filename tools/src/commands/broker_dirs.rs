@@ -31,6 +31,13 @@ pub(super) struct StoredReplica {
     pub is_future: bool,
 }
 
+impl BrokerDir {
+    pub(super) fn replica(&self, partition: &NamedPartition) -> Option<&StoredReplica> {
+        let position = self.replicas.binary_search_by(|it| it.partition.cmp(partition));
+        self.replicas.get(position.ok()?)
+    }
+}
+
 impl From<DescribeLogDirsResponseDir> for BrokerDir {
     fn from(dir: DescribeLogDirsResponseDir) -> Self {
         let replicas = dir.topics.iter().flat_map(|topic| {

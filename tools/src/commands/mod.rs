@@ -23,6 +23,9 @@ mod log_dirs;
 mod metadata_quorum;
 mod pattern;
 mod quorum;
+mod reassign_partitions;
+mod reassignment;
+mod rebalance;
 mod signals;
 mod storage;
 mod table;
@@ -57,6 +60,12 @@ enum KafkaCommand {
     Configs(configs::ConfigsArgs),
     /// Lists, adds and removes access control lists, like kafka-acls.sh.
     Acls(acls::AclsArgs),
+    /// Moves replicas between brokers and log directories as a file says, like kafka-reassign-partitions.sh.
+    ReassignPartitions(reassign_partitions::ReassignArgs),
+    /// Evens out the bytes, replicas and leaders of the brokers, or changes the replication factor of topics.
+    Rebalance(rebalance::RebalanceArgs),
+    /// Moves all replicas off a broker.
+    Decommission(rebalance::DecommissionArgs),
     /// Prints the API versions of each broker, like kafka-broker-api-versions.sh.
     BrokerApiVersions(ApiVersionsArgs),
     /// Formats the directories of a node, like kafka-storage.sh, and recovers a quorum that has lost its majority.
@@ -161,6 +170,9 @@ impl KafkaCommand {
             Self::LogDirs(args) => args.run(out),
             Self::Configs(args) => args.run(out),
             Self::Acls(args) => args.run(out),
+            Self::ReassignPartitions(args) => args.run(out),
+            Self::Rebalance(args) => args.run(out),
+            Self::Decommission(args) => args.run(out),
             Self::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
             Self::Storage(args) => args.run(out),
             Self::MetadataQuorum(args) => args.run(out),

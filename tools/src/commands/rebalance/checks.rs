@@ -1,0 +1,106 @@
+//! The reasons to refuse a task that the planner does not know.
+
+use std::collections::BTreeSet;
+
+use millrace::protocol::ErrorCode;
+use millrace_engine::metadata::configs::ResourceKind;
+
+use super::Task;
+use crate::commands::admin::Admin;
+use crate::commands::error::{CommandError, invalid, print_warning};
+use crate::commands::log_dirs::join;
+use crate::commands::reassignment::planner::Move;
+use crate::commands::reassignment::requests;
+use crate::commands::reassignment::snapshot::{self, Permission, Snapshot};
+
+/// The topics and the broker of the task exist.
+pub(super) fn names(task: &Task<'_>, snapshot: &Snapshot) -> Result<(), CommandError> {
+    for topic in task.topics {
+        snapshot.metadata.topic(topic)?;
+    }
+    let Some(id) = task.leaving else { return Ok(()) };
+    let mut partitions = snapshot.metadata.topics.values().flat_map(|topic| &topic.partitions);
+    if snapshot.brokers.contains_key(&id) || partitions.any(|it| it.replica_nodes.contains(&id)) {
+        return Ok(());
+    }
+    let known = join(snapshot.brokers.keys());
+    invalid(format!("broker {id} is not registered and has no replicas: the brokers are {known}"))
+}
+
+/// The metadata omits topics that the user may not describe, so a broker would seem empty while it has their replicas.
+pub(super) fn hidden_topics(
+    task: &Task<'_>,
+    snapshot: &Snapshot,
+    admin: &mut Admin,
+) -> Result<(), CommandError> {
+    let unlisted = snapshot.unlisted_topics();
+    if !task.topics.is_empty() || unlisted.is_empty() {
+        return Ok(());
+    }
+    let found = snapshot::metadata(admin, Some(&unlisted))?.topics;
+    match found.iter().find(|(_, it)| it.error_code == ErrorCode::TopicAuthorizationFailed.code()) {
+        Some((topic, _)) => invalid(format!(
+            "planning for all topics needs the permission Describe on topic `{topic}`: grant it with `acls --add`"
+        )),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn min_in_sync_replicas(task: &Task<'_>, admin: &mut Admin) -> Result<(), CommandError> {
+    let Some(factor) = task.goal.replication_factor else { return Ok(()) };
+    let configs = requests::ask(admin, |client| {
+        requests::describe_configs(
+            client,
+            ResourceKind::TOPIC,
+            task.topics,
+            &["min.insync.replicas"],
+        )
+    })?;
+    for (topic, entries) in configs {
+        let minimum = entries.first().and_then(|it| it.value.as_ref()?.parse().ok()).unwrap_or(1);
+        if factor < minimum {
+            return invalid(format!(
+                "topic `{topic}` has min.insync.replicas={minimum}, which is more than the replication factor {factor}: lower it \
+                 first with `configs --alter`"
+            ));
+        } else if factor == minimum {
+            print_warning(&format!(
+                "topic `{topic}` has min.insync.replicas={minimum}, so producers with acks=all will fail whenever a replica is down"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// New replicas copy from a leader.
+pub(super) fn leaders(snapshot: &Snapshot, moves: &[Move]) -> Result<(), CommandError> {
+    let is_offline = |it: &&Move| {
+        snapshot::find(&snapshot.metadata, &it.partition).is_some_and(|it| it.leader_id < 0)
+    };
+    moves.iter().find(is_offline).map_or(Ok(()), |Move { partition, from, .. }| {
+        invalid(format!(
+            "{partition} has no leader from which to copy it: start one of the brokers {}, or delete the topic",
+            join(from)
+        ))
+    })
+}
+
+pub(super) fn permissions(
+    task: &Task<'_>,
+    snapshot: &Snapshot,
+    moves: &[Move],
+) -> Result<(), CommandError> {
+    const THROTTLE: &str = "the throttle (see --no-throttle)";
+    snapshot.require(Permission::Alter, "moving replicas")?;
+    let adopted = task.own_moves(snapshot);
+    let copying = moves.iter().chain(&adopted).filter(|it| it.added().next().is_some());
+    let topics: BTreeSet<_> = copying.map(|it| &it.partition.topic).collect();
+    if task.args.no_throttle || topics.is_empty() {
+        return Ok(());
+    }
+    for permission in [Permission::DescribeConfigs, Permission::AlterConfigs] {
+        snapshot.require(permission, THROTTLE)?;
+        topics.iter().try_for_each(|it| snapshot.require_on_topic(it, permission, THROTTLE))?;
+    }
+    Ok(())
+}

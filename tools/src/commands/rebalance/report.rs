@@ -1,0 +1,148 @@
+//! Prints plans and their progress.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use millrace_engine::types::NodeId;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::commands::log_dirs::join;
+use crate::commands::reassignment::planner::{Layout, Move};
+use crate::commands::reassignment::{plural, show_bytes};
+use crate::commands::table::{self, Column, or_missing};
+use crate::output::Output;
+
+/// The text shows no more moves than this. JSON has all of them.
+const MOVES_SHOWN_MAX: usize = 50;
+
+#[derive(Clone, Copy, Default, Serialize)]
+struct Load {
+    replicas: u64,
+    /// The partitions of which it is the preferred leader.
+    leaders: u64,
+    bytes: u64,
+}
+
+fn loads(layout: &Layout, moves: &[Move]) -> BTreeMap<NodeId, Load> {
+    let targets: BTreeMap<_, _> = moves.iter().map(|it| (&it.partition, &it.to)).collect();
+    let mut loads: BTreeMap<_, _> =
+        layout.brokers.keys().map(|id| (*id, Load::default())).collect();
+    for partition in &layout.partitions {
+        let ids = targets.get(&partition.name).map_or(&partition.replicas, |ids| ids);
+        for (position, id) in ids.iter().enumerate() {
+            let load = loads.entry(*id).or_default();
+            load.replicas += 1;
+            load.leaders += u64::from(position == 0);
+            load.bytes = load.bytes.saturating_add(partition.bytes);
+        }
+    }
+    loads
+}
+
+/// `adopted` is the number of reassignments in progress, whose results the layout has already.
+pub(super) fn print_plan(
+    layout: &Layout,
+    moves: &[Move],
+    adopted: usize,
+    out: &mut Output<'_>,
+) -> io::Result<()> {
+    let (before, after) = (loads(layout, &[]), loads(layout, moves));
+    let bytes = moves.iter().map(Move::bytes_to_copy).fold(0, u64::saturating_add);
+    if out.is_json() {
+        let brokers = layout.brokers.iter().map(|(id, broker)| {
+            json!({"broker": id, "rack": broker.rack, "before": before[id], "after": after[id]})
+        });
+        let moves = moves.iter().map(|it| {
+            let (topic, partition) = (&it.partition.topic, it.partition.index);
+            json!({"topic": topic, "partition": partition, "from": it.from, "to": it.to, "bytes": it.bytes_to_copy()})
+        });
+        let (brokers, moves): (Vec<_>, Vec<_>) = (brokers.collect(), moves.collect());
+        return out.event(json!({"event": "plan", "brokers": brokers, "moves": moves, "bytes": bytes, "in_progress": adopted}));
+    }
+    if !moves.is_empty() {
+        print_moves(moves, out)?;
+    }
+    let column = |title, show: fn(&Load) -> String| {
+        let cells =
+            before.values().zip(after.values()).map(|(old, new)| match (show(old), show(new)) {
+                (old, new) if old == new => old,
+                (old, new) => format!("{old} -> {new}"),
+            });
+        fitted(title, cells)
+    };
+    let columns = [
+        fitted("BROKER", layout.brokers.keys().map(ToString::to_string)),
+        fitted("RACK", layout.brokers.values().map(|it| or_missing(it.rack.as_ref()))),
+        column("REPLICAS", |load| load.replicas.to_string()),
+        column("LEADERS", |load| load.leaders.to_string()),
+        column("SIZE", |load| show_bytes(load.bytes)),
+    ];
+    table::print(&columns, out)?;
+    writeln!(out)?;
+    if adopted > 0 {
+        writeln!(
+            out,
+            "Already in progress, and counted above as complete: {adopted} move{}.",
+            plural(adopted)
+        )?;
+    }
+    match moves.len() {
+        0 => {
+            writeln!(out, "No {}partition needs to move.", if adopted > 0 { "other " } else { "" })
+        }
+        count => writeln!(
+            out,
+            "The plan changes {count} partition{} and copies {}.",
+            plural(count),
+            show_bytes(bytes)
+        ),
+    }
+}
+
+fn fitted(title: &'static str, cells: impl Iterator<Item = String>) -> Column {
+    Column::fitted(title, title.len(), cells).widened(1)
+}
+
+fn print_moves(moves: &[Move], out: &mut Output<'_>) -> io::Result<()> {
+    let shown = || moves.iter().take(MOVES_SHOWN_MAX);
+    let columns = [
+        fitted("PARTITION", shown().map(|it| it.partition.to_string())),
+        fitted("FROM", shown().map(|it| join(&it.from))),
+        fitted("TO", shown().map(|it| join(&it.to))),
+        fitted("COPIES", shown().map(|it| show_bytes(it.bytes_to_copy()))),
+    ];
+    table::print(&columns, out)?;
+    if moves.len() > MOVES_SHOWN_MAX {
+        writeln!(out, "and {} more (--output json lists all)", moves.len() - MOVES_SHOWN_MAX)?;
+    }
+    writeln!(out)
+}
+
+#[derive(Clone, Default, Serialize)]
+#[serde(tag = "event", rename = "progress")]
+pub(super) struct Progress {
+    pub moves_done: usize,
+    pub moves_active: usize,
+    pub moves_total: usize,
+    pub bytes_done: u64,
+    pub bytes_total: u64,
+    /// The brokers for which moves wait.
+    pub stopped_brokers: Vec<NodeId>,
+}
+
+impl Progress {
+    pub(super) fn print(&self, out: &mut Output<'_>) -> io::Result<()> {
+        out.event(self)?;
+        let Self { moves_done, moves_active, moves_total, .. } = self;
+        let (done, total) = (show_bytes(self.bytes_done), show_bytes(self.bytes_total));
+        writeln!(
+            out,
+            "{moves_done} of {moves_total} done, {moves_active} moving, {done} of {total} copied"
+        )?;
+        for id in &self.stopped_brokers {
+            writeln!(out, "Broker {id} is not running: start it, or use --cancel and plan again.")?;
+        }
+        out.flush()
+    }
+}

@@ -101,6 +101,11 @@ impl Security {
         })
     }
 
+    /// The configuration of TLS, if connections use it.
+    pub fn tls(&self) -> Option<&ClientConfig> {
+        self.tls.as_deref()
+    }
+
     /// Whether there is neither TLS nor SASL.
     pub fn is_plaintext(&self) -> bool {
         self.tls.is_none() && self.login.is_none()

@@ -15,3 +15,4 @@ from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster
 from . import hand_over, runbook  # noqa: F401
 from . import commands_json  # noqa: F401
 from . import reassignments, rebalance  # noqa: F401
+from . import health_command, migrate_check  # noqa: F401

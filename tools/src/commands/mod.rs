@@ -15,12 +15,15 @@ mod double;
 mod error;
 mod fan_out;
 mod features;
+mod findings;
 mod get_offsets;
 mod groups;
+mod health;
 mod input;
 mod json_file;
 mod log_dirs;
 mod metadata_quorum;
+mod migrate;
 mod pattern;
 mod quorum;
 mod reassign_partitions;
@@ -28,6 +31,7 @@ mod reassignment;
 mod rebalance;
 mod signals;
 mod storage;
+mod survey;
 mod table;
 mod topics;
 mod transactions;
@@ -84,6 +88,10 @@ enum KafkaCommand {
     Groups(groups::ListGroupsArgs),
     /// Describes transactions, and finds and aborts hanging ones, like kafka-transactions.sh.
     Transactions(transactions::TransactionsArgs),
+    /// Reports the problems of a cluster with their remedies, or whether it is safe to restart a node.
+    Health(health::HealthArgs),
+    /// Checks a running Kafka cluster before it moves to millrace.
+    Migrate(migrate::MigrateArgs),
 }
 
 #[derive(Args)]
@@ -182,6 +190,8 @@ impl KafkaCommand {
             Self::DeleteRecords(args) => args.run(out),
             Self::Groups(args) => args.run(out),
             Self::Transactions(args) => args.run(out),
+            Self::Health(args) => args.run(out),
+            Self::Migrate(args) => args.run(out),
         }
     }
 }

@@ -433,7 +433,16 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "types",
         ],
         // `cluster`, `config` and `launch` are for the simulator, which runs the server.
-        server: &["cluster", "config", "deprecated", "launch", "protocol", "user_file"],
+        server: &[
+            "cluster",
+            "config",
+            "deprecated",
+            "launch",
+            "protocol",
+            "sasl",
+            "tls",
+            "user_file",
+        ],
     },
     // The fuzz targets cover every decoder of untrusted input.
     DependentCrate {

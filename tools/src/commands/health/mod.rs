@@ -1,0 +1,131 @@
+//! `millrace-tools health` (docs/reference/health-commands.md).
+
+mod brokers;
+mod certificates;
+mod groups;
+mod partitions;
+mod restart;
+mod voters;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use millrace_client::request_error::RequestError;
+use millrace_engine::types::NodeId;
+
+use super::admin::{Admin, AdminArgs};
+use super::error::CommandError;
+use super::findings::{Report, Severity};
+use super::survey::{Survey, impatient_admin};
+use crate::output::Output;
+
+const BROKERS: &str = "brokers";
+const QUORUM: &str = "quorum";
+const PARTITIONS: &str = "partitions";
+const DISKS: &str = "disks";
+const THROTTLES: &str = "throttles";
+const CERTIFICATES: &str = "certificates";
+const GROUPS: &str = "groups";
+const TRANSACTIONS: &str = "transactions";
+
+/// A check that needs further permissions, or causes further load.
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Optional {
+    Certificates,
+    Groups,
+    Transactions,
+}
+
+#[derive(Args)]
+pub(super) struct HealthArgs {
+    #[command(flatten)]
+    connection: AdminArgs,
+    /// Only check whether it is safe to restart this broker or controller. Exits with 0 if it is.
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(NodeId).range(0..))]
+    restart: Option<NodeId>,
+    /// With --restart: check again until the restart is safe, for at most this long.
+    #[arg(long, value_name = "SECONDS", requires = "restart")]
+    wait: Option<u32>,
+    /// With --restart: accept downtime of partitions and quorums that cannot spare any replica, if all their replicas are in sync.
+    #[arg(long, requires = "restart")]
+    allow_single_replicas: bool,
+    /// Report groups that have more unread records.
+    #[arg(long, value_name = "RECORDS", default_value_t = 100_000, conflicts_with = "restart")]
+    max_lag: u64,
+    /// Report hanging transactions whose last record is older.
+    #[arg(long, value_name = "MINUTES", default_value_t = 15, conflicts_with = "restart")]
+    max_transaction_timeout: u32,
+    /// Leave these checks out.
+    #[arg(long, value_name = "CHECK,...", value_delimiter = ',', conflicts_with = "restart")]
+    skip: Vec<Optional>,
+}
+
+impl HealthArgs {
+    pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
+        let admin = &mut impatient_admin(&self.connection)?;
+        if let Some(id) = self.restart {
+            let restart = restart::Restart { id, accepts_downtime: self.allow_single_replicas };
+            return restart.run(admin, Duration::from_secs(self.wait.unwrap_or(0).into()), out);
+        }
+        let mut report = Report::default();
+        let mut checks = if admin.locator.asks_controllers() {
+            voters::check(admin.locator.find_leader(&mut admin.cluster), &mut report);
+            let message = "controllers describe only the quorum";
+            report.add(Severity::NotChecked, BROKERS, message).remedy("use --bootstrap-server");
+            vec![QUORUM]
+        } else {
+            self.check_cluster(admin, &mut report)?
+        };
+        report.print(out)?;
+        checks.retain(|check| !report.has_check(check));
+        if !checks.is_empty() {
+            out.line(format!("OK {}", checks.join(", ")))?;
+        }
+        out.extend("passed", checks);
+        let (status, text, code) = if report.has(Severity::Error) {
+            ("unhealthy", "The cluster is unhealthy.", ExitCode::FAILURE)
+        } else if report.has(Severity::CheckFailed) {
+            ("unknown", "The health of the cluster is unknown.", ExitCode::FAILURE)
+        } else if report.headline().is_some() {
+            ("warnings", "No errors were found, but see above.", ExitCode::SUCCESS)
+        } else {
+            ("healthy", "The cluster is healthy.", ExitCode::SUCCESS)
+        };
+        out.set("status", status);
+        out.line(text)?;
+        Ok(code)
+    }
+
+    /// Returns the checks that have run.
+    fn check_cluster(
+        &self,
+        admin: &mut Admin,
+        report: &mut Report,
+    ) -> Result<Vec<&'static str>, RequestError> {
+        let survey = &mut Survey::begin(admin)?;
+        let mut checks = vec![BROKERS, QUORUM, PARTITIONS, DISKS, THROTTLES];
+        let dirs = survey.log_dirs();
+        let configs = survey.broker_configs();
+        voters::check(survey.quorum(), report);
+        survey.check_hidden_topics(&dirs, PARTITIONS, report);
+        let throttled_topics = partitions::check(survey, report);
+        brokers::check_disks(&dirs, report);
+        brokers::check_throttles(survey, (&configs, &dirs), throttled_topics, report);
+        if !self.skip.contains(&Optional::Certificates) {
+            checks.extend(certificates::check(survey, &configs, report).then_some(CERTIFICATES));
+        }
+        if !self.skip.contains(&Optional::Groups) {
+            groups::check(survey, self.max_lag, report);
+            checks.push(GROUPS);
+        }
+        if !self.skip.contains(&Optional::Transactions) {
+            let idle_ms = i64::from(self.max_transaction_timeout) * 60_000;
+            partitions::check_transactions(survey, idle_ms, report);
+            checks.push(TRANSACTIONS);
+        }
+        // This is last, because a broker may have failed during any check.
+        brokers::check(survey, report);
+        Ok(checks)
+    }
+}

@@ -1,0 +1,198 @@
+//! What belongs to the whole cluster: its controllers, features, groups, ACLs, quotas and subscriptions.
+
+use std::collections::BTreeSet;
+
+use millrace::protocol::ErrorCode;
+use millrace::protocol::messages::{
+    DescribeAclsRequest, DescribeClientQuotasRequest, ListConfigResourcesRequest,
+};
+use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_engine::group::foreign::ForeignGroupType;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::bootstrap::unsupported_features;
+use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::metadata::features::METADATA_VERSION;
+use millrace_engine::metadata::image_builder::ImageBuilder;
+use millrace_engine::metadata::record::{FeatureLevel, MetadataRecord};
+use millrace_engine::metadata::support::Refusal;
+use millrace_engine::types::NodeId;
+
+use super::CLUSTER;
+use crate::commands::features;
+use crate::commands::findings::{Report, Severity};
+use crate::commands::survey::Survey;
+
+const FEATURES: &str = "features";
+const GROUPS: &str = "groups";
+const ACLS: &str = "acls";
+const CLIENTS: &str = "clients";
+/// 4.0-IV0, which only controllers of Kafka 4.0 or newer have.
+const KAFKA_4_LEVEL: i16 = 22;
+/// Matches any value in a filter of ACLs.
+const ANY: i8 = 1;
+
+/// What the settings of a node are checked against.
+pub(super) struct Facts {
+    /// Brokers and controllers.
+    pub nodes: BTreeSet<NodeId>,
+    pub acl_count: usize,
+}
+
+pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
+    let mut nodes = survey.fenced.clone();
+    nodes.extend(survey.brokers.iter().map(|it| it.node.id));
+    let described = report.or_fail(FEATURES, survey.ask(features::describe));
+    if let Some(described) = described {
+        let levels = described.finalized_features.into_iter();
+        let levels =
+            levels.map(|it| FeatureLevel { name: it.name, feature_level: it.max_version_level });
+        if let Some(image) = check_features(levels.collect(), report) {
+            let quorum = report.or_fail(CLUSTER, survey.quorum());
+            nodes.extend(
+                quorum.iter().flat_map(|it| &it.log.current_voters).map(|it| it.replica_id),
+            );
+            if nodes.len() > 1 && image.features.metadata_version() < KAFKA_4_LEVEL {
+                report
+                    .add(
+                        Severity::NotChecked,
+                        CLUSTER,
+                        "the controllers need Kafka 4.0 or newer, and metadata.version is older",
+                    )
+                    .remedy("upgrade them first (docs/operate/migration.md#a-cluster)");
+            }
+            check_groups(survey, &image, report);
+        }
+    }
+    check_clients(survey, report);
+    let message = "there is no JMX, records are flushed before they are acknowledged, and some details differ";
+    report.add(Severity::Differs, CLUSTER, message).remedy("read docs/concepts/differences.md");
+    Facts { nodes, acl_count: count_acls(survey, report) }
+}
+
+/// Returns metadata with these features, unless the cluster uses ZooKeeper.
+fn check_features(levels: Vec<FeatureLevel>, report: &mut Report) -> Option<MetadataImage> {
+    if levels.iter().all(|it| it.name != METADATA_VERSION) {
+        report
+            .add(Severity::Refused, CLUSTER, "the cluster has no metadata.version: it uses ZooKeeper, or Kafka before 3.3")
+            .remedy("move it to KRaft with Kafka 3.9, and upgrade its controllers to 4.0 (docs/operate/migration.md#a-cluster)");
+        return None;
+    }
+    let mut builder = ImageBuilder::new(&MetadataImage::default());
+    for level in levels {
+        if let Err(error) = builder.apply(MetadataRecord::FeatureLevel(level)) {
+            let remedy = "change it with `millrace-tools features`, or use a newer millrace";
+            report.add(Severity::Refused, FEATURES, error).remedy(remedy);
+        }
+    }
+    let features = unsupported_features(builder.image()).join(", ");
+    if !features.is_empty() {
+        report.add(Severity::Refused, FEATURES, Refusal::Features { features });
+    }
+    Some(builder.image().clone())
+}
+
+fn check_groups(survey: &mut Survey<'_>, image: &MetadataImage, report: &mut Report) {
+    let mut enabled = ForeignGroupType::ALL.to_vec();
+    enabled.retain(|it| image.features.level(it.feature()) > 0);
+    let mut found = Vec::new();
+    for group in survey.groups(GROUPS, report).into_values().flatten() {
+        let kind = enabled.iter().find(|it| it.name().eq_ignore_ascii_case(&group.group_type));
+        found.extend(kind.map(|it| (group.group_id.to_string(), it.name())));
+    }
+    found.sort();
+    if let Some((group_id, group_type)) = found.first().cloned() {
+        let refusal = Refusal::ForeignGroups { count: found.len(), group_id, group_type };
+        let finding = report.add(Severity::Refused, GROUPS, refusal);
+        for (id, kind) in found {
+            finding.item(format!("{id} ({kind})"));
+        }
+    }
+    for kind in enabled {
+        report
+            .add(Severity::Differs, FEATURES, "kinds of groups are enabled that millrace does not serve")
+            .item(kind.feature())
+            .remedy("keep clients from creating them (docs/operate/cluster.md#share-groups-and-streams-groups)");
+    }
+}
+
+/// Only a broker with an authorizer describes ACLs.
+fn count_acls(survey: &mut Survey<'_>, report: &mut Report) -> usize {
+    let request = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    let counts = survey.ask_each(|_, client| {
+        let response = client.request(&request)?;
+        if response.error_code == ErrorCode::SecurityDisabled.code() {
+            return Ok(None);
+        }
+        check_error_code("listing ACLs", response.error_code, response.error_message.as_ref())?;
+        Ok(Some(response.resources.iter().map(|it| it.acls.len()).sum()))
+    });
+    let counts: Vec<_> = counts.into_values().map(|it| report.or_fail(ACLS, it)).collect();
+    if counts.iter().all(|it| *it == Some(None)) {
+        report
+            .add(Severity::NotChecked, ACLS, "brokers without an authorizer do not list ACLs, and millrace refuses any that are left")
+            .remedy("if the cluster has ever had an authorizer, see docs/reference/kafka-data.md#metadata-records");
+    }
+    counts.into_iter().flatten().flatten().max().unwrap_or(0)
+}
+
+fn check_clients(survey: &mut Survey<'_>, report: &mut Report) {
+    let quotas = survey.ask(|client| {
+        let response = client.request(&DescribeClientQuotasRequest::default())?;
+        check_error_code("listing quotas", response.error_code, response.error_message.as_ref())?;
+        Ok(response.entries.unwrap_or_default())
+    });
+    for entry in report.or_fail(CLIENTS, quotas).into_iter().flatten() {
+        let parts = entry.entity.iter().map(|it| {
+            format!("{} {}", it.entity_type, it.entity_name.as_deref().unwrap_or("<default>"))
+        });
+        report
+            .add(Severity::Differs, CLIENTS, "quotas allow shorter bursts")
+            .item(parts.collect::<Vec<_>>().join(", "))
+            .remedy("see docs/concepts/differences.md#quotas");
+    }
+    let resource_types = vec![ResourceKind::CLIENT_METRICS.0];
+    let subscriptions =
+        survey.ask(|client| match client.request(&ListConfigResourcesRequest { resource_types }) {
+            Err(RequestError::Unsupported { .. }) => Ok(Vec::new()),
+            response => response.and_then(|it| {
+                check_error_code("listing subscriptions", it.error_code, None)
+                    .map(|()| it.config_resources)
+            }),
+        });
+    for it in report.or_fail(CLIENTS, subscriptions).into_iter().flatten() {
+        let message = "subscriptions to client metrics are kept, but clients send nothing";
+        report.add(Severity::Differs, CLIENTS, message).item(it.resource_name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zookeeper_and_unknown_levels_are_refused() {
+        for (levels, expected) in [
+            (&[(METADATA_VERSION, 30), ("kraft.version", 1), ("share.version", 1)][..], ""),
+            (&[], "ZooKeeper"),
+            (&[(METADATA_VERSION, 999)], "unsupported metadata.version 999"),
+            (&[(METADATA_VERSION, 30), ("group.version", 9), ("a", 1)], "a=1, group.version=9"),
+        ] {
+            let level = |&(name, feature_level): &(&str, i16)| FeatureLevel {
+                name: name.into(),
+                feature_level,
+            };
+            let mut report = Report::default();
+            check_features(levels.iter().map(level).collect(), &mut report);
+            assert_eq!(report.has(Severity::Refused), !expected.is_empty(), "{levels:?}");
+            assert!(report.headline().unwrap_or_default().contains(expected), "{levels:?}");
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! Loads the settings of a node as millrace would, from its file or from its description.
+//!
+//! Secrets, and files of another machine, get placeholders, so that the broker's rules still see everything else.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use millrace::config::controller::QUORUM_ENABLE;
+use millrace::config::describe::ConfigSource;
+use millrace::config::{
+    self, BrokerConfig, HostEnvironment, Level, Problem, definitions, properties,
+};
+use millrace::launch::LaunchError;
+use millrace::sasl::Mechanism;
+use millrace::user_file::{self, FileFormat};
+use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::metadata::support::Refusal;
+use millrace_engine::types::NodeId;
+
+use super::SETTINGS;
+use super::cluster::Facts;
+use super::dynamic::{self, DYNAMIC};
+use crate::commands::error::{CommandError, invalid};
+use crate::commands::findings::{Report, Severity};
+use crate::commands::survey::ConfigEntries;
+
+const JAAS_CONFIG: &str = "sasl.jaas.config";
+/// The broker's messages about a file or a variable that it cannot find.
+const MISSING: [&str; 4] =
+    ["cannot read ", "the environment variable ", "does not exist below", "path that exists"];
+
+/// Settings by name. The broker hides those that may be secret.
+pub(super) type Values = BTreeMap<String, Option<String>>;
+
+/// The settings of a running broker, by their source.
+pub(super) struct Described {
+    pub id: NodeId,
+    of_file: Values,
+    pub own: Values,
+    pub default: Values,
+}
+
+impl Described {
+    pub(super) fn new(id: NodeId, entries: &ConfigEntries) -> Self {
+        let from = |source: ConfigSource| {
+            let effective = entries.iter().map(|it| (&it.name, &it.value, it.config_source));
+            // An entry has the source of its first synonym, which may have another name.
+            let effective = effective.zip(entries).filter(|(_, it)| it.synonyms.is_empty());
+            let synonyms = entries.iter().flat_map(|it| &it.synonyms);
+            let all =
+                synonyms.map(|it| (&it.name, &it.value, it.source)).chain(effective.map(|it| it.0));
+            let values = all.filter(|(.., of)| *of == source as i8);
+            values
+                .map(|(name, value, _)| (name.to_string(), value.as_deref().map(str::to_owned)))
+                .collect()
+        };
+        Self {
+            id,
+            of_file: from(ConfigSource::StaticBroker),
+            own: from(ConfigSource::DynamicBroker),
+            default: from(ConfigSource::DynamicDefault),
+        }
+    }
+}
+
+/// A valid value for a secret.
+pub(super) fn placeholder(name: &str) -> String {
+    let is_of = |it: &Mechanism| name.ends_with(&jaas_key(*it));
+    Mechanism::ALL.into_iter().find(is_of).map_or("hidden".into(), |it| {
+        format!(
+            "{} required username=a password=a user_a=a clientId=a clientSecret=a;",
+            it.login_module()
+        )
+    })
+}
+
+/// The setting that applies to all listeners without their own.
+fn jaas_key(mechanism: Mechanism) -> String {
+    format!("{}.{JAAS_CONFIG}", mechanism.name().to_lowercase())
+}
+
+fn is_missing(message: &str) -> bool {
+    MISSING.iter().any(|it| message.contains(it))
+}
+
+pub(super) struct NodeSettings {
+    /// The file or the broker.
+    label: String,
+    /// `None` for a broker without a file.
+    text: Option<String>,
+    /// The settings as they are written.
+    values: BTreeMap<String, String>,
+    /// Values that stand in for those that are unknown here.
+    placeholders: BTreeMap<String, String>,
+    /// Settings of a broker that are neither revealed nor known to millrace.
+    hidden: Vec<String>,
+}
+
+impl NodeSettings {
+    pub(super) fn of_file(path: &Path) -> Result<Self, CommandError> {
+        let label = path.display().to_string();
+        let text = user_file::read(path, FileFormat::Properties)
+            .or_else(|error| invalid(format!("cannot read {label}: {error}")))?;
+        let parsed = properties::parse(user_file::visible_text(&text).as_bytes())
+            .or_else(|error| invalid(format!("cannot parse {label}: {error}")))?;
+        let values = parsed.into_iter().map(|it| (it.key, it.value)).collect();
+        Ok(Self { label, text: Some(text), values, placeholders: BTreeMap::new(), hidden: vec![] })
+    }
+
+    pub(super) fn of_broker(described: &Described) -> Self {
+        let (mut values, mut placeholders, mut hidden) = (BTreeMap::new(), BTreeMap::new(), vec![]);
+        for (name, value) in &described.of_file {
+            let is_secret =
+                definitions::all().any(|it| it.is_sensitive() && name.ends_with(it.name));
+            match value {
+                // Its references have been resolved, and a broker must not make this command read files.
+                Some(value) if !name.starts_with("config.providers") => {
+                    values.insert(name.clone(), value.clone());
+                }
+                None if is_secret => drop(placeholders.insert(name.clone(), placeholder(name))),
+                _ => hidden.push(name.clone()),
+            }
+        }
+        values.entry("node.id".into()).or_insert(described.id.to_string());
+        Self { label: format!("broker {}", described.id), text: None, values, placeholders, hidden }
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        self.values.get(name).map(|it| it.trim()).filter(|it| !it.is_empty())
+    }
+
+    pub(super) fn id(&self) -> Option<NodeId> {
+        self.value("node.id").or(self.value("broker.id"))?.parse().ok()
+    }
+
+    pub(super) fn check(
+        mut self,
+        described: Option<&Described>,
+        facts: &Facts,
+        report: &mut Report,
+    ) {
+        let config = self.load(described, report);
+        let label = &self.label;
+        if !self.id().is_some_and(|id| facts.nodes.contains(&id)) {
+            let message = "the file does not have the node.id of a node of this cluster";
+            let remedy =
+                "pass the file with which the node runs, and write its node.id as a number";
+            report.add(Severity::CheckFailed, SETTINGS, message).item(label).remedy(remedy);
+        }
+        if facts.acl_count > 0 && self.value("authorizer.class.name").is_none() {
+            let refusal = Refusal::AccessControl { count: facts.acl_count };
+            report.add(Severity::Refused, "acls", refusal).item(label);
+        }
+        for name in
+            self.hidden.iter().chain(self.placeholders.keys()).filter(|_| self.text.is_none())
+        {
+            report
+                .add(
+                    Severity::NotChecked,
+                    SETTINGS,
+                    "brokers do not reveal the values of some settings",
+                )
+                .item(format!("{label}: {name}"))
+                .remedy("pass their files with --config");
+        }
+        let Some(config) = config else {
+            let message = "they can be checked only when the other settings of the node are valid";
+            report.add(Severity::NotChecked, DYNAMIC, message).item(label);
+            return;
+        };
+        self.check_stores(&config, report);
+        self.check_layout(&config, facts, report);
+        if let Some(described) = described {
+            dynamic::check(config, described, report);
+        }
+    }
+
+    fn try_load(&self) -> Result<config::LoadedConfig, config::ConfigErrors> {
+        let described = self.values.iter().filter(|_| self.text.is_none());
+        let pairs =
+            described.chain(&self.placeholders).map(|(key, value)| format!("{key}={value}"));
+        let text = self.text.as_deref().unwrap_or_default();
+        config::load(text.as_bytes(), &pairs.collect::<Vec<_>>(), &HostEnvironment::detect())
+    }
+
+    fn load(&mut self, described: Option<&Described>, report: &mut Report) -> Option<BrokerConfig> {
+        let mut result = self.try_load();
+        // A reference may hide that the JAAS file is needed too.
+        for _ in 0..2 {
+            let Err(errors) = &result else { break };
+            errors.problems.iter().for_each(|it| self.replace_missing(it, described, report));
+            result = self.try_load();
+        }
+        let (config, problems, notices) = match result {
+            Ok(loaded) => (Some(loaded.config), Vec::new(), loaded.notices),
+            Err(errors) => (None, errors.problems, errors.notices),
+        };
+        for problem in problems {
+            // The presence of some secrets is refused, whatever their values are.
+            let is_guess = self.placeholders.contains_key(&problem.key)
+                && !problem.message.contains("not supported");
+            let severity = if is_guess { Severity::CheckFailed } else { Severity::Refused };
+            report.add(severity, SETTINGS, problem).item(&self.label);
+        }
+        for notice in notices.iter().filter(|it| {
+            self.values.contains_key(&it.key) || !self.placeholders.contains_key(&it.key)
+        }) {
+            let severity =
+                if notice.level == Level::Warning { Severity::Differs } else { Severity::NoEffect };
+            report.add(severity, SETTINGS, notice).item(&self.label);
+        }
+        config
+    }
+
+    /// Chooses a placeholder if the problem is only that this is another machine, or another environment.
+    fn replace_missing(
+        &mut self,
+        problem: &Problem,
+        described: Option<&Described>,
+        report: &mut Report,
+    ) {
+        let Problem { key, message, .. } = problem;
+        if message.contains("names in KAFKA_OPTS") || (key.starts_with("-D") && is_missing(message))
+        {
+            let keys = Mechanism::ALL.map(jaas_key);
+            self.placeholders.extend(keys.map(|key| (key.clone(), placeholder(&key))));
+            report
+                .add(Severity::NotChecked, SETTINGS, "the JAAS file is not known here")
+                .item(&self.label)
+                .remedy("run this command on the node, with its KAFKA_OPTS");
+        } else if message.starts_with("cannot resolve") && is_missing(message) {
+            let revealed = described.and_then(|it| it.of_file.get(key)?.clone());
+            self.placeholders.insert(key.clone(), revealed.unwrap_or_else(|| placeholder(key)));
+            let remedy = "run this command on the node, in its environment";
+            report.add(Severity::NotChecked, SETTINGS, problem).item(&self.label).remedy(remedy);
+        }
+    }
+
+    fn check_stores(&self, config: &BrokerConfig, report: &mut Report) {
+        let has_secrets = self.placeholders.keys().all(|key| !key.contains("ssl."));
+        for (listener, context) in &config.tls.contexts {
+            let item = format!("{}: listener {listener}", self.label);
+            let is_local = self.text.is_some() && has_secrets;
+            match is_local.then(|| context.open(context.settings())) {
+                Some(Ok(())) => {}
+                Some(Err(error)) if !is_missing(&error.message) => {
+                    report.add(Severity::Refused, SETTINGS, error).item(item);
+                }
+                _ => {
+                    report
+                        .add(
+                            Severity::NotChecked,
+                            SETTINGS,
+                            "key stores and trust stores cannot be read here",
+                        )
+                        .item(item)
+                        .remedy("run this command on the node and as its user, with --config");
+                }
+            }
+        }
+    }
+
+    /// The broker decides these from its directories, which a running Kafka node has as its settings say.
+    fn check_layout(&self, config: &BrokerConfig, facts: &Facts, report: &mut Report) {
+        let mut add = |severity, message: String| {
+            report.add(severity, SETTINGS, message).item(&self.label);
+        };
+        let is_single = config.cluster.is_none() && config.controller.is_none();
+        if is_single && facts.nodes.len() > 1 && self.value("process.roles").is_some() {
+            add(
+                Severity::Refused,
+                format!(
+                    "the settings name no other controller, so millrace would run as a single node: list all controllers in \
+                 controller.quorum.bootstrap.servers, or set {QUORUM_ENABLE}=true"
+                ),
+            );
+        }
+        if let (Some(dir), Some(first)) = (self.value("metadata.log.dir"), config.log_dirs.first())
+            && is_single
+            && Path::new(dir) != first
+        {
+            let (found, expected) = (Path::new(dir).join(METADATA_DIR), first.join(METADATA_DIR));
+            add(Severity::Refused, LaunchError::MetadataLogDir { found, expected }.to_string());
+        }
+        if config.cluster.is_some() && config.controller.is_some() {
+            add(Severity::Warning, "replace the active controller last (docs/reference/quorum-commands.md#combined-nodes)".into());
+        }
+        if self.value("log.dirs").or(self.value("log.dir")).is_none() && config.has_broker() {
+            add(Severity::Refused, "millrace would not find the data, because log.dirs has another default: set log.dirs=/tmp/kafka-logs".into());
+        }
+        if self.value("listeners").is_none() {
+            add(
+                Severity::Differs,
+                "listeners: the default is only loopback: set listeners=PLAINTEXT://:9092".into(),
+            );
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The settings and the replicas of topics.
+
+use millrace::config::describe::ConfigSource;
+use millrace_engine::limits::BATCH_BYTES_MAX;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::metadata::image_builder::ImageBuilder;
+use millrace_engine::metadata::record::{Config, MetadataRecord};
+use millrace_engine::metadata::support::table::{self, Handling, Kind};
+use millrace_engine::metadata::support::topic_refusal;
+
+use crate::commands::findings::{Report, Severity};
+use crate::commands::survey::{ConfigEntries, Survey, config_value};
+
+const TOPICS: &str = "topics";
+/// It has no effect on a broker, but controllers of both products honour it.
+const OF_CONTROLLERS: &str = "unclean.leader.election.enable";
+
+pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) {
+    let dirs = survey.log_dirs();
+    survey.check_hidden_topics(&dirs, TOPICS, report);
+    let names: Vec<_> = survey.metadata.topics.keys().cloned().collect();
+    let read = survey
+        .topic_configs(&names, None, &mut |topic, entries| check_topic(&topic, &entries, report));
+    report.or_fail(TOPICS, read);
+    for (name, topic) in survey.metadata.topics.iter().filter(|_| survey.brokers.len() > 1) {
+        if topic.partitions.iter().any(|it| it.replica_nodes.len() == 1) {
+            report
+                .add(
+                    Severity::Warning,
+                    TOPICS,
+                    "topics with one replica are offline while their broker is replaced",
+                )
+                .item(name)
+                .remedy("raise their replication factor with `millrace-tools rebalance`");
+        }
+    }
+}
+
+fn check_topic(topic: &str, entries: &ConfigEntries, report: &mut Report) {
+    let mut builder = ImageBuilder::new(&MetadataImage::default());
+    for entry in entries.iter().filter(|it| it.config_source == ConfigSource::Topic as i8) {
+        let applied = builder.apply(MetadataRecord::Config(Config {
+            resource_type: ResourceKind::TOPIC.0,
+            resource_name: topic.into(),
+            name: entry.name.clone(),
+            value: entry.value.clone(),
+        }));
+        report.or_fail(TOPICS, applied);
+        let reason = match table::handling(Kind::TopicSetting, &entry.name) {
+            Some(Handling::NoEffect(reason)) if entry.name != OF_CONTROLLERS => reason,
+            None => "It is unknown.",
+            Some(_) => continue,
+        };
+        report.add(Severity::NoEffect, TOPICS, format!("{}: {reason}", entry.name)).item(topic);
+    }
+    if let Some(refusal) = topic_refusal(&builder.image().configs, topic) {
+        report.add(Severity::Refused, TOPICS, refusal).item(topic);
+    }
+    let batch_bytes = config_value(entries, "max.message.bytes").and_then(|it| it.parse().ok());
+    if batch_bytes > Some(BATCH_BYTES_MAX) {
+        let message =
+            format!("a batch has at most {BATCH_BYTES_MAX} bytes, whatever max.message.bytes says");
+        let remedy = "keep partitions with a larger one on Kafka (docs/concepts/differences.md#records-and-topics)";
+        report.add(Severity::Differs, TOPICS, message).item(topic).remedy(remedy);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace::protocol::messages::describe_configs::DescribeConfigsResponseConfig;
+
+    use super::*;
+
+    #[test]
+    fn settings_of_a_topic_get_the_verdict_of_the_broker() {
+        for (name, value, expected) in [
+            ("remote.storage.enable", "true", Some(Severity::Refused)),
+            ("remote.storage.enable", "false", None),
+            ("cleanup.policy", "archive", Some(Severity::Refused)),
+            ("max.message.bytes", "200000000", Some(Severity::Differs)),
+            ("preallocate", "true", Some(Severity::NoEffect)),
+            (OF_CONTROLLERS, "true", None),
+        ] {
+            let entry = DescribeConfigsResponseConfig {
+                name: name.into(),
+                value: Some(value.into()),
+                config_source: ConfigSource::Topic as i8,
+                ..Default::default()
+            };
+            let mut report = Report::default();
+            check_topic("orders", &vec![entry], &mut report);
+            assert!(expected.map_or(report.headline().is_none(), |it| report.has(it)), "{name}");
+        }
+    }
+}

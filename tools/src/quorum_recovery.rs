@@ -254,7 +254,7 @@ fn print_next_steps(
         "  1. Start this controller.",
         "  2. Start the other controllers with empty metadata directories, and add them if they do not join by themselves.",
         "  3. Restart the brokers that have registered after the last change. Then check topics, ACLs and users.",
-        "  4. Partitions stay offline if their last leader is lost. Accept another replica with an unclean leader election.",
+        "  4. Partitions stay offline if their last leader is lost. Accept the longest remaining log with millrace-tools leader-election --election-type unclean.",
         "Never start another controller with its old metadata directory.",
     ] {
         writeln!(out, "{line}")?;

@@ -159,7 +159,6 @@ def lost_node(context: Context) -> None:
 
 @check("controllers: recover-quorum continues a cluster from one survivor, and a controller with the old log stops", **OPTIONS)
 def lost_majority(context: Context) -> None:
-    from confluent_kafka import ElectionType, TopicPartition
     with three_nodes(context, SHORT_SESSIONS) as cluster:
         start_with_records(context, 300)
         survivor = cluster.active_controller()
@@ -177,9 +176,9 @@ def lost_majority(context: Context) -> None:
             node.wait()
         wait_for_voters(cluster)
         wait_for_brokers(cluster)
-        # The survivor has left the in-sync replicas with its restart, while the others still had their sessions.
-        client = confluent.admin(context)
-        client.elect_leaders(ElectionType.UNCLEAN, [TopicPartition(TOPIC, number) for number in range(PARTITIONS)]).result(60)
+        # The survivor has left the in-sync replicas with its restart, while the others still had their sessions. One of them
+        # may have begun again with empty replicas meanwhile, which a plain unclean election could choose.
+        run([storage_tool(), "leader-election", "--bootstrap-server", survivor.bootstrap, "--election-type", "unclean", "--all-topic-partitions"])
         wait_for_replicas(context, TOPIC)
         write(context, range(300, 600))
         expect_records(context, 600)

@@ -21,6 +21,7 @@ mod groups;
 mod health;
 mod input;
 mod json_file;
+mod leader_election;
 mod log_dirs;
 mod metadata_quorum;
 mod migrate;
@@ -70,6 +71,8 @@ enum KafkaCommand {
     Rebalance(rebalance::RebalanceArgs),
     /// Moves all replicas off a broker.
     Decommission(rebalance::DecommissionArgs),
+    /// Elects the leaders of partitions, like kafka-leader-election.sh.
+    LeaderElection(leader_election::ElectionArgs),
     /// Prints the API versions of each broker, like kafka-broker-api-versions.sh.
     BrokerApiVersions(ApiVersionsArgs),
     /// Formats the directories of a node, like kafka-storage.sh, and recovers a quorum that has lost its majority.
@@ -181,6 +184,7 @@ impl KafkaCommand {
             Self::ReassignPartitions(args) => args.run(out),
             Self::Rebalance(args) => args.run(out),
             Self::Decommission(args) => args.run(out),
+            Self::LeaderElection(args) => args.run(out),
             Self::BrokerApiVersions(args) => api_versions::run(&args.connection, out),
             Self::Storage(args) => args.run(out),
             Self::MetadataQuorum(args) => args.run(out),

@@ -1,0 +1,90 @@
+"""`leader-election` prints what Kafka's tool prints, and its unclean election keeps the most records."""
+
+import json
+
+from check import FRESH, Context, check, expect
+from cluster import Cluster
+
+from . import confluent
+from .commands import command
+from .commands_compared import differences, run_kafkas, run_ours
+from .commands_json import ask, expect_equal
+from .controllers import SHORT_SESSIONS
+
+OPTIONS = {"needs": ("venv", "jars"), "stage": FRESH, "targets": ("millrace",), "seconds": 400}
+TOPIC = "orders"
+ONE = {"topic": TOPIC, "partition": 0}
+FILES = {"one.json": {"partitions": [ONE]}, "twice.json": {"partitions": [ONE, ONE]}, "none.json": {"partitions": []}, "other.json": {"a": 1}}
+# None of them changes anything while the preferred replica leads.
+SCRIPT = """
+leader-election --election-type preferred --all-topic-partitions
+leader-election --election-type UNCLEAN --all-topic-partitions
+leader-election --election-type preferred --topic orders --partition 0
+leader-election --election-type unclean --topic orders --partition 0
+leader-election --election-type preferred --topic orders --partition 9
+leader-election --election-type unclean --topic none --partition 0
+leader-election --election-type preferred --path-to-json-file one.json
+leader-election --election-type preferred --path-to-json-file none.json
+leader-election --election-type preferred --path-to-json-file twice.json
+leader-election --election-type preferred --path-to-json-file other.json
+leader-election --election-type preferred --path-to-json-file missing.json
+leader-election --election-type preferred --topic orders
+leader-election --election-type preferred --all-topic-partitions --partition 0
+leader-election --election-type other --all-topic-partitions
+leader-election --all-topic-partitions
+""".strip().splitlines()
+
+
+def wait_for(context: Context, **wanted: object) -> None:
+    """Waits until every running broker describes the partition like this."""
+    def states() -> list[dict[str, object]]:
+        running = [node.bootstrap for node in context.broker.brokers.values() if node.alive()]
+        line = f"topics --describe --topic {TOPIC} --output json"
+        found = [json.loads(run_ours(context, address, [line])[0][1]) for address in running]
+        return [it["topics"][0]["partitions"][0] if it.get("topics") else it for it in found]
+    confluent.until(lambda: all(wanted.items() <= state.items() for state in states()), lambda: f"expected {wanted}: {states()}", 120)
+
+
+def write(context: Context, text: str) -> None:
+    command(context, "console-producer", "--topic", TOPIC, "--sync", stdin=text)
+
+
+def elections(context: Context, kind: str) -> None:
+    settings = {**SHORT_SESSIONS, "auto.leader.rebalance.enable": "false"}
+    with Cluster(context.work, kind, controllers=1, controller_kind=kind, overrides=settings) as context.broker:
+        first, second, third = context.broker.brokers.values()
+        confluent.until(lambda: len(ask(context, "broker-api-versions")["brokers"]) == 3, "brokers are missing", 120)
+        command(context, "topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2:3", "--config", "min.insync.replicas=1")
+        for node, text, left in ((first, "all\n", {"leader": 2}), (second, "second and third\n", {"isr": [3]})):
+            write(context, text)
+            node.stop()
+            wait_for(context, **left)
+        write(context, "only third\n")
+        third.stop()
+        for node in (first, second):
+            node.start()
+        confluent.until(lambda: len(ask(context, "broker-api-versions")["brokers"]) == 2, "brokers are missing", 120)
+        wait_for(context, leader=None)
+        election = ("leader-election", "--all-topic-partitions", "--election-type")
+        expect("PreferredLeaderNotAvailable" in ask(context, *election, "preferred", code=1)["errors"][0], "the cause is missing")
+        expect_equal(ask(context, *election, "unclean"), {"elected": [ONE], "unchanged": []})
+        wait_for(context, leader=2, replicas=[1, 2, 3], isr=[2, 1])
+        out, _ = command(context, "console-consumer", "--topic", TOPIC, "--from-beginning", "--max-messages", 2)
+        expect_equal(out, "all\nsecond and third\n")
+        out, _ = command(context, *election, "preferred")
+        expect_equal(out, f"Successfully completed leader election (PREFERRED) for partitions {TOPIC}-0\n")
+        wait_for(context, leader=1)
+        for name, content in FILES.items():
+            (context.work / name).write_text(json.dumps(content))
+        found = differences(SCRIPT, *(each(context, first.bootstrap, SCRIPT) for each in (run_ours, run_kafkas)))
+        expect(not found, "\n".join(found))
+
+
+@check("commands: leader-election agrees with Kafka's tool, and an unclean one chooses the longest log", **OPTIONS)
+def on_millrace(context: Context) -> None:
+    elections(context, "millrace")
+
+
+@check("commands: leader-election against Apache Kafka", long=True, **OPTIONS)
+def on_kafka(context: Context) -> None:
+    elections(context, "kafka")

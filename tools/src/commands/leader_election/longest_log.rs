@@ -1,0 +1,127 @@
+//! Makes an unclean election choose the replica with the longest log.
+//!
+//! Controllers elect the first running replica, even if it has just begun again on an empty disk, and the others then truncate their
+//! logs to match it. The order of the replicas is the only way to influence that choice.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace::protocol::messages::list_offsets::{
+    ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
+};
+use millrace_client::blocking_client::BlockingClient;
+use millrace_client::metadata::TopicSelection;
+use millrace_client::offsets::Offsets;
+use millrace_client::partition::{NamedPartition, by_topic};
+use millrace_client::request_error::RequestError;
+use millrace_engine::metadata::topics::NO_LEADER;
+use millrace_engine::types::NodeId;
+
+use crate::commands::admin::Admin;
+use crate::commands::error::print_warning;
+use crate::commands::reassignment::requests;
+
+/// The replica id for which followers report their log end offset, too.
+const DEBUGGER: NodeId = -2;
+const LATEST: i64 = -1;
+
+type Orders = BTreeMap<NamedPartition, Vec<NodeId>>;
+
+/// Runs `elect` while the longest log is the first replica of each partition without a leader. `None` selects all partitions.
+pub(super) fn with_first<T>(
+    admin: &mut Admin,
+    selected: Option<&BTreeSet<NamedPartition>>,
+    elect: impl FnOnce(&mut Admin) -> Result<T, RequestError>,
+) -> Result<T, RequestError> {
+    let (mut original, reordered) = plan(admin, selected)?;
+    if reordered.is_empty() {
+        return elect(admin);
+    }
+    // A reassignment in progress is continued with its target.
+    let moving = requests::list(admin)?.into_iter().filter(|(key, _)| reordered.contains_key(key));
+    original.extend(moving.map(|(key, reassignment)| (key, reassignment.target())));
+    let result = reorder(admin, &reordered).and_then(|()| elect(admin));
+    if let Err(error) = reorder(admin, &original)
+        && result.is_ok()
+    {
+        print_warning(&format!(
+            "cannot restore the order of the replicas, or continue their reassignment: {error}"
+        ));
+    }
+    result
+}
+
+fn reorder(admin: &mut Admin, orders: &Orders) -> Result<(), RequestError> {
+    let targets: Vec<_> = orders.iter().map(|(key, ids)| (key, Some(ids.as_slice()))).collect();
+    requests::alter(admin, &targets, false)?.into_values().next().map_or(Ok(()), Err)
+}
+
+/// The present and the wanted order of the partitions for which they differ.
+fn plan(
+    admin: &mut Admin,
+    selected: Option<&BTreeSet<NamedPartition>>,
+) -> Result<(Orders, Orders), RequestError> {
+    let cluster = &mut admin.cluster;
+    cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::All))?;
+    let metadata = cluster.last_metadata().clone();
+    // Each partition with its replicas, and with those of them that can be elected.
+    let mut leaderless = Vec::new();
+    for (name, topic) in &metadata.topics {
+        for partition in topic.partitions.iter().filter(|it| it.leader_id == NO_LEADER) {
+            let key = NamedPartition::new(name, partition.partition_index);
+            let mut running = partition.replica_nodes.clone();
+            running.retain(|id| {
+                metadata.node(*id).is_some() && !partition.offline_replicas.contains(id)
+            });
+            if running.len() > 1 && selected.is_none_or(|all| all.contains(&key)) {
+                leaderless.push((key, &partition.replica_nodes, running));
+            }
+        }
+    }
+    let mut ends = BTreeMap::new();
+    for node in &metadata.nodes {
+        let own = leaderless.iter().filter(|(.., running)| running.contains(&node.id));
+        let own: Vec<_> = own.map(|(key, ..)| key).collect();
+        if !own.is_empty() {
+            let found =
+                cluster.retry(|it| it.with_broker(&node.address, |it| log_ends(it, &own)))?;
+            ends.insert(node.id, found);
+        }
+    }
+    let (mut original, mut reordered) = (Orders::new(), Orders::new());
+    for (key, replicas, running) in leaderless {
+        // A replica that cannot report its log cannot serve it either.
+        let end = |id: &&NodeId| ends.get(id).and_then(|it| it.get(&key)).copied();
+        let Some(&best) = running.iter().min_by_key(|id| Reverse(end(id))) else { continue };
+        if best != running[0] {
+            let others = replicas.iter().copied().filter(|id| *id != best);
+            reordered.insert(key.clone(), [best].into_iter().chain(others).collect());
+            original.insert(key, replicas.clone());
+        }
+    }
+    Ok((original, reordered))
+}
+
+/// Omits the partitions for which the broker has an error.
+fn log_ends(
+    client: &mut BlockingClient,
+    partitions: &[&NamedPartition],
+) -> Result<Offsets, RequestError> {
+    let lookups = partitions.iter().map(|partition| {
+        let partition_index = partition.index;
+        let lookup = ListOffsetsRequestPartition {
+            partition_index,
+            timestamp: LATEST,
+            ..Default::default()
+        };
+        (*partition, lookup)
+    });
+    let topics = by_topic(lookups, |name, partitions| ListOffsetsRequestTopic { name, partitions });
+    let request = ListOffsetsRequest { replica_id: DEBUGGER, topics, ..Default::default() };
+    let response = client.request(&request)?;
+    let ends = response.topics.iter().flat_map(|topic| {
+        let found = topic.partitions.iter().filter(|it| it.error_code == 0);
+        found.map(|it| (NamedPartition::new(&topic.name, it.partition_index), it.offset))
+    });
+    Ok(ends.collect())
+}

@@ -12,6 +12,7 @@ from . import packages, released_names, releases, shared_flushes, versions, wal_
 from . import chart, commands, commands_compared, examples, image  # noqa: F401
 from . import consumer_protocol, exactly_once, quotas, transactions  # noqa: F401
 from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster  # noqa: F401
+from . import commands_cluster  # noqa: F401
 from . import hand_over, runbook  # noqa: F401
 from . import commands_elections, commands_json  # noqa: F401
 from . import reassignments, rebalance  # noqa: F401

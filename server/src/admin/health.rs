@@ -2,7 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use millrace_engine::types::ShardId;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::topics::NO_LEADER;
+use millrace_engine::types::{NodeId, ShardId};
 
 use super::AdminState;
 
@@ -15,6 +17,8 @@ pub(super) enum Health {
     Running { offline_log_dirs: usize },
     /// It accepts connections, but cannot serve this many of the partitions that clients and controllers expect it to.
     Incomplete { unserved_partitions: usize },
+    /// It serves clients, but this many of its replicas are not in sync. Only a probe that asks for it gets this answer.
+    CatchingUp { lagging_replicas: usize },
     /// It serves no client, because the cluster has ACLs.
     Suspended,
     /// It accepts connections, but its storage waits for file descriptors or memory.
@@ -105,6 +109,9 @@ impl Health {
                 "partitions are missing, could not be opened or have lost records ({unserved_partitions}), all others are \
                  served: see the log"
             ),
+            Self::CatchingUp { lagging_replicas } => {
+                format!("the broker serves clients, but has replicas that are not in sync ({lagging_replicas})")
+            }
             Self::Suspended => "the broker serves no clients, because it has no authorizer for the ACLs of its cluster".to_owned(),
             Self::LacksResources => {
  "storage waits for file descriptors, memory or threads: the log names the limit".to_owned()
@@ -123,6 +130,16 @@ impl Health {
             }
         }
     }
+}
+
+/// The replicas of a broker that have to catch up before another broker restarts. A replica without a leader cannot catch up, and one that a
+/// reassignment adds is not needed yet.
+pub(super) fn lagging_replicas(image: &MetadataImage, broker: NodeId) -> usize {
+    let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .filter(|it| it.leader != NO_LEADER && it.replicas.contains(&broker))
+        .filter(|it| !it.isr.contains(&broker) && !it.adding_replicas.contains(&broker))
+        .count()
 }
 
 #[cfg(test)]

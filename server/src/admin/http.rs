@@ -28,7 +28,7 @@ use tokio_rustls::TlsAcceptor;
 
 use self::connections::{Connections, Protection};
 use super::cluster_view::ClusterView;
-use super::health::Health;
+use super::health::{Health, lagging_replicas};
 use super::metrics::{controller_exposition, exposition};
 use super::queue::{ReportContent, ShardReport, ShardUnresponsive};
 use super::stages::{StagesResponse, parse_since};
@@ -47,6 +47,8 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const JSON: &str = "application/json";
 /// The query parameter of `/metrics` that selects the deprecated values of the label `stage`.
 const DEPRECATED_STAGES: &str = "stage_names=deprecated";
+/// The query parameter of `/readyz` that also requires the replicas of the broker to be in sync.
+const IN_SYNC: &str = "replicas=in-sync";
 
 /// Serves requests until `ended` completes.
 pub(super) async fn serve(
@@ -202,9 +204,25 @@ async fn livez(State(broker): State<Arc<AdminState>>) -> Response {
     probe_response(health.is_live(), &health)
 }
 
-async fn readyz(State(broker): State<Arc<AdminState>>) -> Response {
-    let health = Health::current(&broker);
+async fn readyz(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
+    let mut health = Health::current(&broker);
+    if health.is_ready()
+        && has_parameter(&uri, IN_SYNC)
+        && let Some(running) = broker.running.get()
+    {
+        match broker.queue.image(running).await {
+            Ok(image) => match lagging_replicas(&image, broker.config.node_id) {
+                0 => {}
+                lagging_replicas => health = Health::CatchingUp { lagging_replicas },
+            },
+            Err(silent) => return plain_text(StatusCode::SERVICE_UNAVAILABLE, &silent.to_string()),
+        }
+    }
     probe_response(health.is_ready(), &health)
+}
+
+fn has_parameter(uri: &Uri, parameter: &str) -> bool {
+    uri.query().is_some_and(|query| query.split('&').any(|part| part == parameter))
 }
 
 async fn deprecated_probe(State(broker): State<Arc<AdminState>>) -> Response {
@@ -242,7 +260,7 @@ async fn metrics(State(broker): State<Arc<AdminState>>, uri: Uri) -> Response {
     broker.note_truncation(view.is_truncated());
     let mut text = exposition(&broker, &reports, &view);
     // Series under both names would count twice in sums over the stages, so the scraper has to choose.
-    if uri.query().is_some_and(|query| query.split('&').any(|part| part == DEPRECATED_STAGES)) {
+    if has_parameter(&uri, DEPRECATED_STAGES) {
         for (old, new) in deprecated::aliases(Place::StageLabel) {
             text = text.replace(&format!(",stage=\"{new}\""), &format!(",stage=\"{old}\""));
         }

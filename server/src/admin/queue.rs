@@ -2,11 +2,13 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_queue::ArrayQueue;
 use millrace_engine::group::stats::GroupStats;
 use millrace_engine::io::Env;
+use millrace_engine::metadata::MetadataImage;
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::inventory::{
     CountMarkers, EstimateTimestamps, ListGroups, ListPartitions, PartitionStats,
@@ -33,6 +35,9 @@ enum AdminRequest {
     DescribeUnread {
         records: Vec<UnreadOffsets>,
         reply: oneshot::Sender<Vec<UnreadRecords>>,
+    },
+    Image {
+        reply: oneshot::Sender<Arc<MetadataImage>>,
     },
 }
 
@@ -142,6 +147,16 @@ impl AdminQueue {
         receive_all(running, replies).await
     }
 
+    /// The metadata that the first shard has applied.
+    pub(super) async fn image(
+        &self,
+        running: &RunningBroker,
+    ) -> Result<Arc<MetadataImage>, ShardUnresponsive> {
+        let (reply, image) = oneshot::channel();
+        self.push(0, AdminRequest::Image { reply })?;
+        receive_all(running, vec![(0, image)]).await?.pop().ok_or(ShardUnresponsive(0))
+    }
+
     fn push(&self, shard: ShardId, request: AdminRequest) -> Result<(), ShardUnresponsive> {
         let queue = self.queues.get(usize::from(shard)).ok_or(ShardUnresponsive(shard))?;
         // A full queue means that the shard has not processed earlier requests.
@@ -162,6 +177,7 @@ impl AdminQueue {
                     AdminRequest::DescribeUnread { records, reply } if !reply.is_closed() => {
                         drop(reply.send(describe_unread(&ctx, records).await));
                     }
+                    AdminRequest::Image { reply } => drop(reply.send(ctx.image())),
                     _ => {}
                 }
             }

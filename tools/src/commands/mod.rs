@@ -21,6 +21,7 @@ mod groups;
 mod health;
 mod input;
 mod json_file;
+mod kubernetes_lookup;
 mod leader_election;
 mod log_dirs;
 mod metadata_quorum;
@@ -95,6 +96,9 @@ enum KafkaCommand {
     Health(health::HealthArgs),
     /// Checks a running Kafka cluster before it moves to millrace.
     Migrate(migrate::MigrateArgs),
+    /// Finds the rack and the external address of a broker's pod, for the Helm chart.
+    #[command(hide = true)]
+    KubernetesLookup(kubernetes_lookup::LookupArgs),
 }
 
 #[derive(Args)]
@@ -196,6 +200,7 @@ impl KafkaCommand {
             Self::Transactions(args) => args.run(out),
             Self::Health(args) => args.run(out),
             Self::Migrate(args) => args.run(out),
+            Self::KubernetesLookup(args) => args.run(out),
         }
     }
 }

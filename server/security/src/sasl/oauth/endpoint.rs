@@ -112,6 +112,12 @@ fn read_bounded(source: impl Read) -> Result<Vec<u8>, String> {
 fn agent(settings: Option<&TlsSettings>, timeout_ms: u64) -> Result<Agent, String> {
     let client = settings.map(|settings| settings.load()?.client_config());
     let client = client.transpose().map_err(|error| format!("JAAS option {error}"))?;
+    Ok(direct_agent(client, timeout_ms))
+}
+
+/// An HTTP client that follows neither redirects nor proxies. With `client`, all its connections use TLS.
+#[must_use]
+pub fn direct_agent(client: Option<Arc<ClientConfig>>, timeout_ms: u64) -> Agent {
     let config = Agent::config_builder()
         .timeout_global(Some(Duration::from_millis(timeout_ms)))
         .http_status_as_error(false)
@@ -119,7 +125,7 @@ fn agent(settings: Option<&TlsSettings>, timeout_ms: u64) -> Result<Agent, Strin
         .proxy(None)
         .build();
     let connector = ().chain(TcpConnector::default()).chain(TlsConnector(client));
-    Ok(Agent::with_parts(config, connector, DefaultResolver::default()))
+    Agent::with_parts(config, connector, DefaultResolver::default())
 }
 
 /// The connector of ureq does not accept a configuration of rustls, which is what honours the `ssl.*` options.

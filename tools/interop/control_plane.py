@@ -1,6 +1,7 @@
-"""The control plane of Kubernetes on loopback. It validates objects and creates the pods of StatefulSets, but runs none."""
+"""The control plane of Kubernetes in a private network. It validates objects and creates pods, but runs none."""
 
 import contextlib
+import functools
 import http.client
 import json
 import os
@@ -8,40 +9,46 @@ import secrets
 import ssl
 import subprocess
 import time
+from pathlib import Path
+from typing import Any, Self
 
 import client
 import kafka_node
 import provision
 from check import Failed
+from network import Network
 
 PROGRAMS = provision.KUBERNETES / "bin"
+# An object of the API, or a part of one.
+Object = dict[str, Any]
 
 
-def helm(work, *arguments, code=0):
+def helm(work: Path, *arguments: str | Path, code: int = 0) -> tuple[str, str]:
     """Runs Helm, which knows no cluster but the one in `work`. Returns its stdout and stderr."""
     environment = {"PATH": os.environ["PATH"], "HOME": str(work), "KUBECONFIG": str(work / "kubeconfig")}
-    return client.run([provision.HELM, *arguments], env=environment, code=code, seconds=90)
+    return client.run([provision.HELM, *arguments], env=environment, code=code, seconds=330)
 
 
 class ControlPlane:
-    """etcd, the API server and the controller manager, with their files in `work`."""
+    """etcd, the API server and the controller manager, with their files in `work`. It moves this process to the network of the pods."""
 
-    def __init__(self, work):
-        self.work, self.token, self.processes = work, secrets.token_hex(), {}
+    def __init__(self, work: Path) -> None:
+        self.work, self.token, self.network = work, secrets.token_hex(), Network()
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.port, self.etcd_port, self.peer_port = kafka_node.free_ports(3)
         self.certificate = work / "certificates" / "apiserver.crt"
 
-    def launch(self, name, *arguments):
+    def launch(self, name: str, *arguments: str) -> None:
         with open(self.work / f"{name}.log", "wb") as log:
             self.processes[name] = subprocess.Popen([PROGRAMS / name, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                                                     cwd=self.work, env={})
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         self.work.mkdir(parents=True, exist_ok=True)
         (self.work / "tokens.csv").write_text(f"{self.token},admin,admin,system:masters\n")
         (self.work / "kubeconfig").write_text(json.dumps({
             "apiVersion": "v1", "kind": "Config", "current-context": "check",
-            "clusters": [{"name": "check", "cluster": {"server": f"https://127.0.0.1:{self.port}",
+            "clusters": [{"name": "check", "cluster": {"server": f"https://{Network.CLIENTS}:{self.port}",
                                                        "certificate-authority": str(self.certificate)}}],
             "users": [{"name": "admin", "user": {"token": self.token}}],
             "contexts": [{"name": "check", "context": {"cluster": "check", "user": "admin"}}]}))
@@ -51,17 +58,20 @@ class ControlPlane:
                     f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}", "--unsafe-no-fsync",
                     "--heartbeat-interval=10", "--election-timeout=100")
         client.run(["openssl", "genrsa", "-out", self.work / "accounts.key", "2048"])
-        self.launch("kube-apiserver", f"--etcd-servers={etcd}", "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
+        self.launch("kube-apiserver", f"--etcd-servers={etcd}", f"--bind-address={Network.CLIENTS}",
+                    f"--advertise-address={Network.CLIENTS}", "--authorization-mode=RBAC",
+                    # Kubernetes 1.35 has this by default.
+                    "--feature-gates=PodTopologyLabelsAdmission=true",
                     f"--secure-port={self.port}", "--endpoint-reconciler-type=none", "--cert-dir=certificates",
                     "--token-auth-file=tokens.csv", "--service-account-issuer=check", "--service-account-key-file=accounts.key",
                     "--service-account-signing-key-file=accounts.key", "--service-cluster-ip-range=10.96.0.0/24",
                     "--disable-admission-plugins=ServiceAccount", "--enable-priority-and-fairness=false")
         self.wait_until_ready()
-        self.launch("kube-controller-manager", "--kubeconfig=kubeconfig", "--controllers=statefulset", "--leader-elect=false",
-                    "--secure-port=0")
+        self.launch("kube-controller-manager", "--kubeconfig=kubeconfig", "--controllers=statefulset,job,root-ca-cert-publisher",
+                    f"--root-ca-file={self.certificate}", "--leader-elect=false", "--secure-port=0")
         return self
 
-    def wait_until_ready(self):
+    def wait_until_ready(self) -> None:
         while True:
             with contextlib.suppress(OSError):
                 if self.request("/readyz")[0] == 200:
@@ -71,26 +81,32 @@ class ControlPlane:
                     raise Failed(f"{name} exited:\n{(self.work / f'{name}.log').read_text()[-1500:]}")
             time.sleep(0.1)
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         for process in self.processes.values():
             process.kill()
             process.wait()
 
-    def request(self, path, body=None):
-        """Gets a path, or posts an object to it. Returns the status and the text of the response."""
-        tls = ssl.create_default_context(cafile=self.certificate)
-        with contextlib.closing(http.client.HTTPSConnection("127.0.0.1", self.port, context=tls, timeout=60)) as connection:
-            connection.request("POST" if body else "GET", path, body and json.dumps(body),
-                               {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"})
+    @functools.cached_property
+    def tls(self) -> ssl.SSLContext:
+        return ssl.create_default_context(cafile=self.certificate)
+
+    def request(self, path: str, body: Object | str | None = None, method: str = "") -> tuple[int, str]:
+        """Gets a path, or posts an object or YAML to it. Returns the status and the text of the response."""
+        kind = "yaml" if isinstance(body, str) else "merge-patch+json" if method == "PATCH" else "json"
+        text = body.encode() if isinstance(body, str) else body and json.dumps(body).encode()
+        with contextlib.closing(http.client.HTTPSConnection(Network.CLIENTS, self.port, context=self.tls, timeout=60)) as connection:
+            connection.request(method or ("POST" if body else "GET"), path, text or None,
+                               {"Authorization": f"Bearer {self.token}", "Content-Type": f"application/{kind}"})
             response = connection.getresponse()
             return response.status, response.read().decode()
 
-    def create(self, path, body):
-        status, text = self.request(path, body)
-        if status != 201:
+    def send(self, path: str, body: Object | str | None = None, method: str = "") -> Object:
+        """Like `request`, but expects success. Returns the object in the response."""
+        status, text = self.request(path, body, method)
+        if status >= 300:
             raise Failed(f"{path}: {text}")
+        return json.loads(text)
 
-    def objects(self, namespace, kind, group="api/v1"):
+    def objects(self, namespace: str, kind: str, group: str = "api/v1") -> dict[str, Object]:
         """Returns the objects of a kind by name."""
-        _, text = self.request(f"/{group}/namespaces/{namespace}/{kind}")
-        return {item["metadata"]["name"]: item for item in json.loads(text)["items"]}
+        return {item["metadata"]["name"]: item for item in self.send(f"/{group}/namespaces/{namespace}/{kind}")["items"]}

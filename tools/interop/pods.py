@@ -1,10 +1,12 @@
-"""Runs pods in place of a kubelet: each with its own address, its volumes, its user and a read-only root file system.
+"""Runs the containers of a pod, with its address, its volumes, its user and a read-only root file system.
 
 The programs of this machine stand for the images, and a hosts file for the cluster's DNS. Resource limits, seccomp profiles and
 network policies are not applied.
 """
 
+import base64
 import contextlib
+import functools
 import http.client
 import os
 import re
@@ -15,113 +17,127 @@ import subprocess
 from pathlib import Path
 
 import provision
-from check import expect
-from network import Network
+from control_plane import ControlPlane, Object
 
 
-class Kubelet:
-    """The network and the files of the pods in one namespace of a `ControlPlane`. It moves this process to that network."""
-
-    def __init__(self, plane, namespace, binary):
-        self.work, self.binary = plane.work, binary
-        self.config_maps, self.services = plane.objects(namespace, "configmaps"), plane.objects(namespace, "services")
-        self.network = Network()
-        self.hosts = self.work / "hosts"
-        self.hosts.write_text("127.0.0.1 localhost\n")
-
-    def publish(self, pod):
-        """Adds the names of a pod that is not ready yet, as a headless Service does."""
-        metadata, name = pod.object["metadata"], pod.spec["subdomain"]
-        service = self.services[name]["spec"]
-        expect(service["clusterIP"] == "None" and service.get("publishNotReadyAddresses") and
-               service["selector"].items() <= metadata["labels"].items(), f"the Service {name} does not publish {pod.name}")
-        domain = f"{name}.{metadata['namespace']}.svc.cluster.local"
-        with self.hosts.open("a") as hosts:
-            hosts.write(f"{pod.address} {pod.name}.{domain} {pod.name}\n{pod.address} {domain}\n")
-
-    def sandbox(self):
-        """Returns the start of a command line of bubblewrap, with the system's programs and the names of the pods."""
-        line = [provision.KUBERNETES / "bin" / "bwrap", "--unshare-pid", "--as-pid-1", "--unshare-uts", "--clearenv", "--proc", "/proc",
-                "--dev", "/dev", "--perms", "0755", "--dir", "/etc", "--ro-bind", self.hosts, "/etc/hosts"]
-        for path in ("/usr", "/bin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache", *Path("/etc").glob("java*")):
-            line += ["--ro-bind-try", path, path]
-        return line
+def sandbox(hosts: Path) -> list[str | Path]:
+    """Returns the start of a command line of bubblewrap, with the system's programs and the names in `hosts`."""
+    line = [provision.KUBERNETES / "bin" / "bwrap", "--unshare-pid", "--as-pid-1", "--unshare-uts", "--clearenv", "--proc", "/proc",
+            "--dev", "/dev", "--perms", "0755", "--dir", "/etc", "--ro-bind", hosts, "/etc/hosts"]
+    for path in ("/usr", "/bin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache", *Path("/etc").glob("java*")):
+        line += ["--ro-bind-try", path, path]
+    return line
 
 
 class Pod:
-    """A pod with one container. Its volumes outlast restarts."""
+    """A pod with one container. Its claims and its log are those of earlier pods with its name."""
 
-    def __init__(self, kubelet, pod):
-        self.kubelet, self.object, self.spec, self.name = kubelet, pod, pod["spec"], pod["metadata"]["name"]
+    def __init__(self, plane: ControlPlane, pod: Object, binary: Path, address: str) -> None:
+        self.plane, self.object, self.spec, self.binary, self.address = plane, pod, pod["spec"], binary, address
+        self.name, self.namespace = pod["metadata"]["name"], pod["metadata"]["namespace"]
+        self.path = f"/api/v1/namespaces/{self.namespace}/pods/{self.name}"
         [self.container] = self.spec["containers"]
-        self.address, self.inside = kubelet.network.add_host()
-        self.directory, self.process = kubelet.work / self.name, None
+        self.inside = plane.network.namespaces[address]
+        self.directory = plane.work / self.namespace / self.name
+        self.directory.mkdir(parents=True, exist_ok=True)
         self.log = self.directory / "log"
+        self.log.touch()
+        self.process: subprocess.Popen[bytes] | None = None
+        self.hook: subprocess.Popen[bytes] | None = None
+
+    def create_volumes(self) -> None:
         for volume in self.spec["volumes"]:
             path = self.directory / volume["name"]
-            path.mkdir(parents=True)
-            if "configMap" in volume:
-                for name, text in kubelet.config_maps[volume["configMap"]["name"]]["data"].items():
-                    (path / name).write_text(text)
-            elif "persistentVolumeClaim" in volume:
+            if "persistentVolumeClaim" not in volume:
+                shutil.rmtree(path, ignore_errors=True)
+                path.mkdir()
+                path.chmod(0o777)
+            elif not path.exists():
                 # A new ext4 file system that belongs to root, as the kubelet prepares it.
-                (path / "lost+found").mkdir()
+                (path / "lost+found").mkdir(parents=True)
                 os.chown(path, 0, self.spec["securityContext"]["fsGroup"])
                 path.chmod(0o2775)
-            else:
-                path.chmod(0o777)
+        self.update_volumes()
 
-    def field(self, path):
-        label = re.fullmatch(r"metadata\.labels\['(.*)'\]", path)
-        return self.object["metadata"]["labels"][label[1]] if label else self.object["metadata"][path.removeprefix("metadata.")]
+    def update_volumes(self) -> None:
+        """Replaces the files that come from objects of the API."""
+        for volume in self.spec["volumes"]:
+            [(kind, options)] = (item for item in volume.items() if item[0] != "name")
+            for source in options["sources"] if kind == "projected" else [volume]:
+                for name, content in self.files(source).items():
+                    new = self.directory / volume["name"] / ".new"
+                    new.write_bytes(content)
+                    os.chown(new, 0, self.spec["securityContext"]["fsGroup"])
+                    new.chmod(options["defaultMode"])
+                    new.rename(new.with_name(name))
 
-    def launch(self, container):
-        variables = {each["name"]: self.field(each["valueFrom"]["fieldRef"]["fieldPath"]) for each in container["env"]}
+    def files(self, source: Object) -> dict[str, bytes]:
+        namespace = f"/api/v1/namespaces/{self.namespace}"
+        if options := source.get("configMap"):
+            return {key: text.encode() for key, text in self.plane.send(f"{namespace}/configmaps/{options['name']}")["data"].items()}
+        if options := source.get("secret"):
+            data = self.plane.send(f"{namespace}/secrets/{options.get('name') or options['secretName']}")["data"]
+            items = options.get("items", [{"key": key, "path": key} for key in data])
+            return {item["path"]: base64.b64decode(data[item["key"]]) for item in items}
+        if options := source.get("serviceAccountToken"):
+            answer = self.plane.send(f"{namespace}/serviceaccounts/{self.spec['serviceAccountName']}/token", {"spec": {}})
+            return {options["path"]: answer["status"]["token"].encode()}
+        items = source.get("downwardAPI", {}).get("items", [])
+        return {item["path"]: self.field(item["fieldRef"]["fieldPath"]).encode() for item in items}
+
+    def field(self, path: str) -> str:
+        if label := re.fullmatch(r"metadata\.labels\['(.*)'\]", path):
+            return self.object["metadata"]["labels"].get(label[1], "")
+        return str(functools.reduce(dict.__getitem__, path.split("."), self.object))
+
+    def launch(self, container: Object, command: list[str] | None = None) -> subprocess.Popen[bytes]:
+        """Starts a container, or another command in its place."""
+        variables = {each["name"]: each.get("value") or self.field(each["valueFrom"]["fieldRef"]["fieldPath"]) for each in container["env"]}
+        variables |= {"KUBERNETES_SERVICE_HOST": self.plane.network.CLIENTS, "KUBERNETES_SERVICE_PORT": str(self.plane.port)}
         if container["image"].startswith("apache/kafka:"):
-            java = Path(shutil.which("java")).resolve().parent.parent
-            files, programs = {java: java, "/opt/kafka/libs": provision.JARS}, java / "bin"
+            java = Path(shutil.which("java") or "java").resolve().parent.parent
+            files, programs = {str(java): java, "/opt/kafka/libs": provision.JARS}, f"{java}/bin"
         else:
-            files, programs = {"/image/millrace": self.kubelet.binary}, "/image"
+            files, programs = {f"/image/{name}": self.binary.with_name(name) for name in ("millrace", "millrace-tools")}, "/image"
         mounts = [("--ro-bind", source, path) for path, source in files.items()]
         mounts += [("--ro-bind" if mount.get("readOnly") else "--bind", self.directory / mount["name"], mount["mountPath"])
-                   for mount in container["volumeMounts"]]
-        line = [*self.inside, *self.kubelet.sandbox(), "--hostname", self.name, "--setenv", "PATH", f"{programs}:/usr/bin:/bin"]
+                   for mount in container.get("volumeMounts", [])]
+        line = [*self.inside, *sandbox(self.plane.work / "hosts"), "--hostname", self.name]
+        for name, value in {"PATH": f"{programs}:/usr/bin:/bin", **variables}.items():
+            line += ["--setenv", name, value]
         for kind, source, path in mounts:
             # Without --dir, only root could enter the parents of a mount point.
             line += ["--dir", Path(path).parent, kind, source, path]
         user = self.spec["securityContext"]
         line += ["--remount-ro", "/", "setpriv", f"--reuid={user['runAsUser']}", f"--regid={user['runAsGroup']}",
                  f"--groups={user['fsGroup']}", "--bounding-set=-all", "--no-new-privs"]
-        for word in container["command"] + container.get("args", []):
-            line.append(re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], word))
+        words = container["command"] + container.get("args", [])
+        line += command or [re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], word) for word in words]
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            return subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
-    def start(self):
-        for container in self.spec.get("initContainers", []):
-            self.launch(container)
-            expect(self.process.wait() == 0, self.failure(f"{container['name']} failed"))
-        self.launch(self.container)
+    def is_running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
 
-    def stop(self):
-        """Sends SIGTERM to the container's first process, and waits for the grace period at most. Returns the exit code."""
-        os.kill(int(Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text()), signal.SIGTERM)
+    def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
+        """Sends a signal to the container's first process, and waits for the grace period at most. Returns the exit code."""
+        assert self.process
+        os.kill(int(Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text()), number)
         return self.process.wait(self.spec["terminationGracePeriodSeconds"])
 
-    def port(self, name):
+    def port(self, name: str) -> int:
         return next(port["containerPort"] for port in self.container["ports"] if port["name"] == name)
 
-    def get(self, port, path):
+    def get(self, port: int, path: str) -> tuple[int, str]:
         """Returns the status and the body of a response to another machine."""
         with contextlib.closing(http.client.HTTPConnection(self.address, port, timeout=20)) as connection:
             connection.request("GET", path)
             response = connection.getresponse()
             return response.status, response.read().decode()
 
-    def passes(self, probe):
+    def passes(self, name: str) -> bool:
         """Returns whether a probe of the container succeeds."""
-        expect(self.process.poll() is None, self.failure(f"exit code {self.process.returncode}"))
-        probe = self.container[probe]
+        probe = self.container[name]
         try:
             if "httpGet" in probe:
                 return self.get(self.port(probe["httpGet"]["port"]), probe["httpGet"]["path"])[0] == 200
@@ -130,5 +146,5 @@ class Pod:
         except OSError:
             return False
 
-    def failure(self, text):
+    def failure(self, text: str) -> str:
         return f"{self.name}: {text}; end of its log:\n{self.log.read_text(errors='replace')[-2000:]}"

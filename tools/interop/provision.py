@@ -31,6 +31,7 @@ PROMETHEUS = CACHE / "prometheus"
 SECCOMP_PROFILE = Path("/usr/share/containers/seccomp.json")
 HELM = CACHE / "helm" / "bin" / "helm"
 KUBERNETES = CACHE / "kubernetes"
+CUSTOM_RESOURCES = CACHE / "custom-resources"
 RDKAFKA_BINARY = ROOT / "target" / "checked" / "rdkafka_application"
 
 
@@ -205,15 +206,18 @@ def kafkajs():
     once(NODE_MODULES, digest(*manifests), build)
 
 
+def go_compiler():
+    if compiler := shutil.which("go"):
+        return compiler
+    once(CACHE / "go-compiler", "go-nocgo", lambda: conda(CACHE / "go-compiler", "go-nocgo"))
+    return CACHE / "go-compiler" / "bin" / "go"
+
+
 def go():
     """The program that logs in with franz-go. Go fetches the version of itself that `go.mod` asks for."""
 
     def build():
-        compiler = shutil.which("go")
-        if not compiler:
-            conda(CACHE / "go-compiler", "go-nocgo")
-            compiler = CACHE / "go-compiler" / "bin" / "go"
-        run([compiler, "build", "-buildvcs=false", "-o", GO_LOGINS], cwd=GO_SOURCES,
+        run([go_compiler(), "build", "-buildvcs=false", "-o", GO_LOGINS], cwd=GO_SOURCES,
             env=dict(os.environ, CGO_ENABLED="0", GOTOOLCHAIN="auto"))
 
     once(GO_LOGINS.parent, digest(*sorted(GO_SOURCES.iterdir())), build)
@@ -259,6 +263,22 @@ def kubernetes():
     """The API server of Kubernetes with its database, and bubblewrap, which runs the containers of pods."""
     packages = ["kubernetes-server=1.34.3", "etcd", "bubblewrap"]
     once(KUBERNETES, " ".join(packages), lambda: conda(KUBERNETES, *packages))
+
+
+def custom_resources():
+    """The definitions of the resources of cert-manager and the Prometheus Operator, from their Go modules."""
+    modules = {"github.com/cert-manager/cert-manager@v1.21.3": "deploy/crds",
+               "github.com/prometheus-operator/prometheus-operator@v0.92.1": "example/prometheus-operator-crd"}
+
+    def build():
+        cache = CUSTOM_RESOURCES / "modules"
+        run([go_compiler(), "mod", "download", "-modcacherw", *modules], cwd=CUSTOM_RESOURCES,
+            env=dict(os.environ, GOMODCACHE=str(cache), GOTOOLCHAIN="auto"))
+        for module, folder in modules.items():
+            shutil.copytree(cache / module / folder, CUSTOM_RESOURCES, dirs_exist_ok=True, copy_function=shutil.copyfile)
+        shutil.rmtree(cache)
+
+    once(CUSTOM_RESOURCES, " ".join(modules), build)
 
 
 def compiler():
@@ -348,7 +368,7 @@ def containers():
 PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
-         "go": go, "openssl": lambda: package("openssl", "openssl")}
+         "go": go, "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl")}
 
 
 def provide(names):

@@ -128,7 +128,9 @@ fn parse_user<E: From<&'static str>>(
         _ => return Err("each user needs a password, or a salt and a saltedpassword".into()),
     };
     if !values.is_empty() {
-        return Err("a user can only have name, password, iterations, salt and saltedpassword".into());
+        return Err(
+            "a user can only have name, password, iterations, salt and saltedpassword".into()
+        );
     }
     Ok(InitialUser { hash, name, salt, iterations, password })
 }

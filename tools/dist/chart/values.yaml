@@ -1,7 +1,21 @@
-# docs/start/kubernetes.md explains the choices.
+# docs/start/kubernetes.md and docs/reference/chart.md explain the choices.
 
 imagePullSecrets: []
 clusterDomain: cluster.local
+# The name of the brokers' objects, and the beginning of all others. Choose it at the installation: the volumes have it too.
+fullnameOverride: ""
+# For all objects and pods.
+commonLabels: {}
+commonAnnotations: {}
+
+serviceAccount:
+  # Brokers that have to ask the API server get an account anyway, unless `name` is that of an existing one.
+  create: false
+  name: ""
+  annotations: {}
+rbac:
+  # Grants what externalAccess and rackAwareness need, if anything.
+  create: true
 
 broker:
   image:
@@ -34,14 +48,34 @@ broker:
   seccompProfile: {type: RuntimeDefault}
   # With OnDelete, you restart each pod yourself.
   updateStrategy: RollingUpdate
-  # The pause between two pods of a rolling update, in which replicas catch up. A single node does not wait.
+  # A pod is ready only while its replicas are in sync, and waits before it stops until the others can do without it.
+  safeRestarts: true
+  # The pause between two pods of a rolling update. A single node does not wait.
   minReadySeconds: 30
-  terminationGracePeriodSeconds: 120
+  # A pod waits for the others during three quarters of this time at most.
+  terminationGracePeriodSeconds: 600
+  podDisruptionBudget: {enabled: true, maxUnavailable: 1}
+  # Lines of the client.properties for provisioning and safeRestarts. The defaults are the credentials that brokers use with each other.
+  clientSettings: {}
+  # As in a container. KAFKA_* variables do not become settings here.
+  env: []
+  envFrom: []
+  podLabels: {}
   podAnnotations: {}
+  serviceAnnotations: {}
+  # Replaces single fields. `auto` leaves runAsUser, runAsGroup or fsGroup to the platform, as OpenShift requires.
+  podSecurityContext: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
   # The default prefers a different node for each pod.
   affinity: {}
+  # Without a labelSelector, a constraint selects the brokers. With rackAwareness, the default prefers a different rack for each pod.
+  topologySpreadConstraints: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  initContainers: []
+  sidecars: []
 
 controller:
   # millrace, which runs broker.image, or kafka. The default is kafka if controller.image names an image or the installed controllers
@@ -70,12 +104,89 @@ controller:
     className: ""
   seccompProfile: {type: RuntimeDefault}
   updateStrategy: RollingUpdate
+  # A pod is ready only while it is a voter and knows the leader, and waits before it stops until the others are a majority.
+  safeRestarts: true
   minReadySeconds: 30
-  terminationGracePeriodSeconds: 60
+  terminationGracePeriodSeconds: 300
+  podDisruptionBudget: {enabled: true, maxUnavailable: 1}
+  clientSettings: {}
+  env: []
+  envFrom: []
+  podLabels: {}
   podAnnotations: {}
+  serviceAnnotations: {}
+  podSecurityContext: {}
+  priorityClassName: ""
   nodeSelector: {}
   tolerations: []
   affinity: {}
+  topologySpreadConstraints: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  initContainers: []
+  sidecars: []
+
+# The listener EXTERNAL, with a Service for each broker.
+externalAccess:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The default is broker.securityProtocol.
+  securityProtocol: ""
+  # Allows other protocols than SASL_SSL, and SSL with required client certificates.
+  allowInsecure: false
+  # The host that each broker advertises. The default is the address of its load balancer or its node.
+  addresses: []
+  # Instead, each broker advertises POD.DOMAIN.
+  domain: ""
+  # Instead, with NodePort, each broker advertises this address of its node: ExternalIP, ExternalDNS, InternalIP, InternalDNS or Hostname.
+  nodeAddressType: ""
+  # Of the load balancers.
+  port: 9094
+  # One for each broker. By default, Kubernetes chooses them.
+  nodePorts: []
+  # Of all Services, and a list with those of each.
+  annotations: {}
+  brokerAnnotations: []
+  externalTrafficPolicy: ""
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+
+# Sets broker.rack to a label of each broker's node.
+rackAwareness:
+  enabled: false
+  topologyKey: topology.kubernetes.io/zone
+  # `pod` reads the copy that Kubernetes 1.35 makes of the zone and the region. `node` needs a ClusterRole. The default is `pod` if possible.
+  source: ""
+
+tls:
+  # Needs cert-manager 1.15 or newer. Listeners with TLS then need no ssl.* settings.
+  certManager:
+    enabled: false
+    # {name: NAME, kind: ClusterIssuer}, for example. By default, the release gets an authority of its own.
+    issuerRef: {}
+    # Such as 2160h. The defaults are those of cert-manager.
+    duration: ""
+    renewBefore: ""
+    # Further names of the brokers.
+    dnsNames: []
+    ipAddresses: []
+
+# A Job creates and updates these after each installation and upgrade. It deletes nothing.
+provisioning:
+  # - {name: orders, partitions: 12, replicationFactor: 3, config: {retention.ms: 86400000}}
+  topics: []
+  # - {name: alice, mechanism: SCRAM-SHA-512, passwordSecret: {name: alice, key: password}}
+  users: []
+  # - {principal: "User:alice", type: allow, host: "*", operations: [Read], resource: {type: topic, name: orders, patternType: literal}}
+  acls: []
+  # Includes the wait for all brokers.
+  activeDeadlineSeconds: 1800
+  resources:
+    requests: {cpu: 100m, memory: 64Mi}
+    limits: {memory: 256Mi}
+  podLabels: {}
+  podAnnotations: {}
 
 metrics:
   # Serves /metrics to other pods, and sets the prometheus.io annotations.
@@ -86,6 +197,17 @@ metrics:
     labels: {}
     # Further fields of its endpoint, such as tlsConfig and basicAuth for an admin port with TLS or a login.
     endpoint: {}
+  # The same through the Services.
+  serviceMonitor:
+    enabled: false
+    labels: {}
+    endpoint: {}
+  # The alerts of docs/monitoring/alerts.yml. They cover all releases that a Prometheus reads, so enable them in one.
+  prometheusRule:
+    enabled: false
+    labels: {}
+    # Names of alerts to leave out.
+    disabled: []
 
 # Only the listed peers of a NetworkPolicy may connect. By default, these are the pods
 # of the release's namespace. An empty list admits no peer.

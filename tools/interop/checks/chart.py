@@ -7,15 +7,11 @@ import shutil
 import provision
 from check import FRESH, Context, check, expect
 from client import run
-from control_plane import ControlPlane, helm
-from pods import Kubelet, Pod
+from control_plane import ControlPlane, Object
+from helm_release import CHART, CLUSTER, KAFKA, NAME, Release, expect_records
+from kubelet import NODES, Kubelet
+from load_balancers import expose
 
-from .confluent import until
-
-CHART = provision.ROOT / "tools" / "dist" / "chart"
-IMAGE = "--set=broker.image.repository=millrace"
-CLUSTER = "--set=broker.replicas=3,controller.replicas=3"
-KAFKA = "--set=controller.kind=kafka"
 NEEDS = ("helm", "kubernetes", "network", "kcat")
 OPTIONS = {"stage": FRESH, "targets": ("millrace",)}
 ROLE_OPTIONS = {
@@ -25,204 +21,159 @@ ROLE_OPTIONS = {
     "tolerations": [{"key": "dedicated", "operator": "Exists"}],
     "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
         {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app.kubernetes.io/name": "millrace"}}}]}},
+    "env": [{"name": "RUST_LOG", "value": "info"}], "envFrom": [{"secretRef": {"name": "more"}}], "podLabels": {"tier": "data"},
+    "priorityClassName": "system-cluster-critical", "podSecurityContext": {"runAsUser": "auto", "fsGroup": 2000},
+    "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}],
+    "extraVolumes": [{"name": "more", "emptyDir": {}}], "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
+    "serviceAnnotations": {"team": "data"}, "podDisruptionBudget": {"maxUnavailable": 0},
 }
 ALL_OPTIONS = {"broker": {**ROLE_OPTIONS, "walStorage": {"size": "4Gi"}}, "controller": ROLE_OPTIONS,
-               "imagePullSecrets": [{"name": "registry"}],
+               "imagePullSecrets": [{"name": "registry"}], "commonLabels": {"owner": "shop"}, "commonAnnotations": {"note": "a: 'b'"},
+               "serviceAccount": {"create": True}, "rackAwareness": {"enabled": True},
+               "externalAccess": {"enabled": True, "domain": "kafka.example", "loadBalancerSourceRanges": ["10.0.0.0/8"],
+                                  "externalTrafficPolicy": "Local", "brokerAnnotations": [{"id": str(id)} for id in range(3)]},
                "networkPolicy": {"clients": [], "metrics": [{"namespaceSelector": {"matchLabels": {"team": "monitoring"}}}]}}
-# Each flag, and what its error must say.
-BAD_VALUES = {
-    "--set=broker.image.repository=": "set broker.image.repository",
-    "--set=broker.replica=3": "'replica' not allowed",
-    "--set=broker.replicas=0": "/broker/replicas",
-    "--set=broker.replicas=3": "several brokers need controllers",
-    "--set=controller.replicas=2": "must be one of 0, 1, 3, 5",
-    "--set=controller.kind=zookeeper": "/controller/kind",
-    "--set=controller.clusterId=mine": "/controller/clusterId",
-    "--set=broker.storage.size=20GB": "/broker/storage/size",
-    "--set=broker.resources.limits.memory=1GB": "/broker/resources/limits/memory",
-    "--set=broker.seccompProfile.type=Unconfined": "must be one of 'RuntimeDefault', 'Localhost'",
-    "--set=broker.seccompProfile.type=Localhost": "missing property 'localhostProfile'",
-    "--set=broker.settings.num.partitions=3": "/broker/settings/num",
-    '--set-json=broker.settings={"log.dirs": "/data"}': "broker.settings cannot contain log.dirs",
-    '--set-json=broker.settings={"broker.rack": "a\\nnode.id=7"}': "/broker/settings/broker.rack",
-    '--set-json=broker.settings={"log.retention.ms": 9223372036854775807}': "put the value of log.retention.ms in quotes",
-    "--set=broker.securityProtocol=TLS": "/broker/securityProtocol",
-    "--set=controller.securityProtocol=SSL": "controller.securityProtocol needs controllers",
-    '--set-json=broker.settings={"millrace.admin.tls": "${dir:/a:b}"}': "the probes depend on it",
-    "--set=metrics.enabled=false,metrics.podMonitor.enabled=true": "needs metrics.enabled",
-}
+# The commits of the charts that have been released.
+EARLIER_CHARTS = ("9c65348b", "cab35002")
 
 
-@check("chart: bad values are refused, and good ones reach server.properties", needs=("helm",), **OPTIONS)
-def values(context):
-    helm(context.work, "lint", "--strict", CHART, IMAGE, CLUSTER, "--set=metrics.podMonitor.enabled=true")
-    for flag, wanted in BAD_VALUES.items():
-        _, error = helm(context.work, "template", "demo", CHART, *([] if "image" in flag else [IMAGE]), flag, code=1)
-        expect(wanted in error, f"{flag}: {error}")
-    _, error = helm(context.work, "template", "demo.1", CHART, IMAGE, code=1)
-    expect("choose another release name" in error, error)
-
-    settings = {"log.retention.bytes": 10 << 30, "auto.create.topics.enable": False, "millrace.shards": 3, "broker.rack": "a\\b"}
-    text, _ = helm(context.work, "template", "demo", CHART, IMAGE, f"--set-json=broker.settings={json.dumps(settings)}")
-    wanted = {"log.retention.bytes=10737418240", "auto.create.topics.enable=false", "millrace.shards=3", "broker.rack=a\\\\b"}
-    expect(wanted <= set(text.split()), f"missing settings: {wanted - set(text.split())}")
-    text, _ = helm(context.work, "template", "demo", CHART, IMAGE, CLUSTER, "--set=broker.securityProtocol=SASL_SSL,broker.secrets={users}",
-                   "--set=controller.securityProtocol=SSL")
-    wanted = {"listeners=SASL_SSL://:9092", "inter.broker.listener.name=SASL_SSL", "config.providers=dir", '"users"}', "/etc/kafka/secrets,",
-              "listener.security.protocol.map=SASL_SSL:SASL_SSL,LOCAL:SASL_SSL,CONTROLLER:SSL",
-              "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"}
-    expect(wanted <= set(text.split()), f"missing with security: {wanted - set(text.split())}")
-    expect("HTTPS" not in text.upper().replace("HTTPS://", ""), "probes use TLS by default")
-    options = {"broker": {"settings": {"millrace.admin.tls": True}},
-               "metrics": {"podMonitor": {"enabled": True, "endpoint": {"tlsConfig": {"serverName": "brokers"}}}}}
-    text, _ = helm(context.work, "template", "demo", CHART, IMAGE, *(f"--set-json={key}={json.dumps(it)}" for key, it in options.items()))
-    for wanted, count in (("scheme: HTTPS}", 3), ("scheme: https", 2), ("serverName: brokers", 1)):
-        expect(text.count(wanted) == count, f"an admin port with TLS needs {wanted} {count} times:\n{text}")
-    for flags, is_kafka in (([], False), ([KAFKA], True), (["--set=controller.image.tag=4.3.1"], True)):
-        cluster, _ = helm(context.work, "template", "demo", CHART, IMAGE, CLUSTER, "--set=metrics.podMonitor.enabled=true", *flags)
-        found = ('"apache/kafka:4.3.1"' in cluster, "java" in cluster, cluster.count("kind: PodMonitor"), cluster.count("{port: 9644}"))
-        expect(found == ((True, True, 1, 1) if is_kafka else (False, False, 2, 2)), f"{flags}: {found}")
-    version = run([context.target.binary, "--version"])[0].split()[1]
-    expect(f'image: "millrace:{version}"' in text, f"the appVersion of the chart is not {version}")
+@check("chart: Kubernetes admits its pods as restricted, and small releases serve clients inside and outside", needs=NEEDS, seconds=400,
+       **OPTIONS)
+def small_releases(context: Context) -> None:
+    with ControlPlane(context.work) as plane, Kubelet(plane, context.target.binary) as kubelet:
+        expect_all_options(Release(kubelet, "options", runs=False))
+        expect_stable_kinds(Release(kubelet, "kinds", runs=False))
+        expect_single_node(Release(kubelet, "single"))
+        kubelet.namespaces.clear()
+        expect_two_brokers(Release(kubelet, "two"))
 
 
-def install(plane, namespace, count, *flags):
-    """Installs the chart in a namespace that enforces the "restricted" standard. Returns its pods by name, and Helm's notes."""
-    labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
-    plane.create("/api/v1/namespaces", {"metadata": {"name": namespace, "labels": labels}})
-    notes, warnings = helm(plane.work, "install", "demo", CHART, f"--namespace={namespace}", IMAGE, *flags)
-    expect(not warnings, f"the installation printed warnings:\n{warnings}")
-    until(lambda: len(plane.objects(namespace, "pods")) == count,
-          lambda: f"pods are missing: {[event['message'] for event in plane.objects(namespace, 'events').values()]}", 60)
-    return plane.objects(namespace, "pods"), notes
+def expect_all_options(release: Release) -> None:
+    plane, namespace = release.plane, release.namespace
+    status, text = plane.request(f"/api/v1/namespaces/{namespace}/pods",
+                                 {"metadata": {"name": "lax"}, "spec": {"containers": [{"name": "lax", "image": "millrace"}]}})
+    expect(status == 403 and "violates PodSecurity" in text, f"the standard is not enforced: {text}")
+    release.apply(CLUSTER, values=ALL_OPTIONS)
+    release.kubelet.until(lambda: len(plane.objects(namespace, "pods")) == 6, "Kubernetes does not admit the pods")
+    for pod in plane.objects(namespace, "pods").values():
+        spec, labels = pod["spec"], pod["metadata"]["labels"]
+        found = (labels["owner"], labels["tier"], pod["metadata"]["annotations"]["note"], spec["priorityClassName"],
+                 spec["securityContext"].get("runAsUser"), spec["containers"][0]["env"][-1]["name"], len(spec["containers"][0]["envFrom"]),
+                 spec["topologySpreadConstraints"][0]["labelSelector"]["matchLabels"].items() <= labels.items())
+        expect(found == ("shop", "data", "a: 'b'", "system-cluster-critical", None, "RUST_LOG", 1, True), f"a pod has {found}")
+    rules = plane.objects(namespace, "networkpolicies", "apis/networking.k8s.io/v1")[NAME]["spec"]["ingress"]
+    found_rules = [(rule["ports"][0]["port"], len(rule.get("from", []))) for rule in rules]
+    expect(found_rules == [(9092, 2), (9095, 0), (9644, 1)], f"an empty list of clients admits some: {rules}")
+    error = release.apply("--set=controller.replicas=5", code=1)
+    expect("controller.replicas must stay 3" in error, error)
+    release.apply(CLUSTER, values=ALL_OPTIONS | {"controller": ROLE_OPTIONS | {"securityProtocol": "SSL"}})
+    expect("in-sync" not in json.dumps(release.stateful_sets()) and "securityProtocol changes" in release.notes,
+           f"a change of protocol would wait for ever:\n{release.notes}")
 
 
-def expect_stable_kinds(plane: ControlPlane) -> None:
+def expect_stable_kinds(release: Release) -> None:
     """An upgrade keeps controllers whose StatefulSet does not name their kind, which are Kafka's, and never returns to them."""
-    def template() -> dict:
-        return plane.objects("kinds", "statefulsets", "apis/apps/v1")["demo-millrace-controller"]["spec"]["template"]
+    def template() -> Object:
+        return release.stateful_sets()[f"{NAME}-controller"]["spec"]["template"]
 
-    unnamed = shutil.copytree(CHART, plane.work / "unnamed")
+    unnamed = shutil.copytree(CHART, release.plane.work / "unnamed")
     file = unnamed / "templates/statefulset.yaml"
-    file.write_text(re.sub(r" +millrace/kind: .*\n", "", file.read_text()))
-    plane.create("/api/v1/namespaces", {"metadata": {"name": "kinds"}})
-    flags = ("--namespace=kinds", IMAGE, CLUSTER)
-    helm(plane.work, "install", "demo", unnamed, *flags, KAFKA)
+    file.write_text(file.read_text().replace(' "millrace/kind" $kind', ""))
+    release.apply(CLUSTER, KAFKA, chart=unnamed)
+    expect("millrace/kind" not in release.stateful_sets()[NAME]["metadata"]["annotations"], "the StatefulSet names its kind")
     installed = template()
     for _ in range(2):
-        helm(plane.work, "upgrade", "demo", CHART, *flags)
+        release.apply(CLUSTER)
         expect(template() == installed, f"an upgrade has changed Kafka's controllers: {template()}")
-    helm(plane.work, "upgrade", "demo", CHART, *flags, "--set=controller.kind=millrace")
+    release.apply(CLUSTER, "--set=controller.kind=millrace")
     expect("java" not in json.dumps(template()), f"the controllers still need Java: {template()}")
-    _, error = helm(plane.work, "upgrade", "demo", CHART, *flags, KAFKA, code=1)
+    expect("/readyz" not in json.dumps(template()), "the first new controller would wait for a leader")
+    error = release.apply(CLUSTER, KAFKA, code=1)
     expect("controller.kind must stay millrace" in error, error)
 
 
-def wait_for_probe(pod, probe):
-    until(lambda: pod.passes(probe), lambda: pod.failure(f"its {probe} fails"), 150)
-
-
-def wait_until_ready(*pods):
-    for pod in pods:
-        for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
-            wait_for_probe(pod, probe)
-
-
-def stop(*pods, code=0):
-    for pod in pods:
-        expect(pod.stop() == code, pod.failure(f"exit code {pod.process.returncode} after SIGTERM"))
-
-
-def kcat(kubelet, notes, *arguments, stdin=None):
-    """Runs kcat in the network of the pods, with the address from the notes of the chart."""
-    bootstrap = re.search(r"bootstrap\.servers=(\S+)", notes)[1]
-    return run([*kubelet.sandbox(), "kcat", "-b", bootstrap, "-t", "orders", *arguments], stdin=stdin, seconds=90)[0]
-
-
-def expect_records(found, wanted):
-    expect(found.split() == wanted, f"read {found.split()} instead of {wanted}")
-
-
-@check("chart: Kubernetes admits its pods as restricted, and the single node keeps its records", needs=NEEDS, seconds=180, **OPTIONS)
-def single_node(context):
-    with ControlPlane(context.work) as plane:
-        found, notes = install(plane, "single", 1)
-        status, text = plane.request("/api/v1/namespaces/single/pods",
-                                     {"metadata": {"name": "lax"}, "spec": {"containers": [{"name": "lax", "image": "millrace"}]}})
-        expect(status == 403 and "violates PodSecurity" in text, f"the standard is not enforced: {text}")
-
-        file = context.work / "values.json"
-        file.write_text(json.dumps(ALL_OPTIONS))
-        install(plane, "options", 6, CLUSTER, f"--values={file}")
-        rules = plane.objects("options", "networkpolicies", "apis/networking.k8s.io/v1")["demo-millrace"]["spec"]["ingress"]
-        expect([len(rule.get("from", [])) for rule in rules] == [2, 1], f"an empty list of clients admits some: {rules}")
-        for namespace, installed in (("single", 0), ("options", 3)):
-            _, error = helm(plane.work, "upgrade", "demo", CHART, f"--namespace={namespace}", IMAGE, "--set=controller.replicas=5", code=1)
-            expect(f"controller.replicas must stay {installed}" in error, error)
-        expect_stable_kinds(plane)
-        kubelet = Kubelet(plane, "single", context.target.binary)
-
-    pod = Pod(kubelet, found["demo-millrace-0"])
-    kubelet.publish(pod)
-    pod.start()
-    wait_until_ready(pod)
-    kcat(kubelet, notes, "-P", stdin="first\n")
+def expect_single_node(release: Release) -> None:
+    """Its node port comes from the API server, and its rack from the downward API."""
+    values = {"externalAccess": {"enabled": True, "type": "NodePort", "allowInsecure": True},
+              "rackAwareness": {"enabled": True, "source": "pod"}}
+    release.apply(values=values)
+    release.wait_until_ready()
+    release.expect_racks("zone-a")
+    release.kcat("-P", "-X", "transactional.id=single", stdin="first\n")
+    pod = release.pod(0)
     status, metrics = pod.get(int(pod.object["metadata"]["annotations"]["prometheus.io/port"]), "/metrics")
     expect(status == 200 and 'topic="orders"' in metrics, f"/metrics: {status} {metrics[:300]}")
-    stop(pod)
-    pod.start()
-    wait_until_ready(pod)
+    error = release.apply("--set=controller.replicas=5", code=1)
+    expect("controller.replicas must stay 0" in error, error)
+    release.apply("--set=broker.podAnnotations.restart=now", values=values)
+    release.wait_until_ready()
+    expect(not pod.is_running(), "the pod has not been replaced")
     # `kubectl port-forward` connects to the loopback address of the pod.
-    forwarded = re.search(r"localhost:\d+", notes)[0]
-    run([*pod.inside, "kcat", "-b", forwarded, "-t", "orders", "-P"], stdin="second\n")
-    expect_records(kcat(kubelet, notes, "-C", "-e"), ["first", "second"])
-    stop(pod)
+    run([*pod.inside, "kcat", "-b", re.findall(r"localhost:\d+", release.notes)[0], "-t", "orders", "-P"], stdin="second\n")
+    [(_, port)] = expose(release.kubelet, release.namespace)
+    expect_external_clients([(NODES[0][1], port)], "third")
+    expect_records(release.kcat("-C", "-e"), ["first", "second", "third"])
     expect(not re.search("ERROR|unknown setting|no effect", pod.log.read_text()), pod.failure("it has logged errors or useless settings"))
 
 
-@check("chart: brokers and controllers form a cluster, and restart in turn", needs=NEEDS, seconds=600, long=True, **OPTIONS)
-def cluster(context: Context) -> None:
-    restart_in_turn(context, 0)
+def expect_external_clients(addresses: list[tuple[str, int]], record: str, *flags: str) -> None:
+    """This process cannot resolve the names of pods."""
+    wanted = [f"{host}:{port}" for host, port in addresses]
+    kcat = ["kcat", "-b", wanted[0], "-t", "orders", *flags]
+    found = sorted(broker["name"] for broker in json.loads(run([*kcat, "-L", "-J", "-m", "60"], seconds=90)[0])["brokers"])
+    expect(found == wanted, f"the brokers advertise {found} instead of {wanted}")
+    run([*kcat, "-P"], stdin=f"{record}\n", seconds=90)
 
 
-@check("chart: brokers and Kafka's controllers form a cluster, and restart in turn", needs=(*NEEDS, "jars"), seconds=600, long=True,
-       **OPTIONS)
-def cluster_with_kafka(context: Context) -> None:
-    # A JVM exits with 143 after SIGTERM.
-    restart_in_turn(context, 143, KAFKA)
+def expect_two_brokers(release: Release) -> None:
+    """Their load balancers and racks come from the API server."""
+    values = {"broker": {"replicas": 2, "minReadySeconds": 0}, "controller": {"replicas": 1},
+              "externalAccess": {"enabled": True, "allowInsecure": True}, "rackAwareness": {"enabled": True}}
+    release.apply(values=values)
+    pod = release.pod(0)
+    release.kubelet.until(lambda: "has no load balancer yet" in pod.log.read_text(), "the broker does not wait for its address")
+    addresses = expose(release.kubelet, release.namespace)
+
+    def declare(partitions: int, retention: int, code: int = 0) -> str:
+        config = {"retention.ms": retention, "cleanup.policy": "compact,delete"}
+        topics = [{"name": "orders"}, {"name": "a-b", "partitions": 1}, {"name": "a.b", "partitions": partitions, "config": config}]
+        release.apply(values=values | {"provisioning": {"topics": topics}}, code=code)
+        return release.tool("topics", "--describe")
+
+    declare(2, 86_400_000)
+    release.expect_racks("zone-a", "zone-b")
+    release.kcat("-P", "-X", "transactional.id=two", stdin="first\n")
+    expect_external_clients(addresses, "second")
+    expect_records(release.kcat("-C", "-e"), ["first", "second"])
+    topics = declare(3, 86_400_000_000)
+    for wanted in (r"a\.b\t.*PartitionCount: 3\tReplicationFactor: 2", "retention.ms=86400000000", "cleanup.policy=compact,delete",
+                   r"a-b\t.*PartitionCount: 1\t", r"__transaction_state\t.*ReplicationFactor: 2.*min.insync.replicas=1"):
+        expect(re.search(wanted, topics), f"no topic has {wanted}:\n{topics[-1500:]}")
+    expect("retention.ms=86400000000" in declare(1, 1, code=1) and "cannot lose any" in release.job_log(), release.job_log())
+    expect(pod.is_running(), "a declaration has restarted a broker")
 
 
-def restart_in_turn(context: Context, controller_exit_code: int, *flags: str) -> None:
-    with ControlPlane(context.work) as plane:
-        found, notes = install(plane, "cluster", 6, CLUSTER, *flags)
-        kubelet = Kubelet(plane, "cluster", context.target.binary)
-    pods = [Pod(kubelet, pod) for pod in found.values()]
-    brokers, controllers = ([pod for pod in pods if pod.container["name"] == role] for role in ("broker", "controller"))
-
-    # Pods start in any order, so brokers have to wait until the names of the controllers exist.
-    for pod in brokers:
-        pod.start()
-    until(lambda: all("waiting for the controllers" in pod.log.read_text() for pod in brokers), "the brokers do not wait", 90)
-    for pod in brokers:
-        expect(pod.passes("livenessProbe") and not pod.passes("readinessProbe"), pod.failure("it must be live, but not ready"))
-    for pod in pods:
-        kubelet.publish(pod)
-    for pod in controllers:
-        pod.start()
-    wait_until_ready(*controllers, *brokers)
-
-    def in_sync():
-        [topic] = json.loads(kcat(kubelet, notes, "-L", "-J"))["topics"]
-        return [len(partition["isrs"]) for partition in topic["partitions"]] == [3]
-
-    kcat(kubelet, notes, "-P", stdin="first\n")
-    for pod in pods:
-        until(in_sync, "the topic does not have three replicas in sync", 90)
-        stop(pod, code=0 if pod in brokers else controller_exit_code)
-        kcat(kubelet, notes, "-P", "-X", "enable.idempotence=true", stdin=f"{pod.name}\n")
-        pod.start()
-        wait_until_ready(pod)
-    expect_records(kcat(kubelet, notes, "-C", "-e"), ["first", *found])
-    # `helm uninstall` stops pods in any order too.
-    stop(*controllers, code=controller_exit_code)
-    stop(*brokers)
+@check("chart: releases of earlier charts can be upgraded, and one broker with a controller has transactions", needs=NEEDS, seconds=600,
+       long=True, **OPTIONS)
+def upgrades(context: Context) -> None:
+    with ControlPlane(context.work) as plane, Kubelet(plane, context.target.binary) as kubelet:
+        for commit in EARLIER_CHARTS:
+            archive = context.work / f"{commit}.tgz"
+            run(["git", "-C", provision.ROOT, "archive", "--prefix=millrace/", f"--output={archive}", f"{commit}:tools/dist/chart"])
+            for index, flags in enumerate(([], [CLUSTER])):
+                release = Release(kubelet, f"from-{commit}-{index}", runs=False)
+                release.apply(*flags, chart=archive)
+                # Kubernetes refuses a change of an immutable field.
+                release.apply("--reuse-values")
+                release.apply("--reuse-values", "--set=rackAwareness.enabled=true,externalAccess.enabled=true,externalAccess.allowInsecure=true")
+                release.apply(*flags, "--set=commonLabels.owner=shop")
+        release = Release(kubelet, "one")
+        release.apply("--set=controller.replicas=1", chart=archive)
+        release.wait_until_ready()
+        release.kcat("-P", stdin="first\n")
+        external = {"enabled": True, "allowInsecure": True, "type": "NodePort", "nodePorts": [30100], "nodeAddressType": "ExternalIP"}
+        release.apply("--set=controller.replicas=1", values={"externalAccess": external})
+        release.wait_until_ready()
+        release.kcat("-P", "-X", "transactional.id=one", stdin="second\n")
+        expect_external_clients(expose(kubelet, "one"), "third")
+        expect_records(release.kcat("-C", "-e"), ["first", "second", "third"])

@@ -14,12 +14,17 @@ spec:
   ingress:
     - ports: [{port: {{ eq $role "broker" | ternary 9092 9093 }}}]
       from:
-        {{- range $roles }}
+        {{- $hasJob := and (eq $role "broker") (include "millrace.hasProvisioning" $) }}
+        {{- range empty $hasJob | ternary $roles (append $roles "provisioning") }}
         - podSelector:
             matchLabels:
               {{- include "millrace.selector" (list $ .) | nindent 14 }}
         {{- end }}
     {{- if eq $role "broker" }}
+    {{- /* Nodes and load balancers may replace the address of a client, so only loadBalancerSourceRanges can restrict it. */}}
+    {{- if include "millrace.externalProtocol" $ }}
+    - ports: [{port: 9095}]
+    {{- end }}
     {{- /* A rule with an empty list of peers would admit everybody. */}}
     {{- with $.Values.networkPolicy.clients }}
     - ports: [{port: 9092}]

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "millrace.metadata" (list $ $role) | nindent 2 }}
+  {{- include "millrace.metadata" (list $ (dict "annotations" (get $.Values $role).serviceAnnotations) $role) | nindent 2 }}
 spec:
   clusterIP: None
   # Nodes have to find each other before they are ready, and a broker that lacks some partitions still serves the others.
@@ -15,5 +15,8 @@ spec:
     - {name: kafka, port: 9092}
     {{- else }}
     - {name: controller, port: 9093}
+    {{- end }}
+    {{- if and ($.Values.metrics.serviceMonitor).enabled (include "millrace.hasMetrics" (list $ $role)) }}
+    - {name: admin, port: 9644}
     {{- end }}
 {{- end }}

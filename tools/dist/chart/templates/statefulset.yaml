@@ -10,10 +10,8 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "millrace.metadata" $context | nindent 2 }}
-  annotations:
-    millrace/controllers: {{ $.Values.controller.replicas | quote }}
-    millrace/kind: {{ $kind }}
+  {{- $installed := dict "millrace/controllers" (toString $.Values.controller.replicas) "millrace/kind" $kind }}
+  {{- include "millrace.metadata" (list $ (dict "annotations" $installed) $role) | nindent 2 }}
 spec:
   replicas: {{ $values.replicas }}
   serviceName: {{ include "millrace.name" $context }}
@@ -29,29 +27,23 @@ spec:
       {{- include "millrace.selector" $context | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "millrace.selector" $context | nindent 8 }}
-      annotations:
-        {{- merge (dict) ($values.podAnnotations | default dict) $annotations | toYaml | nindent 8 }}
+      {{- include "millrace.podMetadata" (list $ $annotations $role) | nindent 6 }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "millrace.pod" $context | nindent 6 }}
       terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {{ toJson $values.seccompProfile }}
-      {{- with $.Values.imagePullSecrets }}
-      imagePullSecrets: {{ toJson . }}
+      {{- with include "millrace.serviceAccount" $context }}
+      serviceAccountName: {{ quote . }}
       {{- end }}
-      {{- with $values.nodeSelector }}
-      nodeSelector: {{ toJson . }}
+      {{- $spread := $values.topologySpreadConstraints }}
+      {{- if and (not $spread) (include "millrace.rackSource" $) }}
+      {{- $spread = list (dict "maxSkew" 1 "topologyKey" (include "millrace.topologyKey" $) "whenUnsatisfiable" "ScheduleAnyway") }}
       {{- end }}
-      {{- with $values.tolerations }}
-      tolerations: {{ toJson . }}
+      {{- with $spread }}
+      topologySpreadConstraints:
+        {{- range . }}
+        {{- $selector := .labelSelector | default (dict "matchLabels" (include "millrace.selector" $context | fromYaml)) }}
+        - {{ set (deepCopy .) "labelSelector" $selector | toJson }}
+        {{- end }}
       {{- end }}
       affinity:
         {{- with $values.affinity }}
@@ -66,20 +58,19 @@ spec:
                   matchLabels:
                     {{- include "millrace.selector" $context | nindent 20 }}
         {{- end }}
-      {{- include (print "millrace.containers." $role "." $kind) $ | nindent 6 }}
+      {{- with include "millrace.initContainers" $context | trim }}
+      initContainers:
+        {{- nindent 8 . }}
+      {{- end }}
+      containers:
+        {{- include (print "millrace.containers." $role "." $kind) $ | nindent 8 }}
+        {{- range $values.sidecars }}
+        - {{ toJson . }}
+        {{- end }}
       volumes:
-        - name: config
-          configMap: {name: {{ include "millrace.name" $context }}}
-        - name: tmp
-          emptyDir: {}
-        {{- with $values.secrets }}
-        - name: secrets
-          projected:
-            defaultMode: 0440
-            sources:
-              {{- range . }}
-              - secret: {name: {{ quote . }}}
-              {{- end }}
+        {{- include "millrace.volumes" $context | nindent 8 }}
+        {{- if and (eq $role "broker") (include "millrace.lookup" $) }}
+        {{- include "millrace.lookupVolumes" $ | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     {{- range $name, $storage := dict "data" $values.storage "wal" $values.walStorage }}

@@ -19,7 +19,7 @@
 {{- end -}}
 {{- /* The name of a StatefulSet can have 52 characters, including "-controller". */ -}}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,40}$" $name) -}}
-  {{- fail (printf "choose another release name: %s must begin with a letter, contain no dots, and have at most 41 characters" $name) -}}
+  {{- fail (printf "choose another release name or fullnameOverride: %s must begin with a letter, contain no dots, and have at most 41 characters" $name) -}}
 {{- end -}}
 
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
@@ -28,3 +28,43 @@
     {{- fail (printf "controller.replicas must stay %s: another set of controllers could lose the metadata of the brokers (docs/start/kubernetes.md)" $installed) -}}
   {{- end -}}
 {{- end -}}
+
+{{- if and (.Values.metrics.serviceMonitor).enabled (not .Values.metrics.enabled) -}}
+  {{- fail "metrics.serviceMonitor.enabled needs metrics.enabled" -}}
+{{- end -}}
+{{- if and (.Values.metrics.serviceMonitor).enabled .Values.metrics.podMonitor.enabled -}}
+  {{- fail "enable either metrics.serviceMonitor or metrics.podMonitor: with both, Prometheus would count everything twice" -}}
+{{- end -}}
+{{- if and ((.Values.tls).certManager).enabled (not (include "millrace.hasCertificate" (list . "broker"))) -}}
+  {{- fail "tls.certManager.enabled needs a listener with TLS: set broker.securityProtocol to SSL or SASL_SSL" -}}
+{{- end -}}
+{{- if and (include "millrace.rackSource" .) (get (.Values.broker.settings | default dict) "broker.rack") -}}
+  {{- fail "broker.settings cannot contain broker.rack, because rackAwareness.enabled sets it for each broker" -}}
+{{- end -}}
+{{- if and (gt $controllers 1) (ge (mul 2 ((.Values.controller.podDisruptionBudget).maxUnavailable | default 0)) $controllers) -}}
+  {{- fail "controller.podDisruptionBudget.maxUnavailable must leave a majority of the controllers" -}}
+{{- end -}}
+
+{{- range $role := include "millrace.roles" . | splitList " " -}}
+  {{- $values := get $.Values $role -}}
+  {{- $references := list $values.settings $values.clientSettings $values.env | toJson -}}
+  {{- range $values.env -}}
+    {{- if has .name (list "POD_NAME" "POD_INDEX" "HOST_IP" "RACK") -}}
+      {{- fail (printf "%s.env cannot contain %s, because the chart sets it" $role .name) -}}
+    {{- end -}}
+    {{- $isUsed := or (eq .name "KAFKA_OPTS") (regexMatch (printf "[:(]%s[})]" (regexQuoteMeta .name)) $references) -}}
+    {{- if and (hasPrefix "KAFKA_" .name) (not $isUsed) -}}
+      {{- fail (printf "%s.env: %s would have no effect, because the pods read a file: put the setting into %s.settings" $role .name $role) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- range $labels := list .Values.commonLabels .Values.broker.podLabels .Values.controller.podLabels (.Values.provisioning).podLabels -}}
+  {{- range $key, $_ := include "millrace.selector" (list $ "broker") | fromYaml -}}
+    {{- if hasKey ($labels | default dict) $key -}}
+      {{- fail (printf "commonLabels and podLabels cannot contain %s, because the chart finds its pods by it" $key) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- include "millrace.validateExternalAccess" . -}}
+{{- include "millrace.validateProvisioning" . -}}

@@ -1,0 +1,221 @@
+# Alerts for millrace. docs/operate/monitoring.md says how to use them; alerts_test.yml tests them.
+groups:
+  - name: millrace
+    rules:
+      - alert: MillraceDown
+        expr: up{job="millrace"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond"
+          description: Prometheus cannot read the metrics of the broker. Check the process and its log.
+
+      - alert: MillraceLogDirOffline
+        expr: millrace_log_dir_online == 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.log_dir }} on {{ $labels.instance }} is offline"
+          description: The log directory had an I/O error, so its partitions are offline. Repair the disk, then restart the broker.
+
+      - alert: MillracePartitionsOffline
+        expr: >-
+          sum by (instance) (millrace_partitions{state="failed"}) > 0
+          or max by (instance) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+          or max by (instance) (millrace_controller_offline_partitions and millrace_controller_active == 1) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $value }} offline partitions"
+          description: >-
+            They have no leader, could not be opened, or their log directory has failed. See kafka-topics --describe
+            --unavailable-partitions and the log of the broker.
+
+      - alert: MillraceUnderMinIsr
+        expr: sum by (instance) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions led by {{ $labels.instance }} reject writes"
+          description: They have fewer in-sync replicas than min.insync.replicas. Bring the brokers with the other replicas back.
+
+      - alert: MillraceUnderReplicated
+        expr: sum by (instance) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions led by {{ $labels.instance }} lack replicas"
+          description: Another failure may make them unavailable. Check the brokers that kafka-topics --describe --under-replicated-partitions shows.
+
+      - alert: MillraceBrokerFenced
+        expr: millrace_broker_fenced == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} leads no partitions"
+          description: The controllers have fenced the broker. The log of the broker has the reason, such as a full disk.
+
+      - alert: MillraceQuorumWithoutLeader
+        expr: millrace_quorum_leader_id == -1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no active controller"
+          description: >-
+            Without a majority of the controllers, topics cannot change and failed leaders are not replaced. A new cluster needs all of them.
+            Start the others, or check the network between them.
+
+      - alert: MillraceVoterUnreachable
+        expr: millrace_quorum_unreachable_voters > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $value }} voters"
+          description: Another failure may leave the controllers without a majority. See kafka-metadata-quorum describe --replication.
+
+      - alert: MillraceFrequentElections
+        # A rolling restart causes at most one election for each of five controllers.
+        expr: increase(millrace_quorum_elections_total[15m]) > 6
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees the active controller change again and again"
+          description: Check the network between the controllers, and the disks of their metadata logs.
+
+      - alert: MillraceBrokersMissing
+        expr: millrace_controller_fenced_brokers > 0 and millrace_controller_active == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has fenced {{ $value }} brokers"
+          description: Start them. Unregister a broker that was removed for good with kafka-cluster unregister.
+
+      - alert: MillraceDataCorrupt
+        expr: sum by (instance) (millrace_corrupt_ranges + millrace_unrecoverable_tails) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} found corrupt records"
+          description: The log of the broker names the files and offsets. All other records stay readable.
+
+      - alert: MillraceDiskAlmostFull
+        expr: millrace_log_dir_free_bytes / millrace_log_dir_size_bytes < 0.1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.log_dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free space"
+          description: The broker rejects records when the disk is full. Reduce the retention of topics or extend the disk.
+
+      - alert: MillraceDiskFullSoon
+        expr: >-
+          predict_linear(millrace_log_dir_free_bytes[6h], 24 * 3600) < 0
+          and millrace_log_dir_free_bytes / millrace_log_dir_size_bytes < 0.5
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.log_dir }} on {{ $labels.instance }} will be full within a day"
+          description: Free space decreases at a rate that fills the disk in less than 24 hours.
+
+      - alert: KafkaConsumerLag
+        expr: max by (instance, consumergroup, topic) (kafka_consumergroup_lag_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
+          description: The oldest record that the group has not read is older than 10 minutes.
+
+      - alert: KafkaConsumerLagOnOtherBrokers
+        # A coordinator has no lag for partitions of which it has no replica, so this compares the committed offset with the end of
+        # the log 10 minutes ago. Idle partitions are left out, because a log can end with a transaction marker that no group commits.
+        expr: >-
+          count by (instance, consumergroup, topic) (
+            (kafka_consumergroup_current_offset unless kafka_consumergroup_lag)
+            < on (cluster, namespace, job, topic, partition) group_left ()
+            max by (cluster, namespace, job, topic, partition) (
+              kafka_topic_partition_current_offset offset 10m < kafka_topic_partition_current_offset
+            )
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} is behind in {{ $value }} partitions of {{ $labels.topic }}"
+          description: The group has not read records that were appended more than 10 minutes ago.
+
+      - alert: KafkaConsumerStuck
+        expr: >-
+          kafka_consumergroup_lag > 0
+          and changes(kafka_consumergroup_current_offset[15m]) == 0
+          and kafka_consumergroup_lag_seconds > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} does not read partition {{ $labels.partition }} of {{ $labels.topic }}"
+          description: The partition has unread records, but the group has not committed an offset for 15 minutes.
+
+      - alert: KafkaConsumerGroupRebalancing
+        # A change between these states must not restart the 10 minutes.
+        expr: >-
+          max by (instance, consumergroup) (
+            kafka_consumergroup_state{state=~"PreparingRebalance|CompletingRebalance|Assigning|Reconciling"}
+          ) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumergroup }} has been rebalancing for 10 minutes"
+          description: Members join and leave all the time, or one of them does not respond. The log of the broker names them.
+
+      - alert: KafkaTransactionOpenOnCoordinator
+        expr: max by (instance) (millrace_coordinator_oldest_transaction_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} coordinates a transaction that has been open for {{ $value | humanizeDuration }}"
+          description: Its producer has stopped, or a partition cannot take its marker. `kafka-transactions list` shows it.
+
+      - alert: KafkaTransactionOpenInPartition
+        expr: max by (instance) (millrace_partition_oldest_transaction_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has held back consumers on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+          description: kafka_cluster_partition_laststableoffsetlag names the partition. See "Hanging transactions" in docs/use/transactions.md.
+
+      - alert: MillraceStorageErrors
+        expr: >-
+          sum by (instance, request, error) (
+            rate(kafka_network_requestmetrics_errors_total{error=~"KAFKA_STORAGE_ERROR|UNKNOWN_SERVER_ERROR"}[5m])
+          ) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} answers {{ $labels.request }} requests with {{ $labels.error }}"
+          description: The disk is full or has failed, or the broker has a bug. The log of the broker has the reason.
+
+      - alert: MillraceProduceSlow
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(millrace_produce_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to store records (p99)"
+          description: The panel "Produce latency by stage" of the dashboard shows where the time goes. `flushed` is the disk.
+
+      - alert: MillraceCertificateExpiring
+        expr: millrace_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.store }} store of listener {{ $labels.listener }} on {{ $labels.instance }} expires within 14 days"
+          description: Renew the certificate and replace the file. The broker reloads it without a restart.
+
+      - alert: MillraceCertificateRejected
+        expr: millrace_tls_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the new certificates of listener {{ $labels.listener }}"
+          description: The broker keeps the old ones, but may not start again. Its log has the reason.
+
+      - alert: MillraceMetricsTruncated
+        expr: millrace_metrics_truncated == 1
+        for: 10m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} has more partitions or groups than metrics"
+          description: Raise millrace.metrics.partitions.max, or accept that metrics of some partitions and groups are missing.

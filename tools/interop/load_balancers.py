@@ -1,0 +1,63 @@
+"""Stands for kube-proxy and the load balancers of a cloud: forwards the ports of Services to the pods that they select."""
+
+import contextlib
+import socket
+import threading
+
+from check import expect
+from control_plane import Object
+from kubelet import NODES, Kubelet
+from loop_disk import run
+
+
+def expose(kubelet: Kubelet, namespace: str) -> list[tuple[str, int]]:
+    """Gives load balancers an address, and opens node ports on all addresses of the pod's node. Returns each Service's last address."""
+    services = [it for it in kubelet.plane.objects(namespace, "services").values() if it["spec"]["type"] != "ClusterIP"]
+    exposed = []
+    for index, service in enumerate(services):
+        [port] = service["spec"]["ports"]
+        if service["spec"]["type"] == "NodePort":
+            addresses = [(host, port["nodePort"]) for host in NODES[index][1:]]
+        else:
+            host = f"10.9.0.{220 + index}"
+            run("ip", "address", "add", f"{host}/24", "dev", "bridge")
+            kubelet.plane.send(f"/api/v1/namespaces/{namespace}/services/{service['metadata']['name']}/status",
+                               {"status": {"loadBalancer": {"ingress": [{"ip": host}]}}}, "PATCH")
+            addresses = [(host, port["port"])]
+        target = target_of(kubelet, service)
+        for address in addresses:
+            threading.Thread(target=forward, args=(socket.create_server(address), target), daemon=True).start()
+        exposed.append(addresses[-1])
+    return exposed
+
+
+def target_of(kubelet: Kubelet, service: Object) -> tuple[str, int]:
+    def selected() -> list[tuple[str, int]]:
+        pods = [pod for pod in list(kubelet.pods.values()) if pod.namespace == service["metadata"]["namespace"]]
+        return [(pod.address, pod.port(spec["ports"][0]["targetPort"])) for pod in pods
+                if spec["selector"].items() <= pod.object["metadata"]["labels"].items()]
+
+    spec, name = service["spec"], service["metadata"]["name"]
+    kubelet.until(selected, f"the Service {name} selects no pod")
+    expect(len(selected()) == 1 and spec["publishNotReadyAddresses"], f"the Service {name} must always lead to one broker")
+    return selected()[0]
+
+
+def forward(listener: socket.socket, target: tuple[str, int]) -> None:
+    while True:
+        client, _ = listener.accept()
+        try:
+            server = socket.create_connection(target)
+        except OSError:
+            client.close()
+            continue
+        for ends in ((client, server), (server, client)):
+            threading.Thread(target=copy, args=ends, daemon=True).start()
+
+
+def copy(source: socket.socket, sink: socket.socket) -> None:
+    with contextlib.suppress(OSError):
+        while data := source.recv(1 << 16):
+            sink.sendall(data)
+    with contextlib.suppress(OSError):
+        sink.shutdown(socket.SHUT_RDWR)

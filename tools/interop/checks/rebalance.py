@@ -1,6 +1,7 @@
 """`rebalance` and `decommission` on real clusters."""
 
 import json
+import shutil
 import subprocess
 import threading
 import time
@@ -12,10 +13,11 @@ from contextlib import contextmanager
 from check import Context, check, expect
 from client import run
 from cluster import Cluster
+from loop_disk import LoopDisk
 
 from . import confluent
 from .commands_compared import program
-from .controllers import OPTIONS, SETTINGS, SHORT_SESSIONS, three_nodes, wait_for_voters
+from .controllers import OPTIONS, SETTINGS, SHORT_SESSIONS, describe_quorum, three_nodes, wait_for_voters
 from .reassignments import assignment, create, plan, throttles, tool
 from .secured import AUTHORIZER, jaas
 
@@ -236,3 +238,34 @@ def rebalance(context: Context) -> None:
         expect(not any("Stop it" in step for step in steps) and "unregister" in steps[-1], f"the steps for a dead broker: {steps}")
         expect_counts(context, {2: 6, 3: 6})
         confluent.until(lambda: not throttles(context, TOPIC, 2, 3), "a throttle is left")
+
+
+@check("decommission: refuses to fill a disk, and continues when the active controller dies", **OPTIONS | {"needs": ("venv", "loop")},
+       long=True)
+def full_disk_and_failover(context: Context) -> None:
+    with LoopDisk(context.work, "ext4", 200) as disk, three_nodes(context, SHORT_SESSIONS | TWO_REPLICAS) as cluster:
+        cluster.start()
+        wait_for_voters(cluster)
+        leader = next(int(row.split()[0]) for row in describe_quorum(cluster)[0].splitlines() if "Leader" in row)
+        staying, small = sorted(set(cluster.brokers) - {leader})
+        node = cluster.brokers[small]
+        node.stop()
+        node.overrides |= {"log.dirs": f"{node.data},{disk.path / 'data'}", "cordoned.log.dirs": node.data}
+        node.start()
+        create(context, TOPIC, [[staying, leader]] * PARTITIONS)
+        confluent.produce(context, TOPIC, [(index % PARTITIONS, bytes(900_000)) for index in range(10 * PARTITIONS)])
+        filler = disk.path / "filler"
+        filler.write_bytes(bytes(shutil.disk_usage(disk.path).free - (40 << 20)))
+        expect_refusal(context, "no broker has room", "decommission", leader)
+        everything = plan(*((TOPIC, index, [staying, small]) for index in range(PARTITIONS)))
+        expect_plan_refused(context, f"would fill broker {small}", everything)
+        expect("Nothing was changed" in tool(context, "decommission", leader, "--allow-full-disk"), "--allow-full-disk")
+        filler.unlink()
+        with running(context, "decommission", leader, "--execute", "--throttle", "3M", "--max-moves", 2) as process:
+            confluent.until(lambda: moving(context), "no move starts")
+            cluster.brokers[leader].kill()
+            out, _ = process.communicate(timeout=120)
+            expect(process.returncode == 0, f"after the failover: {out}")
+        expect_counts(context, {staying: PARTITIONS, small: PARTITIONS})
+        confluent.until(lambda: not throttles(context, TOPIC, staying, small), "a throttle is left")
+        context.note(out)

@@ -85,8 +85,9 @@ impl<'a> Mover<'a> {
                     self.start(next, &moving)?;
                 }
             }
-            if now() >= report_at && !self.active.is_empty() {
-                self.measure(&metadata).print(out)?;
+            if now() >= report_at && !(self.queue.is_empty() && self.active.is_empty()) {
+                let other_moves = moving.keys().filter(|it| !self.active.contains_key(it)).count();
+                Progress { other_moves, ..self.measure(&metadata) }.print(out)?;
                 report_at = now() + REPORT_INTERVAL;
             }
             let has_changed = before != (self.queue.len(), self.active.len());

@@ -127,6 +127,8 @@ pub(super) struct Progress {
     pub moves_total: usize,
     pub bytes_done: u64,
     pub bytes_total: u64,
+    /// The reassignments of other commands.
+    pub other_moves: usize,
     /// The brokers for which moves wait.
     pub stopped_brokers: Vec<NodeId>,
 }
@@ -140,6 +142,9 @@ impl Progress {
             out,
             "{moves_done} of {moves_total} done, {moves_active} moving, {done} of {total} copied"
         )?;
+        if self.other_moves > 0 && self.moves_active == 0 {
+            out.line("Waiting for other reassignments, which `reassign-partitions --list` shows.")?;
+        }
         for id in &self.stopped_brokers {
             writeln!(out, "Broker {id} is not running: start it, or use --cancel and plan again.")?;
         }

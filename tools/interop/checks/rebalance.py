@@ -224,8 +224,8 @@ def rebalance(context: Context) -> None:
         tool(context, "rebalance", "--execute")
         expect_counts(context, {1: 3, 2: 3, 3: 6}, {1: 2, 2: 2, 3: 2})
         expect(not events(context, "rebalance")["plan"]["moves"], "a balanced cluster has moves")
-        for factor, replicas in ((3, {1: 6, 2: 6, 3: 6}), (2, {1: 3, 2: 3, 3: 6})):
-            tool(context, "rebalance", "--topic", TOPIC, "--replication-factor", factor, "--execute")
+        for topics, factor, replicas in (("--all-topics", 3, {1: 6, 2: 6, 3: 6}), (f"--topic={TOPIC}", 2, {1: 3, 2: 3, 3: 6})):
+            tool(context, "rebalance", topics, "--replication-factor", factor, "--execute")
             expect_counts(context, replicas)
         set_on_broker(context, 2, "cordoned.log.dirs", "*")
         confluent.until(lambda: '"is_cordoned":true' in tool(context, "log-dirs", "--describe", "--output", "json"), "not cordoned")
@@ -268,4 +268,3 @@ def full_disk_and_failover(context: Context) -> None:
             expect(process.returncode == 0, f"after the failover: {out}")
         expect_counts(context, {staying: PARTITIONS, small: PARTITIONS})
         confluent.until(lambda: not throttles(context, TOPIC, staying, small), "a throttle is left")
-        context.note(out)

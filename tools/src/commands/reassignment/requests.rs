@@ -91,16 +91,17 @@ pub fn ask<T>(
 }
 
 pub fn list(admin: &mut Admin) -> Result<Reassignments, RequestError> {
+    ask(admin, request_list)
+}
+
+pub fn request_list(client: &mut BlockingClient) -> Result<Reassignments, RequestError> {
     let request =
         ListPartitionReassignmentsRequest { timeout_ms: CONTROLLER_TIMEOUT_MS, topics: None };
-    let topics = ask(admin, |client| {
-        let response = client.request(&request)?;
-        let message = response.error_message.as_ref();
-        check_error_code("listing reassignments", response.error_code, message)?;
-        Ok(response.topics)
-    })?;
+    let response = client.request(&request)?;
+    let message = response.error_message.as_ref();
+    check_error_code("listing reassignments", response.error_code, message)?;
     let mut found = Reassignments::new();
-    for topic in topics {
+    for topic in response.topics {
         found.extend(topic.partitions.into_iter().map(|it| {
             let (replicas, adding, removing) =
                 (it.replicas, it.adding_replicas, it.removing_replicas);

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, value_parser};
+use clap::{ArgGroup, Args, value_parser};
 use millrace_engine::types::NodeId;
 
 use super::Task;
@@ -53,14 +53,18 @@ fn parse_rate(text: &str) -> Result<u64, &'static str> {
 }
 
 #[derive(Args)]
+#[command(group = ArgGroup::new("topics").args(["topic", "all_topics"]))]
 pub(in crate::commands) struct RebalanceArgs {
     #[command(flatten)]
     moves: MoveArgs,
     /// Spread only these topics evenly. Can be repeated.
     #[arg(long, value_name = "TOPIC,...", value_delimiter = ',')]
     topic: Vec<String>,
+    /// All topics, including internal ones. Without --replication-factor, this is the default.
+    #[arg(long)]
+    all_topics: bool,
     /// Only add or remove replicas, until each partition of the topics has this many.
-    #[arg(long, value_name = "N", requires = "topic", value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "N", requires = "topics", value_parser = value_parser!(u16).range(1..))]
     replication_factor: Option<u16>,
 }
 

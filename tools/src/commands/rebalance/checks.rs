@@ -46,16 +46,20 @@ pub(super) fn hidden_topics(
     }
 }
 
-pub(super) fn min_in_sync_replicas(task: &Task<'_>, admin: &mut Admin) -> Result<(), CommandError> {
+pub(super) fn min_in_sync_replicas(
+    task: &Task<'_>,
+    snapshot: &Snapshot,
+    admin: &mut Admin,
+) -> Result<(), CommandError> {
     let Some(factor) = task.goal.replication_factor else { return Ok(()) };
+    let topics = snapshot.metadata.topics.iter();
+    let changing =
+        topics.filter(|(_, it)| it.partitions.iter().any(|it| it.replica_nodes.len() != factor));
+    let names: Vec<_> = changing.map(|(name, _)| name.clone()).collect();
     let configs = requests::ask(admin, |client| {
-        requests::describe_configs(
-            client,
-            ResourceKind::TOPIC,
-            task.topics,
-            &["min.insync.replicas"],
-        )
+        requests::describe_configs(client, ResourceKind::TOPIC, &names, &["min.insync.replicas"])
     })?;
+    let mut at_minimum = Vec::new();
     for (topic, entries) in configs {
         let minimum = entries.first().and_then(|it| it.value.as_ref()?.parse().ok()).unwrap_or(1);
         if factor < minimum {
@@ -63,11 +67,15 @@ pub(super) fn min_in_sync_replicas(task: &Task<'_>, admin: &mut Admin) -> Result
                 "topic `{topic}` has min.insync.replicas={minimum}, which is more than the replication factor {factor}: lower it \
                  first with `configs --alter`"
             ));
-        } else if factor == minimum {
-            print_warning(&format!(
-                "topic `{topic}` has min.insync.replicas={minimum}, so producers with acks=all will fail whenever a replica is down"
-            ));
         }
+        at_minimum.extend((factor == minimum).then_some(topic));
+    }
+    if let [first, others @ ..] = &at_minimum[..] {
+        let others =
+            if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        print_warning(&format!(
+            "with min.insync.replicas={factor}, producers with acks=all will fail whenever a replica is down: topic `{first}`{others}"
+        ));
     }
     Ok(())
 }

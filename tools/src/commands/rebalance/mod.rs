@@ -95,7 +95,7 @@ impl Task<'_> {
             return self.cancel(admin, &snapshot, out);
         }
         checks::hidden_topics(self, &snapshot, admin)?;
-        checks::min_in_sync_replicas(self, admin)?;
+        checks::min_in_sync_replicas(self, &snapshot, admin)?;
         let (layout, moves) = self.plan(&snapshot, self.goal)?;
         let adopted = self.own_moves(&snapshot).len();
         report::print_plan(&layout, &moves, adopted, out)?;

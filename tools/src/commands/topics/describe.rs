@@ -10,26 +10,23 @@ use millrace::protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestCursor,
     DescribeTopicPartitionsRequestTopic, DescribeTopicPartitionsResponsePartition,
 };
-use millrace::protocol::messages::list_partition_reassignments::{
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponsePartition,
-};
 use millrace::protocol::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use millrace_client::admin::ConfigResource;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
-use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_client::request_error::RequestError;
 use millrace_engine::text::escape::escape;
 use serde_json::{Value, json};
 
 use super::TopicsArgs;
 use crate::commands::error::CommandError;
+use crate::commands::reassignment::requests::{self, Reassignment, Reassignments};
 use crate::output::Output;
 
 /// The source of a setting that neither the topic nor the broker overrides.
 const DEFAULT_CONFIG: i8 = 5;
 
-type Reassignments = BTreeMap<NamedPartition, ListPartitionReassignmentsResponsePartition>;
 type PartitionStates = BTreeMap<NamedPartition, DescribeTopicPartitionsResponsePartition>;
 
 #[derive(Args)]
@@ -74,7 +71,7 @@ struct PartitionDescription<'a> {
     metadata: &'a MetadataResponsePartition,
     has_leader: bool,
     state: Option<&'a DescribeTopicPartitionsResponsePartition>,
-    reassignment: Option<&'a ListPartitionReassignmentsResponsePartition>,
+    reassignment: Option<&'a Reassignment>,
 }
 
 impl PartitionDescription<'_> {
@@ -82,14 +79,10 @@ impl PartitionDescription<'_> {
     fn replication_factor(&self) -> usize {
         let replicas = &self.metadata.replica_nodes;
         let running = self.reassignment.filter(|moving| {
-            moving
-                .adding_replicas
-                .iter()
-                .chain(&moving.removing_replicas)
-                .any(|id| replicas.contains(id))
+            moving.adding.iter().chain(&moving.removing).any(|id| replicas.contains(id))
         });
         running.map_or(replicas.len(), |moving| {
-            moving.replicas.len().saturating_sub(moving.adding_replicas.len())
+            moving.replicas.len().saturating_sub(moving.adding.len())
         })
     }
 
@@ -99,8 +92,8 @@ impl PartitionDescription<'_> {
             "leader": self.has_leader.then_some(self.metadata.leader_id),
             "replicas": self.metadata.replica_nodes,
             "isr": self.metadata.isr_nodes,
-            "adding_replicas": self.reassignment.map_or(&[][..], |it| &it.adding_replicas),
-            "removing_replicas": self.reassignment.map_or(&[][..], |it| &it.removing_replicas),
+            "adding_replicas": self.reassignment.map_or(&[][..], |it| &it.adding),
+            "removing_replicas": self.reassignment.map_or(&[][..], |it| &it.removing),
             "elr": self.state.and_then(|it| it.eligible_leader_replicas.as_ref()),
             "last_known_elr": self.state.and_then(|it| it.last_known_elr.as_ref()),
         })
@@ -115,7 +108,7 @@ impl PartitionDescription<'_> {
         write!(out, "\tTopic: {topic}\tPartition: {partition_index}\tLeader: {leader}")?;
         write!(out, "\tReplicas: {}\tIsr: {}", ids(replica_nodes), ids(isr_nodes))?;
         if let Some(moving) = self.reassignment {
-            let (adding, removing) = (ids(&moving.adding_replicas), ids(&moving.removing_replicas));
+            let (adding, removing) = (ids(&moving.adding), ids(&moving.removing));
             write!(out, "\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")?;
         }
         let lists = [
@@ -268,26 +261,10 @@ fn partition_states(
 
 /// The result is empty if the broker does not have the API, or does not allow it.
 fn reassignments(client: &mut BlockingClient) -> Result<Reassignments, RequestError> {
-    let response = match client
-        .request(&ListPartitionReassignmentsRequest { topics: None, ..Default::default() })
-    {
-        Err(RequestError::Unsupported { .. }) => return Ok(Reassignments::new()),
-        response => response?,
-    };
-    let code = ErrorCode::from_code(response.error_code);
-    if !matches!(code, Some(ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed))
-    {
-        check_error_code(
-            "listing reassignments",
-            response.error_code,
-            response.error_message.as_ref(),
-        )?;
-    }
-    let partitions = response.topics.into_iter().flat_map(|topic| {
-        topic
-            .partitions
-            .into_iter()
-            .map(move |moving| (NamedPartition::new(&topic.name, moving.partition_index), moving))
-    });
-    Ok(partitions.collect())
+    requests::request_list(client).or_else(|error| {
+        let refusals = [ErrorCode::UnsupportedVersion, ErrorCode::ClusterAuthorizationFailed];
+        let is_refused = error.code().is_some_and(|code| refusals.contains(&code));
+        let is_missing = matches!(error, RequestError::Unsupported { .. });
+        if is_refused || is_missing { Ok(Reassignments::new()) } else { Err(error) }
+    })
 }

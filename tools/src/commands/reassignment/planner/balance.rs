@@ -156,7 +156,8 @@ impl Balancer<'_, '_> {
         let largest =
             source.bytes.saturating_sub(lowest).min(highest.saturating_sub(destination.bytes));
         // Spreading topics must not use up this margin with large replicas while there are smaller ones.
-        let largest = if pass == Pass::SpreadingTopics { largest.min(SMALL_BYTES) } else { largest };
+        let largest =
+            if pass == Pass::SpreadingTopics { largest.min(SMALL_BYTES) } else { largest };
         let candidates = source.held.range(last.unwrap_or_default()..).copied();
         candidates.take_while(|(bytes, _)| *bytes <= largest).find(may_move)
     }

@@ -1,3 +1,5 @@
+//! Properties of the plans for random layouts, and examples.
+
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;

@@ -108,12 +108,12 @@ transactions BROKER find-hanging --broker-id 2
 """.strip().splitlines()
 # Kafka's tools print these rows in the order of a hash table.
 UNORDERED = ("delete-records", "groups", "transactions")
-VARYING = re.compile("|".join([
-    r"(?<=\t)\d+ *(?=\torders-0 *\t$)", r"(?<=\t)\d+ {9,12}(?=\t$)",  # The ages of transactions.
-    r"(?<=Epoch: )\d+",  # The end of the metadata log.
-    r"(?<=SupportedMaxVersion: )(UNKNOWN 3\d|4\.4-IV\d) *",  # Only Kafka 4.4 has names for these levels.
-    r"(?<=removing ) ",  # Kafka prints two spaces.
-]), re.MULTILINE)
+VARYING = re.compile(
+    r"(?<=\t)\d+ *(?=\torders-0 *\t$)|(?<=\t)\d+ {9,12}(?=\t$)"  # The ages of transactions.
+    r"|(?<=Epoch: )\d+"  # The end of the metadata log.
+    r"|(?<=SupportedMaxVersion: )(UNKNOWN 3\d|4\.4-IV\d) *"  # Only Kafka 4.4 has names for these levels.
+    r"|(?<=removing ) ",  # Kafka prints two spaces.
+    re.MULTILINE)
 
 
 def arguments(context: Context, line: str) -> list[str]:

@@ -188,7 +188,8 @@ def accept_patterns(options, names):
 def examples(binary, *subcommand):
     """Yields the commands in the output of `--help`, also in that of subcommands, with the command line that prints it."""
     text, _ = run([binary, *subcommand, "--help"])
-    for example in re.findall(rf"^ +({binary.name}\b.*)$", text, re.MULTILINE):
+    without_usage = re.sub(r"^Usage:.*\n(?: .*\n)*", "", text, flags=re.MULTILINE)
+    for example in re.findall(rf"^ +({binary.name}\b.*)$", without_usage, re.MULTILINE):
         yield " ".join([binary.name, *subcommand, "--help"]), example
     listed = re.search(r"^Commands:\n((?:  .*\n)+)", text, re.MULTILINE)
     for name in re.findall(r"^  (\S+)", listed[1], re.MULTILINE) if listed else []:

@@ -3,12 +3,13 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::time::Duration;
+use std::{env, fs};
 
 use clap::{ArgGroup, Args};
 use millrace::sasl::oauth::endpoint::{TIMEOUT_MS, direct_agent};
 use millrace::tls::TlsSettings;
+use millrace_client::clock::{now, sleep};
 use millrace_engine::text::escape::escape;
 use serde_json::Value;
 
@@ -48,19 +49,19 @@ pub(super) struct LookupArgs {
 impl LookupArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         let api = Api::of_this_pod()?;
-        let deadline = Instant::now() + Duration::from_secs(self.wait.into());
+        let deadline = now() + Duration::from_secs(self.wait.into());
         let mut reported = String::new();
         let facts = loop {
             match self.find(&api) {
                 Ok(facts) => break facts,
-                Err(cause) if Instant::now() >= deadline => return invalid(cause),
+                Err(cause) if now() >= deadline => return invalid(cause),
                 Err(cause) if cause == reported => {}
                 Err(cause) => {
                     print_warning(&format!("waiting, because {cause}"));
                     reported = cause;
                 }
             }
-            thread::sleep(RETRY_PAUSE);
+            sleep(RETRY_PAUSE);
         };
         for (name, value) in facts {
             let path = self.directory.join(name);

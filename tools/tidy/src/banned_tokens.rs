@@ -30,6 +30,10 @@ const CONFIG: (&str, &str) =
     ("server/src/config/", "the configuration is read before the shards start");
 const USER_FILE: (&str, &str) =
     ("engine/formats/src/user_file.rs", "reads the configuration before the shards start");
+const PROVIDERS: (&str, &str) = (
+    "engine/formats/src/config_providers.rs",
+    "resolves the configuration before the shards start",
+);
 const LAUNCH: (&str, &str) = (
     "server/src/launch/",
     "reads the allowed cores and waits for addresses before the shards start",
@@ -119,6 +123,10 @@ pub const BANS: &[BannedTokens] = &[
             ("server/security/src/tls/reloading.rs", "all threads use the same certificates"),
             TOKEN_CLIENT,
             ("server/security/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
+            (
+                "server/src/log_levels.rs",
+                "the process has one filter, which log lines read without this lock",
+            ),
         ],
         instead: LOCKS,
     },
@@ -156,7 +164,9 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["std", "::", "fs"],
         scope: BROKER,
-        except: &[IO, LOCK, STOP, CONFIG, USER_FILE, LAUNCH, PROCESS, STORES, ENDPOINT, QUORUM],
+        except: &[
+            IO, LOCK, STOP, CONFIG, USER_FILE, PROVIDERS, LAUNCH, PROCESS, STORES, ENDPOINT, QUORUM,
+        ],
         instead: FILES,
     },
 ];

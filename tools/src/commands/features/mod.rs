@@ -48,8 +48,8 @@ enum Action {
         #[command(flatten)]
         levels: LevelArgs,
         /// Allow the loss of metadata.
-        #[arg(long)]
-        r#unsafe: bool,
+        #[arg(long = "unsafe")]
+        is_unsafe: bool,
     },
     /// Lowers features to level 0.
     Disable {
@@ -57,8 +57,8 @@ enum Action {
         #[arg(long, value_name = "NAME")]
         feature: Vec<String>,
         /// Allow the loss of metadata.
-        #[arg(long)]
-        r#unsafe: bool,
+        #[arg(long = "unsafe")]
+        is_unsafe: bool,
         /// Only ask whether it is possible.
         #[arg(long)]
         dry_run: bool,
@@ -77,11 +77,11 @@ impl FeaturesArgs {
             Action::Upgrade(levels) => {
                 levels.update(Direction::Up, out)?.run(&mut self.admin()?, out)?;
             }
-            Action::Downgrade { levels, r#unsafe } => {
-                levels.update(Direction::down(*r#unsafe), out)?.run(&mut self.admin()?, out)?;
+            Action::Downgrade { levels, is_unsafe } => {
+                levels.update(Direction::down(*is_unsafe), out)?.run(&mut self.admin()?, out)?;
             }
-            Action::Disable { feature, r#unsafe, dry_run } => {
-                let update = Update::disable(feature, Direction::down(*r#unsafe), *dry_run)?;
+            Action::Disable { feature, is_unsafe, dry_run } => {
+                let update = Update::disable(feature, Direction::down(*is_unsafe), *dry_run)?;
                 update.run(&mut self.admin()?, out)?;
             }
             Action::Lookup(lookup) => lookup.run(out)?,

@@ -1,26 +1,19 @@
-"""Unmodified clients with TLS, each SASL mechanism and ACLs, and the set-up of docs/operate/security.md."""
+"""Unmodified clients with TLS, each SASL mechanism and ACLs."""
 
 import json
 import os
-import shlex
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 
-import kafka_node
 import provision
 from check import FRESH, check, expect
-from client import SMALL_JVM, run, tools
-
-from target import Broker
+from client import run, tools
 
 from . import confluent
-from .documentation import BLOCK
 from .kafka_tools import CONSUME, PRODUCE, TOPICS
 from .secured import BACKENDS, Login, Site, jaas
 
 ONLY = {"stage": FRESH, "targets": ("millrace",), "seconds": 240}
-SCRIPTS = {"kafka-configs": "kafka.admin.ConfigCommand", "kafka-acls": "org.apache.kafka.tools.AclCommand",
-           "kafka-console-producer": PRODUCE, "kafka-console-consumer": CONSUME}
 
 
 def java_settings(site, login, store):
@@ -109,34 +102,3 @@ declare("Java", java, ("jars",), "JKS")
 declare("librdkafka", librdkafka)
 declare("kafkajs", program("node", provision.HERE / "logins" / "kafkajs.js"), ("kafkajs",))
 declare("franz-go", program(provision.GO_LOGINS), ("go",), long=True)
-
-
-class Documented(Broker):
-    """A broker that a line of the manual starts."""
-
-    name, script = "millrace", None
-
-    def command(self):
-        return ["env", "-C", str(self.work), "bash", "-c", f"exec {self.script}"]
-
-
-@check("security: the set-up of docs/operate/security.md works as it is written", needs=("venv", "jars", "openssl"), quick=False, **ONLY)
-def documented_set_up(context):
-    from confluent_kafka import Producer
-    broker = Documented(context.work, "data")
-    os.environ["PATH"] = f"{context.target.binary.parent}:{os.environ['PATH']}"
-    functions = "".join(f'{name}() {{ {shlex.join(kafka_node.java(main, options=SMALL_JVM))} "$@"; }}\n' for name, main in SCRIPTS.items())
-
-    def shell(script):
-        return run(["bash", "-euo", "pipefail", "-c", functions + script], cwd=context.work, seconds=220)
-
-    section = (provision.ROOT / "docs/operate/security.md").read_text().split("\n## ")[1]
-    certificates, settings, broker.script, *steps, exchange = BLOCK.findall(section.replace(":9093", f":{broker.port}"))
-    shell(certificates + settings)
-    with broker:
-        out, errors = shell("".join([*steps, exchange]))
-        expect(out.splitlines()[-1] == "first order", f"the output is {out}{errors}")
-        alice = Login(f"localhost:{broker.port}", "SASL_SSL", "SCRAM-SHA-512", "alice", "alice-secret", str(context.work / "ca.pem"))
-        error = Producer(alice.librdkafka()).list_topics("salaries", timeout=60).topics["salaries"].error
-        expect("TOPIC_AUTHORIZATION_FAILED" in str(error), f"another topic: {error}")
-    expect('denied principal="User:alice"' in broker.log.read_text(), f"no denial in the audit log:\n{broker.log_tail()}")

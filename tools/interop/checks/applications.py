@@ -101,6 +101,14 @@ def expect_sequence(what, found, wanted):
     expect(found == wanted, f"{what}: from position {at} on {found[at:at + 3]}, expected {wanted[at:at + 3]}")
 
 
+def expect_numbers(context, numbers):
+    """Ends the producer, and expects each of its numbers once and in order."""
+    count = numbers.finish()
+    for partition, records in enumerate(confluent.read_partitions(context, numbers.topic, PARTITIONS)):
+        expect_sequence(f"partition {partition}", [int(value) for _, value in records], list(range(partition, count, PARTITIONS)))
+    context.note(f"{count} records")
+
+
 class StreamsCounter:
     """`StreamsCounter.java`, which reads the topic of `numbers`. `options` are its optional arguments."""
 

@@ -15,7 +15,7 @@ from client import run, tools
 from cluster import Cluster, Controller, Node, storage_tool
 
 from . import confluent
-from .applications import PARTITIONS, Numbers, expect_sequence
+from .applications import Numbers, expect_numbers
 from .cluster import wait_in_sync
 from .secured import set_password
 
@@ -141,12 +141,9 @@ class Moves:
                             "brokers are missing", WAIT_SECONDS)
             numbers = Numbers(self.context, "numbers", self.cluster.replicas)
             yield
-            count = numbers.finish()
-            for partition, records in enumerate(confluent.read_partitions(self.context, numbers.topic, PARTITIONS)):
-                expect_sequence(f"partition {partition}", [int(value) for _, value in records], list(range(partition, count, PARTITIONS)))
+            expect_numbers(self.context, numbers)
             lost = set(self.topics) - set(client.list_topics(timeout=60).topics)
             expect(not lost, f"topics are lost: {lost}")
-            self.context.note(f"{count} records")
 
     def expect_timeout(self, asked: Sequence[Node], *arguments: str) -> None:
         """Expects that a command fails for 10 s."""

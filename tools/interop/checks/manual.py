@@ -15,7 +15,7 @@ from cluster import Cluster
 from target import Broker
 
 from . import confluent
-from .applications import PARTITIONS, Numbers, expect_sequence
+from .applications import Numbers, expect_numbers
 from .cluster import wait_in_sync
 from .commands_json import ask
 from .hand_over import (
@@ -77,13 +77,6 @@ class Documented(Broker):
 
     def command(self) -> list[str]:
         return self.page.command(f"exec {self.script}", self.work)
-
-
-def expect_numbers(context: Context, numbers: Numbers) -> None:
-    count = numbers.finish()
-    for partition, records in enumerate(confluent.read_partitions(context, numbers.topic, PARTITIONS)):
-        expect_sequence(f"partition {partition}", [int(value) for _, value in records], list(range(partition, count, PARTITIONS)))
-    context.note(f"{count} records")
 
 
 def partitions(context: Context) -> list[dict]:

@@ -66,6 +66,19 @@ pub struct Definition {
     pub doc: &'static str,
 }
 
+/// The lists that may have empty items in Kafka 3. Scripts that join lists rely on that. An empty item of another list, such as the
+/// voters, is probably a missing one.
+const LENIENT_LISTS: [&str; 8] = [
+    "listeners",
+    "advertised.listeners",
+    "controller.listener.names",
+    "early.start.listeners",
+    "log.dirs",
+    "log.dir",
+    "kafka.metrics.reporters",
+    "sasl.enabled.mechanisms",
+];
+
 impl Definition {
     /// Whether the value is secret.
     #[must_use]
@@ -78,6 +91,11 @@ impl Definition {
     /// # Errors
     /// If the text is not a valid value of this setting.
     pub fn parse(&self, text: &str) -> Result<ConfigValue, ConfigValueError> {
+        let items = text.split(',').filter(|item| !item.trim_ascii().is_empty());
+        let compact =
+            LENIENT_LISTS.contains(&self.name).then(|| items.collect::<Vec<_>>().join(","));
+        // A list of nothing but commas must not become the empty list, which is often the default.
+        let text = compact.as_deref().filter(|it| !it.is_empty()).unwrap_or(text);
         value::parse(self.name, text, self.config_type, self.validator)
     }
 

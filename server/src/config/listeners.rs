@@ -125,7 +125,11 @@ pub(super) fn read(
     let found = problems.len();
     let protocols = protocol_map(settings, &controllers, problems);
     let bound = parse_list(settings, "listeners", problems);
-    let advertised = parse_list(settings, "advertised.listeners", problems);
+    let mut advertised = parse_list(settings, "advertised.listeners", problems);
+    // As in Kafka, an empty host means the name of the machine.
+    for (_, endpoint) in advertised.iter_mut().filter(|(_, endpoint)| endpoint.host.is_empty()) {
+        endpoint.host = environment.host_name.clone().unwrap_or_default();
+    }
     if problems.len() > found {
         return (Vec::new(), Vec::new());
     }

@@ -16,6 +16,7 @@ mod settings_tests;
 mod shard_server;
 mod termination;
 mod token_keys;
+mod zookeeper;
 
 use std::io::{self, IsTerminal, Write};
 use std::mem::ManuallyDrop;
@@ -234,6 +235,7 @@ impl Resources {
         let descriptors = Descriptors::acquire(config)?;
         let io =
             BackendChoice::new(engine_settings::forced_backend(config)).map_err(engine_error)?;
+        zookeeper::check(config).map_err(engine_error)?;
         log_dir_location::check_metadata_log(config)?;
         let locks = ManuallyDrop::new(log_dir_location::lock(config).map_err(engine_error)?);
         let (addresses, mut port_reservations) = reserve_addresses(&config.listeners)?;

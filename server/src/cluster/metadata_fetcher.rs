@@ -25,6 +25,7 @@ use super::foreign_groups;
 use super::lifecycle::JoinError;
 use crate::config::BrokerConfig;
 use crate::config::cluster::{ClusterConfig, NodeSecurity, QuorumConfig};
+use crate::config::controller::QUORUM_ENABLE;
 use crate::limits::METADATA_FETCH_WAIT_MS;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -398,6 +399,10 @@ fn quorum_error(error: &NodeError) -> QuorumError {
         NodeErrorCause::Unsupported { api } => {
             QuorumError::Refused(JoinError::OldControllers(api.to_string()).to_string())
         }
+        // A single node cannot know that other brokers name it as their controller.
+        NodeErrorCause::Connect(_) => QuorumError::Unavailable(format!(
+            "{error} (if that node has both roles and names no other controller, set {QUORUM_ENABLE}=true on it)"
+        )),
         cause if cause.is_retriable() => QuorumError::Unavailable(error.to_string()),
         _ => QuorumError::Refused(error.to_string()),
     }

@@ -38,8 +38,9 @@ pub(super) fn read(
         return None;
     }
     if class != STANDARD_AUTHORIZER {
-        let message =
-            format!("millrace cannot load Java classes; it implements {STANDARD_AUTHORIZER}");
+        let message = format!(
+            "millrace cannot load Java classes; it implements {STANDARD_AUTHORIZER}: set it to that"
+        );
         problems.push(Problem::new(CLASS_NAME, class, message));
     }
     let list = settings.configured(SUPER_USERS).unwrap_or_default();

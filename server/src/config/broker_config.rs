@@ -248,6 +248,14 @@ pub struct MillraceConfig {
 pub(crate) const SHARDS_MAX: usize = 64;
 /// Minimum of a topic's `segment.bytes`.
 pub(super) const SEGMENT_BYTES_MIN: u32 = 1 << 20;
+/// The settings that need several brokers if they are above 1.
+pub(super) const REPLICA_COUNTS: [&str; 5] = [
+    "default.replication.factor",
+    "offsets.topic.replication.factor",
+    "min.insync.replicas",
+    "transaction.state.log.replication.factor",
+    "transaction.state.log.min.isr",
+];
 
 fn topics_config(s: &Settings) -> TopicsConfig {
     TopicsConfig {
@@ -450,15 +458,8 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
         return;
     }
     // Every configuration for several brokers has these, so one warning is enough.
-    let replicated = [
-        "default.replication.factor",
-        "offsets.topic.replication.factor",
-        "min.insync.replicas",
-        "transaction.state.log.replication.factor",
-        "transaction.state.log.min.isr",
-    ]
-    .into_iter()
-    .filter(|key| s.is_explicit(key) && s.integer(key) > 1);
+    let replicated =
+        REPLICA_COUNTS.into_iter().filter(|key| s.is_explicit(key) && s.integer(key) > 1);
     let replicated: Vec<&str> = replicated.collect();
     if let [first, others @ ..] = &replicated[..] {
         notices.retain(|notice| !replicated.contains(&notice.key.as_str()));

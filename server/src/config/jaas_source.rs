@@ -14,19 +14,27 @@ pub(super) const JAAS_CONFIG: &str = "sasl.jaas.config";
 const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 const SECTION: &str = "KafkaServer";
 
-/// The file that the options for Java name. It is read once, and only if a listener or a connection needs it.
+/// The JAAS file, by default the one that the options for Java name. It is read once, and only if a listener or a connection needs it.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct JaasFile(Arc<OnceLock<Result<Sections, Problem>>>);
+pub(super) struct JaasFile {
+    path: Option<String>,
+    sections: Arc<OnceLock<Result<Sections, Problem>>>,
+}
 
 impl JaasFile {
+    /// A file that takes precedence over the options for Java.
+    pub(super) fn at(path: &Path) -> Self {
+        Self { path: Some(path.display().to_string()), ..Self::default() }
+    }
+
     fn sections(&self) -> Result<&Sections, Problem> {
-        let read = || read_file(&JavaOptions::detect().text());
-        self.0.get_or_init(read).as_ref().map_err(Problem::clone)
+        let read = || read_file(self.path.clone(), &JavaOptions::detect().text());
+        self.sections.get_or_init(read).as_ref().map_err(Problem::clone)
     }
 }
 
-fn read_file(options: &str) -> Result<Sections, Problem> {
-    let Some(path) = &jaas::file_name(options) else { return Ok(Sections::new()) };
+fn read_file(path: Option<String>, options: &str) -> Result<Sections, Problem> {
+    let Some(path) = &path.or_else(|| jaas::file_name(options)) else { return Ok(Sections::new()) };
     let problem = |message| Problem::new(&format!("-D{FILE_PROPERTY}"), path, message);
     let text = user_file::read(Path::new(path), FileFormat::Properties)
         .map_err(|error| problem(format!("cannot read the JAAS file: {error}")))?;

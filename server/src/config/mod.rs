@@ -48,10 +48,12 @@ mod suggest;
 pub mod tls;
 pub mod transactions;
 mod verification;
+pub(crate) mod zookeeper;
 
 pub use broker_config::BrokerConfig;
 pub use millrace_engine::text::properties;
 
+use self::jaas_source::JaasFile;
 use crate::user_file::{self, FileFormat};
 
 #[doc(hidden)]
@@ -190,7 +192,8 @@ pub fn load_file(
     let Some(path) = path else {
         return load(DEVELOPMENT_PROPERTIES.as_bytes(), overrides, environment);
     };
-    load_text(Some(&path.display().to_string()), &read_file(path)?, overrides, environment)
+    let name = path.display().to_string();
+    load_text(Some(&name), &read_file(path)?, overrides, JaasFile::default(), environment)
 }
 
 fn read_file(path: &Path) -> Result<String, ConfigErrors> {
@@ -212,7 +215,7 @@ pub fn load(
 ) -> Result<LoadedConfig, ConfigErrors> {
     let text = user_file::decode(text, FileFormat::Properties)
         .map_err(|error| ConfigErrors::of_file("server.properties", error.to_string()))?;
-    load_text(None, &text, overrides, environment)
+    load_text(None, &text, overrides, JaasFile::default(), environment)
 }
 
 /// `file_name` is the name of the file that the text is from, if there is one.
@@ -220,6 +223,7 @@ fn load_text(
     file_name: Option<&str>,
     text: &str,
     overrides: &[String],
+    jaas_file: JaasFile,
     environment: &HostEnvironment,
 ) -> Result<LoadedConfig, ConfigErrors> {
     let mut problems = Vec::new();
@@ -230,6 +234,7 @@ fn load_text(
     let mut pairs = overrides::parse(overrides, &mut problems);
     let resolution = providers::Resolution::resolve(&properties, &mut pairs);
     let mut read = settings::read(&properties, &pairs);
+    read.settings.jaas_file = jaas_file;
     let mut about_file = None;
     if let Some(name) = file_name.filter(|_| problems.is_empty()) {
         match file::check_understood(name, &properties, &read.settings) {

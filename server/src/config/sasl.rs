@@ -10,7 +10,7 @@ use millrace_engine::metadata::broker_config::BrokerOverrides;
 
 use super::initial_users::{self, InitialUser};
 use super::jaas_source::{self, JAAS_CONFIG, jaas_key, remedy};
-use super::listeners::{ALLOW_PLAINTEXT, Listener};
+use super::listeners::{ALLOW_PLAINTEXT, Endpoint, Listener};
 use super::settings::{Settings, listener_setting};
 use super::{Notice, Problem};
 use crate::sasl::Mechanism;
@@ -20,7 +20,7 @@ use crate::sasl::oauth::server::TokenVerifier;
 use crate::sasl::plain::PlainUsers;
 use crate::sasl::scram::ScramHash;
 
-const MECHANISMS: &str = "sasl.enabled.mechanisms";
+pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub(super) const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const TOKEN_KEY: &str = "delegation.token.secret.key";
@@ -90,10 +90,12 @@ pub(super) fn read(
     problems: &mut Vec<Problem>,
 ) -> SaslConfig {
     let mut found = Vec::new();
-    let listeners = listeners.iter().filter(|listener| listener.protocol.has_sasl());
-    let listeners: BTreeMap<_, _> = listeners
-        .map(|it| (it.name.clone(), read_listener(settings, it, notices, &mut found)))
-        .collect();
+    let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
+    let with_sasl: Vec<_> =
+        with_sasl.map(|it| (it, read_listener(settings, it, notices, &mut found))).collect();
+    check_exposure(settings, &with_sasl, notices, &mut found);
+    let listeners: BTreeMap<_, _> =
+        with_sasl.into_iter().map(|(listener, sasl)| (listener.name.clone(), sasl)).collect();
     if !listeners.is_empty() && settings.explicit(TOKEN_KEY).is_some_and(|key| !key.is_empty()) {
         let message = "delegation tokens are not supported: remove this setting, and give their users SCRAM \
                        credentials";
@@ -138,7 +140,6 @@ fn read_listener(
             Err(problem) => problems.push(problem),
         }
     }
-    check_exposure(settings, listener, &mechanisms, notices, problems);
     let bytes = own.count("sasl.server.max.receive.size");
     SaslListener { mechanisms, frame_bytes_max: usize::try_from(bytes).unwrap_or(usize::MAX) }
 }
@@ -219,27 +220,37 @@ fn check_classes(mechanism: Mechanism, settings: &Settings) -> Result<(), Proble
     Ok(())
 }
 
-/// Only SCRAM keeps its secret off the wire. A token expires, but a password is lost for good.
+/// Only SCRAM keeps its secret off the wire. A token expires, but a password is lost for good. One message covers all listeners.
 fn check_exposure(
     settings: &Settings,
-    listener: &Listener,
-    mechanisms: &[MechanismConfig],
+    listeners: &[(&Listener, SaslListener)],
     notices: &mut Vec<Notice>,
     problems: &mut Vec<Problem>,
 ) {
-    if listener.protocol.has_tls() || listener.bind.is_loopback() {
-        return;
-    }
-    let (name, all) = (&listener.name, mechanisms.iter().map(|it| it.mechanism));
-    for mechanism in all.filter(|it| !matches!(it, Mechanism::Scram(_))) {
+    let is_allowed = settings.boolean_or_null(ALLOW_PLAINTEXT);
+    for mechanism in [Mechanism::Plain, Mechanism::OAuthBearer] {
+        let exposed = listeners.iter().filter(|(listener, sasl)| {
+            !listener.protocol.has_tls()
+                && !listener.bind.is_loopback()
+                && sasl.mechanisms.iter().any(|it| it.mechanism == mechanism)
+        });
+        let names: Vec<_> = exposed.clone().map(|(listener, _)| listener.name.as_str()).collect();
+        // Only clients on the same machine can use such a listener, for example through the published port of a container.
+        let is_local = exposed
+            .map(|(listener, _)| listener.advertised.as_ref())
+            .all(|address| address.is_some_and(Endpoint::is_loopback));
+        if names.is_empty() || is_allowed == Some(true) {
+            continue;
+        }
         let message = format!(
-            "clients of listener {name} send their {mechanism} credentials over the network without encryption: use \
-             SASL_SSL, or set {ALLOW_PLAINTEXT}=true if this is intended"
+            "clients of listener {} send their {mechanism} credentials over the network without encryption: use \
+             SASL_SSL, or set {ALLOW_PLAINTEXT}=true if this is intended",
+            names.join(" and ")
         );
-        match (settings.boolean_or_null(ALLOW_PLAINTEXT), mechanism) {
-            (Some(true), _) => {}
-            (None, Mechanism::OAuthBearer) => notices.push(Notice::warning(MECHANISMS, message)),
-            _ => problems.push(Problem::new(MECHANISMS, mechanism.name(), message)),
+        if is_allowed.is_none() && (is_local || mechanism == Mechanism::OAuthBearer) {
+            notices.push(Notice::warning(MECHANISMS, message));
+        } else {
+            problems.push(Problem::new(MECHANISMS, mechanism.name(), message));
         }
     }
 }

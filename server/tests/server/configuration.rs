@@ -1,5 +1,6 @@
 //! Loading configurations: Kafka's sample file, invalid settings, warnings, and the generated documentation.
 
+mod bitnami;
 mod cluster;
 mod cluster_effects;
 mod container;
@@ -247,7 +248,7 @@ const REFUSED: &[(&str, &str)] = &[
     (
         "authorizer.class.name=a.B",
         "authorizer.class.name=a.B: millrace cannot load Java classes; it implements \
-         org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+         org.apache.kafka.metadata.authorizer.StandardAuthorizer: set it to that",
     ),
     (
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=alice",

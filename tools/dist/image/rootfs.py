@@ -16,15 +16,19 @@ ROOT = HERE.parents[2]
 PROGRAMS = ("millrace", "millrace-tools")
 USER = 1000
 # As in apache/kafka, the user and the group root can write these. Testcontainers creates and edits scripts in them.
-WRITABLE = ("etc/confluent", "etc/kafka", "mnt/shared/config", "opt/kafka", "var/lib/kafka")
-DIRECTORIES = ("dev", "etc/kafka/secrets", "mnt/shared/config", "opt/kafka/config", "proc", "sys", "tmp",
+WRITABLE = ("bitnami", "etc/confluent", "etc/kafka", "kafka", "mnt/shared/config", "opt/bitnami", "opt/kafka", "var/lib/kafka")
+DIRECTORIES = ("bitnami/kafka/config", "bitnami/kafka/data", "dev", "etc/kafka/secrets", "kafka", "mnt/shared/config",
+               "opt/bitnami/kafka/config/certs", "opt/kafka/config", "proc", "sys", "tmp",
                "usr/local/bin", "usr/sbin", "var/lib/kafka/data")
 SCRIPTS = {
     "etc/kafka/docker/run": "run",
     "etc/confluent/docker/bash-config": "confluent/bash-config",
     "etc/confluent/docker/configure": "confluent/configure",
+    "etc/confluent/docker/ensure": "confluent/ensure",
     "etc/confluent/docker/launch": "confluent/launch",
+    "etc/confluent/docker/run": "confluent/run",
     "opt/kafka/bin/kafka-server-start.sh": "kafka-server-start.sh",
+    **{f"opt/bitnami/scripts/kafka/{name}": f"bitnami/{name}" for name in ("entrypoint.sh", "setup.sh", "run.sh")},
 }
 TEXTS = {
     "etc/passwd": f"root:x:0:0:root:/:/bin/sh\nappuser:x:{USER}:{USER}::/opt/kafka:/bin/bash\n",
@@ -113,7 +117,10 @@ def add_programs(root: RootFileSystem, binaries: Path) -> None:
 def add_kafka_commands(root: RootFileSystem) -> None:
     for name, script in SCRIPTS.items():
         root.file(name, (HERE / "scripts" / script).read_bytes(), 0o755)
-    root.link("etc/confluent/docker/run", "/etc/kafka/docker/run")
+    root.link("usr/bin/start-kafka.sh", "/etc/kafka/docker/run")
+    root.link("opt/bitnami/kafka/bin", "/opt/kafka/bin")
+    for name in ("entrypoint.sh", "run.sh"):
+        root.link(name, f"/opt/bitnami/scripts/kafka/{name}")
     commands = (HERE.parent / "kafka-commands").read_text().split()
     for name in commands:
         root.link(f"opt/kafka/bin/{name}", "/usr/bin/millrace-tools")

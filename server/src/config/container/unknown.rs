@@ -35,13 +35,18 @@ pub(super) fn refusal(key: &str) -> Option<String> {
     if is_understood(key) || OTHER_PROGRAMS.contains(&first_word) {
         return None;
     }
+    if key == "create.topics" {
+        let message = "millrace does not create topics from a variable: remove it, and run kafka-topics.sh --create \
+                       in a service that depends on this one";
+        return Some(message.to_owned());
+    }
     let names = definitions::all().map(|definition| definition.name);
     let meant = nearest(key, names.chain(authorizer::SETTINGS));
     if !concerns_access_or_data(key) && !meant.is_some_and(concerns_access_or_data) {
         return None;
     }
     let remedy = match meant {
-        Some(name) => format!("correct it to KAFKA_{}", name.to_uppercase().replace('.', "_")),
+        Some(name) => format!("correct it to {}", variable_name(name)),
         None if listener_setting(key).is_some() => {
             "write __ for _ and ___ for - in the names of listeners and mechanisms".to_owned()
         }
@@ -52,8 +57,13 @@ pub(super) fn refusal(key: &str) -> Option<String> {
     ))
 }
 
+/// The variable for a setting whose name has only letters and dots.
+pub(super) fn variable_name(key: &str) -> String {
+    format!("KAFKA_{}", key.to_uppercase().replace('.', "_"))
+}
+
 /// Whether the broker applies the setting, or knows why it does not.
-fn is_understood(key: &str) -> bool {
+pub(super) fn is_understood(key: &str) -> bool {
     let is_defined = |name| dynamic::find(name).is_some();
     let is_of_mechanism = |(mechanism, name)| is_mechanism(mechanism) && is_defined(name);
     is_defined(key)
@@ -71,7 +81,7 @@ fn is_mechanism(name: &str) -> bool {
     name == "gssapi" || Mechanism::parse(&name.to_uppercase()).is_some()
 }
 
-fn concerns_access_or_data(key: &str) -> bool {
+pub(super) fn concerns_access_or_data(key: &str) -> bool {
     let mut starts = ACCESS_WORDS.split(' ').chain(DATA_WORDS.split(' '));
     starts.any(|start| key.split(['.', '_', '-']).any(|word| word.starts_with(start)))
 }

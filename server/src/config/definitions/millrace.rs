@@ -52,5 +52,5 @@ definitions! {
     "millrace.initial.scram.credentials" Password null [Any] Medium supported
         "The SCRAM users that a single node or a new quorum creates at its first start, such as `SCRAM-SHA-512=[name=admin,password=secret]`, separated by commas. The syntax is that of `kafka-storage format --add-scram`. Later starts change no user.";
     "millrace.allow.plaintext.non.loopback" Boolean null [Any] High supported
-        "Whether other machines may connect to listeners without encryption and authentication. `true` allows it, `false` refuses to start with such a listener, and by default the broker starts with a warning. `PLAIN` without TLS needs `true`.";
+        "Whether other machines may connect to listeners without encryption and authentication. `true` allows it, `false` refuses to start with such a listener, and by default the broker starts with a warning. `PLAIN` without TLS needs `true`, unless the listener advertises a loopback address.";
 }

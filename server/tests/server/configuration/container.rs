@@ -12,31 +12,35 @@ use millrace::config::{BrokerConfig, ConfigErrors, Level, LoadedConfig, document
 use super::{environment, notices, problems, start};
 
 /// An empty directory.
-fn new_root(name: &str) -> PathBuf {
+pub(super) fn new_root(name: &str) -> PathBuf {
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("container").join(name);
     fs::remove_dir_all(&root).ok();
     fs::create_dir_all(&root).expect("a new directory");
     root
 }
 
-fn write(path: &Path, text: &str) {
+pub(super) fn write(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().expect("below the root")).expect("a new directory");
     fs::write(path, text).expect("a new file");
 }
 
-fn load(root: &Path, variables: &[&str], overrides: &[&str]) -> Result<LoadedConfig, ConfigErrors> {
+pub(super) fn load(
+    root: &Path,
+    variables: &[&str],
+    overrides: &[&str],
+) -> Result<LoadedConfig, ConfigErrors> {
     let pairs = variables.iter().filter_map(|text| text.split_once('='));
     let variables = pairs.map(|(name, value)| (name.into(), value.into())).collect();
     let overrides: Vec<String> = overrides.iter().map(|&text| text.to_owned()).collect();
     Container { root: root.to_owned(), variables }.load(None, &overrides, &environment())
 }
 
-fn config(root: &Path, variables: &[&str]) -> BrokerConfig {
+pub(super) fn config(root: &Path, variables: &[&str]) -> BrokerConfig {
     load(root, variables, &[]).expect("starts").config
 }
 
 /// The bound and the advertised address of each listener.
-fn addresses(config: &BrokerConfig) -> Vec<String> {
+pub(super) fn addresses(config: &BrokerConfig) -> Vec<String> {
     let listeners = config.listeners.iter();
     listeners.map(|it| format!("{} {}", it.bind, it.advertised.as_ref().expect("set"))).collect()
 }
@@ -95,6 +99,59 @@ fn default_log_dir_is_the_one_with_data() {
     let errors = load(&root, &[], &[]).expect_err("ambiguous").to_string();
     assert!(errors.contains("KAFKA_LOG_DIRS: both "), "{errors}");
     assert_eq!(config(&root, &["KAFKA_LOG_DIRS=/x"]).log_dirs, [Path::new("/x")]);
+}
+
+/// Lists a mount point where the kernel does.
+pub(super) fn mount(root: &Path, point: &str) {
+    let text =
+        format!("1 0 0:1 / / rw - overlay overlay rw\n2 1 8:1 /a {point} rw - ext4 /dev/a rw\n");
+    write(&root.join("proc/self/mountinfo"), &text);
+}
+
+#[test]
+fn volume_of_wurstmeisters_image_gets_the_data_unless_it_has_other_files() {
+    let root = new_root("wurstmeister");
+    let log_dirs = || config(&root, &[]).log_dirs;
+    fs::create_dir_all(root.join("kafka/lost+found")).expect("a new directory");
+    assert_eq!(log_dirs(), [root.join("var/lib/kafka/data")]);
+    mount(&root, "/kafka");
+    assert_eq!(log_dirs(), [root.join("kafka/kafka-logs")]);
+    write(&root.join("kafka/broker.jks"), "");
+    assert_eq!(log_dirs(), [root.join("var/lib/kafka/data")]);
+    write(&root.join("kafka/kafka-logs-0123abcd/meta.properties"), "");
+    assert_eq!(log_dirs(), [root.join("kafka/kafka-logs-0123abcd")]);
+}
+
+#[test]
+fn host_and_port_of_older_versions_become_listeners() {
+    let root = new_root("older");
+    let host = "KAFKA_ADVERTISED_HOST_NAME=a";
+    for (variables, expected) in [
+        (&[host][..], ":9092 a:9092"),
+        (&[host, "KAFKA_PORT=7"], ":7 a:7"),
+        (&[host, "KAFKA_ADVERTISED_PORT=8", "KAFKA_HOST_NAME=b"], "b:9092 a:8"),
+        (&[host, "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://c:9"], "0.0.0.0:9 c:9"),
+        (&[host, "KAFKA_PROCESS_ROLES=broker,controller"], ":9092 box:9092"),
+        (&["KAFKA_ADVERTISED_HOST_NAME="], ":9092 localhost:9092"),
+    ] {
+        assert_eq!(addresses(&config(&root, variables)), [expected], "{variables:?}");
+    }
+    write(&root.join("opt/kafka/config/server.properties"), "advertised.host.name=a\nport=7\n");
+    let LoadedConfig { config, notices } = load(&root, &[], &[]).expect("starts");
+    assert_eq!(addresses(&config), [":7 a:7"]);
+    assert!(!format!("{notices:?}").contains("does not support"), "{notices:?}");
+}
+
+#[test]
+fn lists_may_have_empty_items_where_kafka_3_allows_them() {
+    let config = start(
+        "listeners=,PLAINTEXT://:1, ,C://:2,\nadvertised.listeners=PLAINTEXT://:3,\ncontroller.listener.names=C,\nlog.dirs=/a,,/b,",
+    );
+    assert_eq!(addresses(&config), [":1 box:3"]);
+    assert_eq!(config.log_dirs, [Path::new("/a"), Path::new("/b")]);
+    for text in ["log.dirs=,", "listeners=,", "controller.quorum.voters=1@a:1,"] {
+        assert!(problems(text)[0].starts_with(text.split('=').next().expect("a name")), "{text}");
+    }
 }
 
 #[test]
@@ -158,10 +215,11 @@ fn invalid_variable_gives_one_message_that_names_it() {
 fn unknown_variables_that_could_concern_access_or_data_stop_the_start() {
     let root = new_root("unknown");
     for (name, value, remedy) in [
-        ("KAFKA_CFG_LISTENERS", "SASL_SSL://:1", "rename it to KAFKA_LISTENERS"),
-        ("KAFKA_CFG_NUM_PARTITIONS", "2", "rename it to KAFKA_NUM_PARTITIONS"),
-        ("KAFKA_CLIENT_PASSWORDS", "hunter2", "remove it"),
-        ("KAFKA_TLS_CLIENT_AUTH", "required", "correct it to KAFKA_SSL_CLIENT_AUTH"),
+        ("KAFKA_CFG_LOG_RETENSION_MS", "-1", "correct it to KAFKA_LOG_RETENTION_MS"),
+        ("KAFKA_ADMIN_PASSWORD", "hunter2", "remove it"),
+        ("KAFKA_CREATE_TOPICS", "orders:1:1", "run kafka-topics.sh --create"),
+        ("KAFKA_NODE_ID_COMMAND", "hostname", "set KAFKA_NODE_ID instead"),
+        ("HOSTNAME_COMMAND", "hostname", "set KAFKA_ADVERTISED_LISTENERS instead"),
         ("KAFKA_LOG_RETENSION_MS", "-1", "correct it to KAFKA_LOG_RETENTION_MS"),
         ("KAFKA_DATA_DIR", "/data", "remove it"),
         ("KAFKA_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH", "required", "write __ for _"),

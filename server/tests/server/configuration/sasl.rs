@@ -55,6 +55,14 @@ fn passwords_cross_the_network_without_encryption_only_if_that_is_allowed() {
     );
     assert_refused(&text, "PLAIN credentials");
     assert_refused(&format!("{text}millrace.allow.plaintext.non.loopback=false"), "SASL_SSL");
+    let local = format!("{text}advertised.listeners=IN://localhost:1\n");
+    let notices = load(&local).expect("starts").notices;
+    assert!(notices.iter().any(|it| it.message.contains("PLAIN credentials")), "{notices:?}");
+    assert_refused(&format!("{local}millrace.allow.plaintext.non.loopback=false"), "SASL_SSL");
+    let second = "listeners=IN://:1,B://:2\nadvertised.listeners=IN://localhost:1,B://b:2\n\
+                  listener.security.protocol.map=IN:SASL_PLAINTEXT,B:SASL_PLAINTEXT\n";
+    let users = format!("listener.name.b.plain.sasl.jaas.config={PLAIN_MODULE} user_a=hunter2;");
+    assert_refused(&format!("{text}{second}{users}"), "listener IN and B send");
     for more in ["millrace.allow.plaintext.non.loopback=true", LISTENER, SCRAM] {
         let notices = load(&format!("{text}{more}")).expect("starts").notices;
         assert!(!notices.iter().any(|it| it.message.contains("credentials")), "{notices:?}");

@@ -1,0 +1,69 @@
+//! What the images of Kafka with ZooKeeper were configured with: a host and a port instead of listeners, and commands in variables.
+
+use super::unknown::variable_name;
+use super::variables::{ADVERTISED, LISTENERS, OtherSources, Variables};
+
+/// The settings that `listeners` and `advertised.listeners` replaced in Kafka 3.0.
+const ADDRESS_SETTINGS: [&str; 4] =
+    ["host.name", "port", "advertised.host.name", "advertised.port"];
+
+/// Variables with a shell command, and the setting that its output is for.
+const COMMANDS: [(&str, &str); 8] = [
+    ("BROKER_ID_COMMAND", "node.id"),
+    ("KAFKA_BROKER_ID_COMMAND", "node.id"),
+    ("KAFKA_NODE_ID_COMMAND", "node.id"),
+    ("HOSTNAME_COMMAND", ADVERTISED),
+    ("PORT_COMMAND", ADVERTISED),
+    ("RACK_COMMAND", "broker.rack"),
+    ("KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND", "controller.quorum.voters"),
+    ("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS_COMMAND", "controller.quorum.bootstrap.servers"),
+];
+
+/// Whether the variable has a command.
+pub(super) fn is_command(name: &str) -> bool {
+    COMMANDS.iter().any(|(known, _)| *known == name)
+}
+
+/// Converts the host and the port to listeners, and refuses commands whose settings are missing. Returns the settings that have been
+/// converted.
+pub(super) fn apply(variables: &mut Variables, others: &OtherSources<'_>) -> Vec<&'static str> {
+    let configured = variables.preview(others);
+    for (name, key) in COMMANDS {
+        let is_missing = configured.configured(key).is_none_or(|value| value.contains(name));
+        if is_missing && others.environment.get(name).is_some_and(|command| !command.is_empty()) {
+            let message = format!(
+                "millrace does not run commands from variables: set {0} instead, or start with sh -c '{0}=$(...) exec \
+                 /etc/kafka/docker/run'",
+                variable_name(key)
+            );
+            variables.refuse(name, &message);
+        }
+    }
+    // Kafka with KRaft ignores these settings.
+    if configured.is_explicit("process.roles") {
+        return Vec::new();
+    }
+    let [host, port, advertised_host, advertised_port] = ADDRESS_SETTINGS.map(|key| {
+        let value =
+            configured.configured(key).map(str::trim_ascii).filter(|value| !value.is_empty())?;
+        Some((key, value))
+    });
+    let mut converted = Vec::new();
+    let mut convert = |key,
+                       host: Option<(&'static str, &str)>,
+                       port: Option<(&'static str, &str)>,
+                       default_host| {
+        let Some((source, _)) = host.or(port).filter(|_| !configured.is_explicit(key)) else {
+            return;
+        };
+        let name = variables.name_of(source);
+        converted.extend([host, port].into_iter().flatten().map(|(key, _)| key));
+        let (host, port) = (host.map_or(default_host, |it| it.1), port.map_or("9092", |it| it.1));
+        variables.imply(&name, key, format!("PLAINTEXT://{host}:{port}"));
+    };
+    convert(LISTENERS, host, port, "");
+    if advertised_host.or(advertised_port).is_some() {
+        convert(ADVERTISED, advertised_host.or(host), advertised_port.or(port), "localhost");
+    }
+    converted
+}

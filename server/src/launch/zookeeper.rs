@@ -1,0 +1,108 @@
+//! Refuses the data and the clusters of Kafka with ZooKeeper.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
+
+use crate::config::BrokerConfig;
+use crate::config::zookeeper::sign_of_cluster;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ZooKeeperError {
+    #[error(
+        "Kafka with ZooKeeper has written {}, so its topics, users and ACLs are in ZooKeeper, which millrace does not use: migrate \
+         the cluster to KRaft with Kafka 3.9 first, or start with an empty directory", .0.display()
+    )]
+    Data(PathBuf),
+    #[error(
+        "zookeeper.connect is set and {0}, so this may be one of several brokers, which cannot find each other without ZooKeeper: \
+         if it is the only broker, remove zookeeper.connect or its variable; otherwise give all nodes process.roles, \
+         controller.quorum.voters and a controller listener instead"
+    )]
+    Cluster(String),
+}
+
+/// Refuses a node that would begin a new metadata log although ZooKeeper has its metadata, or that of its cluster.
+pub(super) fn check(config: &BrokerConfig) -> Result<(), ZooKeeperError> {
+    // The controllers of another node have the metadata, and the cluster id is compared with theirs.
+    if config.cluster.is_some() && config.controller.is_none() {
+        return Ok(());
+    }
+    let configured = config.settings.explicit("metadata.log.dir").map(|dir| Path::new(dir.trim()));
+    let mut dirs = config.log_dirs.iter().map(PathBuf::as_path).chain(configured);
+    if dirs.any(|dir| dir.join(METADATA_DIR).exists()) {
+        return Ok(());
+    }
+    if let Some(dir) = config.log_dirs.iter().find(|dir| has_zookeeper_format(dir)) {
+        return Err(ZooKeeperError::Data(dir.clone()));
+    }
+    sign_of_cluster(config).map_or(Ok(()), |sign| Err(ZooKeeperError::Cluster(sign)))
+}
+
+/// The engine reports a file that cannot be read or parsed.
+fn has_zookeeper_format(log_dir: &Path) -> bool {
+    let path = log_dir.join(META_PROPERTIES);
+    let bytes = path.is_file().then(|| fs::read(path).ok()).flatten();
+    let meta = bytes.and_then(|bytes| MetaProperties::from_bytes(&bytes).ok());
+    meta.is_some_and(|meta| meta.version == 0 && meta.node_id.is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{HostEnvironment, load};
+
+    /// `settings` are separated by spaces.
+    fn refusal(log_dir: &Path, settings: &str) -> Option<String> {
+        let text = format!("log.dirs={}\n{}", log_dir.display(), settings.replace(' ', "\n"));
+        let host = HostEnvironment { cores: 1, host_name: Some("box".to_owned()) };
+        let config = load(text.as_bytes(), &[], &host).unwrap().config;
+        check(&config).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn at_most_one_broker_of_a_zookeeper_cluster_starts() {
+        let new = Path::new("/nonexistent");
+        for server in ["localhost:2181", "zookeeper:2181/kafka"] {
+            for first_id in [0, 1] {
+                let starts = |index: &i32| {
+                    let (id, port) = (first_id + index, 9092 + index);
+                    let text = format!(
+                        "zookeeper.connect={server} broker.id={id} listeners=PLAINTEXT://:{port}"
+                    );
+                    refusal(new, &text).is_none()
+                };
+                assert_eq!((0..3).filter(starts).count(), 1, "{server} {first_id}");
+            }
+        }
+        for (settings, sign) in [
+            ("broker.id=1 offsets.topic.replication.factor=3", "replication.factor is 3"),
+            ("broker.id=1 zookeeper.connect=a:2181,b:2181", "several servers"),
+            ("listeners=PLAINTEXT://:9092", "broker.id is not set"),
+            ("listeners=PLAINTEXT://:9092 broker.id=-1", "broker.id is not set"),
+        ] {
+            let found = refusal(new, &format!("zookeeper.connect=a:2181 {settings}")).unwrap();
+            assert!(found.contains(sign) && found.contains("remove zookeeper.connect"), "{found}");
+        }
+        for settings in
+            ["", "broker.id=2 process.roles=broker,controller", "broker.id=2 zookeeper.connect="]
+        {
+            assert_eq!(refusal(new, &format!("zookeeper.connect=a:2181 {settings}")), None);
+        }
+    }
+
+    #[test]
+    fn data_of_zookeeper_is_refused_until_it_has_a_metadata_log() {
+        let dir = std::env::temp_dir().join(format!("millrace-zookeeper-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join(META_PROPERTIES), "version=0\nbroker.id=2\ncluster.id=a\n").unwrap();
+        assert!(refusal(&dir, "broker.id=2").unwrap().contains("migrate the cluster to KRaft"));
+        let broker = "broker.id=2 process.roles=broker controller.quorum.voters=1@a:9093";
+        assert_eq!(refusal(&dir, broker), None);
+        fs::create_dir(dir.join(METADATA_DIR)).unwrap();
+        assert_eq!(refusal(&dir, "broker.id=2 zookeeper.connect=a:2181"), None);
+        fs::remove_dir_all(dir).unwrap();
+    }
+}

@@ -1,11 +1,19 @@
-//! What the images of Kafka with ZooKeeper were configured with: a host and a port instead of listeners, and commands in variables.
+//! What the images of Kafka with ZooKeeper were configured with: a host and a port instead of listeners, its authorizers, and commands
+//! in variables.
 
 use super::unknown::variable_name;
-use super::variables::{ADVERTISED, LISTENERS, OtherSources, Variables};
+use super::variables::{ADVERTISED, LISTENERS, OtherSources, Variable, Variables};
+use crate::config::Notice;
+use crate::config::authorizer::{CLASS_NAME, STANDARD_AUTHORIZER};
+use crate::config::settings::Settings;
 
 /// The settings that `listeners` and `advertised.listeners` replaced in Kafka 3.0.
 const ADDRESS_SETTINGS: [&str; 4] =
     ["host.name", "port", "advertised.host.name", "advertised.port"];
+
+/// The authorizers that keep their ACLs in ZooKeeper. They decide as the standard one does.
+const ZOOKEEPER_AUTHORIZERS: [&str; 2] =
+    ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
 
 /// Variables with a shell command, and the setting that its output is for.
 const COMMANDS: [(&str, &str); 8] = [
@@ -43,6 +51,7 @@ pub(super) fn apply(variables: &mut Variables, others: &OtherSources<'_>) -> Vec
     if configured.is_explicit("process.roles") {
         return Vec::new();
     }
+    replace_authorizer(&configured, variables);
     let [host, port, advertised_host, advertised_port] = ADDRESS_SETTINGS.map(|key| {
         let value =
             configured.configured(key).map(str::trim_ascii).filter(|value| !value.is_empty())?;
@@ -66,4 +75,18 @@ pub(super) fn apply(variables: &mut Variables, others: &OtherSources<'_>) -> Vec
         convert(ADVERTISED, advertised_host.or(host), advertised_port.or(port), "localhost");
     }
     converted
+}
+
+fn replace_authorizer(configured: &Settings, variables: &mut Variables) {
+    if !configured.text(CLASS_NAME).is_some_and(|class| ZOOKEEPER_AUTHORIZERS.contains(&class)) {
+        return;
+    }
+    let name = variables.name_of(CLASS_NAME);
+    let message = format!(
+        "using {STANDARD_AUTHORIZER}, which does not have the ACLs in ZooKeeper: add them with kafka-acls.sh"
+    );
+    variables.notices.push(Notice::warning(&name, message));
+    variables
+        .by_setting
+        .insert(CLASS_NAME.to_owned(), Variable { name, value: STANDARD_AUTHORIZER.to_owned() });
 }

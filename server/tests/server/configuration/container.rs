@@ -143,6 +143,16 @@ fn host_and_port_of_older_versions_become_listeners() {
 }
 
 #[test]
+fn authorizer_for_zookeeper_becomes_the_standard_one_with_a_warning() {
+    let root = new_root("authorizer");
+    let class = "KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
+    let LoadedConfig { config, notices } = load(&root, &[class], &[]).expect("starts");
+    assert!(config.authorizer.is_some_and(|it| !it.allows_unprotected));
+    assert!(format!("{notices:?}").contains("ACLs in ZooKeeper"), "{notices:?}");
+    load(&root, &[class, "KAFKA_PROCESS_ROLES=broker,controller"], &[]).expect_err("as in Kafka");
+}
+
+#[test]
 fn lists_may_have_empty_items_where_kafka_3_allows_them() {
     let config = start(
         "listeners=,PLAINTEXT://:1, ,C://:2,\nadvertised.listeners=PLAINTEXT://:3,\ncontroller.listener.names=C,\nlog.dirs=/a,,/b,",

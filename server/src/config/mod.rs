@@ -175,6 +175,9 @@ impl HostEnvironment {
     }
 }
 
+/// The file that every log directory has once a broker has used it.
+pub(crate) const META_PROPERTIES: &str = "meta.properties";
+
 /// The configuration file of a broker that is started without one. Like Kafka's files for development, it lets the first consumer
 /// of a group start at once. In production a delay avoids rebalances while several consumers start.
 const DEVELOPMENT_PROPERTIES: &str = "group.initial.rebalance.delay.ms=0\n";

@@ -4,10 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::METADATA_DIR;
-use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 
-use crate::config::BrokerConfig;
 use crate::config::zookeeper::sign_of_cluster;
+use crate::config::{BrokerConfig, META_PROPERTIES, properties};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ZooKeeperError {
@@ -45,8 +44,9 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), ZooKeeperError> {
 fn has_zookeeper_format(log_dir: &Path) -> bool {
     let path = log_dir.join(META_PROPERTIES);
     let bytes = path.is_file().then(|| fs::read(path).ok()).flatten();
-    let meta = bytes.and_then(|bytes| MetaProperties::from_bytes(&bytes).ok());
-    meta.is_some_and(|meta| meta.version == 0 && meta.node_id.is_some())
+    let meta = bytes.and_then(|bytes| properties::parse(&bytes).ok()).unwrap_or_default();
+    let has = |key: &str| meta.iter().any(|property| property.key == key);
+    has("broker.id") && !has("node.id")
 }
 
 #[cfg(test)]

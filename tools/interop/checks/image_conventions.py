@@ -10,8 +10,22 @@ from container import HOST_NAME, Container, Host
 from credentials import Authority
 
 from .confluent import QUIET, until
-from .image import (CLUSTER_ID, DATA, MAPPED, OPTIONS, RUNNING, advertise, consume, expect_record, expect_refusal, files, module_variables,
-                    script, settings, waiting_for)
+from .image import (
+    CLUSTER_ID,
+    DATA,
+    MAPPED,
+    OPTIONS,
+    RUNNING,
+    advertise,
+    consume,
+    expect_record,
+    expect_refusal,
+    files,
+    module_variables,
+    script,
+    settings,
+    waiting_for,
+)
 
 CONFIG = "/opt/bitnami/kafka/config"
 BITNAMI_USER = 1001

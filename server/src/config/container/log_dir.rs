@@ -4,11 +4,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use millrace_engine::log::meta_properties::META_PROPERTIES;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
-use crate::config::{BrokerConfig, ConfigErrors, Notice};
+use crate::config::{BrokerConfig, ConfigErrors, META_PROPERTIES, Notice};
 
 const VARIABLE: &str = "KAFKA_LOG_DIRS";
 const DATA_VOLUME: &str = "var/lib/kafka/data";

@@ -12,7 +12,7 @@ from typing import Self
 from check import Failed, expect
 from control_plane import ControlPlane, Object
 from loop_disk import run
-from pods import Pod
+from pods import Pod, kill
 
 # The zone, the internal and the external address of each node. Pods run on the node with their index.
 NODES = [(f"zone-{letter}", f"10.9.0.{200 + index}", f"10.9.0.{210 + index}") for index, letter in enumerate("abc")]
@@ -34,9 +34,11 @@ class Kubelet:
         self.ended = threading.Event()
         self.threads: list[threading.Thread] = []
         self.hosts = plane.work / "hosts"
+        self.hosts_lock = threading.Lock()
 
     def __enter__(self) -> Self:
         self.hosts.write_text("127.0.0.1 localhost\n")
+        self.hosts.with_name("nsswitch.conf").write_text("hosts: files\n")
         for index, (zone, *addresses) in enumerate(NODES):
             status = {"addresses": [{"type": kind, "address": it} for kind, it in zip(("InternalIP", "ExternalIP"), addresses)]}
             self.plane.send("/api/v1/nodes", {"metadata": {"name": f"node-{index}", "labels": {"topology.kubernetes.io/zone": zone}},
@@ -102,8 +104,17 @@ class Kubelet:
                service["selector"].items() <= pod.object["metadata"]["labels"].items(), f"the Service {name} does not publish {pod.name}")
         domain = f"{name}.{pod.namespace}.svc.cluster.local"
         if f" {pod.name}.{domain}\n" not in self.hosts.read_text():
-            with self.hosts.open("a") as hosts:
+            with self.hosts_lock, self.hosts.open("a") as hosts:
                 hosts.write(f"{pod.address} {pod.name}.{domain}\n{pod.address} {domain}\n")
+
+    def publish_services(self, namespace: str) -> None:
+        """Updates the absolute names of the Services that have an address. No line of the file moves, because pods are reading it."""
+        services, suffix = self.plane.objects(namespace, "services").items(), f".{namespace}.svc.cluster.local.\n"
+        wanted = [f"{it['spec']['clusterIP']} {name}{suffix}" for name, it in services if it["spec"]["clusterIP"] != "None"]
+        with self.hosts_lock, self.hosts.open("r+") as hosts:
+            lines = [f"#{line[1:]}" if line.endswith(suffix) and line not in wanted else line for line in hosts]
+            hosts.seek(0)
+            hosts.writelines([*lines, *(line for line in wanted if line not in lines)])
 
     def start(self, pod: Pod) -> None:
         # Like the kubelet, waits for ConfigMaps and Secrets that do not exist yet.
@@ -161,8 +172,15 @@ class Kubelet:
 
     def terminate(self, pod: Pod) -> None:
         if "lifecycle" in pod.container:
+            self.publish_services(pod.namespace)
             pod.hook = pod.launch(pod.container, pod.container["lifecycle"]["preStop"]["exec"]["command"])
-            expect(pod.hook.wait() == 0, pod.failure("its preStop hook has failed"))
+            while pod.hook.poll() is None and not self.ended.wait(0.3):
+                self.publish_services(pod.namespace)
+            if self.ended.is_set():
+                kill(pod.hook, signal.SIGKILL)
+                pod.stop(signal.SIGKILL)
+                return
+            expect(pod.hook.returncode == 0, pod.failure("its preStop hook has failed"))
         self.before_stop(pod)
         # A JVM exits with 143 after SIGTERM.
         code = pod.stop()

@@ -23,10 +23,17 @@ from control_plane import ControlPlane, Object
 def sandbox(hosts: Path) -> list[str | Path]:
     """Returns the start of a command line of bubblewrap, with the system's programs and the names in `hosts`."""
     line = [provision.KUBERNETES / "bin" / "bwrap", "--unshare-pid", "--as-pid-1", "--unshare-uts", "--clearenv", "--proc", "/proc",
-            "--dev", "/dev", "--perms", "0755", "--dir", "/etc", "--ro-bind", hosts, "/etc/hosts"]
+            "--dev", "/dev", "--perms", "0755", "--dir", "/etc", "--ro-bind", hosts, "/etc/hosts",
+            "--ro-bind", hosts.with_name("nsswitch.conf"), "/etc/nsswitch.conf"]
     for path in ("/usr", "/bin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache", *Path("/etc").glob("java*")):
         line += ["--ro-bind-try", path, path]
     return line
+
+
+def kill(container: subprocess.Popen[bytes], number: signal.Signals) -> None:
+    """Sends a signal to the first process in a sandbox, unless that has ended."""
+    if container.poll() is None:
+        os.kill(int(Path(f"/proc/{container.pid}/task/{container.pid}/children").read_text()), number)
 
 
 class Pod:
@@ -122,7 +129,7 @@ class Pod:
     def stop(self, number: signal.Signals = signal.SIGTERM) -> int:
         """Sends a signal to the container's first process, and waits for the grace period at most. Returns the exit code."""
         assert self.process
-        os.kill(int(Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text()), number)
+        kill(self.process, number)
         return self.process.wait(self.spec["terminationGracePeriodSeconds"])
 
     def port(self, name: str) -> int:

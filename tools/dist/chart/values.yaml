@@ -52,8 +52,12 @@ broker:
   safeRestarts: true
   # The pause between two pods of a rolling update. A single node does not wait.
   minReadySeconds: 30
-  # A pod waits for the others during three quarters of this time at most.
-  terminationGracePeriodSeconds: 600
+  # After this time, a pod stops although the others are not in sync.
+  restartWaitSeconds: 600
+  # It waits this long instead while it has the last in-sync replica of a partition.
+  lastReplicaWaitSeconds: 86400
+  # For the shutdown. The chart adds the waits.
+  terminationGracePeriodSeconds: 120
   podDisruptionBudget: {enabled: true, maxUnavailable: 1}
   # Lines of the client.properties for provisioning and safeRestarts. The defaults are the credentials that brokers use with each other.
   clientSettings: {}
@@ -107,7 +111,8 @@ controller:
   # A pod is ready only while it is a voter and knows the leader, and waits before it stops until the others are a majority.
   safeRestarts: true
   minReadySeconds: 30
-  terminationGracePeriodSeconds: 300
+  restartWaitSeconds: 600
+  terminationGracePeriodSeconds: 60
   podDisruptionBudget: {enabled: true, maxUnavailable: 1}
   clientSettings: {}
   env: []

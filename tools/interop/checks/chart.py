@@ -66,9 +66,11 @@ def expect_all_options(release: Release) -> None:
     expect(found_rules == [(9092, 2), (9095, 0), (9644, 1)], f"an empty list of clients admits some: {rules}")
     error = release.apply("--set=controller.replicas=5", code=1)
     expect("controller.replicas must stay 3" in error, error)
-    release.apply(CLUSTER, values=ALL_OPTIONS | {"controller": ROLE_OPTIONS | {"securityProtocol": "SSL"}})
-    expect("in-sync" not in json.dumps(release.stateful_sets()) and "securityProtocol changes" in release.notes,
-           f"a change of protocol would wait for ever:\n{release.notes}")
+    # The second upgrade finds the new protocol in the ConfigMap, but the old one in the pods.
+    for _ in range(2):
+        release.apply(CLUSTER, values=ALL_OPTIONS | {"controller": ROLE_OPTIONS | {"securityProtocol": "SSL"}})
+        expect("in-sync" not in json.dumps(release.stateful_sets()) and "securityProtocol changes" in release.notes,
+               f"a change of protocol would wait for ever:\n{release.notes}")
 
 
 def expect_stable_kinds(release: Release) -> None:
@@ -116,10 +118,10 @@ def expect_single_node(release: Release) -> None:
     expect(not re.search("ERROR|unknown setting|no effect", pod.log.read_text()), pod.failure("it has logged errors or useless settings"))
 
 
-def expect_external_clients(addresses: list[tuple[str, int]], record: str, *flags: str) -> None:
+def expect_external_clients(addresses: list[tuple[str, int]], record: str) -> None:
     """This process cannot resolve the names of pods."""
     wanted = [f"{host}:{port}" for host, port in addresses]
-    kcat = ["kcat", "-b", wanted[0], "-t", "orders", *flags]
+    kcat = ["kcat", "-b", wanted[0], "-t", "orders"]
     found = sorted(broker["name"] for broker in json.loads(run([*kcat, "-L", "-J", "-m", "60"], seconds=90)[0])["brokers"])
     expect(found == wanted, f"the brokers advertise {found} instead of {wanted}")
     run([*kcat, "-P"], stdin=f"{record}\n", seconds=90)

@@ -20,7 +20,9 @@ from kubelet import Kubelet
 from load_balancers import expose
 from pods import Pod, sandbox
 
-from .chart import NEEDS, OPTIONS, expect_external_clients
+from . import confluent
+from .chart import NEEDS, OPTIONS
+from .secured import jaas
 
 # Without a pause between pods, only the probes and the hooks protect the replicas.
 NO_PAUSE = "--set=broker.minReadySeconds=0,controller.minReadySeconds=0"
@@ -103,6 +105,51 @@ def rolling_update(context: Context) -> None:
         context.note(f"{len(records)} records during {len(stopped)} restarts")
 
 
+@check("chart: an update spares the last in-sync replica, and ends after repairs and a change of protocol", needs=NEEDS, seconds=900,
+       long=True, **OPTIONS)
+def repairs(context: Context) -> None:
+    flags = ("--set=broker.replicas=2,controller.replicas=1,broker.restartWaitSeconds=20", NO_PAUSE)
+    with ControlPlane(context.work) as plane, Kubelet(plane, context.target.binary) as kubelet:
+        release = Release(kubelet, "repairs")
+        release.apply(*flags)
+        release.wait_until_ready()
+        release.kcat("-P", stdin="first\n")
+        failed, last = release.pod(0), release.pod(1)
+        kubelet.held.add(failed.name)
+        kubelet.until(lambda: not failed.is_running(), "the pod still runs")
+        release.apply(*flags, "--set=broker.podAnnotations.repair=yes")
+        kubelet.until(lambda: last.hook, "the update does not begin")
+        time.sleep(35)
+        expect(last.is_running() and not kubelet.failures, "the last in-sync replica has stopped after restartWaitSeconds")
+        # The update would come to the broken pod last.
+        plane.send(failed.path, method="DELETE")
+        kubelet.until(lambda: release.pod(0) is not failed, "the pod is not replaced")
+        expect("repair" in release.pod(0).object["metadata"]["annotations"], "the deleted pod has returned with the old template")
+        kubelet.held.clear()
+        release.wait_until_ready()
+
+        # The running pods have their hooks, and the first attempt has a mistake.
+        def change_protocol(password: str) -> None:
+            settings = {"sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.inter.broker.protocol": "PLAIN",
+                        "listener.name.sasl_plaintext.plain.sasl.jaas.config": jaas("PLAIN", username="a", password=password, user_a="right")}
+            release.apply(*flags, values={"broker": {"securityProtocol": "SASL_PLAINTEXT", "settings": settings}})
+
+        last = release.pod(1)
+        kubelet.before_stop = lambda pod: kubelet.held.add(pod.name) if pod is last else None
+        change_protocol("wrong")
+        kubelet.until(lambda: release.pod(1) is not last, "the update does not begin")
+        last = release.pod(1)
+        change_protocol("right")
+        kubelet.until(lambda: release.pod(1) is not last, "the correction does not begin")
+        kubelet.held.clear()
+        release.wait_until_ready()
+        change_protocol("right")
+        expect("WARNING" not in release.notes, f"the protection does not return:\n{release.notes}")
+        release.wait_until_ready()
+        login = ("security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", "sasl.username=a", "sasl.password=right")
+        expect_records(release.kcat("-C", "-e", *(f"-X{setting}" for setting in login)), ["first"])
+
+
 def start_brokers_first(release: Release, *flags: str) -> None:
     """Pods start in any order, so brokers have to wait until the names of the controllers exist."""
     kubelet = release.kubelet
@@ -166,9 +213,10 @@ def issue_certificates(release: Release, authority: Authority) -> str:
     return Identity(authority.key.parent, NAME).certificate.read_text()
 
 
-@check("chart: the manual's secured cluster has its certificates, users, ACLs and monitors", needs=(*NEEDS, "custom-resources"),
+@check("chart: the manual's secured cluster has its certificates, users, ACLs and monitors", needs=(*NEEDS, "custom-resources", "venv"),
        seconds=900, long=True, **OPTIONS)
 def secured_cluster(context: Context) -> None:
+    from confluent_kafka import Consumer, TopicPartition
     manual = (provision.ROOT / "docs/reference/chart.md").read_text().split("## A secured cluster")[1]
     with ControlPlane(context.work) as plane, Kubelet(plane, context.target.binary) as kubelet:
         define_custom_resources(plane)
@@ -185,26 +233,40 @@ def secured_cluster(context: Context) -> None:
         addresses = expose(kubelet, release.namespace)
         expect_monitors(release)
 
-        def login(user: str, password: str) -> list[str]:
-            return [f"-X{setting}" for setting in ("security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512", f"sasl.username={user}",
-                                                   f"sasl.password={password}", f"ssl.ca.location={authority.certificate}")]
+        # kcat's librdkafka is older than 2.6.1, whose SCRAM nonce Kafka 4 refuses too.
+        def login(user: str, password: str) -> dict[str, str]:
+            return {"bootstrap.servers": "{}:{}".format(*addresses[0]), "security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512",
+                    "sasl.username": user, "sasl.password": password, "ssl.ca.location": str(authority.certificate)}
 
-        expect_external_clients(addresses, "first", *login("alice", "alice-secret"))
+        expect(produce(login("alice", "alice-secret"), addresses) == [None], "alice cannot write")
         odd = {"users": [{"name": ODD_USER, "passwordSecret": {"name": "odd", "key": "key"}}],
                "acls": [{"principal": f"User:{ODD_USER}", "operations": ["Read"], "resource": {"type": "topic", "name": "ord", "patternType": "prefixed"}},
                         {"principal": "User:alice", "type": "deny", "operations": ["Alter"], "resource": {"type": "cluster"}}]}
         release.apply(*flags, *(f"--set-json=provisioning.{key}={json.dumps(it)}" for key, it in odd.items()))
-        kcat = ["kcat", "-b", "{}:{}".format(*addresses[0]), "-t", "orders", *login(ODD_USER, ODD_PASSWORD)]
-        expect_records(run([*kcat, "-C", "-e"], seconds=90)[0], ["first"])
-        expect("authorization failed" in run([*kcat, "-P"], stdin="denied\n", code=1)[1], "a user may write without an ACL")
+        reader = Consumer({**login(ODD_USER, ODD_PASSWORD), "group.id": "unused", "enable.auto.commit": False, **confluent.QUIET})
+        reader.assign([TopicPartition("orders", 0, 0)])
+        confluent.read(reader, 1, 90)
+        reader.close()
+        expect("authorization failed" in str(produce(login(ODD_USER, ODD_PASSWORD), addresses)), "a user may write without an ACL")
         visible = json.dumps([plane.objects("secure", "configmaps"), plane.objects("secure", "pods"), release.job_log()])
         expect("w=ord" not in visible and "alice-secret" not in visible, "a password has left its Secret")
         expect_renewal(release, authority, addresses[0])
         # The hooks of the pods have to log in, and the Job finds everything in place.
         release.apply(*flags, restart(1))
         release.wait_until_ready()
-        expect_external_clients(addresses, "second", *login("alice", "alice-secret"))
+        expect(produce(login("alice", "alice-secret"), addresses) == [None], "alice cannot write after the update")
         release.apply(*flags, restart(1), "--set=metrics.serviceMonitor.enabled=false,metrics.podMonitor.enabled=true")
+
+
+def produce(login: dict[str, str], addresses: list[tuple[str, int]]) -> list[object]:
+    """Sends a record from outside Kubernetes. Returns its error, which is `None` after a success."""
+    from confluent_kafka import Producer
+    producer, errors = Producer({**login, **confluent.QUIET}), list[object]()
+    found = sorted((broker.host, broker.port) for broker in producer.list_topics(timeout=60).brokers.values())
+    expect(found == addresses, f"the brokers advertise {found} instead of {addresses}")
+    producer.produce("orders", b"record", partition=0, callback=lambda error, _: errors.append(error))
+    producer.flush(90)
+    return errors
 
 
 def expect_monitors(release: Release) -> None:

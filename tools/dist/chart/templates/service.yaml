@@ -19,4 +19,15 @@ spec:
     {{- if and ($.Values.metrics.serviceMonitor).enabled (include "millrace.hasMetrics" (list $ $role)) }}
     - {name: admin, port: 9644}
     {{- end }}
+{{- if include "millrace.hasHook" (list $ $role) }}
+---
+# Pods wait for each other only while this name exists. An upgrade cannot change the hooks of running pods, nor the files of terminating ones.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "millrace.metadata" (list $ (dict "name" (print (include "millrace.name" (list $ $role)) "-guard")) $role) | nindent 2 }}
+spec:
+  ports:
+    - {name: unused, port: 1}
+{{- end }}
 {{- end }}

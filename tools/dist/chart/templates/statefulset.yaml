@@ -11,6 +11,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- $installed := dict "millrace/controllers" (toString $.Values.controller.replicas) "millrace/kind" $kind }}
+  {{- with include "millrace.interruption" $context }}{{ $_ := set $installed "millrace/interruption" . }}{{ end }}
   {{- include "millrace.metadata" (list $ (dict "annotations" $installed) $role) | nindent 2 }}
 spec:
   replicas: {{ $values.replicas }}
@@ -18,7 +19,12 @@ spec:
   # A new cluster needs all its controllers, and after an outage the first pod may need the others to become ready. Updates still
   # restart one pod at a time.
   podManagementPolicy: Parallel
-  updateStrategy: {type: {{ $values.updateStrategy }}}
+  updateStrategy:
+    type: {{ $values.updateStrategy }}
+    {{- if eq $values.updateStrategy "RollingUpdate" }}
+    # Otherwise a broken pod that is deleted during an update would return with the old template, while the update waits for it.
+    rollingUpdate: {partition: 0}
+    {{- end }}
   {{- if gt (int $values.replicas) 1 }}
   minReadySeconds: {{ $values.minReadySeconds }}
   {{- end }}
@@ -30,7 +36,7 @@ spec:
       {{- include "millrace.podMetadata" (list $ $annotations $role) | nindent 6 }}
     spec:
       {{- include "millrace.pod" $context | nindent 6 }}
-      terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ include "millrace.gracePeriod" $context }}
       {{- with include "millrace.serviceAccount" $context }}
       serviceAccountName: {{ quote . }}
       {{- end }}

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import signal
 import subprocess
 import threading
 import time
@@ -140,6 +141,28 @@ def empty_under_load(context: Context) -> None:
     expect_no_throttle()
 
 
+def continue_without_throttle(context: Context) -> None:
+    """At the rate of the interrupted run, the moves would take hours."""
+    arguments = ("rebalance", "--topic", TOPIC, "--replication-factor", 3)
+    before, node = throttles(context, TOPIC, 1, 2, 3), context.broker.brokers[3]
+
+    def start_and_interrupt() -> None:
+        with running(context, *arguments, "--execute", "--throttle", "1K") as process:
+            confluent.until(lambda: moving(context), "no move starts")
+            process.send_signal(signal.SIGINT)
+            expect(process.wait(60) == 130, "SIGINT does not end the command")
+
+    start_and_interrupt()
+    node.stop()
+    expect("broker 3 is not running, and may keep" in tool(context, *arguments, "--cancel"), "--cancel is silent about a rate that stays")
+    node.start()
+    confluent.until(lambda: "Nothing was changed" in run([program(), *arguments, "--bootstrap-server", context.bootstrap], code=None)[0],
+                    "broker 3 does not return", 60)
+    start_and_interrupt()
+    tool(context, *arguments, "--execute", "--no-throttle")
+    confluent.until(lambda: throttles(context, TOPIC, 1, 2, 3) == before, "a throttle is left")
+
+
 @check("decommission: empties a broker under load, after it was killed, and leaves no throttle", **OPTIONS)
 def decommission(context: Context) -> None:
     with three_nodes(context, SETTINGS | TWO_REPLICAS) as cluster:
@@ -148,6 +171,7 @@ def decommission(context: Context) -> None:
         empty_under_load(context)
         out = tool(context, "decommission", 3)
         expect(f"remove-controller --controller-id 3 --controller-directory-id {directory}" in out, f"the steps for a voter: {out}")
+        continue_without_throttle(context)
 
 
 @check("decommission: empties a broker of Apache Kafka", **OPTIONS | {"needs": ("jars", "venv"), "seconds": 500}, long=True)

@@ -125,6 +125,9 @@ impl Task<'_> {
         mut moves: Vec<Move>,
         out: &mut Output<'_>,
     ) -> Result<Snapshot, CommandError> {
+        if self.args.no_throttle {
+            self.remove_throttle(admin, throttle, &snapshot)?;
+        }
         let mut is_first = true;
         loop {
             let obstacles = self.obstacles(&snapshot);
@@ -144,9 +147,36 @@ impl Task<'_> {
             snapshot = self.read(admin)?;
             moves = self.plan(&snapshot, goal)?.1;
         }
-        remove_throttle(admin, throttle, &snapshot)?;
+        self.remove_throttle(admin, throttle, &snapshot)?;
         self.elect_preferred_leaders(admin, &snapshot, out)?;
         Ok(snapshot)
+    }
+
+    /// Without these permissions, no run of this user can have set a throttle.
+    fn remove_throttle(
+        &self,
+        admin: &mut Admin,
+        throttle: &mut Throttle,
+        snapshot: &Snapshot,
+    ) -> Result<(), CommandError> {
+        const NEEDED: [Permission; 2] = [Permission::DescribeConfigs, Permission::AlterConfigs];
+        let is_granted = |granted: i32| NEEDED.iter().all(|it| it.is_in(granted));
+        if !is_granted(snapshot.cluster_permissions) {
+            return Ok(());
+        }
+        // A run for other topics may still need the rates of the brokers.
+        let moving = snapshot.moving.keys().map(|name| name.topic.as_str()).collect();
+        let others = snapshot::metadata(admin, Some(&moving))?.topics;
+        let topics = snapshot.metadata.topics.iter().chain(&others);
+        let topics = topics
+            .filter(|(_, it)| it.error_code == 0 && is_granted(it.topic_authorized_operations));
+        let topics = topics.map(|(name, _)| name.clone()).collect();
+        let running = snapshot.brokers.iter().filter(|(_, broker)| broker.is_running);
+        let mut brokers: BTreeSet<_> = running.map(|(id, _)| *id).collect();
+        brokers.extend(self.own_moves(snapshot).iter().flat_map(|it| it.from.iter().chain(&it.to)));
+        let mut throttled = requests::list(admin)?;
+        throttled.retain(|name, it| !(self.args.no_throttle && self.owns(name, it)));
+        Ok(throttle.remove(admin, topics, brokers, &throttled)?)
     }
 
     fn print_limits(&self, out: &mut Output<'_>) -> Result<(), CommandError> {
@@ -199,7 +229,7 @@ impl Task<'_> {
         checks::permissions(self, snapshot, &[])?;
         let moves = self.own_moves(snapshot);
         let refused = requests::cancel(admin, moves.iter().map(|it| &it.partition))?;
-        remove_throttle(admin, &mut Throttle::new(None), snapshot)?;
+        self.remove_throttle(admin, &mut Throttle::new(None), snapshot)?;
         refused.into_values().next().map_or(Ok(()), Err)?;
         let count = moves.len();
         out.event(json!({"event": "cancelled", "moves": count}))?;
@@ -231,28 +261,6 @@ impl Task<'_> {
         (1..).zip(&steps).try_for_each(|(number, step)| out.line(format!("  {number}. {step}")))?;
         Ok(ExitCode::SUCCESS)
     }
-}
-
-/// Without these permissions, no run of this user can have set a throttle.
-fn remove_throttle(
-    admin: &mut Admin,
-    throttle: &mut Throttle,
-    snapshot: &Snapshot,
-) -> Result<(), CommandError> {
-    const NEEDED: [Permission; 2] = [Permission::DescribeConfigs, Permission::AlterConfigs];
-    let is_granted = |granted: i32| NEEDED.iter().all(|it| it.is_in(granted));
-    if !is_granted(snapshot.cluster_permissions) {
-        return Ok(());
-    }
-    // A run for other topics may still need the rates of the brokers.
-    let moving = snapshot.moving.keys().map(|name| name.topic.as_str()).collect();
-    let others = snapshot::metadata(admin, Some(&moving))?.topics;
-    let topics = snapshot.metadata.topics.iter().chain(&others);
-    let topics =
-        topics.filter(|(_, it)| it.error_code == 0 && is_granted(it.topic_authorized_operations));
-    let topics = topics.map(|(name, _)| name.clone()).collect();
-    let running = snapshot.brokers.iter().filter(|(_, broker)| broker.is_running);
-    Ok(throttle.remove(admin, topics, running.map(|(id, _)| *id).collect())?)
 }
 
 fn next_steps(id: NodeId, admin: &mut Admin, snapshot: &Snapshot) -> Vec<String> {

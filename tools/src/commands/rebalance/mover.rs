@@ -25,13 +25,13 @@ use crate::output::Output;
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the metadata of a broker may lag behind the controller.
+/// How long a broker and the controller may disagree.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(15);
 
 struct ActiveMove {
     planned: Move,
-    /// When the controller last had it in progress.
-    seen_at: Instant,
+    /// Since when it is neither in progress nor complete.
+    unclear_since: Option<Instant>,
 }
 
 pub(super) struct Mover<'a> {
@@ -62,9 +62,9 @@ impl<'a> Mover<'a> {
             bytes_total: all().map(Move::bytes_to_copy).fold(0, u64::saturating_add),
             ..Progress::default()
         };
-        let active = adopted
-            .into_iter()
-            .map(|planned| (planned.partition.clone(), ActiveMove { planned, seen_at: now() }));
+        let active = adopted.into_iter().map(|planned| {
+            (planned.partition.clone(), ActiveMove { planned, unclear_since: None })
+        });
         let (active, queue) = (active.collect(), moves.into());
         Self { task, admin, throttle, queue, active, progress, is_outdated: false }
     }
@@ -108,14 +108,14 @@ impl<'a> Mover<'a> {
         for (name, mut active) in std::mem::take(&mut self.active) {
             let replicas = snapshot::find(metadata, &name).map(|it| &it.replica_nodes);
             if moving.get(&name).is_some_and(|it| it.target() == active.planned.to) {
-                active.seen_at = now();
+                active.unclear_since = None;
             } else if replicas.is_none_or(|ids| *ids == active.planned.to) {
                 // A deleted topic needs no move either.
                 self.progress.moves_done += 1;
                 let bytes = active.planned.bytes_to_copy();
                 self.progress.bytes_done = self.progress.bytes_done.saturating_add(bytes);
                 continue;
-            } else if now() > active.seen_at + METADATA_LAG_MAX {
+            } else if now() > *active.unclear_since.get_or_insert_with(now) + METADATA_LAG_MAX {
                 return invalid(format!(
                     "another command has cancelled or changed the move of {name} to {}",
                     join(&active.planned.to)
@@ -160,10 +160,7 @@ impl<'a> Mover<'a> {
                 copying.map(|it| (it.partition.clone(), Reassignment::between(&it.from, &it.to)));
             self.throttle.apply(self.admin, &moves.collect(), moving)?;
         }
-        let targets: Vec<_> = next.iter().map(|it| (&it.partition, Some(&it.to[..]))).collect();
-        // Outdated metadata can show the extra replica of a reassignment, which must not stay for good.
-        let keeps_factor = self.task.goal.replication_factor.is_none();
-        let mut refused = requests::alter(self.admin, &targets, keeps_factor)?;
+        let mut refused = self.request(&next)?;
         for planned in next {
             match refused.remove(&planned.partition) {
                 Some(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
@@ -172,11 +169,32 @@ impl<'a> Mover<'a> {
                 Some(error) => return Err(error),
                 None => {
                     let name = planned.partition.clone();
-                    self.active.insert(name, ActiveMove { planned, seen_at: now() });
+                    self.active.insert(name, ActiveMove { planned, unclear_since: None });
                 }
             }
         }
         Ok(())
+    }
+
+    /// Returns the partitions that the controller has refused. It learns only from a heartbeat that a broker is no longer cordoned.
+    fn request(
+        &mut self,
+        moves: &[Move],
+    ) -> Result<BTreeMap<NamedPartition, RequestError>, RequestError> {
+        let mut targets: Vec<_> =
+            moves.iter().map(|it| (&it.partition, Some(&it.to[..]))).collect();
+        // Outdated metadata can show the extra replica of a reassignment, which must not stay for good.
+        let keeps_factor = self.task.goal.replication_factor.is_none();
+        let deadline = now() + METADATA_LAG_MAX;
+        let may_pass = |it: &RequestError| it.code() == Some(ErrorCode::InvalidReplicaAssignment);
+        loop {
+            let refused = requests::alter(self.admin, &targets, keeps_factor)?;
+            if !refused.values().any(may_pass) || now() >= deadline {
+                return Ok(refused);
+            }
+            targets.retain(|(name, _)| refused.contains_key(name));
+            sleep(POLL_MAX);
+        }
     }
 
     /// The progress, including what the active moves have copied.

@@ -149,24 +149,25 @@ impl Throttle {
         Ok(!self.topics.is_empty())
     }
 
-    /// Removes what any run has set for these topics and brokers, except what reassignments in progress still need.
+    /// Removes what any run has set for these topics and brokers, except what the reassignments `moving` still need.
     pub(super) fn remove(
         &mut self,
         admin: &mut Admin,
         mut topics: BTreeSet<String>,
         mut brokers: BTreeSet<NodeId>,
+        moving: &Reassignments,
     ) -> Result<(), RequestError> {
-        let moving = requests::list(admin)?;
         topics.extend(self.topics.iter().cloned());
         brokers.extend(self.rates.keys());
-        if self.rewrite_lists(admin, topics, BTreeMap::new(), &moving)? {
-            brokers.retain(|id| !moving.values().any(|it| it.replicas.contains(id)));
+        if self.rewrite_lists(admin, topics, BTreeMap::new(), moving)? {
+            // The other run sets the rate of a broker only once, and may use any broker for its next moves.
+            return Ok(());
         }
         for id in brokers {
             let written = self.rates.remove(&id).unwrap_or_default();
-            if !unless_stopped(free_broker(admin, id, &written))? && !written.is_empty() {
+            if !unless_stopped(free_broker(admin, id, &written))? {
                 print_warning(&format!(
-                    "broker {id} is not running, and keeps its throttled rates: `rebalance --cancel` removes them when it is back"
+                    "broker {id} is not running, and may keep throttled rates: `rebalance --cancel` removes them when it is back"
                 ));
             }
         }

@@ -215,13 +215,15 @@ impl<'a> Placement<'a> {
         }
         let after = &self.slots[at].nodes;
         let rack = &self.nodes[after[0]].broker.rack;
-        let is_elsewhere = |node: &usize| {
-            let other = &self.nodes[*node].broker.rack;
-            other.is_some() && other != rack
+        // The other rack may only be down for a moment, but the placement stays.
+        let is_elsewhere = |(position, node): (usize, &Node<'_>)| {
+            let Broker { rack: other, state, .. } = node.broker;
+            let counts = matches!(state, State::Open | State::Down) || before.contains(&position);
+            counts && other.is_some() && other != rack
         };
         let is_single = wanted > 1 && self.in_rack(at, after[0]) == wanted;
         match rack.clone().filter(|_| is_single && !self.overrides.allow_single_rack) {
-            Some(rack) if before.iter().chain(&self.open).any(is_elsewhere) => {
+            Some(rack) if self.nodes.iter().enumerate().any(is_elsewhere) => {
                 Err(Refusal::SingleRack { partition: partition(), rack })
             }
             _ => Ok(()),

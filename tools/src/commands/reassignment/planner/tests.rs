@@ -180,6 +180,8 @@ fn impossible_and_dangerous_plans_are_refused() {
     assert!(matches!(refusal(&cordoned), Refusal::TooFewBrokers { .. }));
     assert!(matches!(refusal(&leaving("abb")), Refusal::SingleRack { .. }));
     assert_eq!(plan(&leaving("abb"), allowing(true, false)).unwrap()[0].to, [2, 1]);
+    let other_rack_is_down = with_state(leaving("aaab"), 3, State::Down);
+    assert!(matches!(refusal(&other_rack_is_down), Refusal::SingleRack { .. }));
     let mut full = leaving("aaa");
     full.brokers.get_mut(&2).unwrap().room = Room { total: 18, largest: 9 };
     assert!(matches!(refusal(&full), Refusal::NoRoom { bytes: 10, .. }));

@@ -12,7 +12,7 @@ from target import TEST_SETTINGS, Kafka, Millrace
 
 from . import confluent
 from .controllers import OPTIONS
-from .features import TOPIC, share_consumer
+from .features import GROUP, TOPIC, share_consumer
 from .health_command import TOPIC_RESOURCE, findings, report
 from .release_client import BROKER_RESOURCE, Client
 from .secured import AUTHORIZER, jaas
@@ -57,6 +57,8 @@ def files(context: Context) -> None:
     store = Authority(context.work / "authority").issue("broker").settings("PKCS12")
     provider = {"config.providers": "file", "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider"}
     (context.work / "metadata" / "__cluster_metadata-0").mkdir(parents=True)
+    of_cluster = {"process.roles": "broker", "controller.listener.names": "CONTROLLER", "controller.quorum.voters": "9@127.0.0.1:1",
+                  "log.dirs": f"{context.work / 'other'},{context.work / 'metadata'}"}
     with context.fresh(TEST_SETTINGS) as broker:
         expect_findings(migrate(broker.bootstrap), "ready")
         for settings, text in (
@@ -64,12 +66,14 @@ def files(context: Context) -> None:
                 ({"create.topic.policy.class.name": "com.example.Policy"}, "policy"),
                 ({"client.quota.callback.class": "com.example.Quotas"}, "client.quota.callback.class"),
                 ({"metadata.log.dir": context.work / "metadata"}, "metadata.log.dir"),
+                ({**of_cluster, "metadata.log.dir": context.work / "metadata"}, "the first entry of log.dirs"),
                 ({**provider, "config.providers.file.class": "com.example.Vault", "broker.rack": "${file:/a:b}"}, "own providers"),
                 (sasl, "Kerberos"),
                 ({**plain, **users, "delegation.token.secret.key": SECRET}, "delegation tokens"),
                 ({**tls, **store, "ssl.keystore.password": SECRET}, "the password is wrong")):
             expect_same_refusal(migrate(broker.bootstrap, write(file, base | settings)), file, text)
         for settings, text in (
+                ({}, f"{file}: log.dirs"),
                 ({"num.io.threads": 4}, "no_effect settings: num.io.threads"),
                 ({"metric.reporters": "com.example.Reporter"}, "differs settings: metric.reporters"),
                 (plain, "not_checked settings: the JAAS file"),
@@ -89,6 +93,7 @@ def default_kafka(context: Context) -> None:
             client.create("orders", configs=[("flush.ms", "5")])
         for found in migrate(kafka.bootstrap), migrate(kafka.bootstrap, file):
             expect_findings(found, "ready", "flush.ms", "share.version")
+        expect("their files lack" not in findings(found), f"the file of the broker differs from its settings:\n{findings(found)}")
         context.note(f"{len(found['findings'])} remarks")
     successor = Millrace(context.work, "successor")
     successor.port, successor.command = kafka.port, lambda: [str(Millrace.binary), str(file)]
@@ -116,6 +121,9 @@ def refused_metadata(context: Context) -> None:
     expect_same_refusal(with_groups, open_file, "no authorizer")
     expect_same_refusal(with_groups, file, "share groups")
     with kafka, Client(kafka) as client:
+        delete = [storage_tool(), "consumer-groups", "--bootstrap-server", kafka.bootstrap, "--delete", "--group", GROUP]
+        confluent.until(lambda: "was successful" in run(delete, code=None, seconds=90)[0], "the share group cannot be deleted", 120)
+        expect_findings(migrate(kafka.bootstrap), "ready")
         expect(client.alter(BROKER_RESOURCE, "1", "listener.security.protocol.map", protocols) == 0, "Kafka refuses the dynamic setting")
         found = confluent.until(lambda: "dynamic configuration" in findings(found := migrate(kafka.bootstrap)) and found, "no refusal")
     expect_same_refusal(found, file, "dynamic configuration")

@@ -36,11 +36,14 @@ pub(super) struct Facts {
     /// Brokers and controllers.
     pub nodes: BTreeSet<NodeId>,
     pub acl_count: usize,
+    /// Whether the brokers may be older than Kafka 4.0.
+    pub predates_kafka_4: bool,
 }
 
 pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
     let mut nodes = survey.fenced.clone();
     nodes.extend(survey.brokers.iter().map(|it| it.node.id));
+    let mut predates_kafka_4 = true;
     let described = report.or_fail(FEATURES, survey.ask(features::describe));
     if let Some(described) = described {
         let levels = described.finalized_features.into_iter();
@@ -51,7 +54,8 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
             nodes.extend(
                 quorum.iter().flat_map(|it| &it.log.current_voters).map(|it| it.replica_id),
             );
-            if nodes.len() > 1 && image.features.metadata_version() < KAFKA_4_LEVEL {
+            predates_kafka_4 = image.features.metadata_version() < KAFKA_4_LEVEL;
+            if nodes.len() > 1 && predates_kafka_4 {
                 report
                     .add(
                         Severity::NotChecked,
@@ -66,7 +70,7 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
     check_clients(survey, report);
     let message = "there is no JMX, records are flushed before they are acknowledged, and some details differ";
     report.add(Severity::Differs, CLUSTER, message).remedy("read docs/concepts/differences.md");
-    Facts { nodes, acl_count: count_acls(survey, report) }
+    Facts { nodes, acl_count: count_acls(survey, report), predates_kafka_4 }
 }
 
 /// Returns metadata with these features, unless the cluster uses ZooKeeper.

@@ -13,7 +13,7 @@ use millrace::config::{
 use millrace::launch::LaunchError;
 use millrace::sasl::Mechanism;
 use millrace::user_file::{self, FileFormat};
-use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::boot::{BootError, METADATA_DIR};
 use millrace_engine::metadata::support::Refusal;
 use millrace_engine::types::NodeId;
 
@@ -163,6 +163,22 @@ impl NodeSettings {
                 .item(format!("{label}: {name}"))
                 .remedy("pass their files with --config");
         }
+        let has_scram = |(name, value): (&String, &String)| {
+            name.ends_with("sasl.enabled.mechanisms") && value.contains("SCRAM")
+        };
+        if facts.predates_kafka_4 && self.values.iter().any(has_scram) {
+            report
+                .add(
+                    Severity::Warning,
+                    SETTINGS,
+                    "as with Kafka 4, librdkafka before 2.6.1 cannot log in with SCRAM",
+                )
+                .item(label)
+                .remedy("upgrade clients that are built on it, such as kcat and confluent-kafka");
+        }
+        if let Some(described) = described.filter(|_| self.text.is_some()) {
+            self.compare_with_running(described, report);
+        }
         let Some(config) = config else {
             let message = "they can be checked only when the other settings of the node are valid";
             report.add(Severity::NotChecked, DYNAMIC, message).item(label);
@@ -172,6 +188,26 @@ impl NodeSettings {
         self.check_layout(&config, facts, report);
         if let Some(described) = described {
             dynamic::check(config, described, report);
+        }
+    }
+
+    /// Kafka may have got settings from `--override` or from variables, or the file may have changed since its start.
+    fn compare_with_running(&self, described: &Described, report: &mut Report) {
+        // Kafka sets each of these to the other.
+        let is_id = |name: &str| ["node.id", "broker.id"].contains(&name);
+        for (name, running) in described.of_file.iter().filter(|(name, _)| !is_id(name)) {
+            let differs = match (self.values.get(name), running) {
+                (Some(written), Some(running)) => {
+                    !written.contains("${") && written.trim() != running.trim()
+                }
+                (written, _) => written.is_none(),
+            };
+            if differs {
+                report
+                    .add(Severity::Warning, SETTINGS, "brokers run with settings that their files lack, or with other values")
+                    .item(format!("{}: {name}", self.label))
+                    .remedy("correct the file, or give millrace the same --override flags and variables as Kafka");
+            }
         }
     }
 
@@ -275,12 +311,19 @@ impl NodeSettings {
                 ),
             );
         }
-        if let (Some(dir), Some(first)) = (self.value("metadata.log.dir"), config.log_dirs.first())
-            && is_single
-            && Path::new(dir) != first
+        if let Some(dir) =
+            config.settings.explicit("metadata.log.dir").map(|it| Path::new(it.trim()))
+            && let [first, others @ ..] = &config.log_dirs[..]
+            && !dir.as_os_str().is_empty()
         {
-            let (found, expected) = (Path::new(dir).join(METADATA_DIR), first.join(METADATA_DIR));
-            add(Severity::Refused, LaunchError::MetadataLogDir { found, expected }.to_string());
+            if is_single && dir != first {
+                let (found, expected) = (dir.join(METADATA_DIR), first.join(METADATA_DIR));
+                add(Severity::Refused, LaunchError::MetadataLogDir { found, expected }.to_string());
+            } else if config.controller.is_none() && others.iter().any(|it| it == dir) {
+                let (found, first) = (dir.to_owned(), first.clone());
+                let error = BootError::MetadataLogNotInFirstDirectory { found, first };
+                add(Severity::Refused, error.to_string());
+            }
         }
         if config.cluster.is_some() && config.controller.is_some() {
             add(Severity::Warning, "replace the active controller last (docs/reference/quorum-commands.md#combined-nodes)".into());
@@ -293,6 +336,26 @@ impl NodeSettings {
                 Severity::Differs,
                 "listeners: the default is only loopback: set listeners=PLAINTEXT://:9092".into(),
             );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scram_on_kafka_3_has_a_warning_about_old_clients() {
+        for (mechanism, predates_kafka_4, warns) in
+            [("SCRAM-SHA-512", true, true), ("SCRAM-SHA-512", false, false), ("PLAIN", true, false)]
+        {
+            let of_file = [("sasl.enabled.mechanisms".into(), Some(mechanism.into()))].into();
+            let described =
+                Described { id: 1, of_file, own: Values::new(), default: Values::new() };
+            let facts = Facts { nodes: [1].into(), acl_count: 0, predates_kafka_4 };
+            let mut report = Report::default();
+            NodeSettings::of_broker(&described).check(None, &facts, &mut report);
+            assert_eq!(report.has(Severity::Warning), warns, "{mechanism} {predates_kafka_4}");
         }
     }
 }

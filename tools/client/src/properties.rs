@@ -73,6 +73,11 @@ impl ClientProperties {
         self.settings.remove(key)
     }
 
+    /// Takes a setting that has no effect, so its references need not resolve. Returns whether it was there.
+    pub fn discard(&mut self, key: &str) -> bool {
+        self.unresolved.remove(key).or(self.settings.remove(key)).is_some()
+    }
+
     /// Fails if a setting was taken whose reference to a provider cannot be resolved.
     pub fn check_references(&self) -> Result<(), SettingError> {
         self.failure.clone().map_or(Ok(()), |text| Err(SettingError(text)))
@@ -120,7 +125,7 @@ impl ClientProperties {
 
     /// Takes the settings that say where brokers are. As in Kafka's tools, the addresses on the command line take precedence.
     pub fn discard_addresses(&mut self) -> Result<(), SettingError> {
-        self.take("bootstrap.servers");
+        self.discard("bootstrap.servers");
         self.take_choice("client.dns.lookup", &[("use_all_dns_ips", ())]).map(drop)
     }
 

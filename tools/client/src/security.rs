@@ -55,22 +55,28 @@ impl Security {
     /// Takes `security.protocol` and the settings of TLS and SASL, and reads the files that they name.
     pub fn configured(properties: &mut ClientProperties) -> Result<Self, SettingError> {
         let protocol = properties.take_choice(PROTOCOL, &PROTOCOLS)?;
-        let names = tls::SETTINGS.iter().copied().chain([MECHANISM, JAAS_CONFIG]);
-        let mut settings: BTreeMap<&str, String> =
-            names.filter_map(|name| Some((name, properties.take(name)?))).collect();
+        properties.check_references()?;
+        let (has_tls, has_sasl) = protocol.unwrap_or_default();
+        let names = tls::SETTINGS.iter().map(|name| (*name, has_tls));
+        let mut settings = BTreeMap::new();
+        for (name, is_used) in
+            names.chain([(MECHANISM, protocol.is_some()), (JAAS_CONFIG, has_sasl)])
+        {
+            if is_used {
+                settings.extend(properties.take(name).map(|value| (name, value)));
+            } else if properties.discard(name) && protocol.is_none() {
+                // Kafka would use plaintext, which the author of such a file does not expect.
+                return Err(SettingError(format!(
+                    "{name} has no effect without {PROTOCOL}: set that to SSL, SASL_PLAINTEXT or SASL_SSL"
+                )));
+            }
+        }
         if settings.get(MECHANISM).is_some_and(|name| name.trim() == Mechanism::OAuthBearer.name())
         {
             let names = oauth::client::SETTINGS.into_iter();
             settings.extend(names.filter_map(|name| Some((name, properties.take(name)?))));
         }
         properties.check_references()?;
-        // Kafka would use plaintext, which the author of such a file does not expect.
-        if let (None, Some(name)) = (protocol, settings.keys().next()) {
-            return Err(SettingError(format!(
-                "{name} has no effect without {PROTOCOL}: set that to SSL, SASL_PLAINTEXT or SASL_SSL"
-            )));
-        }
-        let (has_tls, has_sasl) = protocol.unwrap_or_default();
         let get = |name: &str| settings.get(name).cloned();
         let tls = has_tls.then(|| {
             JavaOptions::detect().check(&get, true)?;

@@ -16,6 +16,8 @@ from .commands_compared import program
 OPTIONS = {"needs": ("venv",), "stage": FRESH, "targets": ("millrace",)}
 GROUP = 'a"\x1b[2J\u202e\x9b\nb'
 SHARED = """acks=all
+bootstrap.servers=${env:NOT_SET}
+ssl.truststore.password=${env:NOT_SET}
 group.id=billing
 session.timeout.ms=45000
 partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor

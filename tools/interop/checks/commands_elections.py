@@ -49,6 +49,23 @@ def write(context: Context, text: str) -> None:
     command(context, "console-producer", "--topic", TOPIC, "--sync", stdin=text)
 
 
+def later_epoch_wins(context: Context) -> None:
+    """The log of the third broker is the longest, but the first election has already given up its end."""
+    first, second, third = context.broker.brokers.values()
+    write(context, "after the election\n")
+    second.stop()
+    wait_for(context, isr=[1])
+    first.stop()
+    for node in (second, third):
+        node.start()
+    confluent.until(lambda: sorted(it["id"] for it in ask(context, "broker-api-versions")["brokers"]) == [2, 3], "brokers are missing", 120)
+    wait_for(context, leader=None)
+    command(context, "leader-election", "--election-type", "unclean", "--topic", TOPIC, "--partition", 0)
+    wait_for(context, leader=2, isr=[2, 3])
+    out, _ = command(context, "console-consumer", "--topic", TOPIC, "--partition", 0, "--offset", 2, "--max-messages", 1)
+    expect_equal(out, "after the election\n")
+
+
 def elections(context: Context, kind: str) -> None:
     settings = {**SHORT_SESSIONS, "auto.leader.rebalance.enable": "false"}
     with Cluster(context.work, kind, controllers=1, controller_kind=kind, overrides=settings) as context.broker:
@@ -59,7 +76,7 @@ def elections(context: Context, kind: str) -> None:
             write(context, text)
             node.stop()
             wait_for(context, **left)
-        write(context, "only third\n")
+        write(context, "only third\n" * 5)
         third.stop()
         for node in (first, second):
             node.start()
@@ -78,6 +95,7 @@ def elections(context: Context, kind: str) -> None:
             (context.work / name).write_text(json.dumps(content))
         found = differences(SCRIPT, *(each(context, first.bootstrap, SCRIPT) for each in (run_ours, run_kafkas)))
         expect(not found, "\n".join(found))
+        later_epoch_wins(context)
 
 
 @check("commands: leader-election agrees with Kafka's tool, and an unclean one chooses the longest log", **OPTIONS)

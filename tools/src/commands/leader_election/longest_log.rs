@@ -1,17 +1,19 @@
-//! Makes an unclean election choose the replica with the longest log.
+//! Makes an unclean election choose the longest log among those of the latest leader epoch, as KIP-966 proposes.
 //!
 //! Controllers elect the first running replica, even if it has just begun again on an empty disk, and the others then truncate their
-//! logs to match it. The order of the replicas is the only way to influence that choice.
+//! logs to match it. The order of the replicas is the only way to influence that choice. The length alone would prefer a former
+//! leader's unreplicated records to those that its successor has acknowledged.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use millrace::protocol::ApiKey;
 use millrace::protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
+    ListOffsetsResponsePartition,
 };
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::metadata::TopicSelection;
-use millrace_client::offsets::Offsets;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
 use millrace_engine::metadata::topics::NO_LEADER;
@@ -19,18 +21,21 @@ use millrace_engine::types::NodeId;
 
 use crate::commands::admin::Admin;
 use crate::commands::error::print_warning;
+use crate::commands::get_offsets::LATEST;
 use crate::commands::reassignment::requests;
 
 /// The replica id for which followers report their log end offset, too.
 const DEBUGGER: NodeId = -2;
-const LATEST: i64 = -1;
+/// Followers report the leader epoch of a record only for a lookup by time. The newest record stands in for the last one.
+const MAX_TIMESTAMP: i64 = -3;
+const MAX_TIMESTAMP_VERSION: i16 = 7;
 
 type Orders = BTreeMap<NamedPartition, Vec<NodeId>>;
 
-/// Runs `elect` while the longest log is the first replica of each partition without a leader. `None` selects all partitions.
+/// Runs `elect` while the best log is the first replica of each partition without a leader. `selected` is sorted, or `None` for all.
 pub(super) fn with_first<T>(
     admin: &mut Admin,
-    selected: Option<&BTreeSet<NamedPartition>>,
+    selected: Option<&[NamedPartition]>,
     elect: impl FnOnce(&mut Admin) -> Result<T, RequestError>,
 ) -> Result<T, RequestError> {
     let (mut original, reordered) = plan(admin, selected)?;
@@ -59,7 +64,7 @@ fn reorder(admin: &mut Admin, orders: &Orders) -> Result<(), RequestError> {
 /// The present and the wanted order of the partitions for which they differ.
 fn plan(
     admin: &mut Admin,
-    selected: Option<&BTreeSet<NamedPartition>>,
+    selected: Option<&[NamedPartition]>,
 ) -> Result<(Orders, Orders), RequestError> {
     let cluster = &mut admin.cluster;
     cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::All))?;
@@ -73,7 +78,7 @@ fn plan(
             running.retain(|id| {
                 metadata.node(*id).is_some() && !partition.offline_replicas.contains(id)
             });
-            if running.len() > 1 && selected.is_none_or(|all| all.contains(&key)) {
+            if running.len() > 1 && selected.is_none_or(|all| all.binary_search(&key).is_ok()) {
                 leaderless.push((key, &partition.replica_nodes, running));
             }
         }
@@ -102,26 +107,40 @@ fn plan(
     Ok((original, reordered))
 }
 
-/// Omits the partitions for which the broker has an error.
+/// The leader epoch and the end offset of each log. Omits the partitions for which the broker has an error.
 fn log_ends(
     client: &mut BlockingClient,
     partitions: &[&NamedPartition],
-) -> Result<Offsets, RequestError> {
+) -> Result<BTreeMap<NamedPartition, (i32, i64)>, RequestError> {
+    let versions = client.api_versions()?.get(&ApiKey::ListOffsets.code());
+    let knows_epochs = versions.is_some_and(|(_, max)| *max >= MAX_TIMESTAMP_VERSION);
+    let newest =
+        if knows_epochs { look_up(client, partitions, MAX_TIMESTAMP)? } else { BTreeMap::new() };
+    let ends = look_up(client, partitions, LATEST)?.into_iter().map(|(partition, end)| {
+        let epoch = newest.get(&partition).map_or(-1, |it| it.leader_epoch);
+        (partition, (epoch, end.offset))
+    });
+    Ok(ends.collect())
+}
+
+fn look_up(
+    client: &mut BlockingClient,
+    partitions: &[&NamedPartition],
+    timestamp: i64,
+) -> Result<BTreeMap<NamedPartition, ListOffsetsResponsePartition>, RequestError> {
     let lookups = partitions.iter().map(|partition| {
         let partition_index = partition.index;
-        let lookup = ListOffsetsRequestPartition {
-            partition_index,
-            timestamp: LATEST,
-            ..Default::default()
-        };
-        (*partition, lookup)
+        (
+            *partition,
+            ListOffsetsRequestPartition { partition_index, timestamp, ..Default::default() },
+        )
     });
     let topics = by_topic(lookups, |name, partitions| ListOffsetsRequestTopic { name, partitions });
     let request = ListOffsetsRequest { replica_id: DEBUGGER, topics, ..Default::default() };
-    let response = client.request(&request)?;
-    let ends = response.topics.iter().flat_map(|topic| {
-        let found = topic.partitions.iter().filter(|it| it.error_code == 0);
-        found.map(|it| (NamedPartition::new(&topic.name, it.partition_index), it.offset))
-    });
-    Ok(ends.collect())
+    let mut found = BTreeMap::new();
+    for topic in client.request(&request)?.topics {
+        let valid = topic.partitions.into_iter().filter(|it| it.error_code == 0);
+        found.extend(valid.map(|it| (NamedPartition::new(&topic.name, it.partition_index), it)));
+    }
+    Ok(found)
 }

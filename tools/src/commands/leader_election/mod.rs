@@ -2,23 +2,22 @@
 
 mod longest_log;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{ArgGroup, Args, ValueEnum};
+use clap::{ArgGroup, Args};
 use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersRequestTopic};
-use millrace_client::admin::CONTROLLER_TIMEOUT_MS;
-use millrace_client::partition::{NamedPartition, by_topic};
-use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_client::partition::NamedPartition;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::admin::Admin;
 use super::connection::ConnectionArgs;
-use super::error::{CommandError, exception, invalid};
+use super::error::{CommandError, exception, invalid, print_warning};
+use super::fan_out::Outcomes;
 use super::json_file;
+use super::reassignment::requests::{self, ElectionType};
 use crate::output::Output;
 
 #[derive(Args)]
@@ -44,15 +43,6 @@ pub(super) struct ElectionArgs {
     path_to_json_file: Option<PathBuf>,
 }
 
-/// With the numbers of the protocol.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum ElectionType {
-    /// The first replica leads, if it is in sync.
-    Preferred = 0,
-    /// A partition without a leader gets the running replica with the longest log. Records that it lacks are lost.
-    Unclean = 1,
-}
-
 #[derive(Deserialize)]
 struct ElectionFile {
     partitions: Vec<ElectionEntry>,
@@ -64,17 +54,15 @@ struct ElectionEntry {
     partition: i32,
 }
 
-type Outcomes = BTreeMap<NamedPartition, Result<(), RequestError>>;
-
 impl ElectionArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         let partitions = match (&self.path_to_json_file, &self.topic, self.partition) {
             (Some(path), ..) => Some(read_partitions(path)?),
-            (_, Some(topic), Some(index)) => Some([NamedPartition::new(topic, index)].into()),
+            (_, Some(topic), Some(index)) => Some(vec![NamedPartition::new(topic, index)]),
             _ => None,
         };
-        let (admin, partitions) = (&mut self.connection.admin()?, partitions.as_ref());
-        let elect = |admin: &mut Admin| self.elect(admin, partitions);
+        let (admin, partitions) = (&mut self.connection.admin()?, partitions.as_deref());
+        let elect = |admin: &mut Admin| requests::elect(admin, self.election_type, partitions);
         let outcomes = match self.election_type {
             ElectionType::Preferred => elect(admin),
             ElectionType::Unclean => longest_log::with_first(admin, partitions, elect),
@@ -85,40 +73,24 @@ impl ElectionArgs {
             out.error("Not authorized to perform leader election")?;
             return Ok(ExitCode::FAILURE);
         }
-        self.print(&outcomes?, out)
+        let outcomes = outcomes?;
+        let visible = &admin.cluster.last_metadata().topics;
+        let is_hidden = outcomes
+            .iter()
+            .any(|(it, outcome)| outcome.is_ok() && !visible.contains_key(&it.topic));
+        if self.election_type == ElectionType::Unclean && is_hidden {
+            print_warning(
+                "the first running replica was elected, because comparing the logs needs Describe on the topics",
+            );
+        }
+        self.print(&outcomes, out)
     }
 
-    fn elect(
+    fn print(
         &self,
-        admin: &mut Admin,
-        partitions: Option<&BTreeSet<NamedPartition>>,
-    ) -> Result<Outcomes, RequestError> {
-        let request = ElectLeadersRequest {
-            election_type: self.election_type as i8,
-            topic_partitions: partitions.map(|all| {
-                let indexes = all.iter().map(|partition| (partition, partition.index));
-                by_topic(indexes, |topic, partitions| ElectLeadersRequestTopic {
-                    topic,
-                    partitions,
-                })
-            }),
-            timeout_ms: CONTROLLER_TIMEOUT_MS,
-        };
-        let what = "electing leaders";
-        let response = admin.ask(|client| {
-            let response = client.request(&request)?;
-            check_error_code(what, response.error_code, None).map(|()| response)
-        })?;
-        let outcomes = response.replica_election_results.iter().flat_map(|topic| {
-            topic.partition_result.iter().map(|it| {
-                let outcome = check_error_code(what, it.error_code, it.error_message.as_ref());
-                (NamedPartition::new(&topic.topic, it.partition_id), outcome)
-            })
-        });
-        Ok(outcomes.collect())
-    }
-
-    fn print(&self, outcomes: &Outcomes, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
+        outcomes: &Outcomes<()>,
+        out: &mut Output<'_>,
+    ) -> Result<ExitCode, CommandError> {
         let kind =
             if self.election_type == ElectionType::Unclean { "UNCLEAN" } else { "PREFERRED" };
         let (mut elected, mut unchanged, mut failures) = (Vec::new(), Vec::new(), Vec::new());
@@ -152,7 +124,8 @@ impl ElectionArgs {
     }
 }
 
-fn read_partitions(path: &Path) -> Result<BTreeSet<NamedPartition>, CommandError> {
+/// The result is sorted.
+fn read_partitions(path: &Path) -> Result<Vec<NamedPartition>, CommandError> {
     let mut partitions = BTreeSet::new();
     for entry in json_file::read::<ElectionFile>(path)?.partitions {
         if let Some(twice) = partitions.replace(NamedPartition::new(&entry.topic, entry.partition))
@@ -160,5 +133,5 @@ fn read_partitions(path: &Path) -> Result<BTreeSet<NamedPartition>, CommandError
             return invalid(format!("{} has the partition {twice} twice", path.display()));
         }
     }
-    Ok(partitions)
+    Ok(Vec::from_iter(partitions))
 }

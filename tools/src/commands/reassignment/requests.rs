@@ -25,6 +25,7 @@ use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::types::NodeId;
 
 use crate::commands::admin::Admin;
+use crate::commands::fan_out::Outcomes;
 
 /// The settings of brokers that limit replication, for leaders and for followers.
 pub const RATES: [&str; 2] =
@@ -168,23 +169,48 @@ pub fn cancel<'a>(
     Ok(refused)
 }
 
-/// Returns how many partitions have a new leader. The others have their preferred leader already, or it is not in sync.
-pub fn elect_preferred(admin: &mut Admin, names: &[NamedPartition]) -> Result<usize, RequestError> {
-    let mut elected = 0;
-    for batch in names.chunks(BATCH_MAX) {
-        let indexes = batch.iter().map(|name| (name, name.index));
-        let topics =
-            by_topic(indexes, |topic, partitions| ElectLeadersRequestTopic { topic, partitions });
-        let request = ElectLeadersRequest { topic_partitions: Some(topics), ..Default::default() };
-        let results = ask(admin, |client| {
+/// The kinds of election, with the numbers of the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum ElectionType {
+    /// The first replica leads, if it is in sync.
+    Preferred = 0,
+    /// A partition without a leader gets the running replica with the most recent log. Records that it lacks are lost.
+    Unclean = 1,
+}
+
+/// Without `names`, the controller selects the partitions that need the election.
+pub fn elect(
+    admin: &mut Admin,
+    kind: ElectionType,
+    names: Option<&[NamedPartition]>,
+) -> Result<Outcomes<()>, RequestError> {
+    let batches = names.map_or(vec![None], |all| all.chunks(BATCH_MAX).map(Some).collect());
+    let (what, mut outcomes) = ("electing leaders", Outcomes::new());
+    for batch in batches {
+        let topic_partitions = batch.map(|names| {
+            let indexes = names.iter().map(|name| (name, name.index));
+            by_topic(indexes, |topic, partitions| ElectLeadersRequestTopic { topic, partitions })
+        });
+        let (election_type, timeout_ms) = (kind as i8, CONTROLLER_TIMEOUT_MS);
+        let request = ElectLeadersRequest { election_type, topic_partitions, timeout_ms };
+        let topics = ask(admin, |client| {
             let response = client.request(&request)?;
-            check_error_code("electing leaders", response.error_code, None)?;
+            check_error_code(what, response.error_code, None)?;
             Ok(response.replica_election_results)
         })?;
-        let outcomes = results.iter().flat_map(|topic| &topic.partition_result);
-        elected += outcomes.filter(|outcome| outcome.error_code == 0).count();
+        for topic in &topics {
+            outcomes.extend(topic.partition_result.iter().map(|it| {
+                let outcome = check_error_code(what, it.error_code, it.error_message.as_ref());
+                (NamedPartition::new(&topic.topic, it.partition_id), outcome)
+            }));
+        }
     }
-    Ok(elected)
+    Ok(outcomes)
+}
+
+/// Returns how many partitions have a new leader. The others have their preferred leader already, or it is not in sync.
+pub fn elect_preferred(admin: &mut Admin, names: &[NamedPartition]) -> Result<usize, RequestError> {
+    Ok(elect(admin, ElectionType::Preferred, Some(names))?.values().flatten().count())
 }
 
 /// New values of settings. `None` deletes one.

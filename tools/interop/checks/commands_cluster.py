@@ -5,6 +5,7 @@ import json
 import re
 import shlex
 import subprocess
+from collections.abc import Callable
 
 import kafka_node
 from check import FRESH, Context, check, expect
@@ -15,6 +16,7 @@ import target as targets
 
 from . import confluent
 from .commands_compared import CLASSES, differences, program
+from .commands_json import expect_equal
 from .exactly_once import SETTINGS as TRANSACTION_SETTINGS
 from .secured import AUTHORIZER
 from .transactions import HANGING_PRODUCER, begin, expect_committed, write_hanging_transaction
@@ -121,10 +123,10 @@ def arguments(context: Context, line: str) -> list[str]:
     return shlex.split(line.replace("ADDRESS", context.bootstrap) if "ADDRESS" in line else line)
 
 
-def ours(context: Context, line: str) -> subprocess.CompletedProcess:
+def ours(context: Context, line: str, stdin: str = "") -> subprocess.CompletedProcess:
     name, *rest = arguments(context, line)
     return subprocess.run([f"kafka-{name}.sh", *rest], executable=program(), cwd=context.work, capture_output=True, text=True,
-                          timeout=120, check=False)
+                          input=stdin, timeout=120, check=False)
 
 
 def facts(context: Context, line: str, code: int = 0) -> dict:
@@ -137,26 +139,24 @@ def facts(context: Context, line: str, code: int = 0) -> dict:
     return found
 
 
-def expect_equal(found: object, wanted: object) -> None:
-    expect(found == wanted, f"got {found!r}, expected {wanted!r}")
-
-
 def expect_refusal(context: Context, line: str, reason: str) -> None:
     done = ours(context, line)
     expect(done.returncode == 1 and not done.stdout and done.stderr.count("\n") == 1 and reason in done.stderr,
            f"{line}: expected one line with {reason!r}, got {done}")
 
 
-def compare(context: Context, lines: list[str]) -> None:
-    def comparable(line: str, code: int, text: str) -> tuple[int, str]:
-        first, *rows = VARYING.sub("", text).split("\n")
-        return code, "\n".join([first, *(sorted(rows) if line.startswith(UNORDERED) else rows)])
+def without_variation(line: str, text: str) -> str:
+    first, *rows = VARYING.sub("", text).split("\n")
+    return "\n".join([first, *(sorted(rows) if line.startswith(UNORDERED) else rows)])
 
-    own = [comparable(line, done.returncode, done.stdout) for line in lines for done in [ours(context, line)]]
+
+def compare(context: Context, lines: list[str], normalize: Callable[[str, str], str] = without_variation) -> None:
+    """Runs all lines with our commands, and then with Kafka's."""
+    own = [(done.returncode, normalize(line, done.stdout)) for line in lines for done in [ours(context, line)]]
     commands = "".join("\t".join([CLASSES[name], *rest]) + "\n" for name, *rest in (arguments(context, line) for line in lines))
     java = kafka_node.java("KafkaTools", options=[*SMALL_JVM, "-Dstdout.only=true"])
     out, _ = run(["env", "-C", context.work, *java], stdin=commands, seconds=300)
-    kafkas = [comparable(line, int(code), text) for line, (text, code) in zip(lines, re.findall(r"(.*?)\0(\d+)\n", out, re.DOTALL))]
+    kafkas = [(int(code), normalize(line, text)) for line, (text, code) in zip(lines, re.findall(r"(.*?)\0(\d+)\n", out, re.DOTALL))]
     found = differences(lines, own, kafkas)
     expect(not found, "\n".join(found))
     context.note(f"{len(lines)} commands")
@@ -311,6 +311,24 @@ def in_cluster(context: Context) -> None:
         controller.stop()
         survivor = facts(context, f"storage recover-quorum -c {controller.file}")
         expect(survivor["node_id"] == 101 and survivor["last_offset"] > 0 and not survivor["executed"], str(survivor))
+
+
+@check("cluster commands: no transaction hangs only because its coordinator is offline", stage=FRESH, needs=("venv",), seconds=200,
+       targets=("millrace",))
+def offline_coordinator(context: Context) -> None:
+    settings = {"transaction.state.log.num.partitions": 1, "transaction.state.log.replication.factor": 1,
+                "transaction.state.log.min.isr": 1, "millrace.shards": 1}
+    with Cluster(context.work, brokers=2, controllers=1, controller_kind="millrace", overrides=settings) as context.broker:
+        confluent.until(lambda: len(facts(context, "cluster list-endpoints BROKER")["endpoints"]) == 2, "a broker is missing", 120)
+        for topic, broker in (("__transaction_state", 2), ("orders", 1)):
+            facts(context, f"topics BROKER --create --topic {topic} --replica-assignment {broker}")
+        producer = begin(context, "open", "orders", "open")
+        search = "transactions BROKER find-hanging --topic orders --max-transaction-timeout -1"
+        expect_equal(facts(context, search), {"hanging": []})
+        context.broker.brokers[2].stop()
+        confluent.until(lambda: len(facts(context, "cluster list-endpoints BROKER")["endpoints"]) == 1, "broker 2 is not fenced")
+        expect_refusal(context, search, "__transaction_state-0 has no leader")
+        del producer
 
 
 @check("cluster commands: storage prints JSON", stage=FRESH, targets=("millrace",))

@@ -64,14 +64,14 @@ impl DeleteRecordsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         let path = &self.offset_json_file;
         let refuse = |reason| invalid(format!("{}: {reason}; nothing was deleted", path.display()));
-        let offsets = match offsets_of(json_file::read(path)?) {
+        let mut offsets = match offsets_of(json_file::read(path)?) {
             Ok(offsets) => offsets,
             Err(reason) => return refuse(reason),
         };
         let cluster = &mut self.connection.admin()?.cluster;
         let partitions: Vec<_> = offsets.keys().cloned().collect();
         find_leaders(cluster, &partitions)?;
-        if let Err(reason) = check(cluster, &partitions, &offsets) {
+        if let Err(reason) = check(cluster, &partitions, &mut offsets) {
             return refuse(reason);
         }
         // The deletion comes first, because a closed output counts as success.
@@ -110,11 +110,11 @@ fn offsets_of(file: OffsetFile) -> Result<Offsets, String> {
     Ok(offsets)
 }
 
-/// Finds what would let a part of the deletions fail.
+/// Finds what would let a part of the deletions fail. Replaces [`ALL_RECORDS`], so that a repeated request spares newer records.
 fn check(
     cluster: &mut Cluster,
     partitions: &[NamedPartition],
-    offsets: &Offsets,
+    offsets: &mut Offsets,
 ) -> Result<(), String> {
     // No record precedes offset 0, but the leader checks the permission and the cleanup policy.
     for (partition, outcome) in delete(cluster, partitions, &|_| 0) {
@@ -135,6 +135,8 @@ fn check(
             return Err(format!(
                 "offset {offset} is beyond the end of {partition} at {end}: use -1 for all records"
             ));
+        } else if offset == ALL_RECORDS {
+            offsets.insert(partition, end);
         }
     }
     Ok(())

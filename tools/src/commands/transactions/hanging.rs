@@ -6,8 +6,10 @@ use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::ListTransactionsRequest;
 use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
+use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
+use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
 use millrace_engine::types::NodeId;
 
 use super::requests::{self, Producer};
@@ -31,6 +33,7 @@ pub(in crate::commands) fn find(
     if found.is_empty() {
         return Ok(found);
     }
+    check_coordinators(cluster)?;
     let coordinated = coordinated_partitions(cluster, &found)?;
     found.retain(|it| {
         !coordinated.get(&it.producer.producer_id).is_some_and(|all| all.contains(&it.partition))
@@ -59,6 +62,23 @@ fn idle_transactions(
         it.current_txn_start_offset >= 0 && now.saturating_sub(it.last_timestamp) > idle_ms
     });
     Ok(idle.map(|(partition, producer)| HangingTransaction { partition, producer }).collect())
+}
+
+/// No broker lists the transactions of a coordinator that is offline. They would seem to hang, although some may have committed.
+fn check_coordinators(cluster: &mut Cluster) -> Result<(), RequestError> {
+    let topics = [TRANSACTION_STATE.to_owned()];
+    cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::Named(&topics)))?;
+    let metadata = cluster.last_metadata();
+    let mut partitions = metadata.partitions(TRANSACTION_STATE).into_iter();
+    partitions.find(|it| metadata.leader(it).is_err()).map_or(Ok(()), |offline| {
+        Err(RequestError::ErrorResponse {
+            what: "searching for hanging transactions".into(),
+            code: ErrorCode::CoordinatorNotAvailable.code(),
+            detail: format!(
+                ": {offline} has no leader, so its transactions are unknown (start its brokers)"
+            ),
+        })
+    })
 }
 
 /// The partitions to which coordinators will still write markers, by producer id.

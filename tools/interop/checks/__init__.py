@@ -13,7 +13,7 @@ from . import chart, chart_cluster, chart_values, commands, commands_compared, e
 from . import image_conventions  # noqa: F401
 from . import consumer_protocol, exactly_once, quotas, transactions  # noqa: F401
 from . import kafka_brokers, secured_bad_input, secured_clients, secured_cluster  # noqa: F401
-from . import commands_cluster  # noqa: F401
+from . import commands_access, commands_cluster  # noqa: F401
 from . import hand_over, manual, runbook  # noqa: F401
 from . import commands_elections, commands_json  # noqa: F401
 from . import reassignments, rebalance  # noqa: F401

@@ -213,7 +213,11 @@ fn run(command: KafkaCommand, matches: &ArgMatches, shown: &str) -> ExitCode {
         out.record_error(&error.to_string());
     }
     let finished = out.finish();
-    let code = match result.and_then(|code| Ok((code, finished?))) {
+    let code = match result.and_then(|code| match finished {
+        // A closed pipe must not hide a failure.
+        Err(_) if code != ExitCode::SUCCESS => Ok((code, true)),
+        finished => Ok((code, finished?)),
+    }) {
         // Some of Kafka's tools exit with 0 after an error. No script relies on that with JSON.
         Ok((code, true)) if code == ExitCode::SUCCESS => ExitCode::FAILURE,
         Ok((code, _)) => code,

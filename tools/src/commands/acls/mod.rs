@@ -70,8 +70,8 @@ impl AclsArgs {
             Some(ErrorCode::SecurityDisabled) => " (set authorizer.class.name on all nodes)",
             _ => "",
         };
-        out.error(format!("Error while executing ACL command: {}{remedy}", exception(&error)))?;
-        Ok(ExitCode::FAILURE)
+        let text = format!("Error while executing ACL command: {}{remedy}", exception(&error));
+        out.error(&text).map(|()| ExitCode::FAILURE).or_else(|_| invalid(text))
     }
 
     fn list(&self, admin: &mut Admin, out: &mut Output<'_>) -> Result<(), CommandError> {
@@ -122,9 +122,22 @@ impl AclsArgs {
 fn add(admin: &mut Admin, mut acls: Acls, out: &mut Output<'_>) -> Result<(), CommandError> {
     let mut existing = requests::describe(admin, &Vec::from_iter(acls.keys()))?;
     for (pattern, entries) in &mut acls {
-        let present = existing.entry(pattern.clone()).or_default();
-        present.retain(|entry| entries.remove(entry));
-        for entry in present.iter() {
+        existing.entry(pattern.clone()).or_default().retain(|entry| entries.remove(entry));
+    }
+    // The change comes first, because a closed output counts as success.
+    let mut added = Acls::new();
+    let is_complete = bindings(&acls).next().is_none();
+    let result = if is_complete { Ok(()) } else { requests::create(admin, &acls, &mut added) };
+    out.extend("existing", bindings(&existing).map(as_json));
+    out.extend("added", bindings(&added).map(as_json));
+    let printed = print_additions(&existing, &acls, out);
+    result?;
+    Ok(printed?)
+}
+
+fn print_additions(existing: &Acls, new: &Acls, out: &mut Output<'_>) -> io::Result<()> {
+    for (pattern, entries) in new {
+        for entry in existing.get(pattern).into_iter().flatten() {
             out.line(format!("Acl (pattern={pattern}, entry={entry}) already exists."))?;
         }
         if !entries.is_empty() {
@@ -133,12 +146,7 @@ fn add(admin: &mut Admin, mut acls: Acls, out: &mut Output<'_>) -> Result<(), Co
             writeln!(out)?;
         }
     }
-    let mut added = Acls::new();
-    let is_complete = bindings(&acls).next().is_none();
-    let result = if is_complete { Ok(()) } else { requests::create(admin, &acls, &mut added) };
-    out.extend("existing", bindings(&existing).map(as_json));
-    out.extend("added", bindings(&added).map(as_json));
-    Ok(result?)
+    Ok(())
 }
 
 fn print_current(acls: &Acls, out: &mut Output<'_>) -> io::Result<()> {

@@ -22,9 +22,9 @@ pub(super) struct ResourceArgs {
     /// A group, or * for all.
     #[arg(long, allow_hyphen_values = true, value_name = "ID")]
     group: Vec<String>,
-    /// The cluster.
-    #[arg(long)]
-    cluster: bool,
+    /// The cluster. As in Kafka, a name after it has no effect.
+    #[arg(long, num_args = 0..=1, default_missing_value = acl::CLUSTER_NAME, overrides_with = "cluster", value_name = "NAME")]
+    cluster: Option<String>,
     /// A transactional id, or * for all.
     #[arg(long, allow_hyphen_values = true, value_name = "ID")]
     transactional_id: Vec<String>,
@@ -93,9 +93,9 @@ impl ResourceArgs {
                 patterns.insert(Pattern { resource_type, name: name.to_owned(), pattern_type });
             }
         }
-        if self.cluster && self.resource_pattern_type == PatternType::Literal {
+        if self.cluster.is_some() && self.resource_pattern_type == PatternType::Literal {
             patterns.insert(Pattern::cluster());
-        } else if self.cluster {
+        } else if self.cluster.is_some() {
             print_warning("--cluster has no effect unless --resource-pattern-type is literal");
         }
         patterns
@@ -159,7 +159,7 @@ impl EntryArgs {
     }
 
     fn acls(&self, resources: &ResourceArgs) -> Result<Acls, CommandError> {
-        let has_others = resources.cluster || !resources.transactional_id.is_empty();
+        let has_others = resources.cluster.is_some() || !resources.transactional_id.is_empty();
         if self.consumer && !self.producer && has_others {
             return invalid(
                 "--consumer without --producer takes no --cluster or --transactional-id",

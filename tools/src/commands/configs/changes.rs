@@ -33,6 +33,9 @@ impl Changes {
         };
         let deleted = args.delete_config.iter().map(|name| name.trim().to_owned());
         let deleted: BTreeSet<_> = deleted.filter(|name| !name.is_empty()).collect();
+        if !deleted.iter().all(|name| is_name(name)) {
+            return invalid(format!("--delete-config takes names without values: {NAME_RULE}"));
+        }
         if let Some(name) = deleted.iter().find(|name| added.contains_key(*name)) {
             return invalid(format!("{name} cannot be both added and deleted"));
         }

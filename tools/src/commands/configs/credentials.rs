@@ -145,6 +145,9 @@ fn check_deletions(admin: &mut Admin, user: &str, changes: &Changes) -> Result<(
 
 /// Returns the iterations and the password. As in Kafka, the password or its path is the rest of the text, with any commas.
 fn parse(text: &str, files: &mut PasswordFiles) -> Result<(i32, Secret), String> {
+    // A file needs no brackets, but may have those of the command line.
+    let text =
+        text.strip_prefix('[').and_then(|it| it.trim_end().strip_suffix(']')).unwrap_or(text);
     let count = text.strip_prefix("iterations=").and_then(|rest| rest.split_once(','));
     let (count, rest) = count.unwrap_or(("-1", text));
     let iterations = match count.parse() {

@@ -23,6 +23,7 @@ use super::changes::Changes;
 use super::entity::Entity;
 use crate::commands::admin::Admin;
 use crate::commands::error::{CommandError, invalid};
+use crate::commands::groups;
 use crate::commands::quorum::describe_cluster;
 use crate::output::Output;
 
@@ -94,12 +95,7 @@ fn list(admin: &mut Admin, kind: ResourceKind) -> Result<Vec<String>, RequestErr
         configured => configured?,
     };
     if kind == ResourceKind::GROUP {
-        for id in admin.ask(|client| describe_cluster(client, false))?.addresses.into_keys() {
-            let request = millrace::protocol::messages::ListGroupsRequest::default();
-            let response = admin.ask_node(id, |client| client.request(&request))?;
-            check_error_code("listing groups", response.error_code, None)?;
-            names.extend(response.groups.into_iter().map(|group| group.group_id.into()));
-        }
+        names.extend(groups::list_all(&mut admin.cluster)?.into_keys());
     }
     Ok(names.into_iter().collect())
 }

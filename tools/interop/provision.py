@@ -358,6 +358,7 @@ def containers():
         raise Unsupported("runc requires root")
     for name in ("busybox", "runc", "skopeo", "umoci"):
         package(name, name)
+    package("nc.openbsd", "netcat-openbsd")
     package("strip", "binutils")
     if not SECCOMP_PROFILE.exists():
         raise Missing(f"{SECCOMP_PROFILE} is missing: install it (Debian: apt-get install golang-github-containers-common)")

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Writes the root file system of the image as a tar file. The shells and libraries are those of this machine."""
+"""Writes the root file system of the image as a tar file. The shells, libraries and certificate authorities are from this machine."""
 
 import argparse
 import io
 import os
 import re
 import shutil
+import ssl
 import subprocess
 import sys
 import tarfile
@@ -21,6 +22,7 @@ DIRECTORIES = ("bitnami/kafka/config", "bitnami/kafka/data", "dev", "etc/kafka/s
                "opt/bitnami/kafka/config/certs", "opt/kafka/config", "proc", "sys", "tmp",
                "usr/local/bin", "usr/sbin", "var/lib/kafka/data")
 SCRIPTS = {
+    "usr/bin/cub": "cub",
     "etc/kafka/docker/run": "run",
     "etc/confluent/docker/bash-config": "confluent/bash-config",
     "etc/confluent/docker/configure": "confluent/configure",
@@ -35,8 +37,10 @@ TEXTS = {
     "etc/group": f"root:x:0:\nappuser:x:{USER}:\n",
     "etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
 }
-# The Debian packages of the shells and libraries, whose licenses the image has to contain.
-PACKAGES = ("bash", "busybox", "libc6", "libgcc-s1", "libtinfo6")
+# The Debian packages of the programs and libraries, whose licenses the image has to contain.
+PACKAGES = ("bash", "busybox", "ca-certificates", "coreutils", "libbsd0", "libc6", "libgcc-s1", "libmd0", "libtinfo6", "netcat-openbsd")
+LICENSES = ("GPL-2", "GPL-3", "LGPL-2.1", "MPL-2.0")
+MOZILLA_AUTHORITIES = Path("/usr/share/ca-certificates/mozilla")
 
 
 class BuildError(Exception):
@@ -78,14 +82,32 @@ def output_of(*command: str | Path) -> str:
     return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False).stdout
 
 
-def installed(name: str) -> Path:
-    """The path of a program of this machine. As root on Debian, installs it if it is missing."""
-    if not shutil.which(name) and os.geteuid() == 0 and shutil.which("apt-get"):
+def install(package: str) -> None:
+    """Installs a package if this is root on Debian."""
+    if os.geteuid() == 0 and shutil.which("apt-get"):
         output_of("apt-get", "update")
-        output_of("apt-get", "install", "-y", "--no-install-recommends", name)
+        output_of("apt-get", "install", "-y", "--no-install-recommends", package)
+
+
+def installed(name: str, package: str) -> Path:
+    """The path of a program of this machine. Tries to install it if it is missing."""
+    if not shutil.which(name):
+        install(package)
     if path := shutil.which(name):
         return Path(path)
-    raise BuildError(f"{name} is missing: install it (Debian: apt-get install {name})")
+    raise BuildError(f"{name} is missing: install it (Debian: apt-get install {package})")
+
+
+def system_programs() -> dict[str, Path]:
+    """The programs that the image takes from this machine, by their names in the image."""
+    return {
+        "bash": installed("bash", "bash"),
+        "busybox": installed("busybox", "busybox"),
+        # That of BusyBox lacks -z, which most health checks use.
+        "nc": installed("nc.openbsd" if shutil.which("apt-get") else "nc", "netcat-openbsd"),
+        # That of BusyBox leaves an orphan, so each health check would add a zombie process to the container.
+        "timeout": installed("timeout", "coreutils"),
+    }
 
 
 def libraries(program: Path) -> set[Path]:
@@ -97,17 +119,18 @@ def libraries(program: Path) -> set[Path]:
 
 
 def add_programs(root: RootFileSystem, binaries: Path) -> None:
-    programs = [*(binaries / name for name in PROGRAMS), installed("bash"), installed("busybox")]
-    for program in programs:
+    programs = {name: binaries / name for name in PROGRAMS} | system_programs()
+    for name, program in programs.items():
         if not program.is_file():
             raise BuildError(f"{program} is missing: --binaries must name a directory with {' and '.join(PROGRAMS)}")
-        root.file(f"usr/bin/{program.name}", program.read_bytes(), 0o755)
-    for program in programs[:len(PROGRAMS)]:
-        if not output_of(program.resolve(), "--version").startswith(program.name):
+        if name in PROGRAMS and not output_of(program.resolve(), "--version").startswith(name):
             raise BuildError(f"{program} does not run here: build the image on a machine of its architecture")
-    for library in sorted(set().union(*map(libraries, programs))):
+        root.file(f"usr/bin/{name}", program.read_bytes(), 0o755)
+    for library in sorted(set().union(*map(libraries, programs.values()))):
         root.file(str(library.relative_to("/")), library.read_bytes(), 0o755)
-    for applet in output_of(installed("busybox"), "--list").split():
+    # As in Confluent's images, whose health checks use /dev/tcp with `sh`.
+    root.link("usr/bin/sh", "bash")
+    for applet in output_of(programs["busybox"], "--list").split():
         if f"usr/bin/{applet}" not in root.names:
             root.link(f"usr/bin/{applet}", "busybox")
     root.link("bin", "usr/bin")
@@ -129,10 +152,22 @@ def add_kafka_commands(root: RootFileSystem) -> None:
         root.link(f"usr/bin/{name.removesuffix('.sh')}", f"/opt/kafka/bin/{name}")
 
 
+def public_authorities() -> bytes:
+    """Mozilla's certificate authorities. The bundle of a machine is the second choice, because it can have private ones too."""
+    if not MOZILLA_AUTHORITIES.is_dir():
+        install("ca-certificates")
+    if paths := sorted(MOZILLA_AUTHORITIES.glob("*.crt")):
+        return b"".join(path.read_bytes().rstrip() + b"\n" for path in paths)
+    if bundle := ssl.get_default_verify_paths().cafile:
+        print(f"the image trusts the certificate authorities in {bundle}", file=sys.stderr)
+        return Path(bundle).read_bytes()
+    raise BuildError("the public certificate authorities are missing: install them (Debian: apt-get install ca-certificates)")
+
+
 def add_licenses(root: RootFileSystem) -> None:
     root.file("usr/share/doc/millrace/LICENSE", (ROOT / "LICENSE").read_bytes())
     notices = [Path("/usr/share/doc", package, "copyright") for package in PACKAGES]
-    for path in notices + [Path("/usr/share/common-licenses", name) for name in ("GPL-2", "GPL-3", "LGPL-2.1")]:
+    for path in notices + [Path("/usr/share/common-licenses", name) for name in LICENSES]:
         if path.exists():
             root.file(str(path.relative_to("/")), path.read_bytes())
 
@@ -148,6 +183,7 @@ def build(binaries: Path) -> bytes:
             root.file(name, text.encode())
         add_programs(root, binaries)
         add_kafka_commands(root)
+        root.file("etc/ssl/certs/ca-certificates.crt", public_authorities())
         add_licenses(root)
     return content.getvalue()
 

@@ -1,9 +1,13 @@
 """The container image in place of apache/kafka: compose files, the start scripts of Testcontainers, and bad input."""
 
 import contextlib
+import functools
+import http.server
 import json
 import re
 import shutil
+import ssl
+import threading
 import time
 from pathlib import Path
 
@@ -11,7 +15,8 @@ import provision
 from check import FRESH, Context, check, expect
 from client import run
 from container import HOST_NAME, Container, Host
-from credentials import STORE_PASSWORD, Authority
+from credentials import AUDIENCE, ISSUER, STORE_PASSWORD, Authority, Issuer
+from network import Network
 
 from . import wire
 from .confluent import until
@@ -19,6 +24,7 @@ from .secured import jaas
 
 OPTIONS = {"needs": ("network", "containers", "kcat"), "stage": FRESH, "targets": ("millrace",), "seconds": 180}
 DATA, SECRETS = "/var/lib/kafka/data", "/etc/kafka/secrets"
+AUTHORITIES = "/etc/ssl/certs/ca-certificates.crt"
 OUR_COMPOSE_FILE = provision.ROOT / "tools/dist/image/compose.yaml"
 CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 RUNNING = "Transitioning from RECOVERY to RUNNING"
@@ -135,6 +141,8 @@ def compose_files(context):
     host.publish(9092, 9092)
     with Container(host, COMPOSE) as container:
         expect_record(container, 9092)
+        container.execute("sh", "-c", "kafka-cluster.sh cluster-id --bootstrap-server localhost:9092 && "
+                          "kafka-metadata-quorum.sh --bootstrap-server localhost:9092 describe --status")
         meta = (container.root / "tmp/kraft-combined-logs/meta.properties").read_text()
         expect(f"cluster.id={CLUSTER_ID}" in meta, meta)
         versions = container.execute("kafka-broker-api-versions", "--bootstrap-server", f"{HOST_NAME}:19092")
@@ -153,6 +161,94 @@ def compose_files(context):
     expect_refusal(Container(host, with_tls, volumes=volumes), "ssl.keystore.location", "needs a key")
     with Container(host, variables, volumes=volumes) as container:
         expect_record(container, 9092)
+
+
+@check("image: usual health checks and init steps", **OPTIONS)
+def health_checks(context: Context) -> None:
+    host = Host(context)
+    host.add_names("init")
+    probes = ["nc -z localhost 9092", "nc -vz -w 2 broker 9092", "nc -zw1 127.0.0.1 9092 || exit -1", "echo > /dev/tcp/localhost/9092",
+              "timeout 10s bash -c '</dev/tcp/localhost/9092'", "cub kafka-ready -b localhost:9092 1 1"]
+    steps = "cub kafka-ready 1 60 --bootstrap_broker_list=broker:19092 && kafka-topics --bootstrap-server broker:19092 --create --topic a"
+    # A single node opens its controller listener only on request.
+    variables = COMPOSE | settings(millrace_controller_quorum_enable="true")
+    with Container(host, command=["sh", "-c", steps], host_name="init") as init:
+        with Container(host, command=["sleep", "infinity"]) as idle:
+            for probe in probes:
+                out = idle.execute("sh", "-c", f"({probe}); echo $?")
+                expect(out in ("1\n", "255\n"), f"`{probe}` without a broker: {out}")
+        with Container(host, variables) as container:
+            expect(init.exit_code() == 0 and "Created topic a" in init.output("stdout"), init.output("stderr"))
+            for probe in probes[:-1]:
+                container.execute("sh", "-c", probe)
+            for command, part in [
+                ("/opt/kafka/bin/kafka-cluster.sh cluster-id --bootstrap-server localhost:9092", CLUSTER_ID),
+                ("kafka-cluster list-endpoints --bootstrap-controller localhost:29093", "29093"),
+                ("kafka-metadata-quorum.sh --bootstrap-server=localhost:9092 describe --status", "LeaderId:"),
+                ("kafka-metadata-quorum --bootstrap-controller localhost:29093 describe --replication", "Leader"),
+            ]:
+                out = container.execute("sh", "-c", command)
+                expect(part in out, f"{command}: {out}")
+            for arguments, code, part in [
+                ("kafka-ready -b localhost:9092 -c /dev/null -s PLAINTEXT 1 60", 0, ""),
+                ("kafka-ready -b localhost:9092 2 1", 1, "expected 2 brokers"),
+                ("kafka-ready -b localhost:9092 -s SSL 1 1", 1, "needs -c"),
+                ("kafka-ready -z zookeeper:2181 1 1", 2, "replace -z with -b"),
+                ("kafka-ready -b localhost:9092 1 'a[$(id)]'", 2, "is not a number"),
+                ("kafka-ready 1 1 -b", 2, "needs a value"),
+                ("kafka-ready -b localhost:9092 1", 2, "required"),
+                ("zk-ready zookeeper:2181 1", 2, "only kafka-ready"),
+            ]:
+                out = container.execute("sh", "-c", f"cub {arguments} 2>&1", code=code)
+                expect(part in out, f"cub {arguments}: {out}")
+            # The broker is process 1, and does not wait for orphans.
+            processes = container.execute("ps", "-o", "comm").split()
+            expect(processes == ["COMMAND", "millrace", "ps"], f"the health checks have left processes: {processes}")
+
+
+class QuietFiles(http.server.SimpleHTTPRequestHandler):
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+@check("image: public certificate authorities, and an https key server", **OPTIONS)
+def key_server(context: Context) -> None:
+    host, issuer = Host(context), Issuer(context.work / "issuer")
+    authority = Authority(context.work / "authority", [Network.CLIENTS])
+    bundle = host.image / "bundle/rootfs" / AUTHORITIES[1:]
+    names = [dict(part[0] for part in it["subject"]).get("commonName") for it in ssl.create_default_context(cafile=bundle).get_ca_certs()]
+    expect(len(names) > 100 and "ISRG Root X1" in names, f"the authorities of the image: {names}")
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(authority.issue("keys").pem)
+    server = http.server.HTTPServer((Network.CLIENTS, 443), functools.partial(QuietFiles, directory=issuer.keys.parent))
+    server.socket = tls.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    own = "listener_name_client_oauthbearer_sasl_"
+    variables = settings(
+        advertised_listeners="CLIENT://localhost:9092", listeners="CLIENT://localhost:9092", inter_broker_listener_name="CLIENT",
+        listener_security_protocol_map="CLIENT:SASL_PLAINTEXT", sasl_enabled_mechanisms="OAUTHBEARER",
+        sasl_oauthbearer_jwks_endpoint_url=f"https://{Network.CLIENTS}/{issuer.keys.name}",
+        sasl_oauthbearer_expected_audience=AUDIENCE, sasl_oauthbearer_expected_issuer=ISSUER,
+        **{f"{own}jaas_config": jaas("OAUTHBEARER"),
+           f"{own}server_callback_handler_class": "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler"})
+    files = host.volume("secrets")
+    (files / "token").write_text(issuer.token("olga"))
+    (files / "client.properties").write_text(
+        f"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.jaas.config={jaas('OAUTHBEARER')}\n"
+        f"sasl.oauthbearer.token.endpoint.url=file:{SECRETS}/token\n"
+        "sasl.login.callback.handler.class=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler\n")
+    log_in = f"cub kafka-ready -b localhost:9092 -c {SECRETS}/client.properties 1".split()
+    with Container(host, variables, volumes={SECRETS: files}) as container:
+        container.wait_until(lambda: "UnknownIssuer" in container.output("stderr"), "the refusal of the key server's certificate")
+        container.wait_for_line()
+        container.execute(*log_in, "0", code=1)
+    # No test can get a certificate from a public authority, so this one joins them.
+    extended = context.work / "extended.crt"
+    extended.write_text(bundle.read_text() + authority.certificate.read_text())
+    for mounted in ({AUTHORITIES: extended}, {"/etc/ssl/certs/private.pem": authority.certificate}):
+        with Container(host, variables, volumes={SECRETS: files, **mounted}) as container:
+            container.execute(*log_in, "30")
 
 
 def apache_cluster(is_combined: bool, protocol: str = "PLAINTEXT") -> dict[str, dict]:

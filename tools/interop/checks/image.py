@@ -81,11 +81,11 @@ def expect_record(container, port, line="Kafka Server started"):
     return milliseconds
 
 
-def expect_refusal(container, *parts, count=1):
+def expect_refusal(container, *parts):
     with container:
         code, log = container.exit_code(), container.output("stderr")
     errors = [line for line in log.splitlines() if " ERROR " in line]
-    expect(code == 1 and len(errors) == count and all(part in errors[0] for part in parts),
+    expect(code == 1 and len(errors) == 1 and all(part in errors[0] for part in parts),
            f"exit code {code}, expected {parts} in:\n{log}")
     expect(container.output("stdout") == "", f"standard output: {container.output('stdout')}")
 

@@ -27,6 +27,7 @@ pub(super) fn describe() -> Vec<DescribeConfigsResponseConfig> {
         name: name.into(),
         value: Some(level.into()),
         config_source: SOURCE,
+        documentation: Some("".into()),
         ..Default::default()
     };
     log_levels::describe().into_iter().map(entry).collect()

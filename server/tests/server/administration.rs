@@ -207,12 +207,13 @@ fn configs_of_topics_and_brokers_can_be_changed_in_every_version() {
         (2, "orders", "segment.ms", 0),
         (4, "1", "log.retention.ms", 0),
         (4, "", "num.partitions", 42),
-        (8, "1", "no.such.logger", 40),
         (16, "m", "interval.ms", 0),
         // Above the broker's maximum.
         (32, "g", "consumer.session.timeout.ms", 40),
         (2, "absent", "segment.ms", 3),
         (2, "orders2", "no.such", 40),
+        // Last, because the broker answers for loggers after the other resources.
+        (8, "1", "no.such.logger", 40),
     ];
     create(&mut client, "orders2", 1);
     let mut expected: Vec<i16> = asked.iter().map(|(.., code)| *code).collect();
@@ -236,7 +237,7 @@ fn configs_of_topics_and_brokers_can_be_changed_in_every_version() {
         assert!(response.iter().all(|one| one.error_message.is_some() == (one.error_code != 0)));
     }
     // AlterConfigs does not know loggers.
-    expected[3] = 42;
+    expected[7] = 42;
     for version in 0..=2 {
         let resources = asked.iter().map(|(kind, name, key, _)| AlterConfigsRequestResource {
             resource_type: *kind,

@@ -174,7 +174,8 @@ mod tests {
     #[test]
     fn only_security_settings_with_an_effect_are_refused() {
         let scram = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
-                     sasl.jaas.config=a.ScramLoginModule required username=a password=b;";
+                     sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+                     username=a password=b;";
         for (base, setting, is_refused) in [
             ("", "sasl.login.class=a.B", false),
             (scram, "schema.registry.ssl.truststore.location=/missing", false),

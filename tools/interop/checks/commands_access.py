@@ -72,7 +72,7 @@ CONFIGS = f"""
 --alter --client-defaults --add-config consumer_byte_rate=50000000
 --describe --entity-type users
 --describe --user alice
---describe --user nobody
+--describe --user absent
 --describe --user-defaults
 --describe --entity-type clients
 --describe --entity-type users --entity-type clients
@@ -87,7 +87,7 @@ CONFIGS = f"""
 --alter --user alice --add-config producer_byte_rate=-1
 --alter --user alice --add-config connection_creation_rate=1
 --alter --user alice --delete-config controller_mutation_rate
---alter --user nobody --delete-config SCRAM-SHA-256
+--alter --user absent --delete-config SCRAM-SHA-256
 --alter --user alice --delete-config SCRAM-SHA-256
 --alter --user alice --delete-config SCRAM-SHA-512
 --alter --user 'CN=b c,O=d' --delete-config SCRAM-SHA-256
@@ -144,7 +144,7 @@ ACLS = f"""
 --list --topic wi --resource-pattern-type any
 --list --cluster --group g --transactional-id tx
 --list --principal User:bob
---list --principal User:nobody --topic wide
+--list --principal User:absent --topic wide
 --list --principal bob
 --list --producer
 --add --topic wide
@@ -179,6 +179,9 @@ def in_order(line: str, text: str) -> str:
     if line.startswith("acls"):
         blocks = re.split(r"\n\n|(?<=`)\n", text.split("Error while executing ACL command")[0])
         return "\n\n".join(sorted("\n".join(sorted(block.replace("\n \t", "\n\t").split("\n"))) for block in blocks))
+    if "broker-logger" in line:
+        # Kafka gains a logger with each class that it loads.
+        text = re.sub(r"(?m)^  (?!root=|kafka\.request\.logger=).*\n", "", text)
     text = re.sub(r"(?<= are ).*", lambda found: ", ".join(sorted(found[0].split(", "))), text)
     return "".join(sorted(re.split(r"(?m)^(?=\S)", text)))
 

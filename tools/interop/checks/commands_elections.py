@@ -41,7 +41,8 @@ def wait_for(context: Context, **wanted: object) -> None:
         running = [node.bootstrap for node in context.broker.brokers.values() if node.alive()]
         line = f"topics --describe --topic {TOPIC} --output json"
         found = [json.loads(run_ours(context, address, [line])[0][1]) for address in running]
-        return [it["topics"][0]["partitions"][0] if it.get("topics") else it for it in found]
+        partitions = [it["topics"][0]["partitions"][0] if it.get("topics") else it for it in found]
+        return [{**it, "isr": sorted(it.get("isr", []))} for it in partitions]
     confluent.until(lambda: all(wanted.items() <= state.items() for state in states()), lambda: f"expected {wanted}: {states()}", 120)
 
 
@@ -85,7 +86,7 @@ def elections(context: Context, kind: str) -> None:
         election = ("leader-election", "--all-topic-partitions", "--election-type")
         expect("PreferredLeaderNotAvailable" in ask(context, *election, "preferred", code=1)["errors"][0], "the cause is missing")
         expect_equal(ask(context, *election, "unclean"), {"elected": [ONE], "unchanged": []})
-        wait_for(context, leader=2, replicas=[1, 2, 3], isr=[2, 1])
+        wait_for(context, leader=2, replicas=[1, 2, 3], isr=[1, 2])
         out, _ = command(context, "console-consumer", "--topic", TOPIC, "--from-beginning", "--max-messages", 2)
         expect_equal(out, "all\nsecond and third\n")
         out, _ = command(context, *election, "preferred")

@@ -12,6 +12,7 @@ import provision
 from check import FRESH, Context, check, expect
 from client import run
 from cluster import Cluster
+
 from target import Broker
 
 from . import confluent

@@ -11,7 +11,7 @@ from client import run, tools
 
 from . import confluent
 from .kafka_tools import CONSUME, PRODUCE, TOPICS
-from .secured import BACKENDS, Login, Site, jaas
+from .secured import BACKENDS, Site, jaas
 
 ONLY = {"stage": FRESH, "targets": ("millrace",), "seconds": 240}
 

@@ -101,6 +101,8 @@ pub struct EngineSettings {
     pub fsync: bool,
     /// The strategy that `millrace.commit.strategy` pins. With `None`, a shard measures which one is the fastest.
     pub commit_strategy: Option<CommitStrategy>,
+    /// Whether the shards of a log directory share a write-ahead log (`millrace.wal.sharing`). With `None`, that depends on the load.
+    pub shares_wal: Option<bool>,
     /// Whether to decompress and check the records of compressed batches.
     pub validate_records: bool,
     /// Settings of group coordinators.
@@ -160,6 +162,7 @@ impl EngineSettings {
             wal_bytes: 64 << 20,
             fsync: true,
             commit_strategy: None,
+            shares_wal: None,
             validate_records: false,
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
@@ -197,6 +200,7 @@ impl EngineSettings {
             commit_strategy: self
                 .commit_strategy
                 .or(self.wal_dir_of(shard).map(|_| CommitStrategy::Wal)),
+            shares_wal: self.shares_wal,
             validate_records: self.validate_records,
             memory_bytes: self.per_shard(self.memory_bytes),
             wal_files_max: usize::try_from(files).unwrap_or(usize::MAX),

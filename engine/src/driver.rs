@@ -90,6 +90,7 @@ impl<E: Env> Driver<E> {
             }
         }
         self.stop().await;
+        self.serve_guests().await;
         if let Some((files, sequence)) = self.shard.spent_wal_files()
             && !inject_fault!(KeepWalAfterShutdown)
         {
@@ -113,6 +114,7 @@ impl<E: Env> Driver<E> {
     fn run_iteration(&mut self) -> bool {
         // Other shards start on their calls while this one processes its own.
         self.client.flush_queues();
+        self.client.signals().activity.set_writing_wal(self.client.shard(), false);
         let now = self.now();
         let mut taken = 0;
         while taken < ITERATION_CALLS_MAX
@@ -152,6 +154,8 @@ impl<E: Env> Driver<E> {
             self.shard.unserved_partitions(),
             self.env.shortages().is_stalled(),
         );
+        let activity = &self.client.signals().activity;
+        activity.set_writing_wal(self.client.shard(), self.shard.is_writing_wal());
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full
@@ -215,6 +219,7 @@ impl<E: Env> Driver<E> {
                 self.client.reply(caller, Reply::GetStats(stats));
             }
             Effect::Reply(caller, reply) => self.client.reply(caller, reply),
+            Effect::Tell(shard, message) => self.client.tell(shard, message),
             Effect::ApplyImage(image) => self.client.set_image(image),
             Effect::DiskFull => self.disks.report_full(),
             Effect::PrioritizeOpen(dir) => self.storage.prioritize_open(&dir),
@@ -274,11 +279,25 @@ impl<E: Env> Driver<E> {
         }
     }
 
+    /// Keeps the write-ahead log open until the other shards of the log directory have stopped.
+    async fn serve_guests(&mut self) {
+        let (client, log_dirs) = (self.client.clone(), self.client.log_dirs());
+        let guests: Vec<_> = log_dirs.guests_of(client.shard(), client.shards()).collect();
+        let has_stopped = |guest: &ShardId| client.signals().activity.has_stopped(*guest);
+        self.drain_until(|| guests.iter().all(has_stopped)).await;
+    }
+
     /// Runs iterations until the shard waits for no job. Jobs that wait for a deadline (deletions) do not count.
     async fn drain(&mut self) {
+        self.drain_until(|| true).await;
+    }
+
+    /// The same, and until an iteration has followed `is_done`.
+    async fn drain_until(&mut self, is_done: impl Fn() -> bool) {
         loop {
+            let was_done = is_done();
             let has_more = self.run_iteration();
-            if self.storage.running_jobs() == 0 && !self.shard.is_busy() {
+            if was_done && self.storage.running_jobs() == 0 && !self.shard.is_busy() {
                 return;
             }
             if has_more {

@@ -3,7 +3,7 @@
 //! A [`ShardClient`] lets code on one shard call any shard, its own included. A call goes into the inbox of its own shard or into
 //! a cross-shard queue; the reply comes back as a future.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::marker::PhantomData;
@@ -19,11 +19,11 @@ use crate::io::shard_queue::ShardQueueSender;
 use crate::metadata::MetadataImage;
 use crate::metadata::controller::ControllerCall;
 use crate::metadata::placement::LogDirs;
-use crate::shard::RecoveredState;
 use crate::shard::call::{
     Call, CallGroup, CallTransaction, Caller, CoordinatorError, LogDirOffline, Reply,
 };
 use crate::shard::event::Event;
+use crate::shard::{CommitMessage, RecoveredState};
 use crate::signals::{BrokerSignals, ShardWakeUp};
 use crate::transaction::TransactionCall;
 use crate::typed_call::TypedCall;
@@ -51,6 +51,8 @@ pub enum Message {
         /// The reply.
         reply: Reply,
     },
+    /// From this other shard of the log directory.
+    Commit(ShardId, CommitMessage),
     /// The first message from shard 0: the state recovered from disk for the receiving shard.
     Start(Box<(RecoveredState, BrokerIdentity)>),
     /// From shard 0: the broker is registered, and connections may be accepted.
@@ -412,6 +414,7 @@ impl<E: Env> ShardClient<E> {
                 self.resolve(token, reply);
                 None
             }
+            Message::Commit(from, message) => Some(Event::Told(from, message)),
             Message::Start(_) => None,
             Message::Serve => {
                 self.0.may_serve.set(true);
@@ -444,17 +447,41 @@ impl<E: Env> ShardClient<E> {
         }
     }
 
-    fn send(&self, shard: ShardId, message: Message) {
-        let mut queues = self.0.queues.borrow_mut();
-        let queue = queues.get_mut(usize::from(shard)).and_then(Option::as_mut);
-        let queue = queue.expect("there is a queue to every other shard");
-        if !std::mem::replace(&mut queue.is_dirty, true) {
-            self.0.dirty_queues.borrow_mut().push(shard);
+    /// Sends a message to another shard of the log directory. A host that is writing an entry can do nothing with it before that ends.
+    pub(crate) fn tell(&self, shard: ShardId, message: CommitMessage) {
+        let may_wait = message.is_for_host();
+        let is_queued = self.enqueue(shard, Message::Commit(self.0.shard, message));
+        if !(is_queued && may_wait && self.0.signals.activity.is_writing_wal(shard)) {
+            self.wake_later(shard);
         }
+    }
+
+    fn send(&self, shard: ShardId, message: Message) {
+        self.enqueue(shard, message);
+        self.wake_later(shard);
+    }
+
+    fn queue_to(&self, shard: ShardId) -> RefMut<'_, OutgoingQueue> {
+        RefMut::map(self.0.queues.borrow_mut(), |queues| {
+            let queue = queues.get_mut(usize::from(shard)).and_then(Option::as_mut);
+            queue.expect("there is a queue to every other shard")
+        })
+    }
+
+    /// Returns whether the message has fit into the queue.
+    fn enqueue(&self, shard: ShardId, message: Message) -> bool {
+        let mut queue = self.queue_to(shard);
         if !queue.overflow.is_empty() {
             queue.overflow.push_back(message);
         } else if let Err(message) = queue.sender.push(message) {
             queue.overflow.push_back(message);
+        }
+        queue.overflow.is_empty()
+    }
+
+    fn wake_later(&self, shard: ShardId) {
+        if !std::mem::replace(&mut self.queue_to(shard).is_dirty, true) {
+            self.0.dirty_queues.borrow_mut().push(shard);
         }
     }
 

@@ -38,6 +38,8 @@ pub struct ShardStats {
     pub appends_deferred: usize,
     /// How medium-sized appends are committed.
     pub commit_strategy: CommitStrategy,
+    /// Whether the shards of its log directory share one write-ahead log.
+    pub shares_wal: bool,
     /// Writes to the write-ahead log since the start.
     pub commits: u64,
     /// Writes to segment files since the start.
@@ -78,6 +80,7 @@ impl Shard {
             tail_bytes: self.memory.bytes(),
             appends_deferred: self.commits.deferred_count(),
             commit_strategy: self.commits.strategy(),
+            shares_wal: self.commits.shares_wal(),
             commits: self.stages.commits_started(),
             flushes: self.stages.flushes_started(),
             is_offline: self.is_offline,

@@ -1,6 +1,6 @@
 //! Writes the tails of partitions to their segment files, and handles the results of all writes to segments.
 
-use crate::limits::{URGENT_FLUSH_BYTES, URGENT_RECLAIM_FLUSHES};
+use crate::limits::URGENT_FLUSH_BYTES;
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
 use crate::shard::event::{Effect, Job, StorageError, WritePriority, WrittenSegment};
@@ -34,7 +34,7 @@ impl Shard {
             || is_awaited
             || self.is_reclaiming_memory()
             || self.commits.path.prefers_direct()
-            || self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES;
+            || self.commits.is_reclaim_urgent();
         effects.push(Effect::Run(Job::Flush {
             partition: id,
             dir,
@@ -67,7 +67,7 @@ impl Shard {
     ) {
         self.commits.path.segment_write_ended(id);
         if self.commits.running.direct.remove(&id) {
-            self.end_commit_if_finished(now.monotonic);
+            self.commits.end_commit_if_finished(now.monotonic, effects);
         }
         if let Err(failure) = result {
             self.on_write_failed(now, id, written, &failure, effects);

@@ -18,7 +18,9 @@ definitions! {
     "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported
         "When records are acknowledged: after they have been flushed to disk (`fsync`), or as soon as the operating system has them (`written`). With `written`, a power failure can lose acknowledged records.";
     "millrace.commit.strategy" String "auto" [OneOf(&["auto", "wal", "direct", "mixed"])] Low supported
-        "How appends of 16 to 96 KiB to a partition are committed: through the write-ahead log (`wal`), directly in their segments (`direct`), or directly in turns, and through the log if that takes too many disk operations (`mixed`). All are equally durable. With `auto`, a shard under heavy load tries each from time to time and keeps the fastest, but uses `wal` if `millrace.wal.dirs` is set.";
+        "How appends of 16 to 96 KiB to a partition are committed: through the write-ahead log (`wal`), directly in their segments (`direct`), or directly in turns, and through the log if that takes too many disk operations (`mixed`). All are equally durable. With `auto`, the shards of a log directory try each from time to time under heavy load and keep the fastest, but use `wal` if `millrace.wal.dirs` is set.";
+    "millrace.wal.sharing" String "auto" [OneOf(&["auto", "always", "never"])] Low supported
+        "Whether the shards of a log directory commit small appends together, through the write-ahead log of the first one. That saves disk operations, but lets shards wait for each other. Both ways are equally durable. With `auto`, they share it unless they commit more than 256 MB/s or the first shard is busy.";
     "millrace.io.backend" String "auto" [OneOf(&["auto", "io_uring", "epoll"])] Medium supported
         "How shards wait for sockets and files: with `io_uring`, or with `epoll` and a bounded pool of file threads. Both are equally durable. `auto` uses io_uring where it is available, and otherwise epoll. With another value, the broker does not start if that backend is unavailable.";
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported

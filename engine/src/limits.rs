@@ -125,7 +125,8 @@ pub const MIXED_BYTES_PER_WRITE: u64 = bound(76 * 1024, 7 * 1024);
 /// so it should be rare, but not so rare that a volume throttles the operations in between.
 pub const MIXED_DEFICIT_BYTES_MAX: u64 = bound(1024 * 1024, 8 * 1024);
 
-/// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment.
+/// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment. Each partition has a threshold of its
+/// own, down to half of this.
 pub const FLUSH_BYTES: u64 = bound(1024 * 1024, 128 * 1024);
 
 /// With this many, flushes in the background do not keep up, so they become urgent.

@@ -447,9 +447,9 @@ impl<E: Env> ShardClient<E> {
         }
     }
 
-    /// Sends a message to another shard of the log directory. A host that is writing an entry can do nothing with it before that ends.
+    /// Sends a message to another shard of the log directory. Some need not wake a host that is writing an entry.
     pub(crate) fn tell(&self, shard: ShardId, message: CommitMessage) {
-        let may_wait = message.is_for_host();
+        let may_wait = message.can_wait_for_entry();
         let is_queued = self.enqueue(shard, Message::Commit(self.0.shard, message));
         if !(is_queued && may_wait && self.0.signals.activity.is_writing_wal(shard)) {
             self.wake_later(shard);

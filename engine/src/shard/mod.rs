@@ -330,6 +330,7 @@ impl Shard {
     /// Processes one event.
     pub fn on_event(&mut self, now: Clock, event: Event, effects: &mut Vec<Effect>) {
         self.stages.end(&event);
+        self.commits.note_time(now.monotonic);
         match event {
             Event::Call(caller, call) => self.on_call(now, caller, call, effects),
             Event::Committed(result) => self.on_committed(now, result, effects),

@@ -8,6 +8,7 @@ mod peers;
 pub mod policy;
 pub mod shared_wal;
 pub mod stages;
+pub mod turns;
 pub(super) mod verification;
 mod wal_commit;
 mod wal_files;
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::limits::{DIRECT_APPEND_BYTES_MAX, FLUSH_BYTES, WAL_ENTRY_BYTES_MAX};
+use crate::limits::{DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX};
 use crate::metadata::placement::LogDirs;
 use crate::partition::append::Clock;
 use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
@@ -36,6 +37,7 @@ use peers::Role;
 use policy::Policy;
 use shared_wal::guest::{Guest, LogEnds};
 use shared_wal::host::Host;
+use turns::{Turn, TurnRequest};
 use wal_commit::wal_range;
 use wal_files::{WalGrowth, WalVolume};
 use write_path::{Arrival, WritePath};
@@ -64,6 +66,7 @@ pub struct CommitPipeline {
     host: Host,
     /// See [`Policy`].
     shares_wal: bool,
+    turn: Turn,
     iteration_ended: Nanos,
 }
 
@@ -108,6 +111,7 @@ impl CommitPipeline {
             role: Role::new(settings, log_dirs),
             host: Host::default(),
             shares_wal: policy.shares_wal,
+            turn: Turn::None,
             iteration_ended: Nanos::default(),
         }
     }
@@ -117,6 +121,11 @@ impl CommitPipeline {
         if partition.is_dirty() {
             self.mark_dirty(partition.id);
         }
+    }
+
+    /// Lets the arrivals of different shards be compared.
+    pub(super) fn note_time(&mut self, now: Nanos) {
+        self.last_arrival = self.last_arrival.max(now.0);
     }
 
     fn mark_dirty(&mut self, id: TopicPartition) {
@@ -226,15 +235,18 @@ impl Shard {
         }
     }
 
-    /// Partitions that have arrived after this one wait for a later joint commit than the one that starts now.
-    fn last_in_turn(&self) -> Option<Arrival> {
+    /// See [`WritePath::next_turn`].
+    fn next_turn(&self) -> Option<(TurnRequest, Arrival)> {
+        if self.is_offline || self.commits.is_committing() {
+            return None;
+        }
         let ready = self.commits.dirty.iter().filter_map(|(id, arrival)| {
             let partition = self.partition(*id)?;
             let is_ready =
                 partition.can_write() && !partition.is_catching_up() && !self.full_disk.blocks(*id);
             is_ready.then(|| (*arrival, partition.unscheduled_bytes()))
         });
-        self.commits.path.last_in_turn(ready)
+        self.commits.path.next_turn(ready)
     }
 
     /// Starts to commit what was appended. Large amounts are written directly to their segments, each partition on
@@ -273,10 +285,11 @@ impl Shard {
         let mut ranges = Vec::new();
         let can_join = self.commits.can_join(now);
         let is_serial = self.commits.path.is_serial();
-        if self.is_offline || self.commits.dirty.is_empty() || (is_serial && !can_join) {
+        let (request, last_in_turn) = self.next_turn().unzip();
+        let may_begin = self.commits.take_turn(request, can_join, effects);
+        if self.is_offline || (is_serial && !(can_join && may_begin)) {
             return ranges;
         }
-        let last_in_turn = self.last_in_turn();
         let direct_bytes = self.commits.path.direct_append_bytes();
         let delays_separate = self.commits.path.delays_separate_writes();
         let parts_bytes = size.bytes();
@@ -404,7 +417,7 @@ impl Shard {
         self.complete_acknowledged(now, id, effects);
         self.complete_delayed_fetches(id, effects);
         self.announce_to_followers(id, effects);
-        self.flush_if_large(id, FLUSH_BYTES, effects);
+        self.flush_if_large(id, flush::threshold_bytes(id), effects);
     }
 
     /// Replies to appends that are durable or replicated as far as their `acks` require.

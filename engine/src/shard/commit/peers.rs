@@ -4,6 +4,7 @@ use super::CommitPipeline;
 use super::policy::{Policy, PolicySelector, Work};
 use super::shared_wal::CommitMessage;
 use super::shared_wal::guest::Guest;
+use super::turns::{Turn, TurnRequest, Turns};
 use crate::limits::{URGENT_RECLAIM_FLUSHES, WORK_REPORT_MS};
 use crate::metadata::placement::LogDirs;
 use crate::shard::ShardSettings;
@@ -14,7 +15,7 @@ use crate::types::{Nanos, ShardId, TopicPartition};
 #[derive(Debug)]
 pub(super) enum Role {
     /// It is the first, and decides for the others.
-    Host { selector: Box<PolicySelector>, shard: ShardId, guests: Vec<ShardId> },
+    Host { selector: Box<PolicySelector>, turns: Turns, shard: ShardId, guests: Vec<ShardId> },
     /// It follows the first, and has last reported to it at that time.
     Guest { guest: Guest, reported: Nanos },
 }
@@ -26,7 +27,8 @@ impl Role {
             return Self::Guest { guest: Guest::new(host), reported: Nanos::default() };
         }
         let selector = Box::new(PolicySelector::new(settings.commit_strategy, settings.shares_wal));
-        Self::Host { selector, shard, guests: log_dirs.guests_of(shard, settings.shards).collect() }
+        let guests = log_dirs.guests_of(shard, settings.shards).collect();
+        Self::Host { selector, turns: Turns::default(), shard, guests }
     }
 
     pub fn guest(&self) -> Option<&Guest> {
@@ -79,7 +81,7 @@ impl CommitPipeline {
         report: Option<(ShardId, Work)>,
         effects: &mut Vec<Effect>,
     ) {
-        let Role::Host { selector, shard, guests } = &mut self.role else { return };
+        let Role::Host { selector, shard, guests, .. } = &mut self.role else { return };
         for (shard, work) in report.into_iter().chain([(*shard, self.path.take_work(now))]) {
             selector.add(shard, work);
         }
@@ -93,6 +95,58 @@ impl CommitPipeline {
 
     pub(super) fn apply_policy(&mut self, policy: Policy) {
         (self.path.strategy, self.shares_wal) = (policy.strategy, policy.shares_wal);
+    }
+
+    /// Ends the shard's turn if its writes have ended, and asks for the next one if there is a `request`. Returns whether these
+    /// partitions may be written now, which they have to be if the shard `can_join`.
+    pub(super) fn take_turn(
+        &mut self,
+        request: Option<TurnRequest>,
+        can_join: bool,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let request = request.filter(|_| self.shares_wal);
+        let is_changed = match self.turn {
+            Turn::None => request.is_some(),
+            Turn::Requested | Turn::Granted => request.is_none(),
+            Turn::Running => !self.is_committing(),
+        };
+        if is_changed {
+            self.turn = request.map_or(Turn::None, |_| Turn::Requested);
+            match &mut self.role {
+                Role::Host { turns, shard, .. } => turns.replace(*shard, request),
+                Role::Guest { guest, .. } => {
+                    guest.tell_host(CommitMessage::TurnWanted(request), effects)
+                }
+            }
+        }
+        while let Role::Host { turns, shard, .. } = &mut self.role
+            && let Some(next) = turns.grant()
+        {
+            match next == *shard {
+                true => self.grant_turn(),
+                false => effects.push(Effect::Tell(next, CommitMessage::TurnGranted)),
+            }
+        }
+        let begins = self.turn == Turn::Granted && can_join;
+        if begins {
+            self.turn = Turn::Running;
+        }
+        begins || request.is_none()
+    }
+
+    /// The shard may have withdrawn its request meanwhile.
+    pub(super) fn grant_turn(&mut self) {
+        if self.turn == Turn::Requested {
+            self.turn = Turn::Granted;
+        }
+    }
+
+    /// A guest has ended its turn or withdrawn its request, and may ask for the next one.
+    pub(super) fn on_turn_wanted(&mut self, guest: ShardId, request: Option<TurnRequest>) {
+        if let Role::Host { turns, .. } = &mut self.role {
+            turns.replace(guest, request);
+        }
     }
 
     /// Lets a guest tell its host what it has committed, and which files it does not need any more.

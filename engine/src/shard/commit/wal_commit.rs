@@ -139,6 +139,8 @@ impl Shard {
             (CommitMessage::Work(work), None) => {
                 commits.update_policy(now.monotonic, Some((from, work)), effects);
             }
+            (CommitMessage::TurnWanted(request), None) => commits.on_turn_wanted(from, request),
+            (CommitMessage::TurnGranted, Some(_)) => commits.grant_turn(),
             (CommitMessage::Policy(policy), Some(_)) => commits.apply_policy(policy),
             (CommitMessage::Reclaim(reclaim), Some(guest)) => guest.on_reclaim(reclaim),
             (CommitMessage::Logged(logged), Some(guest)) => {

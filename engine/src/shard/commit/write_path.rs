@@ -9,13 +9,14 @@ use std::collections::BTreeSet;
 
 use super::commit_strategy::CommitStrategy;
 use super::policy::Work;
+use super::turns::TurnRequest;
 use crate::limits::{
     BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, MIXED_BYTES_PER_WRITE,
-    MIXED_DEFICIT_BYTES_MAX, MIXED_TURNS, SMALL_APPENDS_EXPECTED_MS,
+    MIXED_DEFICIT_BYTES_MAX, SMALL_APPENDS_EXPECTED_MS,
 };
 use crate::types::{Nanos, TopicPartition};
 
-/// Orders partitions by their oldest append that is not part of a commit.
+/// Orders partitions by their oldest append that is not part of a commit. It is close to the monotonic time in nanoseconds.
 pub(super) type Arrival = u64;
 
 /// The policy for joint commits, of which one runs at a time, and for the separate commits of large appends.
@@ -74,16 +75,20 @@ impl WritePath {
     /// Chooses the partitions of the next joint commit while they take turns. Those that have waited longest come first, because that
     /// completes whole requests, whose clients then add to the other partitions.
     ///
-    /// `ready` has the partitions that could be written now, with their waiting bytes. Returns the last one to include, or `None` for all.
-    pub fn last_in_turn(&self, ready: impl Iterator<Item = (Arrival, u64)>) -> Option<Arrival> {
+    /// `ready` has the partitions that could be written now, with their waiting bytes. Returns what waits for a direct write, and the
+    /// last partition to include. With `None`, all are included.
+    pub fn next_turn(
+        &self,
+        ready: impl Iterator<Item = (Arrival, u64)>,
+    ) -> Option<(TurnRequest, Arrival)> {
         if !self.is_serial() || self.is_over_budget() {
             return None;
         }
         let floor = self.direct_append_bytes();
         let mut direct: Vec<Arrival> =
             ready.filter(|(_, bytes)| *bytes >= floor).map(|(arrival, _)| arrival).collect();
-        let last = direct.len().div_ceil(MIXED_TURNS).checked_sub(1)?;
-        Some(*direct.select_nth_unstable(last).1)
+        let request = TurnRequest { partitions: direct.len(), oldest: *direct.iter().min()? };
+        Some((request, *direct.select_nth_unstable(request.writes() - 1).1))
     }
 
     /// Whether the direct writes of the mixed strategy have been too small on average, so that the next commit uses the log.

@@ -25,7 +25,7 @@ definitions! {
         "How shards wait for sockets and files: with `io_uring`, or with `epoll` and a bounded pool of file threads. Both are equally durable. `auto` uses io_uring where it is available, and otherwise epoll. With another value, the broker does not start if that backend is unavailable.";
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported
         "How thoroughly produced batches are checked: only the batch header and the checksum (`headers`), or also every record after decompression, as Kafka does (`deep`).";
-    "millrace.pacing.us" Int "800" [Between(0, 5_000)] Low supported
+    "millrace.pacing.us" Int "-1" [Between(-1, 5_000)] Low supported
         "While producers send many small requests without waiting for each response, a shard wakes up only at this interval in microseconds, unless that lowers their throughput. This saves processor time, and adds one to two intervals to the latency. 0 turns pacing off. The epoll backend does not pace.";
     "millrace.watchdog.ms" Long "10000" [AtLeast(0)] Medium supported
         "How long a shard may be unresponsive before the broker reports it as stuck, rounded up to whole seconds. 0 turns the watchdog off.";

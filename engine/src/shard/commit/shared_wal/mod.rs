@@ -11,6 +11,7 @@ pub(super) mod guest;
 pub(super) mod host;
 
 use super::policy::{Policy, Work};
+use super::turns::TurnRequest;
 use crate::types::Nanos;
 use crate::wal::part::EntryPart;
 
@@ -23,6 +24,10 @@ pub enum CommitMessage {
     Release(Option<u64>),
     /// To the host: what the guest has committed since its last report.
     Work(Work),
+    /// To the host: the guest's turn or request has ended, and it may want another one.
+    TurnWanted(Option<TurnRequest>),
+    /// To a guest: it has its turn.
+    TurnGranted,
     /// To a guest: the result of its oldest parts.
     Logged(Logged),
     /// To a guest: write records to their segments, so that the host can reuse a file.
@@ -32,9 +37,9 @@ pub enum CommitMessage {
 }
 
 impl CommitMessage {
-    /// Whether a guest sends it.
+    /// Whether a host can do nothing with it before the write of its entry has ended.
     #[must_use]
-    pub fn is_for_host(&self) -> bool {
+    pub fn can_wait_for_entry(&self) -> bool {
         matches!(self, Self::Part(_) | Self::Release(_) | Self::Work(_))
     }
 }

@@ -52,6 +52,8 @@ pub struct Driver<E: Env> {
     prefaulter: Prefaulter,
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
+    /// Whether the files of the partitions are complete. From then on, only the commits of other shards are served.
+    is_sealed: bool,
 }
 
 impl<E: Env> Driver<E> {
@@ -68,7 +70,17 @@ impl<E: Env> Driver<E> {
         let log_dir = client.log_dirs().index_for_shard(client.shard());
         let disks = DiskMonitor::new(client.signals().disks.clone(), log_dir);
         let prefaulter = Prefaulter::default();
-        Self { env, shard, client, storage, disks, prefaulter, receivers, effects: Vec::new() }
+        Self {
+            env,
+            shard,
+            client,
+            storage,
+            disks,
+            prefaulter,
+            receivers,
+            effects: Vec::new(),
+            is_sealed: false,
+        }
     }
 
     /// Runs the shard until the broker shuts down and everything has been written to disk. Starts `serve` once the
@@ -120,17 +132,19 @@ impl<E: Env> Driver<E> {
         while taken < ITERATION_CALLS_MAX
             && let Some(event) = self.client.pop()
         {
-            self.shard.on_event(now, event, &mut self.effects);
+            self.deliver(now, event);
             taken += 1;
         }
-        for receiver in &self.receivers {
+        let receivers = std::mem::take(&mut self.receivers);
+        for receiver in &receivers {
             for message in receiver.drain(ITERATION_CALLS_MAX) {
                 taken += 1;
                 if let Some(event) = self.client.receive(message) {
-                    self.shard.on_event(now, event, &mut self.effects);
+                    self.deliver(now, event);
                 }
             }
         }
+        self.receivers = receivers;
         self.client.wake_up().poll();
         if let Some(failure) = self.disks.take_remote_failure() {
             self.shard.on_event(now, Event::JobFailed(failure), &mut self.effects);
@@ -141,7 +155,7 @@ impl<E: Env> Driver<E> {
             self.shard.on_event(now, Event::DiskFull { is_own }, &mut self.effects);
         }
         if self.shard.next_deadline() <= now.monotonic {
-            self.shard.on_event(now, Event::Tick, &mut self.effects);
+            self.deliver(now, Event::Tick);
             taken += 1;
         }
         // Processing the events took time.
@@ -159,6 +173,12 @@ impl<E: Env> Driver<E> {
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full
+    }
+
+    fn deliver(&mut self, now: Clock, event: Event) {
+        if !(self.is_sealed && matches!(event, Event::Call(..) | Event::Tick)) {
+            self.shard.on_event(now, event, &mut self.effects);
+        }
     }
 
     /// On the controller's shard: removes log directories that have failed from the broker's registration.
@@ -214,6 +234,8 @@ impl<E: Env> Driver<E> {
                     self.storage.read_cache_bytes();
                 stats.corrupt_ranges = self.storage.corrupt_ranges();
                 stats.resource_waits = self.env.shortages().waits();
+                (stats.wake_ups, stats.system_calls) = self.env.sleeps_and_system_calls();
+                stats.cross_shard_messages = self.client.stats().cross_shard_messages;
                 stats.wal_bytes = self.storage.wal_bytes();
                 stats.segment_bytes = self.storage.segment_bytes();
                 self.client.reply(caller, Reply::GetStats(stats));
@@ -281,6 +303,7 @@ impl<E: Env> Driver<E> {
 
     /// Keeps the write-ahead log open until the other shards of the log directory have stopped.
     async fn serve_guests(&mut self) {
+        self.is_sealed = true;
         let (client, log_dirs) = (self.client.clone(), self.client.log_dirs());
         let guests: Vec<_> = log_dirs.guests_of(client.shard(), client.shards()).collect();
         let has_stopped = |guest: &ShardId| client.signals().activity.has_stopped(*guest);

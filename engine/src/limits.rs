@@ -101,8 +101,10 @@ pub const SHARED_WAL_HOST_PERCENT_MAX: u64 = 25;
 /// They share a WAL again below this share of both limits.
 pub const SHARED_WAL_RETURN_PERCENT: u64 = 70;
 
-/// After the shared WAL was full or nearly so, a shard uses its own for this many milliseconds.
-pub const SHARED_WAL_RETRY_MS: u64 = bound(1_000, 5);
+/// After the shared WAL was full or nearly so, a shard uses its own for this many milliseconds. The time doubles while that is repeated.
+pub const SHARED_WAL_RETRY_MS_MIN: u64 = bound(1_000, 2);
+/// See [`SHARED_WAL_RETRY_MS_MIN`].
+pub const SHARED_WAL_RETRY_MS_MAX: u64 = bound(64_000, 8);
 
 /// A shard sends further appends to the shared WAL while fewer parts and bytes than these have no result.
 pub const PIPELINED_PARTS_MAX: usize = 16;

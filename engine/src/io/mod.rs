@@ -105,6 +105,10 @@ pub trait Env: Network + Clone + 'static {
     fn pool(&self) -> &Arc<Pool>;
     /// Returns the state of the shard's file operations that wait for descriptors or memory.
     fn shortages(&self) -> &Shortages;
+    /// Returns how often the shard has slept, and how many system calls it took to wait, to submit operations and to wake it.
+    fn sleeps_and_system_calls(&self) -> (u64, u64) {
+        (0, 0)
+    }
     /// Returns a handle that wakes this shard from any thread, which completes [`Env::notified`].
     fn waker(&self) -> Arc<dyn Wake>;
     /// Completes [`Env::notified`] from the shard's own thread, without a system call.

@@ -216,8 +216,8 @@ const STATS: &[(MetricType, &str, &str, ReadStats)] = &[
     (
         MetricType::Gauge,
         "millrace_wal_shared",
-        "Whether the shards of the log directory commit through one write-ahead log.",
-        |r| f64::from(u8::from(r.stats.shares_wal)),
+        "Whether the shard commits through the write-ahead log of the first shard of its log directory.",
+        |r| f64::from(u8::from(r.stats.uses_shared_wal)),
     ),
     (MetricType::Gauge, "millrace_appends_deferred", "Appends waiting for memory.", |r| {
         r.stats.appends_deferred as f64

@@ -89,6 +89,8 @@ impl Backup<'_> {
             let is_valid =
                 |it: &&Extent| metadata.is_redo_valid(it.record.generation, it.record.segment);
             extents.extend(redo.extents(partition).iter().filter(is_valid));
+            extents
+                .truncate(extents.iter().rposition(|it| it.is_earlier).map_or(0, |last| last + 1));
             let log_id = LogId { partition, generation: metadata.generation };
             recovery_point = self.source.recovery_points.get(&log_id).copied().unwrap_or_default();
             rewritten_end = metadata.redo_start;

@@ -34,6 +34,8 @@ pub(super) struct Extent {
     pub record: RedoRecord,
     /// The position after them in the segment.
     pub end: u64,
+    /// Whether they were written before the WAL files were read. Later ones may follow a hole, unless an earlier one follows them.
+    pub is_earlier: bool,
     /// Their position in the temporary file.
     stored_at: u64,
 }
@@ -54,7 +56,7 @@ impl Redo {
     }
 
     /// Reads the redo records of some partitions. Together with segments that are read later, they have every record that is acknowledged
-    /// by now, and leave no hole. Returns the problems that it has found.
+    /// by now, and leave no hole before an extent that [`Extent::is_earlier`]. Returns the problems that it has found.
     pub fn read(
         &mut self,
         log_dirs: &[PathBuf],
@@ -69,21 +71,24 @@ impl Redo {
             dirs.extend(wal_dir::find(dir)?.map(|link| link.path));
         }
         for dir in &dirs {
-            // The newest file of a shard still grows after it was read. A later file would follow a hole.
-            let newest = newest_sequences(dir)?;
+            // Logs grow after they were read, and a partition can continue in the log of another shard.
+            let ends = log_ends(dir, &mut pace)?;
             for (shard, path) in wal_files(dir)? {
-                let sequence_max = newest.get(&shard).copied().unwrap_or_default();
-                let Some(content) = read_wal_file(&path, sequence_max, &mut pace)? else {
-                    continue;
-                };
+                let Some(content) = read_wal_file(&path, &mut pace)? else { continue };
                 if let Some(position) = content.corrupt_entries.first() {
                     let name = path.file_name().unwrap_or_default().to_string_lossy();
                     problems.push(format!(
                         "{name} is corrupt at position {position}: the newest records of its partitions may be missing"
                     ));
                 }
-                let mut records = content.redo;
-                records.retain(|(partition, _)| partitions.contains(partition));
+                let end = ends.get(&shard).copied().unwrap_or_default();
+                // A corrupt superblock has not counted for `end`.
+                let is_known = content.corrupt_entries.first() != Some(&0);
+                let is_earlier = |index| !is_known || (content.file_sequence, index) < end;
+                let records = content.redo.into_iter().enumerate();
+                let records = records.filter(|(_, (partition, _))| partitions.contains(partition));
+                let records =
+                    records.map(|(index, (id, record))| (id, record, is_earlier(index))).collect();
                 self.store(records).map_err(|error| with_path(&self.path, &error))?;
             }
         }
@@ -93,23 +98,24 @@ impl Redo {
         Ok(problems)
     }
 
-    /// Stores the records of one WAL file.
-    fn store(&mut self, mut records: Vec<(TopicPartition, RedoRecord)>) -> io::Result<()> {
-        records.sort_by_key(|(partition, _)| *partition);
+    /// Stores the records of one WAL file, each with [`Extent::is_earlier`].
+    fn store(&mut self, mut records: Vec<(TopicPartition, RedoRecord, bool)>) -> io::Result<()> {
+        records.sort_by_key(|(partition, ..)| *partition);
         let mut writer = BufWriter::new(&self.file);
         let mut previous = None;
-        for (partition, record) in records {
+        for (partition, record, is_earlier) in records {
             writer.write_all(&record.bytes)?;
             let (extents, end) = (self.extents.entry(partition).or_default(), record.end());
             let (stored_at, start) =
                 (self.bytes, (record.generation, record.segment, record.position));
             self.bytes += record.bytes.len() as u64;
-            let is_same_partition = previous.replace(partition) == Some(partition);
+            let is_alike =
+                previous.replace((partition, is_earlier)) == Some((partition, is_earlier));
             match extents.last_mut() {
-                Some(last) if is_same_partition && last.continues_at() == start => last.end = end,
+                Some(last) if is_alike && last.continues_at() == start => last.end = end,
                 _ => {
                     let record = RedoRecord { bytes: Bytes::new(), ..record };
-                    extents.push(Extent { record, end, stored_at });
+                    extents.push(Extent { record, end, is_earlier, stored_at });
                 }
             }
         }
@@ -136,24 +142,25 @@ fn wal_files(dir: &Path) -> io::Result<Vec<(ShardId, PathBuf)>> {
     Ok(list(dir)?.into_iter().filter_map(parse).collect())
 }
 
-/// The highest file sequence of each shard.
-fn newest_sequences(dir: &Path) -> io::Result<BTreeMap<ShardId, u64>> {
+/// How far the log of each shard has come: the sequence of its newest file, and the number of redo records in that.
+fn log_ends(dir: &Path, pace: &mut impl FnMut(u64)) -> io::Result<BTreeMap<ShardId, (u64, usize)>> {
     let mut newest = BTreeMap::new();
     for (shard, path) in wal_files(dir)? {
         if let Ok(sequence) = file_sequence(&read_start(&path, BLOCK_BYTES as u64)?) {
             let known = newest.entry(shard).or_default();
-            *known = sequence.max(*known);
+            *known = (sequence, path).max(std::mem::take(known));
         }
     }
-    Ok(newest)
+    let end = |(shard, (sequence, path)): (_, (u64, PathBuf))| {
+        // A file that is gone, or is being started again, has all its records in segments.
+        let content = read_wal_file(&path, pace)?;
+        Ok((shard, content.map_or((sequence, 0), |it| (it.file_sequence, it.redo.len()))))
+    };
+    newest.into_iter().map(end).collect()
 }
 
-/// None if the file is unused, gone, or newer than `sequence_max`.
-fn read_wal_file(
-    path: &Path,
-    sequence_max: u64,
-    pace: &mut impl FnMut(u64),
-) -> io::Result<Option<WalFileContent>> {
+/// None if the file is unused or gone.
+fn read_wal_file(path: &Path, pace: &mut impl FnMut(u64)) -> io::Result<Option<WalFileContent>> {
     let mut suspected = None;
     loop {
         let bytes = read_start(path, WAL_FILE_BYTES_MAX)?;
@@ -164,10 +171,6 @@ fn read_wal_file(
             Err(error) => return Err(with_path(path, &io::Error::other(error))),
         };
         let corrupt = content.corrupt_entries.first().map(|at| (content.file_sequence, *at));
-        // A corrupt superblock has not counted for `sequence_max`.
-        if content.file_sequence > sequence_max && corrupt.is_none_or(|(_, at)| at > 0) {
-            return Ok(None);
-        }
         // An entry also looks corrupt if the broker has overtaken the read. Then it is complete the next time.
         if corrupt.is_none() || corrupt == suspected {
             return Ok(Some(content));

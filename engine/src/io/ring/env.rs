@@ -149,6 +149,11 @@ impl Env for RingEnv {
         self.0.ring.shortages()
     }
 
+    fn sleeps_and_system_calls(&self) -> (u64, u64) {
+        let stats = self.0.ring.stats();
+        (stats.sleeps, stats.enters + self.0.ring.waker().eventfd_writes())
+    }
+
     fn waker(&self) -> Arc<dyn Wake> {
         Arc::clone(self.0.ring.waker()) as Arc<dyn Wake>
     }

@@ -143,9 +143,9 @@ impl CommitPipeline {
         self.path.strategy
     }
 
-    /// Whether the shards of the log directory share one write-ahead log at present.
-    pub(super) fn shares_wal(&self) -> bool {
-        self.shares_wal
+    /// Whether small appends go to the log of another shard at present.
+    pub(super) fn uses_shared_wal(&self) -> bool {
+        self.sends_parts(self.iteration_ended)
     }
 
     /// Partitions with appends that are not part of a commit yet.
@@ -221,6 +221,9 @@ impl Shard {
         self.stages.admitted(now.monotonic, &mut self.commits.calls);
         self.notify_followers(effects);
         self.commits.iteration_ended = now.monotonic;
+        if self.commits.release_shared_files(effects) {
+            self.checkpointing.make_urgent();
+        }
         self.commits.report_to_host(now.monotonic, effects);
         self.begin_commit(now.monotonic, effects);
         for id in self.commits.take_reclaims(effects) {
@@ -237,7 +240,8 @@ impl Shard {
 
     /// See [`WritePath::next_turn`].
     fn next_turn(&self) -> Option<(TurnRequest, Arrival)> {
-        if self.is_offline || self.commits.is_committing() {
+        // A shard that stops must not wait for the turn of one that has stopped.
+        if self.is_offline || self.is_closing || self.commits.is_committing() {
             return None;
         }
         let ready = self.commits.dirty.iter().filter_map(|(id, arrival)| {

@@ -149,10 +149,14 @@ impl CommitPipeline {
         }
     }
 
-    /// Lets a guest tell its host what it has committed, and which files it does not need any more.
+    /// Lets a guest tell its host which files it does not need any more. Returns whether there are new ones.
+    pub(super) fn release_shared_files(&mut self, effects: &mut Vec<Effect>) -> bool {
+        self.role.guest_mut().is_some_and(|guest| guest.release(&self.wal, effects))
+    }
+
+    /// Lets a guest tell its host what it has committed.
     pub(super) fn report_to_host(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let Role::Guest { guest, reported } = &mut self.role else { return };
-        guest.release(&self.wal, effects);
         if now.ms_since(*reported) >= WORK_REPORT_MS {
             let work = self.path.take_work(now);
             if work != Work::default() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::CommitPipeline;
 use super::shared_wal::CommitMessage;
-use super::shared_wal::guest::{LogEnds, LoggedParts};
+use super::shared_wal::guest::LogEnds;
 use crate::log::tail::Tail;
 use crate::partition::append::Clock;
 use crate::partition::commit::WalRange;
@@ -144,15 +144,11 @@ impl Shard {
             (CommitMessage::Policy(policy), Some(_)) => commits.apply_policy(policy),
             (CommitMessage::Reclaim(reclaim), Some(guest)) => guest.on_reclaim(reclaim),
             (CommitMessage::Logged(logged), Some(guest)) => {
-                let LoggedParts { ends, sequence, is_new_file } =
-                    guest.on_logged(now.monotonic, logged, &mut commits.wal);
-                if is_new_file {
-                    self.checkpointing.make_urgent();
-                }
+                let ends = guest.on_logged(now.monotonic, logged, &mut commits.wal);
                 for &(id, end) in &ends {
                     // A flush may have overtaken the log, and nothing would release the pin.
                     if self.partition(id).is_some_and(|open| open.written_offset() < end) {
-                        self.commits.wal.pin(id, sequence, end);
+                        self.commits.wal.pin(id, logged.sequence, end);
                     }
                 }
                 self.finish_logged(now, ends, logged.is_durable, effects);

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use super::{CommitMessage, Logged, Part, Reclaim};
-use crate::limits::{PIPELINED_PART_BYTES_MAX, PIPELINED_PARTS_MAX, SHARED_WAL_RETRY_MS};
+use crate::limits::{
+    PIPELINED_PART_BYTES_MAX, PIPELINED_PARTS_MAX, SHARED_WAL_RETRY_MS_MAX, SHARED_WAL_RETRY_MS_MIN,
+};
 use crate::shard::event::Effect;
 use crate::types::{Nanos, Offset, ShardId, TopicPartition};
 use crate::wal::allocator::Wal;
@@ -20,6 +22,8 @@ pub(in crate::shard::commit) struct Guest {
     sent: VecDeque<(LogEnds, u64)>,
     /// Until then, the guest uses its own log, because that of the host had no room.
     retry_at: Nanos,
+    /// The length of that pause, which grows while the host has no room. Each change of the log ends a file.
+    retry_ms: u64,
     /// The sequence of the last file of its own log that it has written to, or 0.
     own_sequence: u64,
     /// The sequence in the last result.
@@ -35,6 +39,7 @@ impl Guest {
             host,
             sent: VecDeque::new(),
             retry_at: Nanos::default(),
+            retry_ms: 0,
             own_sequence: 0,
             host_sequence: 0,
             oldest_held: None,
@@ -82,18 +87,19 @@ impl Guest {
     }
 
     /// Takes the parts that have this result.
-    pub fn on_logged(&mut self, now: Nanos, logged: Logged, wal: &mut Wal) -> LoggedParts {
-        if !logged.is_durable || logged.is_crowded {
-            self.retry_at = now.plus_ms(SHARED_WAL_RETRY_MS);
+    pub fn on_logged(&mut self, now: Nanos, logged: Logged, wal: &mut Wal) -> LogEnds {
+        if logged.is_crowded && self.is_welcome(now) {
+            let is_repeated = now.ms_since(self.retry_at) < SHARED_WAL_RETRY_MS_MAX;
+            let doubled = if is_repeated { 2 * self.retry_ms } else { 0 };
+            self.retry_ms = doubled.clamp(SHARED_WAL_RETRY_MS_MIN, SHARED_WAL_RETRY_MS_MAX);
+            self.retry_at = now.plus_ms(self.retry_ms);
         }
         if !inject_fault!(UnorderedSharedWal) {
             wal.continue_after(logged.sequence);
         }
         self.oldest_held.get_or_insert(logged.sequence);
-        let is_new_file =
-            std::mem::replace(&mut self.host_sequence, logged.sequence) != logged.sequence;
-        let ends = self.sent.drain(..logged.parts).flat_map(|(ends, _)| ends).collect();
-        LoggedParts { ends, sequence: logged.sequence, is_new_file }
+        self.host_sequence = logged.sequence;
+        self.sent.drain(..logged.parts).flat_map(|(ends, _)| ends).collect()
     }
 
     /// A partition was closed, so results do not apply to it.
@@ -103,18 +109,20 @@ impl Guest {
         }
     }
 
-    /// Tells the host if it may reuse more files.
-    pub fn release(&mut self, wal: &Wal, effects: &mut Vec<Effect>) {
-        let Some(held) = self.oldest_held else { return };
+    /// Tells the host if it may reuse more files, and returns whether it may.
+    pub fn release(&mut self, wal: &Wal, effects: &mut Vec<Effect>) -> bool {
+        let Some(held) = self.oldest_held else { return false };
         // Parts get their pins with their result, and are in no earlier file than the last one.
         let unpinned = (self.is_waiting() && !inject_fault!(ReleaseSharedWalEarly))
             .then_some(self.host_sequence);
         let pinned = wal.oldest_pin().filter(|sequence| *sequence <= self.host_sequence);
         let needed = pinned.or(unpinned);
-        if needed.is_none_or(|needed| needed > held) {
+        let has_advanced = needed.is_none_or(|needed| needed > held);
+        if has_advanced {
             self.oldest_held = needed;
             self.tell_host(CommitMessage::Release(needed), effects);
         }
+        has_advanced
     }
 
     pub fn on_reclaim(&mut self, reclaim: Reclaim) {
@@ -130,13 +138,4 @@ impl Guest {
     pub fn is_reclaim_urgent(&self, wal: &Wal) -> bool {
         self.reclaim.is_urgent && wal.oldest_pin().is_some_and(|pin| pin <= self.reclaim.sequence)
     }
-}
-
-/// The parts that have one result.
-pub(in crate::shard::commit) struct LoggedParts {
-    pub ends: LogEnds,
-    /// The sequence of their file.
-    pub sequence: u64,
-    /// Whether the host has started that file since the result before.
-    pub is_new_file: bool,
 }

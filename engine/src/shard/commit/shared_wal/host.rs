@@ -112,7 +112,7 @@ impl Host {
     /// The write of an entry has ended. Returns whether it had parts.
     pub fn on_written(&mut self, is_durable: bool, wal: &Wal, effects: &mut Vec<Effect>) -> bool {
         let Some(Entry { parts, sequence, started }) = self.writing.take() else { return false };
-        let is_crowded = wal.flush_pressure() >= CROWDED_RECLAIM_FLUSHES;
+        let is_crowded = !is_durable || wal.flush_pressure() >= CROWDED_RECLAIM_FLUSHES;
         for (guest, parts) in parts {
             if !is_durable {
                 self.refused.insert(guest);

@@ -59,12 +59,12 @@ pub struct Part {
 pub struct Logged {
     parts: usize,
     /// The sequence of the file that has them. If they were refused, no file with a higher one may.
-    sequence: u64,
+    pub(super) sequence: u64,
     /// When their write started.
     pub(super) started: Nanos,
     /// Whether they are durable. Otherwise the log was full or has failed.
     pub(super) is_durable: bool,
-    /// Whether the log is nearly full.
+    /// Whether the log is nearly full, or has refused them.
     is_crowded: bool,
 }
 

@@ -35,7 +35,7 @@ pub(super) struct Extent {
     /// The position after them in the segment.
     pub end: u64,
     /// Whether they were written before the WAL files were read. Later ones may follow a hole, unless an earlier one follows them.
-    pub is_earlier: bool,
+    is_earlier: bool,
     /// Their position in the temporary file.
     stored_at: u64,
 }
@@ -56,7 +56,7 @@ impl Redo {
     }
 
     /// Reads the redo records of some partitions. Together with segments that are read later, they have every record that is acknowledged
-    /// by now, and leave no hole before an extent that [`Extent::is_earlier`]. Returns the problems that it has found.
+    /// by now, and leave no hole. Returns the problems that it has found.
     pub fn read(
         &mut self,
         log_dirs: &[PathBuf],
@@ -122,9 +122,16 @@ impl Redo {
         writer.flush()
     }
 
-    /// The extents of a partition, ordered by segment and position.
-    pub fn extents(&self, partition: TopicPartition) -> &[Extent] {
-        self.extents.get(&partition).map(Vec::as_slice).unwrap_or_default()
+    /// The valid extents of a partition, ordered by segment and position, without those that may follow a hole.
+    pub fn extents(
+        &self,
+        partition: TopicPartition,
+        is_valid: impl Fn(&RedoRecord) -> bool,
+    ) -> Vec<&Extent> {
+        let all = self.extents.get(&partition).into_iter().flatten();
+        let mut valid: Vec<_> = all.filter(|extent| is_valid(&extent.record)).collect();
+        valid.truncate(valid.iter().rposition(|it| it.is_earlier).map_or(0, |last| last + 1));
+        valid
     }
 
     /// Reads the bytes of an extent.
@@ -189,4 +196,63 @@ fn read_start(path: &Path, bytes_max: u64) -> io::Result<Bytes> {
         true
     })?;
     Ok(bytes.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::memory::{AlignedSlice, Pool};
+    use millrace_engine::storage::write::wal_file::wal_file_name;
+    use millrace_engine::types::{LogId, Uuid};
+    use millrace_engine::wal::allocator::WalPosition;
+    use millrace_engine::wal::entry::{EntryBuilder, EntrySize, RedoRange};
+
+    use super::*;
+
+    const PARTITION: TopicPartition = TopicPartition { topic_id: Uuid(7), partition: 0 };
+
+    /// Writes the only WAL file of a shard, with ten bytes at each position of the segment.
+    fn write_log(dir: &Path, shard: ShardId, file_sequence: u64, positions: &[u64]) {
+        let log = LogId { partition: PARTITION, generation: 0 };
+        let ranges =
+            positions.iter().map(|&from| RedoRange { log, segment: 0, from, to: from + 10 });
+        let size = ranges.clone().fold(EntrySize::default(), |size, range| size.with(&range));
+        let position = WalPosition {
+            file: 0,
+            position: 0,
+            file_sequence,
+            entry_sequence: 0,
+            begins_file: true,
+        };
+        let mut entry = EntryBuilder::new(&Pool::new(1 << 20), shard, position, size);
+        ranges.for_each(|range| entry.add_inline(&range, |target| target.fill(1)));
+        let bytes: Vec<u8> = entry.finish().iter().flat_map(AlignedSlice::to_vec).collect();
+        fs::write(dir.join(wal_file_name(shard, 0)), bytes).unwrap();
+    }
+
+    #[test]
+    fn partition_that_changes_its_log_during_the_reads_has_no_hole() {
+        // After each of the reads, the partition gets a record in one log and the next one in the other.
+        for (reads, (from, to)) in (1..=4).flat_map(|reads| [(reads, (0, 1)), (reads, (1, 0))]) {
+            let name = format!("millrace-redo-{}-{reads}-{from}", std::process::id());
+            let dir = std::env::temp_dir().join(name);
+            fs::create_dir_all(&dir).unwrap();
+            write_log(&dir, from, 1, &[0]);
+            write_log(&dir, to, 2, &[]);
+            let (mut redo, mut done) = (Redo::create(&dir).unwrap(), 0);
+            let append = |_| {
+                done += 1;
+                if done == reads {
+                    write_log(&dir, from, 1, &[0, 10]);
+                    write_log(&dir, to, 2, &[20]);
+                }
+            };
+            let problems = redo.read(std::slice::from_ref(&dir), &[PARTITION].into(), append);
+            assert_eq!((problems.unwrap().len(), done), (0, 4));
+            let extents = redo.extents(PARTITION, |_| true);
+            let end =
+                extents.iter().try_fold(0, |end, it| (it.record.position == end).then_some(it.end));
+            assert!(end >= Some(10), "after {reads} reads, from shard {from}");
+            fs::remove_dir_all(dir).unwrap();
+        }
+    }
 }

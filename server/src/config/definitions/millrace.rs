@@ -12,7 +12,7 @@ definitions! {
     "millrace.read.cache.bytes" Long "-1" [AtLeast(-1)] Medium supported
         "Memory for older records that consumers have read from disk, for all shards together and in addition to `millrace.memory.bytes`. The kernel takes it back when it needs memory, as it does with the page cache. -1 uses three quarters of the memory of the machine or container, and 0 disables the cache.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported
-        "Size of each shard's write-ahead log on disk. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
+        "Size of the write-ahead log on disk, for each shard. Unless `millrace.wal.sharing` is `never`, the first shard of a log directory gets up to half of the size of each other one. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
     "millrace.wal.dirs" List "" [DistinctList] Medium supported
         "Directories for the write-ahead log on other volumes, one for each entry of `log.dirs` and in the same order. They must exist. By default, the log is in the log directories. Change or remove the setting only after a clean shutdown. The broker does not start with a missing or wrong WAL directory.";
     "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported
@@ -26,7 +26,7 @@ definitions! {
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported
         "How thoroughly produced batches are checked: only the batch header and the checksum (`headers`), or also every record after decompression, as Kafka does (`deep`).";
     "millrace.pacing.us" Int "-1" [Between(-1, 5_000)] Low supported
-        "While producers send many small requests without waiting for each response, a shard wakes up only at this interval in microseconds, unless that lowers their throughput. This saves processor time, and adds one to two intervals to the latency. 0 turns pacing off. The epoll backend does not pace.";
+        "While producers send many small requests without waiting for each response, a shard receives them in rounds, unless that lowers their throughput. This saves processor time. With -1, a round ends with its commit, which adds little to the latency. A positive value is the length of a round in microseconds: 800 saves more, and adds one to two rounds to the latency. 0 turns pacing off. The epoll backend does not pace.";
     "millrace.watchdog.ms" Long "10000" [AtLeast(0)] Medium supported
         "How long a shard may be unresponsive before the broker reports it as stuck, rounded up to whole seconds. 0 turns the watchdog off.";
     "millrace.watchdog.action" String "log" [OneOfIgnoreCase(&["log", "abort"])] Medium supported

@@ -35,7 +35,7 @@ async fn topic_on_each_shard(client: &SimClient) -> Vec<String> {
     }
     // Until the logs have files.
     sleep(client, 2_000).await;
-    assert_eq!(append_to_each(client, &topics).await, [Ok(0); 3]);
+    assert_eq!(append_to_each(client, &topics).await, [const { Ok(0) }; 3]);
     topics
 }
 
@@ -133,7 +133,10 @@ fn failed_entry_is_acknowledged_by_no_shard() {
             let topics = topic_on_each_shard(&client).await;
             machine.add_fault(FaultRule::Next(OpKind::Write, SHARED_FILES.to_owned(), Fault::Io));
             for _ in 0..2 {
-                assert_eq!(append_to_each(&client, &topics).await, [Err(AppendError::Storage); 3]);
+                assert_eq!(
+                    append_to_each(&client, &topics).await,
+                    [const { Err(AppendError::Storage) }; 3]
+                );
             }
             topics
         });

@@ -235,9 +235,7 @@ pub async fn run_shard<E: Env>(
     let storage_for =
         |recovered: &RecoveredState| create_storage(&env, &settings, shard, recovered);
     if shard != 0 {
-        let stopped = run_other_shard(client.clone(), receivers, &settings, serve).await;
-        client.signals().activity.mark_stopped(shard);
-        return Ok(stopped);
+        return Ok(run_other_shard(client, receivers, &settings, serve).await);
     }
     let mut metadata_of_cluster = None;
     let identify = async |known: Option<String>, seen: &[LogDirContents]| {

@@ -98,10 +98,9 @@ impl Shard {
         TIMERS.iter().map(|timer| (timer.deadline)(self)).fold(Nanos::NEVER, Nanos::min)
     }
 
-    /// Schedules the periodic work that this iteration made necessary. It has started at `now`.
+    /// Schedules the periodic work that this iteration made necessary.
     pub fn schedule(&mut self, now: Clock) {
         self.last_iteration = now.monotonic;
-        self.commits.count_working_time(now.monotonic);
         for timer in TIMERS {
             (timer.schedule)(self, now);
         }

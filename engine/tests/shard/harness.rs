@@ -103,7 +103,6 @@ impl TestShard {
             log_dir: Arc::from(Path::new("/d")),
             fsync: true,
             commit_strategy,
-            shares_wal: None,
             validate_records: true,
             memory_bytes,
             wal_files_max: 4,

@@ -43,15 +43,6 @@ pub(super) struct StagesResponse {
     shards: Vec<ShardProduceSnapshot>,
     slowest: Vec<SlowRequest>,
     fetch: FetchStages,
-    overhead: Overhead,
-}
-
-/// What all shards have done since the start in order to coordinate.
-#[derive(Default, Serialize)]
-struct Overhead {
-    wake_ups: u64,
-    system_calls: u64,
-    cross_shard_messages: u64,
 }
 
 #[derive(Serialize)]
@@ -205,11 +196,7 @@ impl StagesResponse {
         // The earliest report, so that a later query with this time misses no request of any shard.
         let now = reports.iter().map(|report| report.now).min().unwrap_or_default();
         let fetch = FetchStages::new(&reports);
-        let mut overhead = Overhead::default();
-        for ShardReport { shard, histograms, slowest: of_shard, stats, .. } in reports {
-            overhead.wake_ups += stats.wake_ups;
-            overhead.system_calls += stats.system_calls;
-            overhead.cross_shard_messages += stats.cross_shard_messages;
+        for ShardReport { shard, histograms, slowest: of_shard, .. } in reports {
             merged.merge(&histograms);
             shards.push(ShardProduceSnapshot {
                 shard,
@@ -224,7 +211,6 @@ impl StagesResponse {
             cluster_id: cluster_id.to_owned(),
             node_id,
             now_ns: now.0,
-            overhead,
             stages: PRODUCE_STAGES,
             merged: ProduceSnapshot::from(&merged),
             shards,

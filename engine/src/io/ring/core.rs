@@ -23,7 +23,6 @@ use super::operation::{Close, Completion, DETACHED, Operation, SocketOperation, 
 use super::queues::{Backend, Queues};
 use super::uring::Uring;
 use super::wake::RingWaker;
-use crate::io::Pause;
 use crate::io::clock::monotonic;
 use crate::io::notify::Notify;
 use crate::io::shortage::Shortages;
@@ -114,7 +113,7 @@ struct Inner {
     shortages: Shortages,
     /// Polls of all tasks except the reactor, which sleeps when this stops changing.
     polls: Cell<u64>,
-    pause: Cell<Option<Pause>>,
+    deferred_until: Cell<Option<Nanos>>,
     stopping: Cell<bool>,
     can_truncate: bool,
     /// `None` if glommio runs the tasks.
@@ -172,7 +171,7 @@ impl Ring {
             notify: Notify::new(),
             shortages: Shortages::default(),
             polls: Cell::new(0),
-            pause: Cell::new(None),
+            deferred_until: Cell::new(None),
             stopping: Cell::new(false),
             can_truncate,
             executor: (backend == Backend::Epoll).then(Executor::default),
@@ -265,15 +264,14 @@ impl Ring {
     }
 
     /// See [`crate::io::Env::defer_wake_ups`]. A pause is never extended, so that held receives also start on a busy shard.
-    pub(super) fn defer_wake_ups(&self, pause: Pause) {
+    pub(super) fn defer_wake_ups(&self, until: Nanos) {
         if self.backend() == Backend::IoUring {
-            let sooner = |earlier: &Pause| earlier.until <= pause.until;
-            self.0.pause.update(|earlier| earlier.filter(sooner).or(Some(pause)));
+            self.0.deferred_until.update(|earlier| Some(earlier.unwrap_or(until).min(until)));
         }
     }
 
-    pub(super) fn pause(&self) -> Option<Pause> {
-        self.0.pause.get()
+    pub(super) fn deferred_until(&self) -> Option<Nanos> {
+        self.0.deferred_until.get()
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -310,7 +308,7 @@ impl Ring {
                 Operation::Socket(SocketOperation::ReceiveProvided {
                     len_max,
                     expects_data: false,
-                }) if self.0.pause.get().is_some() => {
+                }) if self.0.deferred_until.get().is_some() => {
                     state.held_receives.push((user_data, fd, len_max));
                 }
                 // SAFETY: guaranteed by the caller.
@@ -322,7 +320,7 @@ impl Ring {
 
     /// Stops deferring wake-ups, and queues the receives that were held back.
     pub(super) fn end_pause(&self) {
-        self.0.pause.set(None);
+        self.0.deferred_until.set(None);
         let State { held_receives, queues, .. } = &mut *self.0.state.borrow_mut();
         for (user_data, fd, len_max) in held_receives.drain(..) {
             let receive = SocketOperation::ReceiveProvided { len_max, expects_data: true };

@@ -26,7 +26,7 @@ use crate::commands::reassignment::requests;
 
 /// The replica id for which followers report their log end offset, too.
 const DEBUGGER: NodeId = -2;
-/// Followers report the leader epoch of a record only for a lookup by time. The newest record stands in for the last one.
+/// Followers report the leader epoch of a record only for a lookup by time, so this uses the record with the highest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
 const MAX_TIMESTAMP_VERSION: i16 = 7;
 

@@ -23,7 +23,7 @@ scenarios! {
     "cloud-zstd", "cloud-zstd-200", "cloud-zstd-wal", "ten-times",
     "replay", "replay-large", "tls-produce", "tls-consume", "cluster",
     "ext4", "xfs", "replay-producers",
-    "two-shards", "acls", "greedy-client",
+    "two-shards", "cloud-shards", "acls", "greedy-client",
     "keyed-small", "partitions-1000", "catch-up", "retention", "slow-consumer",
     "kill", "disk-full", "soak",
 }

@@ -95,12 +95,14 @@ pub struct EngineSettings {
     pub pool_bytes: usize,
     /// File descriptors for the files of logs, for all shards together.
     pub file_descriptors: usize,
-    /// Maximum size of a shard's write-ahead log. Bytes.
+    /// Maximum size of the write-ahead logs, divided by the number of shards. Bytes.
     pub wal_bytes: u64,
     /// Whether acknowledgements wait until the records have been flushed to disk.
     pub fsync: bool,
     /// The strategy that `millrace.commit.strategy` pins. With `None`, a shard measures which one is the fastest.
     pub commit_strategy: Option<CommitStrategy>,
+    /// Whether the shards of a log directory share a write-ahead log (`millrace.wal.sharing`). With `None`, that depends on the load.
+    pub shares_wal: Option<bool>,
     /// Whether to decompress and check the records of compressed batches.
     pub validate_records: bool,
     /// Settings of group coordinators.
@@ -160,6 +162,7 @@ impl EngineSettings {
             wal_bytes: 64 << 20,
             fsync: true,
             commit_strategy: None,
+            shares_wal: None,
             validate_records: false,
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
@@ -186,7 +189,6 @@ impl EngineSettings {
     }
 
     fn shard_settings(&self, shard: ShardId) -> ShardSettings {
-        let files = self.wal_bytes / crate::limits::WAL_FILE_BYTES;
         ShardSettings {
             shard,
             shards: self.shards,
@@ -197,9 +199,10 @@ impl EngineSettings {
             commit_strategy: self
                 .commit_strategy
                 .or(self.wal_dir_of(shard).map(|_| CommitStrategy::Wal)),
+            shares_wal: self.shares_wal,
             validate_records: self.validate_records,
             memory_bytes: self.per_shard(self.memory_bytes),
-            wal_files_max: usize::try_from(files).unwrap_or(usize::MAX),
+            wal_files_max: usize::try_from(self.wal_files_of(shard)).unwrap_or(usize::MAX),
             broker_config: Arc::clone(&self.broker_config),
             group: self.group.clone(),
             transaction: self.transaction,
@@ -210,6 +213,23 @@ impl EngineSettings {
             replica_lag_ms_max: self.replica_lag_ms_max,
             scrub: self.scrub,
         }
+    }
+
+    /// How many WAL files a shard may have. Those that can use the log of the first shard of their directory leave it half of theirs,
+    /// because all their partitions are flushed each time that it fills up.
+    fn wal_files_of(&self, shard: ShardId) -> u64 {
+        let (files, dirs) =
+            (self.wal_bytes / crate::limits::WAL_FILE_BYTES, self.log_dirs.len().max(1));
+        let lent = if self.shares_wal == Some(false) {
+            0
+        } else {
+            (files / 2).min(files.saturating_sub(2))
+        };
+        if usize::from(shard) >= dirs {
+            return files - lent;
+        }
+        let guests = (shard..self.shards).step_by(dirs).skip(1).count() as u64;
+        files.saturating_add(lent.saturating_mul(guests))
     }
 
     /// One shard's part of a budget for all shards.

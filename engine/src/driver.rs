@@ -52,6 +52,8 @@ pub struct Driver<E: Env> {
     prefaulter: Prefaulter,
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
+    /// Whether the files of the partitions are complete. From then on, only the commits of other shards are served.
+    is_sealed: bool,
 }
 
 impl<E: Env> Driver<E> {
@@ -68,7 +70,17 @@ impl<E: Env> Driver<E> {
         let log_dir = client.log_dirs().index_for_shard(client.shard());
         let disks = DiskMonitor::new(client.signals().disks.clone(), log_dir);
         let prefaulter = Prefaulter::default();
-        Self { env, shard, client, storage, disks, prefaulter, receivers, effects: Vec::new() }
+        Self {
+            env,
+            shard,
+            client,
+            storage,
+            disks,
+            prefaulter,
+            receivers,
+            effects: Vec::new(),
+            is_sealed: false,
+        }
     }
 
     /// Runs the shard until the broker shuts down and everything has been written to disk. Starts `serve` once the
@@ -90,6 +102,7 @@ impl<E: Env> Driver<E> {
             }
         }
         self.stop().await;
+        self.serve_guests().await;
         if let Some((files, sequence)) = self.shard.spent_wal_files()
             && !inject_fault!(KeepWalAfterShutdown)
         {
@@ -113,22 +126,25 @@ impl<E: Env> Driver<E> {
     fn run_iteration(&mut self) -> bool {
         // Other shards start on their calls while this one processes its own.
         self.client.flush_queues();
+        self.client.signals().activity.set_writing_wal(self.client.shard(), false);
         let now = self.now();
         let mut taken = 0;
         while taken < ITERATION_CALLS_MAX
             && let Some(event) = self.client.pop()
         {
-            self.shard.on_event(now, event, &mut self.effects);
+            self.deliver(now, event);
             taken += 1;
         }
-        for receiver in &self.receivers {
+        let receivers = std::mem::take(&mut self.receivers);
+        for receiver in &receivers {
             for message in receiver.drain(ITERATION_CALLS_MAX) {
                 taken += 1;
                 if let Some(event) = self.client.receive(message) {
-                    self.shard.on_event(now, event, &mut self.effects);
+                    self.deliver(now, event);
                 }
             }
         }
+        self.receivers = receivers;
         self.client.wake_up().poll();
         if let Some(failure) = self.disks.take_remote_failure() {
             self.shard.on_event(now, Event::JobFailed(failure), &mut self.effects);
@@ -139,7 +155,7 @@ impl<E: Env> Driver<E> {
             self.shard.on_event(now, Event::DiskFull { is_own }, &mut self.effects);
         }
         if self.shard.next_deadline() <= now.monotonic {
-            self.shard.on_event(now, Event::Tick, &mut self.effects);
+            self.deliver(now, Event::Tick);
             taken += 1;
         }
         // Processing the events took time.
@@ -152,9 +168,17 @@ impl<E: Env> Driver<E> {
             self.shard.unserved_partitions(),
             self.env.shortages().is_stalled(),
         );
+        let activity = &self.client.signals().activity;
+        activity.set_writing_wal(self.client.shard(), self.shard.is_writing_wal());
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full
+    }
+
+    fn deliver(&mut self, now: Clock, event: Event) {
+        if !(self.is_sealed && matches!(event, Event::Call(..) | Event::Tick)) {
+            self.shard.on_event(now, event, &mut self.effects);
+        }
     }
 
     /// On the controller's shard: removes log directories that have failed from the broker's registration.
@@ -210,11 +234,14 @@ impl<E: Env> Driver<E> {
                     self.storage.read_cache_bytes();
                 stats.corrupt_ranges = self.storage.corrupt_ranges();
                 stats.resource_waits = self.env.shortages().waits();
+                (stats.wake_ups, stats.system_calls) = self.env.sleeps_and_system_calls();
+                stats.cross_shard_messages = self.client.stats().cross_shard_messages;
                 stats.wal_bytes = self.storage.wal_bytes();
                 stats.segment_bytes = self.storage.segment_bytes();
                 self.client.reply(caller, Reply::GetStats(stats));
             }
             Effect::Reply(caller, reply) => self.client.reply(caller, reply),
+            Effect::Tell(shard, message) => self.client.tell(shard, message),
             Effect::ApplyImage(image) => self.client.set_image(image),
             Effect::DiskFull => self.disks.report_full(),
             Effect::PrioritizeOpen(dir) => self.storage.prioritize_open(&dir),
@@ -274,11 +301,26 @@ impl<E: Env> Driver<E> {
         }
     }
 
+    /// Keeps the write-ahead log open until the other shards of the log directory have stopped.
+    async fn serve_guests(&mut self) {
+        self.is_sealed = true;
+        let (client, log_dirs) = (self.client.clone(), self.client.log_dirs());
+        let guests: Vec<_> = log_dirs.guests_of(client.shard(), client.shards()).collect();
+        let has_stopped = |guest: &ShardId| client.signals().activity.has_stopped(*guest);
+        self.drain_until(|| guests.iter().all(has_stopped)).await;
+    }
+
     /// Runs iterations until the shard waits for no job. Jobs that wait for a deadline (deletions) do not count.
     async fn drain(&mut self) {
+        self.drain_until(|| true).await;
+    }
+
+    /// The same, and until an iteration has followed `is_done`.
+    async fn drain_until(&mut self, is_done: impl Fn() -> bool) {
         loop {
+            let was_done = is_done();
             let has_more = self.run_iteration();
-            if self.storage.running_jobs() == 0 && !self.shard.is_busy() {
+            if was_done && self.storage.running_jobs() == 0 && !self.shard.is_busy() {
                 return;
             }
             if has_more {

@@ -90,6 +90,27 @@ pub const STRATEGY_TRIAL_WINDOWS_MAX: u32 = 256;
 /// A strategy with less than half of the best throughput is not tried again for this many milliseconds, because clients notice each trial.
 pub const SLOW_STRATEGY_RETRY_MS: u64 = 64 * STRATEGY_WINDOW_MS;
 
+/// A shard reports its commits to the first one of its log directory at this interval. Milliseconds.
+pub const WORK_REPORT_MS: u64 = bound(20, 1);
+
+/// While the shards of a log directory commit more bytes per millisecond, each uses its own WAL. This is twice the bandwidth of a basic
+/// cloud volume, which allows bursts.
+pub const SHARED_WAL_BYTES_PER_MS_MAX: u64 = bound(256_000, 4_000);
+/// The same while the first of them spends a larger share of its time on events. Its connections take about as much again.
+pub const SHARED_WAL_HOST_PERCENT_MAX: u64 = 25;
+/// They share a WAL again below this share of both limits.
+pub const SHARED_WAL_RETURN_PERCENT: u64 = 70;
+
+/// After the shared WAL was full or nearly so, a shard uses its own for this many milliseconds. The time doubles while that is repeated.
+pub const SHARED_WAL_RETRY_MS_MIN: u64 = bound(1_000, 2);
+/// See [`SHARED_WAL_RETRY_MS_MIN`].
+pub const SHARED_WAL_RETRY_MS_MAX: u64 = bound(64_000, 8);
+
+/// A shard sends further appends to the shared WAL while fewer parts and bytes than these have no result.
+pub const PIPELINED_PARTS_MAX: usize = 16;
+/// See [`PIPELINED_PARTS_MAX`].
+pub const PIPELINED_PART_BYTES_MAX: u64 = DIRECT_APPEND_BYTES_MIN;
+
 /// With the mixed strategy, a commit writes one in this many of the waiting partitions, and at least one. Shorter turns save operations,
 /// but the disk has fewer writes to work on at a time.
 pub const MIXED_TURNS: usize = 12;
@@ -106,7 +127,8 @@ pub const MIXED_BYTES_PER_WRITE: u64 = bound(76 * 1024, 7 * 1024);
 /// so it should be rare, but not so rare that a volume throttles the operations in between.
 pub const MIXED_DEFICIT_BYTES_MAX: u64 = bound(1024 * 1024, 8 * 1024);
 
-/// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment.
+/// If only the WAL holds at least this many bytes of a partition, they are flushed to the segment. Each partition has a threshold of its
+/// own, down to half of this.
 pub const FLUSH_BYTES: u64 = bound(1024 * 1024, 128 * 1024);
 
 /// With this many, flushes in the background do not keep up, so they become urgent.
@@ -214,6 +236,9 @@ pub const RECLAIM_FLUSHES: [(usize, usize); 4] = [(3, 1), (5, 2), (6, 4), (7, 16
 
 /// From this number of partitions on, flushes to free WAL files are urgent. Background writes would run one at a time.
 pub const URGENT_RECLAIM_FLUSHES: usize = 2;
+
+/// From this number on, a WAL is too full to be shared.
+pub const CROWDED_RECLAIM_FLUSHES: usize = 16;
 
 /// The number of partitions flushed concurrently to free memory, unless it is nearly full.
 pub const MEMORY_RECLAIM_FLUSHES: usize = 4;

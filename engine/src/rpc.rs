@@ -3,13 +3,14 @@
 //! A [`ShardClient`] lets code on one shard call any shard, its own included. A call goes into the inbox of its own shard or into
 //! a cross-shard queue; the reply comes back as a future.
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicIsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use crate::coordinator::{Markers, SendError, SendId, Token};
@@ -19,11 +20,11 @@ use crate::io::shard_queue::ShardQueueSender;
 use crate::metadata::MetadataImage;
 use crate::metadata::controller::ControllerCall;
 use crate::metadata::placement::LogDirs;
-use crate::shard::RecoveredState;
 use crate::shard::call::{
     Call, CallGroup, CallTransaction, Caller, CoordinatorError, LogDirOffline, Reply,
 };
 use crate::shard::event::Event;
+use crate::shard::{CommitMessage, RecoveredState};
 use crate::signals::{BrokerSignals, ShardWakeUp};
 use crate::transaction::TransactionCall;
 use crate::typed_call::TypedCall;
@@ -41,6 +42,8 @@ pub enum Message {
         caller: Caller,
         /// When the call was sent, to measure the time in the queue.
         sent: Nanos,
+        /// If the caller waits for several calls: which of their replies wakes it.
+        countdown: Option<Countdown>,
         /// The call.
         call: Call,
     },
@@ -51,10 +54,27 @@ pub enum Message {
         /// The reply.
         reply: Reply,
     },
+    /// From this other shard of the log directory.
+    Commit(ShardId, CommitMessage),
     /// The first message from shard 0: the state recovered from disk for the receiving shard.
     Start(Box<(RecoveredState, BrokerIdentity)>),
     /// From shard 0: the broker is registered, and connections may be accepted.
     Serve,
+}
+
+/// Counts the replies to calls that were made together. Only one of them wakes the caller, which finds the earlier ones in its queue.
+#[derive(Debug, Clone)]
+pub struct Countdown(Arc<AtomicIsize>);
+
+impl Countdown {
+    fn new(replies: usize) -> Self {
+        Self(Arc::new(AtomicIsize::new(replies.cast_signed())))
+    }
+
+    /// Counts a reply that is in the queue. Returns whether it is the one that the caller waits for.
+    fn count(&self) -> bool {
+        self.0.fetch_sub(1, Ordering::SeqCst) == 1
+    }
 }
 
 /// What the server on a shard needs to know about the broker.
@@ -77,6 +97,8 @@ pub struct ClientStats {
     pub cross_shard_calls_received: u64,
     /// Total time that received calls spent in cross-shard queues. Nanoseconds.
     pub cross_shard_queue_ns: u64,
+    /// Calls, replies and other messages sent to other shards.
+    pub cross_shard_messages: u64,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +136,8 @@ struct Inner<E: Env> {
     queues: RefCell<Vec<Option<OutgoingQueue>>>,
     /// The shards that have not been woken for all of their messages yet.
     dirty_queues: RefCell<Vec<ShardId>>,
+    /// Of the received calls that have no reply yet.
+    countdowns: RefCell<BTreeMap<Caller, Countdown>>,
     image: RefCell<Arc<MetadataImage>>,
     log_dirs: RefCell<LogDirs>,
     stats: Cell<ClientStats>,
@@ -153,6 +177,7 @@ impl<E: Env> ShardClient<E> {
             free_slots: RefCell::default(),
             queues: RefCell::new(queues.into_iter().map(|sender| sender.map(queue)).collect()),
             dirty_queues: RefCell::default(),
+            countdowns: RefCell::default(),
             image: RefCell::default(),
             log_dirs: RefCell::default(),
             stats: Cell::default(),
@@ -260,22 +285,58 @@ impl<E: Env> ShardClient<E> {
     /// Calls a shard. The call is on its way when this returns, and a shard receives calls in the order
     /// in which they were made. Dropping the future discards the reply; it does not cancel the call.
     pub fn call<C: TypedCall<Call>>(&self, shard: ShardId, call: C) -> PendingReply<E, C> {
+        self.call_with(shard, call, None)
+    }
+
+    /// Makes calls whose caller waits for all replies. Some may only arrive with the last one, so that the shard wakes up once.
+    pub fn call_all<C: TypedCall<Call>>(
+        &self,
+        calls: Vec<(ShardId, C)>,
+    ) -> Vec<PendingReply<E, C>> {
+        let remote = calls.iter().filter(|(shard, _)| *shard != self.0.shard).count();
+        self.call_each(calls, (remote > 1).then(|| Countdown::new(remote)))
+    }
+
+    /// Makes calls whose caller waits for the first reply, and then drops them. The others do not wake the shard.
+    pub fn call_any<C: TypedCall<Call>>(
+        &self,
+        calls: Vec<(ShardId, C)>,
+    ) -> Vec<PendingReply<E, C>> {
+        let countdown = (calls.len() > 1).then(|| Countdown::new(1));
+        self.call_each(calls, countdown)
+    }
+
+    fn call_each<C: TypedCall<Call>>(
+        &self,
+        calls: Vec<(ShardId, C)>,
+        countdown: Option<Countdown>,
+    ) -> Vec<PendingReply<E, C>> {
+        calls
+            .into_iter()
+            .map(|(shard, call)| self.call_with(shard, call, countdown.as_ref()))
+            .collect()
+    }
+
+    fn call_with<C: TypedCall<Call>>(
+        &self,
+        shard: ShardId,
+        call: C,
+        countdown: Option<&Countdown>,
+    ) -> PendingReply<E, C> {
         let call = call.into_call();
         let index = self.take_slot();
         let token = Token(index as u64);
         let caller = Caller { shard: self.0.shard, token };
-        let mut stats = self.0.stats.get();
         if shard == self.0.shard {
-            stats.local_calls += 1;
+            self.count(|stats| stats.local_calls += 1);
             self.push(Event::Call(caller, call));
         } else {
-            stats.cross_shard_calls_sent += 1;
-            let sent = self.0.env.now();
-            self.send(shard, Message::Call { caller, sent, call });
+            self.count(|stats| stats.cross_shard_calls_sent += 1);
+            let (sent, countdown) = (self.0.env.now(), countdown.cloned());
+            self.send(shard, Message::Call { caller, sent, countdown, call });
             // The driver flushes the queues in its next iteration.
             self.0.env.notify();
         }
-        self.0.stats.set(stats);
         PendingReply { client: self.clone(), index, is_done: false, call: PhantomData }
     }
 
@@ -341,6 +402,12 @@ impl<E: Env> ShardClient<E> {
         }
     }
 
+    fn count(&self, change: impl FnOnce(&mut ClientStats)) {
+        let mut stats = self.0.stats.get();
+        change(&mut stats);
+        self.0.stats.set(stats);
+    }
+
     fn take_slot(&self) -> usize {
         let mut slots = self.0.reply_slots.borrow_mut();
         let index = self.0.free_slots.borrow_mut().pop().unwrap_or_else(|| {
@@ -399,9 +466,12 @@ impl<E: Env> ShardClient<E> {
     /// Delivers a reply to its caller, on this shard or another.
     pub(crate) fn reply(&self, caller: Caller, reply: Reply) {
         if caller.shard == self.0.shard {
-            self.resolve(caller.token, reply);
-        } else {
-            self.send(caller.shard, Message::Reply { token: caller.token, reply });
+            return self.resolve(caller.token, reply);
+        }
+        let countdown = self.0.countdowns.borrow_mut().remove(&caller);
+        let is_queued = self.enqueue(caller.shard, Message::Reply { token: caller.token, reply });
+        if countdown.is_none_or(|countdown| countdown.count()) || !is_queued {
+            self.wake_later(caller.shard);
         }
     }
 
@@ -412,16 +482,20 @@ impl<E: Env> ShardClient<E> {
                 self.resolve(token, reply);
                 None
             }
+            Message::Commit(from, message) => Some(Event::Told(from, message)),
             Message::Start(_) => None,
             Message::Serve => {
                 self.0.may_serve.set(true);
                 None
             }
-            Message::Call { caller, sent, call } => {
-                let mut stats = self.0.stats.get();
-                stats.cross_shard_calls_received += 1;
-                stats.cross_shard_queue_ns += self.0.env.now().0.saturating_sub(sent.0);
-                self.0.stats.set(stats);
+            Message::Call { caller, sent, countdown, call } => {
+                self.count(|stats| {
+                    stats.cross_shard_calls_received += 1;
+                    stats.cross_shard_queue_ns += self.0.env.now().0.saturating_sub(sent.0);
+                });
+                if let Some(countdown) = countdown {
+                    self.0.countdowns.borrow_mut().insert(caller, countdown);
+                }
                 Some(Event::Call(caller, call))
             }
         }
@@ -444,17 +518,42 @@ impl<E: Env> ShardClient<E> {
         }
     }
 
-    fn send(&self, shard: ShardId, message: Message) {
-        let mut queues = self.0.queues.borrow_mut();
-        let queue = queues.get_mut(usize::from(shard)).and_then(Option::as_mut);
-        let queue = queue.expect("there is a queue to every other shard");
-        if !std::mem::replace(&mut queue.is_dirty, true) {
-            self.0.dirty_queues.borrow_mut().push(shard);
+    /// Sends a message to another shard of the log directory. Some need not wake a host that is writing an entry.
+    pub(crate) fn tell(&self, shard: ShardId, message: CommitMessage) {
+        let may_wait = message.can_wait_for_entry();
+        let is_queued = self.enqueue(shard, Message::Commit(self.0.shard, message));
+        if !(is_queued && may_wait && self.0.signals.activity.is_writing_wal(shard)) {
+            self.wake_later(shard);
         }
+    }
+
+    fn send(&self, shard: ShardId, message: Message) {
+        self.enqueue(shard, message);
+        self.wake_later(shard);
+    }
+
+    fn queue_to(&self, shard: ShardId) -> RefMut<'_, OutgoingQueue> {
+        RefMut::map(self.0.queues.borrow_mut(), |queues| {
+            let queue = queues.get_mut(usize::from(shard)).and_then(Option::as_mut);
+            queue.expect("there is a queue to every other shard")
+        })
+    }
+
+    /// Returns whether the message has fit into the queue.
+    fn enqueue(&self, shard: ShardId, message: Message) -> bool {
+        self.count(|stats| stats.cross_shard_messages += 1);
+        let mut queue = self.queue_to(shard);
         if !queue.overflow.is_empty() {
             queue.overflow.push_back(message);
         } else if let Err(message) = queue.sender.push(message) {
             queue.overflow.push_back(message);
+        }
+        queue.overflow.is_empty()
+    }
+
+    fn wake_later(&self, shard: ShardId) {
+        if !std::mem::replace(&mut self.queue_to(shard).is_dirty, true) {
+            self.0.dirty_queues.borrow_mut().push(shard);
         }
     }
 

@@ -2,7 +2,7 @@
 //! shards of a broker share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering, fence};
 
 use crate::disk_health::DiskHealth;
 use crate::io::Wake;
@@ -22,6 +22,8 @@ pub struct BrokerSignals {
     pub watchdog: Watchdog,
     /// What keeps shards from serving their partitions.
     pub readiness: Readiness,
+    /// What the shards that share a write-ahead log know about each other.
+    pub activity: Activity,
     /// The epoch of the broker's registration in a cluster.
     pub broker_epoch: BrokerEpoch,
     /// Whether the broker serves no client at present.
@@ -42,6 +44,10 @@ impl BrokerSignals {
             shutdown: ShutdownSignal { is_set: Arc::default(), wakers: wakers.clone() },
             // Every log directory has a shard of its own at least.
             disks: DiskHealth::new(shards, wakers.clone()),
+            activity: Activity {
+                shards: (0..shards).map(|_| ShardActivity::default()).collect(),
+                wakers: wakers.clone(),
+            },
             watchdog: Watchdog {
                 pending: (0..shards).map(|_| AtomicBool::new(false)).collect(),
                 wakers,
@@ -88,6 +94,52 @@ impl Readiness {
     #[must_use]
     pub fn unserved_partitions(&self) -> usize {
         self.0.iter().map(|shard| shard.unserved_partitions.load(Ordering::Relaxed)).sum()
+    }
+}
+
+/// Which shards are writing to their write-ahead log, and which have stopped.
+#[derive(Clone)]
+pub struct Activity {
+    shards: Arc<[ShardActivity]>,
+    wakers: Wakers,
+}
+
+/// It has cache lines of its own, because it changes with each commit.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct ShardActivity {
+    is_writing_wal: AtomicBool,
+    has_stopped: AtomicBool,
+}
+
+impl Activity {
+    /// While a shard has set this, it promises to clear it and then to read its queue, without being woken.
+    pub(crate) fn set_writing_wal(&self, shard: ShardId, is_writing: bool) {
+        let Some(own) = self.shards.get(usize::from(shard)) else { return };
+        if own.is_writing_wal.load(Ordering::Relaxed) != is_writing {
+            own.is_writing_wal.store(is_writing, Ordering::SeqCst);
+            fence(Ordering::SeqCst);
+        }
+    }
+
+    /// If this is true, the shard will read what has been sent to it so far.
+    pub(crate) fn is_writing_wal(&self, shard: ShardId) -> bool {
+        fence(Ordering::SeqCst);
+        self.shards
+            .get(usize::from(shard))
+            .is_some_and(|it| it.is_writing_wal.load(Ordering::SeqCst))
+    }
+
+    /// A shard sends no more messages.
+    pub(crate) fn mark_stopped(&self, shard: ShardId) {
+        if let Some(own) = self.shards.get(usize::from(shard)) {
+            own.has_stopped.store(true, Ordering::SeqCst);
+        }
+        self.wakers.wake_all();
+    }
+
+    pub(crate) fn has_stopped(&self, shard: ShardId) -> bool {
+        self.shards.get(usize::from(shard)).is_none_or(|it| it.has_stopped.load(Ordering::SeqCst))
     }
 }
 

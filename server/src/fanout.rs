@@ -56,11 +56,11 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
             indexes.push(index);
             shard_items.push(item);
         }
-        let calls = by_shard
+        let (indexes, calls): (Vec<_>, _) = by_shard
             .into_iter()
-            .map(|(shard, indexes, items)| (indexes, client.call(shard, call(items))))
-            .collect();
-        Self::Several(calls)
+            .map(|(shard, indexes, items)| (indexes, (shard, call(items))))
+            .unzip();
+        Self::Several(indexes.into_iter().zip(client.call_all(calls)).collect())
     }
 
     /// Like [`Scatter::begin`], with a call of its own for each item.

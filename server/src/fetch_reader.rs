@@ -50,6 +50,9 @@ pub struct PartitionRead {
 /// What was read, with the index of each partition.
 pub type ReadResults = Vec<(usize, Result<ReadPart, ReadError>)>;
 
+/// For each shard of a fetch, its last results if they were empty and it has had no records since. It need not be woken to repeat them.
+type Unchanged = Vec<Option<Vec<ReadPart>>>;
+
 /// What one round of reads found.
 #[derive(Debug, Clone, Copy)]
 struct Found {
@@ -92,9 +95,9 @@ impl<'a, E: Env> FetchReader<'a, E> {
     /// the reservation for the records.
     pub async fn read_until_enough(&self, memory: &mut Reservation) -> (ReadResults, FetchTimes) {
         let client = self.client;
-        let mut waited_ns = None;
+        let (mut waited_ns, mut unchanged) = (None, Unchanged::new());
         loop {
-            let results = self.read_within_budget(memory).await;
+            let results = self.read_changed(&unchanged, memory).await;
             let now = client.env().now();
             let found = self.evaluate(&results);
             let deadline = match found.is_opening {
@@ -111,12 +114,33 @@ impl<'a, E: Env> FetchReader<'a, E> {
             }
             let missing_bytes = self.bounds.bytes_min.saturating_sub(found.bytes);
             let delayed = self.delay(&results, missing_bytes, deadline, now);
-            // A fetch holds no memory while it waits.
-            drop(results);
+            // A fetch holds no memory while it waits. If it waits for any record at all, a shard that does not reply has none.
+            let is_any_enough = missing_bytes <= self.shards.len();
+            unchanged = self.empty_results(results);
             memory.release(usize::MAX);
-            first_completed(delayed).await;
+            let completed = first_completed(delayed).await;
+            let is_late = client.env().now() >= deadline;
+            for (results, is_completed) in unchanged.iter_mut().zip(completed) {
+                results.take_if(|_| is_completed || is_late || !is_any_enough);
+            }
             *waited_ns.get_or_insert(0) += client.env().now().0.saturating_sub(now.0);
         }
+    }
+
+    /// Keeps the results of the shards whose partitions have all been read to their end, without records.
+    fn empty_results(&self, results: ReadResults) -> Unchanged {
+        if self.shards.len() < 2 {
+            return Unchanged::new();
+        }
+        let is_at_end = |part: &ReadPart| {
+            part.bytes == 0 && part.next_offset >= part.visible_end(self.bounds.isolation)
+        };
+        let mut parts = results.into_iter().map(|(_, part)| part.ok().filter(is_at_end));
+        let of_shard = |(_, targets): &(_, Vec<_>)| {
+            let own: Vec<_> = parts.by_ref().take(targets.len()).flatten().collect();
+            (own.len() == targets.len()).then_some(own)
+        };
+        self.shards.iter().map(of_shard).collect()
     }
 
     /// The partitions, in the order of [`ReadResults`].
@@ -127,12 +151,16 @@ impl<'a, E: Env> FetchReader<'a, E> {
     /// Reads as much as memory allows. The memory is reserved before reading, and the unused part is released. If a batch
     /// is larger than the reservation, it is read again after enough memory has been reserved.
     pub async fn read_within_budget(&self, memory: &mut Reservation) -> ReadResults {
+        self.read_changed(&Unchanged::new(), memory).await
+    }
+
+    async fn read_changed(&self, unchanged: &Unchanged, memory: &mut Reservation) -> ReadResults {
         let wanted = wanted_bytes(self.targets());
         let part = memory.budget().free() / FETCH_MEMORY_DIVISOR;
         let bytes_max = self.bounds.bytes_max.min(part.max(FETCH_BYTES_MIN));
         memory.reserve(bytes_max.min(wanted)).await;
         loop {
-            let results = self.read(wanted, bytes_max).await;
+            let results = self.read(unchanged, wanted, bytes_max).await;
             let read = results.iter().filter_map(|(_, part)| part.as_ref().ok());
             let held = read.map(|part| part.pinned_bytes).sum();
             if memory.try_resize(held) {
@@ -145,20 +173,23 @@ impl<'a, E: Env> FetchReader<'a, E> {
     }
 
     /// Reads from all shards at the same time.
-    async fn read(&self, wanted: usize, bytes_max: usize) -> ReadResults {
-        let calls: Vec<_> = self
-            .shards
-            .iter()
-            .map(|(shard, targets)| {
-                let items = targets.iter().map(|target| target.item.clone()).collect();
-                let bytes_max = shard_limit(wanted_bytes(targets), wanted, bytes_max);
-                let Bounds { isolation, reader, .. } = self.bounds.clone();
-                self.client.call(*shard, Read { items, bytes_max, isolation, reader })
-            })
-            .collect();
+    async fn read(&self, unchanged: &Unchanged, wanted: usize, bytes_max: usize) -> ReadResults {
+        let known = |position: usize| unchanged.get(position).and_then(Option::as_ref);
+        let changed =
+            self.shards.iter().enumerate().filter(|(position, _)| known(*position).is_none());
+        let calls = changed.map(|(_, (shard, targets))| {
+            let items = targets.iter().map(|target| target.item.clone()).collect();
+            let bytes_max = shard_limit(wanted_bytes(targets), wanted, bytes_max);
+            let Bounds { isolation, reader, .. } = self.bounds.clone();
+            (*shard, Read { items, bytes_max, isolation, reader })
+        });
+        let mut calls = self.client.call_all(calls.collect()).into_iter();
         let mut results = ReadResults::new();
-        for ((_, targets), call) in self.shards.iter().zip(calls) {
-            let read = call.await;
+        for (position, (_, targets)) in self.shards.iter().enumerate() {
+            let read = match known(position) {
+                Some(parts) => parts.iter().cloned().map(Ok).collect(),
+                None => calls.next().expect("each of the other shards has a call").await,
+            };
             results.extend(targets.iter().map(|target| target.index).zip(read));
         }
         if self.shards.len() > 1 {
@@ -219,19 +250,20 @@ impl<'a, E: Env> FetchReader<'a, E> {
                 isolation,
                 deadline,
             };
-            self.client.call(*shard, fetch)
+            (*shard, fetch)
         });
-        calls.collect()
+        self.client.call_any(calls.collect())
     }
 }
 
-/// Waits until one of the calls has completed, and abandons the others.
-async fn first_completed<E: Env>(mut calls: Vec<PendingReply<E, DelayedFetch>>) {
+/// Waits until one of the calls has completed, and abandons the others. Returns for each whether it has.
+async fn first_completed<E: Env>(mut calls: Vec<PendingReply<E, DelayedFetch>>) -> Vec<bool> {
     poll_fn(|cx| {
-        let is_completed = calls.iter_mut().any(|call| Pin::new(call).poll(cx).is_ready());
-        if is_completed { Poll::Ready(()) } else { Poll::Pending }
+        let completed =
+            Vec::from_iter(calls.iter_mut().map(|call| Pin::new(call).poll(cx).is_ready()));
+        if completed.contains(&true) { Poll::Ready(completed) } else { Poll::Pending }
     })
-    .await;
+    .await
 }
 
 /// The most that partitions can return, apart from an oversized batch.

@@ -414,6 +414,7 @@ mod tests {
             cross_shard_calls_sent: 1,
             cross_shard_calls_received: 2,
             cross_shard_queue_ns: 3001,
+            cross_shard_messages: 3,
         };
         for api in [ApiKey::Fetch, ApiKey::Produce, ApiKey::Fetch] {
             metrics.count_request(api, stats);

@@ -4,6 +4,7 @@
 //! connection and a fetch for each consumer. A short pause lets more requests share that. It would slow down clients that wait for each
 //! response, so it is used only for clients that send ahead, and only while they are measured to keep their throughput.
 
+use millrace_engine::io::Pause;
 use millrace_engine::types::Nanos;
 
 /// The load is judged at this interval. Milliseconds.
@@ -48,6 +49,7 @@ impl Traffic {
 #[derive(Debug, Default)]
 pub struct Pacer {
     pause_us: u64,
+    is_fixed: bool,
     pause_end: Nanos,
     window: Traffic,
     /// The produced bytes since pauses were turned on or off.
@@ -60,31 +62,31 @@ pub struct Pacer {
 }
 
 impl Pacer {
-    /// A pacer with pauses of `pause_us` microseconds (`millrace.pacing.us`), or none for 0.
+    /// A pacer with pauses of `pause_us` microseconds (`millrace.pacing.us`), or none for 0. Unless `is_fixed`, they end with the commit.
     #[must_use]
-    pub fn new(pause_us: u64) -> Self {
-        Self { pause_us, free_windows: 1, ..Self::default() }
+    pub fn new(pause_us: u64, is_fixed: bool) -> Self {
+        Self { pause_us, is_fixed, free_windows: 1, ..Self::default() }
     }
 
-    /// Counts a Produce request, and returns the end of the pause if one begins with it. `is_sent_ahead` is whether an earlier
+    /// Counts a Produce request, and returns the pause if one begins with it. `is_sent_ahead` is whether an earlier
     /// request of its connection has no response yet.
     pub fn record_produce(
         &mut self,
         now: Nanos,
         bytes: usize,
         is_sent_ahead: bool,
-    ) -> Option<Nanos> {
+    ) -> Option<Pause> {
         if now.ms_since(self.window.since) >= WINDOW_MS {
             self.end_window(now);
         }
         self.window.requests += 1;
         self.window.sent_ahead += u64::from(is_sent_ahead);
         self.window.produced_bytes += bytes as u64;
-        if self.free_throughput.is_none() || now < self.pause_end {
+        if self.free_throughput.is_none() || (self.is_fixed && now < self.pause_end) {
             return None;
         }
         self.pause_end = Nanos(now.0 + self.pause_us * 1_000);
-        Some(self.pause_end)
+        Some(Pause { until: self.pause_end, is_fixed: self.is_fixed })
     }
 
     /// Counts responses of any kind.
@@ -149,7 +151,7 @@ mod tests {
         let mut now = pacer.window.since.plus_ms(WINDOW_MS);
         let (end, mut pause_end, mut paused_ns) = (now.plus_ms(60_000), now, 0);
         while now < end {
-            if let Some(until) = pacer.record_produce(now, 400, load.is_sent_ahead) {
+            if let Some(Pause { until, .. }) = pacer.record_produce(now, 400, load.is_sent_ahead) {
                 assert!(pause_end <= now, "a pause is never extended");
                 paused_ns += until.0 - now.0;
                 pause_end = until;
@@ -162,14 +164,28 @@ mod tests {
 
     #[test]
     fn steady_small_requests_are_paced_as_configured() {
-        for (settings, percent) in
-            [("node.id=1", 95..=100), ("node.id=1\nmillrace.pacing.us=0", 0..=0)]
-        {
+        for (settings, percent) in [
+            ("node.id=1\nmillrace.pacing.us=800", 95..=100),
+            ("node.id=1\nmillrace.pacing.us=0", 0..=0),
+        ] {
             let host = HostEnvironment { cores: 1, host_name: None };
             let config = load(settings.as_bytes(), &[], &host).unwrap().config;
-            let paused = paused_percent(&mut Pacer::new(config.millrace.pacing_us), STEADY);
+            let paused = paused_percent(
+                &mut Pacer::new(config.millrace.pacing_us, config.millrace.is_pacing_fixed),
+                STEADY,
+            );
             assert!(percent.contains(&paused), "{paused} % with {settings:?}");
         }
+    }
+
+    #[test]
+    fn by_default_each_steady_request_begins_a_pause_that_ends_with_the_commit() {
+        let host = HostEnvironment { cores: 1, host_name: None };
+        let config = load(b"node.id=1", &[], &host).unwrap().config;
+        let mut pacer = Pacer::new(config.millrace.pacing_us, config.millrace.is_pacing_fixed);
+        let pauses: Vec<_> =
+            (0..10_000).map(|i| pacer.record_produce(Nanos(i * 50_000), 400, true)).collect();
+        assert!(pauses[5_000..].iter().all(|pause| pause.is_some_and(|pause| !pause.is_fixed)));
     }
 
     #[test]
@@ -179,7 +195,7 @@ mod tests {
             Load { is_sent_ahead: false, ..STEADY },
             Load { response_bytes: 10_000, ..STEADY },
         ] {
-            let mut pacer = Pacer::new(PAUSE_US);
+            let mut pacer = Pacer::new(PAUSE_US, true);
             paused_percent(&mut pacer, load);
             assert_eq!(pacer.pause_end, Nanos::default());
         }
@@ -188,7 +204,7 @@ mod tests {
     #[test]
     fn clients_that_lose_throughput_are_rarely_paced() {
         for paced_gap_us in [60, 500] {
-            let mut pacer = Pacer::new(PAUSE_US);
+            let mut pacer = Pacer::new(PAUSE_US, true);
             assert!(paused_percent(&mut pacer, STEADY) >= 95);
             assert!(paused_percent(&mut pacer, Load { paced_gap_us, ..STEADY }) <= 2);
             assert!(paused_percent(&mut pacer, STEADY) >= 75, "pacing resumes");

@@ -60,6 +60,12 @@ pub fn produce_lines(result: &RunResult, stages: &ProduceBreakdown) -> Vec<Strin
         let p999 = format::micros(stages.total_us.p999);
         lines.push(format!("  broker p99.9 ({p999}) by stage: {tail}"));
     }
+    if let Some(each) = stages.overhead_per_request {
+        lines.push(format!(
+            "  per request: {} wake-ups, {} system calls, {} messages between shards",
+            each.wake_ups, each.system_calls, each.cross_shard_messages
+        ));
+    }
     if let Some(slow) = stages.slowest.first() {
         let at = series_time(result, slow).map(|at_s| format!(" at {at_s:.1} s"));
         lines.push(format!(

@@ -7,6 +7,7 @@ pub mod fetch_breakdown;
 pub mod fetch_window;
 pub mod http;
 pub mod interval_histogram;
+pub mod overhead;
 pub mod percentiles;
 pub mod poller;
 pub mod produce_breakdown;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::interval_histogram::IntervalHistogram;
+use super::overhead::Overhead;
 use super::percentiles::{LatencyPercentiles, to_micros};
 use super::response::SlowRequestEntry;
 use super::window::StageWindow;
@@ -23,6 +24,8 @@ pub struct ProduceBreakdown {
     /// The share of each stage in the slowest 0.1 % of requests.
     pub p999_attribution: TailAttribution,
     pub slowest: Vec<SlowRequest>,
+    /// Everything that the broker did in the window, also for fetches, divided by `requests`.
+    pub overhead_per_request: Option<Overhead>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -120,6 +123,7 @@ impl ProduceBreakdown {
             total_us: LatencyPercentiles::of(&window.total),
             by_stage: window.stages.iter().zip(&window.by_stage).map(stage).collect(),
             p999_attribution: TailAttribution::of(window),
+            overhead_per_request: window.overhead.map(|total| total.per(window.total.count())),
             slowest: window
                 .slowest
                 .iter()

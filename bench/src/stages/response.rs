@@ -6,6 +6,7 @@ use millrace_formats::deprecated::json::{self, Document};
 use serde::Deserialize;
 
 use super::http;
+use super::overhead::Overhead;
 
 const VERSION: u32 = 1;
 
@@ -19,6 +20,8 @@ pub struct StagesResponse {
     pub merged: ProduceHistograms,
     pub slowest: Vec<SlowRequestEntry>,
     pub fetch: Option<FetchStagesResponse>,
+    /// Since the broker's start.
+    pub overhead: Option<Overhead>,
 }
 
 #[derive(Clone, Debug, Deserialize)]

@@ -2,6 +2,7 @@
 
 use super::fetch_window::FetchWindow;
 use super::interval_histogram::{IntervalHistogram, interval_histograms};
+use super::overhead::Overhead;
 use super::response::{SlowRequestEntry, StagesResponse};
 
 const SLOW_REQUESTS_MAX: usize = 4_096;
@@ -16,6 +17,8 @@ pub struct StageWindow {
     pub begin_ns: u64,
     /// `None` if the broker does not report Fetch requests.
     pub fetch: Option<FetchWindow>,
+    /// `None` if the broker does not report it.
+    pub overhead: Option<Overhead>,
 }
 
 impl StageWindow {
@@ -40,6 +43,7 @@ impl StageWindow {
             total: IntervalHistogram::between(&from.merged.total, &to.merged.total),
             slowest,
             begin_ns: from.now_ns,
+            overhead: to.overhead.zip(from.overhead).map(|(to, from)| to.zip(from, |a, b| a - b)),
             fetch: from
                 .fetch
                 .as_ref()
@@ -67,6 +71,8 @@ impl StageWindow {
             histogram.merge(more);
         }
         self.total.merge(&other.total);
+        self.overhead =
+            self.overhead.zip(other.overhead).map(|(own, more)| own.zip(more, |a, b| a + b));
         if let (Some(fetch), Some(more)) = (&mut self.fetch, &other.fetch) {
             fetch.merge(more);
         }

@@ -39,6 +39,8 @@ fn assert_stages_add_up(result: &Value, text: &str) {
         .map(|stage| stage["stage"].as_str().expect("a name"))
         .collect();
     assert_eq!(names, STAGES);
+    let each = |count: &str| as_float(&stages["overhead_per_request"][count]);
+    assert!(each("system_calls") > 0.0 && each("wake_ups") <= each("system_calls"), "{stages}");
 
     let of_stage = |index: usize, figure: &str| as_float(&stages["by_stage"][index]["us"][figure]);
     let total = |figure: &str| as_float(&stages["total_us"][figure]);

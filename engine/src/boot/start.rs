@@ -235,7 +235,9 @@ pub async fn run_shard<E: Env>(
     let storage_for =
         |recovered: &RecoveredState| create_storage(&env, &settings, shard, recovered);
     if shard != 0 {
-        return Ok(run_other_shard(client, receivers, &settings, serve).await);
+        let stopped = run_other_shard(client.clone(), receivers, &settings, serve).await;
+        client.signals().activity.mark_stopped(shard);
+        return Ok(stopped);
     }
     let mut metadata_of_cluster = None;
     let identify = async |known: Option<String>, seen: &[LogDirContents]| {

@@ -57,6 +57,15 @@ pub enum OpenMode {
     ReadOnly,
 }
 
+/// A time in which a shard does not receive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pause {
+    /// When it ends at the latest.
+    pub until: Nanos,
+    /// Whether the shard sleeps through completions and wake-ups. Otherwise the first one ends the pause, usually that of a commit.
+    pub is_fixed: bool,
+}
+
 /// The environment of one shard. Cheap to clone. It stays on the shard's thread.
 pub trait Env: Network + Clone + 'static {
     /// An open file.
@@ -76,9 +85,9 @@ pub trait Env: Network + Clone + 'static {
     /// Submits the operations of the tasks that can run now, before tasks that are woken later run. Otherwise all are submitted
     /// together, and the kernel passes writes to the device only after it has executed the others.
     fn submit_early(&self) {}
-    /// Lets the shard sleep through completions and wake-ups until `until`, so that it handles them together. Operations other than
-    /// receives are still submitted, and a timer ends the pause. A backend may ignore this.
-    fn defer_wake_ups(&self, _until: Nanos) {}
+    /// Begins a pause, so that the shard handles what arrives meanwhile together. Operations other than receives are still submitted,
+    /// and a timer ends the pause. A backend may ignore this.
+    fn defer_wake_ups(&self, _pause: Pause) {}
     /// Waits until `deadline`.
     fn sleep_until(&self, deadline: Nanos) -> impl Future<Output = ()>;
     /// Runs a computation that a client waits for on another thread, because it would take too long for this shard's thread.
@@ -96,6 +105,10 @@ pub trait Env: Network + Clone + 'static {
     fn pool(&self) -> &Arc<Pool>;
     /// Returns the state of the shard's file operations that wait for descriptors or memory.
     fn shortages(&self) -> &Shortages;
+    /// Returns how often the shard has slept, and how many system calls it took to wait, to submit operations and to wake it.
+    fn sleeps_and_system_calls(&self) -> (u64, u64) {
+        (0, 0)
+    }
     /// Returns a handle that wakes this shard from any thread, which completes [`Env::notified`].
     fn waker(&self) -> Arc<dyn Wake>;
     /// Completes [`Env::notified`] from the shard's own thread, without a system call.

@@ -69,6 +69,17 @@ impl LogDirs {
         usize::from(shard) % self.count()
     }
 
+    /// The first of the shards that write to the same directory as this one.
+    #[must_use]
+    pub fn first_shard_beside(&self, shard: ShardId) -> ShardId {
+        ShardId::try_from(self.index_for_shard(shard)).unwrap_or(shard)
+    }
+
+    /// If this shard is the first of its directory, the others among `shards` that write to it.
+    pub fn guests_of(&self, host: ShardId, shards: u16) -> impl Iterator<Item = ShardId> {
+        (0..shards).filter(move |shard| *shard != host && self.first_shard_beside(*shard) == host)
+    }
+
     /// Looks up the index of a directory by its id; `None` if it is missing or failed at start-up.
     ///
     /// Partitions without an assigned directory are in the first one. If any directory is

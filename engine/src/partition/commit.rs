@@ -134,12 +134,6 @@ impl<W> Partition<W> {
         self.open.iter().map(OpenSegment::unscheduled_bytes).sum()
     }
 
-    /// The memory blocks of a scheduled range.
-    #[must_use]
-    pub fn scheduled_slices(&mut self, range: WalRange) -> Vec<AlignedSlice> {
-        self.active_mut().tail.aligned_slices(range.from, range.to).1
-    }
-
     /// Reverts the scheduling of a range that did not fit into the write-ahead log.
     pub fn unschedule(&mut self, range: WalRange) {
         let active = self.active_mut();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::call::{Call, Caller, Reply};
+use super::commit::shared_wal::CommitMessage;
 use super::log_dir_moves::{CompleteCopy, StartedMove};
 use crate::compaction::LastRecord;
 use crate::compaction::settings::CleanerLimits;
@@ -28,7 +29,7 @@ use crate::record::convert::Compression;
 use crate::record::validate::{ProduceRules, ValidatedBatch};
 use crate::shard::call::OffsetAndTimestamp;
 use crate::topic_config::TopicConfig;
-use crate::types::{LeaderEpoch, Nanos, Offset, ProducerId, TimestampMs, TopicPartition};
+use crate::types::{LeaderEpoch, Nanos, Offset, ProducerId, ShardId, TimestampMs, TopicPartition};
 use crate::wal::allocator::{WalFileId, WalPosition};
 use crate::wal::replay::RedoRecord;
 
@@ -39,6 +40,8 @@ pub enum Event {
     Call(Caller, Call),
     /// The running commit to the write-ahead log has finished.
     Committed(Result<(), StorageError>),
+    /// A message from this other shard of the log directory.
+    Told(ShardId, CommitMessage),
     /// A write to segment files has finished.
     SegmentsWritten {
         /// The partition.
@@ -187,6 +190,8 @@ impl From<&SegmentWrite> for WrittenSegment {
 pub enum Effect {
     /// Reply to a call.
     Reply(Caller, Reply),
+    /// Send a message to another shard of the log directory.
+    Tell(ShardId, CommitMessage),
     /// Start a job.
     Run(Job),
     /// Send the update to every shard, then report [`Event::MetadataApplied`].

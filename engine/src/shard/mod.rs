@@ -39,6 +39,7 @@ use checkpoint::Checkpointing;
 use cleaner::LogCleaner;
 use commit::CommitPipeline;
 pub use commit::CommitStrategy;
+pub use commit::shared_wal::CommitMessage;
 use commit::verification::VERIFICATIONS;
 use controller_host::ControllerHost;
 use coordinators::Coordinators;
@@ -95,6 +96,8 @@ pub struct ShardSettings {
     pub fsync: bool,
     /// The strategy that `millrace.commit.strategy` pins. With `None`, a shard measures which one is the fastest.
     pub commit_strategy: Option<CommitStrategy>,
+    /// Whether the shards of a log directory share a write-ahead log (`millrace.wal.sharing`). With `None`, that depends on the load.
+    pub shares_wal: Option<bool>,
     /// Whether the records of compressed batches are validated (`millrace.validate.records`).
     pub validate_records: bool,
     /// Memory for records at the ends of partitions. Bytes.
@@ -266,7 +269,7 @@ impl Shard {
         for file in reusable_wal_files {
             wal.add_file(file);
         }
-        let commits = CommitPipeline::new(wal, wal_id, was_clean, settings.commit_strategy);
+        let commits = CommitPipeline::new(wal, wal_id, was_clean, &settings, &log_dirs);
         let dynamic_settings = settings.broker_config.settings(&BrokerOverrides::default());
         Self {
             settings,
@@ -312,6 +315,12 @@ impl Shard {
         self.settings.node_id
     }
 
+    /// Whether the shard is writing an entry of its write-ahead log, so that parts of other shards need not wake it.
+    #[must_use]
+    pub fn is_writing_wal(&self) -> bool {
+        self.commits.is_writing_wal()
+    }
+
     /// Stops accepting appends and coordinator calls, because the broker is shutting down.
     pub fn close(&mut self) {
         self.is_closing = true;
@@ -321,9 +330,11 @@ impl Shard {
     /// Processes one event.
     pub fn on_event(&mut self, now: Clock, event: Event, effects: &mut Vec<Effect>) {
         self.stages.end(&event);
+        self.commits.note_time(now.monotonic);
         match event {
             Event::Call(caller, call) => self.on_call(now, caller, call, effects),
             Event::Committed(result) => self.on_committed(now, result, effects),
+            Event::Told(from, message) => self.on_told(now, from, message, effects),
             Event::SegmentsWritten { partition, written, result } => {
                 self.on_segments_written(now, partition, &written, result, effects);
             }

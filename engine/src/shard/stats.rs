@@ -38,6 +38,8 @@ pub struct ShardStats {
     pub appends_deferred: usize,
     /// How medium-sized appends are committed.
     pub commit_strategy: CommitStrategy,
+    /// Whether small appends go to the write-ahead log of another shard.
+    pub uses_shared_wal: bool,
     /// Writes to the write-ahead log since the start.
     pub commits: u64,
     /// Writes to segment files since the start.
@@ -54,6 +56,12 @@ pub struct ShardStats {
     pub read_cache_loaded_bytes: u64,
     /// File operations that have waited for descriptors, memory or threads since the start.
     pub resource_waits: u64,
+    /// How often the shard has waited for something to do, since the start. The driver fills this in, like the next two fields.
+    pub wake_ups: u64,
+    /// System calls that wait, submit operations or wake the shard, since the start.
+    pub system_calls: u64,
+    /// Messages to other shards since the start.
+    pub cross_shard_messages: u64,
     /// Whether the log directory is offline.
     pub is_offline: bool,
     /// Partitions that reject appends because the end of their log was lost.
@@ -78,6 +86,7 @@ impl Shard {
             tail_bytes: self.memory.bytes(),
             appends_deferred: self.commits.deferred_count(),
             commit_strategy: self.commits.strategy(),
+            uses_shared_wal: self.commits.uses_shared_wal(),
             commits: self.stages.commits_started(),
             flushes: self.stages.flushes_started(),
             is_offline: self.is_offline,

@@ -98,9 +98,10 @@ impl Shard {
         TIMERS.iter().map(|timer| (timer.deadline)(self)).fold(Nanos::NEVER, Nanos::min)
     }
 
-    /// Schedules the periodic work that this iteration made necessary.
+    /// Schedules the periodic work that this iteration made necessary. It has started at `now`.
     pub fn schedule(&mut self, now: Clock) {
         self.last_iteration = now.monotonic;
+        self.commits.count_working_time(now.monotonic);
         for timer in TIMERS {
             (timer.schedule)(self, now);
         }

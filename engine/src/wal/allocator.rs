@@ -51,6 +51,8 @@ pub struct Wal {
     pins: BTreeMap<TopicPartition, Pins>,
     /// The oldest pin of each partition.
     oldest_pins: BTreeSet<(u64, TopicPartition)>,
+    /// The sequences of the oldest and the newest file that each other shard may need.
+    guest_pins: BTreeMap<ShardId, (u64, u64)>,
     is_creating_file: bool,
     /// Creating a file failed last time, or is not allowed for now.
     is_growth_blocked: bool,
@@ -72,6 +74,7 @@ impl Wal {
             next_sequence,
             pins: BTreeMap::new(),
             oldest_pins: BTreeSet::new(),
+            guest_pins: BTreeMap::new(),
             is_creating_file: false,
             is_growth_blocked: false,
         }
@@ -94,7 +97,29 @@ impl Wal {
     pub fn spent_files(&self) -> Option<(Vec<WalFileId>, u64)> {
         let active = self.active_file.iter().map(|active| &active.file);
         let files = self.free_files.iter().chain(self.full_files.values()).chain(active);
-        self.pins.is_empty().then(|| (files.copied().collect(), self.next_sequence))
+        let is_spent = self.pins.is_empty() && self.guest_pins.is_empty();
+        is_spent.then(|| (files.copied().collect(), self.next_sequence))
+    }
+
+    /// No file of this log has a higher sequence.
+    #[must_use]
+    pub fn last_sequence(&self) -> u64 {
+        self.next_sequence.saturating_sub(1)
+    }
+
+    /// Whether there is a file for entries that have to follow the file of another log with this sequence.
+    #[must_use]
+    pub fn can_continue_after(&self, sequence: u64) -> bool {
+        self.active_sequence().is_some_and(|active| active > sequence)
+            || !self.free_files.is_empty()
+    }
+
+    /// Makes further entries follow the file of another log with this sequence.
+    pub fn continue_after(&mut self, sequence: u64) {
+        if self.active_sequence().is_some_and(|active| active <= sequence) {
+            self.end_file();
+        }
+        self.next_sequence = self.next_sequence.max(sequence + 1);
     }
 
     /// Adds a preallocated file.
@@ -173,7 +198,8 @@ impl Wal {
         }
     }
 
-    /// Pins the file with this sequence until the segments of `partition` contain everything before `end`.
+    /// Pins the file with this sequence until the segments of `partition` contain everything before `end`. It may be a file of
+    /// another log that this one [continues after](Wal::continue_after).
     pub fn pin(&mut self, partition: TopicPartition, sequence: u64, end: Offset) {
         let pins = self.pins.entry(partition).or_default();
         match pins.back_mut() {
@@ -210,8 +236,37 @@ impl Wal {
         self.release(partition, Offset::MAX);
     }
 
+    /// Pins the file with this sequence for another shard, whose records it has.
+    pub fn pin_for_guest(&mut self, guest: ShardId, sequence: u64) {
+        self.guest_pins.entry(guest).or_insert((sequence, sequence)).1 = sequence;
+    }
+
+    /// Another shard needs no file before the one with the sequence `needed`, or none at all.
+    pub fn release_for_guest(&mut self, guest: ShardId, needed: Option<u64>) {
+        match (self.guest_pins.get_mut(&guest), needed) {
+            (Some((oldest, newest)), Some(needed)) if needed <= *newest => {
+                *oldest = needed.max(*oldest);
+            }
+            _ => drop(self.guest_pins.remove(&guest)),
+        }
+        self.recycle_files();
+    }
+
+    /// The other shards that pin a file up to the one with this sequence.
+    pub fn guests_up_to(&self, sequence: u64) -> impl Iterator<Item = ShardId> {
+        let pinning = self.guest_pins.iter().filter(move |(_, (oldest, _))| *oldest <= sequence);
+        pinning.map(|(guest, _)| *guest)
+    }
+
+    /// The sequence of the oldest file that a partition of this shard pins.
+    #[must_use]
+    pub fn oldest_pin(&self) -> Option<u64> {
+        self.oldest_pins.first().map(|&(sequence, _)| sequence)
+    }
+
     fn recycle_files(&mut self) {
-        let oldest_pin = self.oldest_pins.first().map_or(u64::MAX, |&(sequence, _)| sequence);
+        let of_guests = self.guest_pins.values().map(|&(oldest, _)| oldest);
+        let oldest_pin = of_guests.chain(self.oldest_pin()).min().unwrap_or(u64::MAX);
         while let Some(entry) = self.full_files.first_entry()
             && *entry.key() < oldest_pin
         {
@@ -238,13 +293,24 @@ impl Wal {
         self.oldest_pins.iter().map(|&(_, partition)| partition)
     }
 
+    /// The sequence of the oldest file that is full and still needed.
+    #[must_use]
+    pub fn oldest_full_file(&self) -> Option<u64> {
+        self.full_files.keys().next().copied()
+    }
+
     /// Up to `count` partitions that pin the oldest full file.
     #[must_use]
     pub fn oldest_pinned_by(&self, count: usize) -> Vec<TopicPartition> {
-        let Some((&oldest, _)) = self.full_files.first_key_value() else { return Vec::new() };
+        self.oldest_full_file().map_or(Vec::new(), |oldest| self.pinned_up_to(oldest, count))
+    }
+
+    /// Up to `count` partitions that pin a file up to the one with the sequence `last`.
+    #[must_use]
+    pub fn pinned_up_to(&self, last: u64, count: usize) -> Vec<TopicPartition> {
         self.oldest_pins
             .iter()
-            .take_while(|(sequence, _)| *sequence <= oldest)
+            .take_while(|(sequence, _)| *sequence <= last)
             .map(|&(_, partition)| partition)
             .take(count)
             .collect()

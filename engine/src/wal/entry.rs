@@ -36,6 +36,11 @@ impl RedoRange {
         self.to - self.from
     }
 
+    /// The same, for a range in memory.
+    pub(super) fn len(&self) -> usize {
+        usize::try_from(self.bytes()).expect("the range is in memory")
+    }
+
     /// Whether the range is large enough to be stored out of line.
     #[must_use]
     pub fn is_out_of_line(&self) -> bool {
@@ -129,8 +134,7 @@ impl EntryBuilder {
     /// Adds an inline range. `copy` fills the slice it gets with the range's bytes.
     pub fn add_inline(&mut self, range: &RedoRange, copy: impl FnOnce(&mut [u8])) {
         assert!(!range.is_out_of_line());
-        let end =
-            self.inline_end + usize::try_from(range.bytes()).expect("inline ranges are small");
+        let end = self.inline_end + range.len();
         let target = self.buffer.as_mut_slice().get_mut(self.inline_end..end);
         let target = target.expect("the entry was sized for this range");
         copy(target);

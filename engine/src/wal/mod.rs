@@ -9,6 +9,7 @@ pub mod entry;
 pub mod extents;
 pub mod format;
 pub mod journal;
+pub mod part;
 pub mod replay;
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod old_formats;
 mod releases;
 mod replication;
 mod segment_checkpoints;
+mod shared_wal;
 mod stale_state;
 mod transaction_markers;
 mod transactions;

@@ -118,6 +118,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
         log_dir: Arc::from(Path::new(DIR)),
         fsync: true,
         commit_strategy: None,
+        shares_wal: None,
         validate_records: true,
         memory_bytes: 4 << 20,
         wal_files_max: 4,

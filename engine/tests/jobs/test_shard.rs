@@ -388,9 +388,8 @@ impl TestShard {
         self.wal.pin(PARTITION, position.file_sequence, end);
         let mut entry = EntryBuilder::new(self.env.pool(), 0, position, size);
         if range.is_out_of_line() {
-            let slices = self.partition.scheduled_slices(scheduled);
             let tail = &self.partition.active().tail;
-            entry.add_out_of_line(&range, slices, |crc| {
+            entry.add_out_of_line(&range, tail.aligned_slices(from, to).1, |crc| {
                 tail.slices(from, to).iter().fold(crc, |crc, part| crc32c::crc32c_append(crc, part))
             });
         } else {

@@ -103,6 +103,7 @@ impl TestShard {
             log_dir: Arc::from(Path::new("/d")),
             fsync: true,
             commit_strategy,
+            shares_wal: None,
             validate_records: true,
             memory_bytes,
             wal_files_max: 4,

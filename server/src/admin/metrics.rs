@@ -213,6 +213,12 @@ const STATS: &[(MetricType, &str, &str, ReadStats)] = &[
         "Bytes read from disk into the read cache.",
         |r| r.stats.read_cache_loaded_bytes as f64,
     ),
+    (
+        MetricType::Gauge,
+        "millrace_wal_shared",
+        "Whether the shard commits through the write-ahead log of the first shard of its log directory.",
+        |r| f64::from(u8::from(r.stats.uses_shared_wal)),
+    ),
     (MetricType::Gauge, "millrace_appends_deferred", "Appends waiting for memory.", |r| {
         r.stats.appends_deferred as f64
     }),

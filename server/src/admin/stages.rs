@@ -43,6 +43,15 @@ pub(super) struct StagesResponse {
     shards: Vec<ShardProduceSnapshot>,
     slowest: Vec<SlowRequest>,
     fetch: FetchStages,
+    overhead: Overhead,
+}
+
+/// What all shards have done since the start in order to coordinate.
+#[derive(Default, Serialize)]
+struct Overhead {
+    wake_ups: u64,
+    system_calls: u64,
+    cross_shard_messages: u64,
 }
 
 #[derive(Serialize)]
@@ -196,7 +205,11 @@ impl StagesResponse {
         // The earliest report, so that a later query with this time misses no request of any shard.
         let now = reports.iter().map(|report| report.now).min().unwrap_or_default();
         let fetch = FetchStages::new(&reports);
-        for ShardReport { shard, histograms, slowest: of_shard, .. } in reports {
+        let mut overhead = Overhead::default();
+        for ShardReport { shard, histograms, slowest: of_shard, stats, .. } in reports {
+            overhead.wake_ups += stats.wake_ups;
+            overhead.system_calls += stats.system_calls;
+            overhead.cross_shard_messages += stats.cross_shard_messages;
             merged.merge(&histograms);
             shards.push(ShardProduceSnapshot {
                 shard,
@@ -211,6 +224,7 @@ impl StagesResponse {
             cluster_id: cluster_id.to_owned(),
             node_id,
             now_ns: now.0,
+            overhead,
             stages: PRODUCE_STAGES,
             merged: ProduceSnapshot::from(&merged),
             shards,

@@ -111,7 +111,10 @@ impl<E: Env> Broker<E> {
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),
             sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
             quotas: ClientQuotas::new(&config),
-            pacer: RefCell::new(Pacer::new(config.millrace.pacing_us)),
+            pacer: RefCell::new(Pacer::new(
+                config.millrace.pacing_us,
+                config.millrace.is_pacing_fixed,
+            )),
             client,
             config,
             current_config: RefCell::new(current_config),

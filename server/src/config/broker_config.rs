@@ -29,6 +29,9 @@ use crate::limits::LISTEN_BACKLOG;
 #[doc(hidden)]
 pub use super::released::broker_config::*;
 
+/// A pause that ends with the commit ends after this time at the latest. Microseconds.
+const COMMIT_PAUSE_US_MAX: u64 = 800;
+
 /// The broker's configuration: `server.properties`, and the dynamic values at some time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BrokerConfig {
@@ -230,8 +233,10 @@ pub struct MillraceConfig {
     pub durability: Durability,
     /// How thoroughly produced batches are checked.
     pub validation: RecordValidation,
-    /// Length of the pauses of a shard at a moderate load; 0 turns them off.
+    /// Length of the pauses of a shard at a moderate load; 0 turns them off. It is their longest one unless `is_pacing_fixed`.
     pub pacing_us: u64,
+    /// Whether pauses have their full length. Otherwise they end with the commit.
+    pub is_pacing_fixed: bool,
     /// Time between two scrubs of sealed segments; 0 turns scrubbing off.
     pub scrub_interval_ms: u64,
     /// Maximum read rate of a shard while scrubbing.
@@ -553,7 +558,8 @@ fn millrace(
             Some("headers") => RecordValidation::Headers,
             _ => RecordValidation::Deep,
         },
-        pacing_us: s.count("millrace.pacing.us"),
+        pacing_us: s.limit("millrace.pacing.us").unwrap_or(COMMIT_PAUSE_US_MAX),
+        is_pacing_fixed: s.limit("millrace.pacing.us").is_some(),
         scrub_interval_ms: s.count("millrace.scrub.interval.ms"),
         scrub_bytes_per_second: s.count("millrace.scrub.bytes.per.second"),
         metrics_partitions_max: usize::try_from(s.count("millrace.metrics.partitions.max"))

@@ -47,6 +47,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         wal_bytes: millrace.wal_bytes,
         fsync: millrace.durability == Durability::Fsync,
         commit_strategy: pinned_commit_strategy(config),
+        shares_wal: pinned_wal_sharing(config),
         validate_records: millrace.validation == RecordValidation::Deep,
         group: group_config(config),
         transaction: config.transactions.coordinator,
@@ -117,6 +118,14 @@ fn pinned_commit_strategy(config: &BrokerConfig) -> Option<CommitStrategy> {
         return None;
     };
     CommitStrategy::ALL.into_iter().find(|strategy| strategy.name() == &**name)
+}
+
+/// `millrace.wal.sharing`, or `None` for `auto`.
+fn pinned_wal_sharing(config: &BrokerConfig) -> Option<bool> {
+    match config.settings.value("millrace.wal.sharing") {
+        ConfigValue::Text(name) if &**name != "auto" => Some(&**name == "always"),
+        _ => None,
+    }
 }
 
 fn group_config(config: &BrokerConfig) -> GroupConfig {
@@ -222,6 +231,13 @@ mod tests {
         let pinned = |name| settings(&format!("millrace.commit.strategy={name}")).commit_strategy;
         assert_eq!(["wal", "direct", "mixed"].map(pinned), CommitStrategy::ALL.map(Some));
         assert_eq!([pinned("auto"), settings("").commit_strategy], [None, None]);
+    }
+
+    #[test]
+    fn sharing_of_the_wal_is_pinned_by_its_name() {
+        let pinned = |name| settings(&format!("millrace.wal.sharing={name}")).shares_wal;
+        assert_eq!(["always", "never", "auto"].map(pinned), [Some(true), Some(false), None]);
+        assert_eq!(settings("").shares_wal, None);
     }
 
     #[test]

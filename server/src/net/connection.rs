@@ -213,9 +213,9 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
     /// Counts a Produce request that is about to start, which may begin a pause.
     fn pace(&self, bytes: usize) {
         let (now, is_sent_ahead) = (self.last_progress.get(), !self.session.borrow().is_idle());
-        let pause_end = self.broker.pacer.borrow_mut().record_produce(now, bytes, is_sent_ahead);
-        if let Some(end) = pause_end {
-            self.broker.client.env().defer_wake_ups(end);
+        let pause = self.broker.pacer.borrow_mut().record_produce(now, bytes, is_sent_ahead);
+        if let Some(pause) = pause {
+            self.broker.client.env().defer_wake_ups(pause);
         }
     }
 

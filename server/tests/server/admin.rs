@@ -188,6 +188,41 @@ fn fetch(client: &mut crate::broker::Client, offset: i64, max_wait_ms: i32) -> F
 }
 
 #[test]
+fn waiting_fetch_returns_the_new_record_of_any_shard_and_the_ends_of_the_others() {
+    let broker = Broker::start("admin-overhead", &["millrace.shards=4"]);
+    let address = address(&broker);
+    create(&broker, 4);
+    let (mut producer, mut consumer) = (broker.connect(), broker.connect());
+    producer.call(&produce(-1, 4, 10), 9);
+    let messages = || number(&stages(&address, "")["overhead"]["cross_shard_messages"]);
+    let before = messages();
+    for next in 0..4 {
+        let mut request = fetch_request(0, 1, 60_000);
+        let first = request.topics[0].partitions.remove(0);
+        request.topics[0].partitions.extend((0..4).map(|partition| {
+            let fetch_offset = 1 + i64::from(partition < next);
+            FetchRequestPartition { partition, fetch_offset, ..first.clone() }
+        }));
+        let mut one = produce(-1, 4, 10);
+        one.topic_data[0].partition_data.retain(|part| part.index == next);
+        let answer = std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| consumer.call(&request, 11));
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            producer.call(&one, 9);
+            waiting.join().unwrap()
+        });
+        let parts = answer.responses[0].partitions.iter();
+        let found = parts
+            .map(|it| (it.high_watermark, !it.records.clone().unwrap().into_bytes().is_empty()));
+        let expected =
+            (0..4).map(|partition| (1 + i64::from(partition <= next), partition == next));
+        assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
+    }
+    // Each fetch has a call to three other shards, and their replies.
+    assert!(messages() >= before + 4 * 6);
+}
+
+#[test]
 fn fetch_latency_is_reported_by_stage() {
     const BATCHES: i64 = 40;
     const BATCH_BYTES: usize = 1_000_000;

@@ -86,9 +86,8 @@ impl Backup<'_> {
     ) -> io::Result<CopiedLog> {
         let (mut extents, mut recovery_point, mut rewritten_end) = (Vec::new(), 0, 0);
         if let Some((partition, metadata)) = id.zip(log.metadata) {
-            let is_valid =
-                |it: &&Extent| metadata.is_redo_valid(it.record.generation, it.record.segment);
-            extents.extend(redo.extents(partition).iter().filter(is_valid));
+            extents =
+                redo.extents(partition, |it| metadata.is_redo_valid(it.generation, it.segment));
             let log_id = LogId { partition, generation: metadata.generation };
             recovery_point = self.source.recovery_points.get(&log_id).copied().unwrap_or_default();
             rewritten_end = metadata.redo_start;

@@ -23,6 +23,7 @@ use super::operation::{Close, Completion, DETACHED, Operation, SocketOperation, 
 use super::queues::{Backend, Queues};
 use super::uring::Uring;
 use super::wake::RingWaker;
+use crate::io::Pause;
 use crate::io::clock::monotonic;
 use crate::io::notify::Notify;
 use crate::io::shortage::Shortages;
@@ -113,7 +114,7 @@ struct Inner {
     shortages: Shortages,
     /// Polls of all tasks except the reactor, which sleeps when this stops changing.
     polls: Cell<u64>,
-    deferred_until: Cell<Option<Nanos>>,
+    pause: Cell<Option<Pause>>,
     stopping: Cell<bool>,
     can_truncate: bool,
     /// `None` if glommio runs the tasks.
@@ -171,7 +172,7 @@ impl Ring {
             notify: Notify::new(),
             shortages: Shortages::default(),
             polls: Cell::new(0),
-            deferred_until: Cell::new(None),
+            pause: Cell::new(None),
             stopping: Cell::new(false),
             can_truncate,
             executor: (backend == Backend::Epoll).then(Executor::default),
@@ -264,14 +265,15 @@ impl Ring {
     }
 
     /// See [`crate::io::Env::defer_wake_ups`]. A pause is never extended, so that held receives also start on a busy shard.
-    pub(super) fn defer_wake_ups(&self, until: Nanos) {
+    pub(super) fn defer_wake_ups(&self, pause: Pause) {
         if self.backend() == Backend::IoUring {
-            self.0.deferred_until.update(|earlier| Some(earlier.unwrap_or(until).min(until)));
+            let sooner = |earlier: &Pause| earlier.until <= pause.until;
+            self.0.pause.update(|earlier| earlier.filter(sooner).or(Some(pause)));
         }
     }
 
-    pub(super) fn deferred_until(&self) -> Option<Nanos> {
-        self.0.deferred_until.get()
+    pub(super) fn pause(&self) -> Option<Pause> {
+        self.0.pause.get()
     }
 
     pub(super) fn is_stopping(&self) -> bool {
@@ -308,7 +310,7 @@ impl Ring {
                 Operation::Socket(SocketOperation::ReceiveProvided {
                     len_max,
                     expects_data: false,
-                }) if self.0.deferred_until.get().is_some() => {
+                }) if self.0.pause.get().is_some() => {
                     state.held_receives.push((user_data, fd, len_max));
                 }
                 // SAFETY: guaranteed by the caller.
@@ -320,7 +322,7 @@ impl Ring {
 
     /// Stops deferring wake-ups, and queues the receives that were held back.
     pub(super) fn end_pause(&self) {
-        self.0.deferred_until.set(None);
+        self.0.pause.set(None);
         let State { held_receives, queues, .. } = &mut *self.0.state.borrow_mut();
         for (user_data, fd, len_max) in held_receives.drain(..) {
             let receive = SocketOperation::ReceiveProvided { len_max, expects_data: true };

@@ -19,7 +19,7 @@ use super::{sys, whole_flush};
 use crate::io::clock::monotonic;
 use crate::io::shortage::Shortages;
 use crate::io::timers::Sleep;
-use crate::io::{DirEntry, Env, OpenMode, Wake};
+use crate::io::{DirEntry, Env, OpenMode, Pause, Wake};
 use crate::memory::Pool;
 use crate::types::{Nanos, ShardId, TimestampMs};
 
@@ -115,8 +115,8 @@ impl Env for RingEnv {
         submit_early(self.ring());
     }
 
-    fn defer_wake_ups(&self, until: Nanos) {
-        self.0.ring.defer_wake_ups(until);
+    fn defer_wake_ups(&self, pause: Pause) {
+        self.0.ring.defer_wake_ups(pause);
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
@@ -147,6 +147,11 @@ impl Env for RingEnv {
 
     fn shortages(&self) -> &Shortages {
         self.0.ring.shortages()
+    }
+
+    fn sleeps_and_system_calls(&self) -> (u64, u64) {
+        let stats = self.0.ring.stats();
+        (stats.sleeps, stats.enters + self.0.ring.waker().eventfd_writes())
     }
 
     fn waker(&self) -> Arc<dyn Wake> {

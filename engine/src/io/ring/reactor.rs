@@ -21,6 +21,7 @@ use super::core::Ring;
 use super::descriptor::SharedFd;
 use super::operation::WaitMode;
 use super::queues::Backend;
+use crate::io::Pause;
 use crate::io::clock::monotonic;
 use crate::io::task_panic::exit_after_panic;
 use crate::io::timers::TimerDriver;
@@ -84,7 +85,7 @@ async fn run_reactor(ring: Ring) {
             ring.notify().notify();
             busy = true;
         }
-        let (next, deferred) = (ring.timers().next_deadline(), ring.deferred_until());
+        let (next, deferred) = (ring.timers().next_deadline(), ring.pause().map(|it| it.until));
         let now = if next.or(deferred).is_some() { monotonic() } else { Nanos::default() };
         if next.is_some_and(|next| next <= now) {
             ring.timers().fire(now);
@@ -94,9 +95,13 @@ async fn run_reactor(ring: Ring) {
             ring.end_pause();
         }
         let time_until = |deadline: Nanos| Duration::from_nanos(deadline.0 - now.0);
-        let wait = match (next, ring.deferred_until()) {
+        let rest_of = |pause: Pause| time_until(pause.until.min(next.unwrap_or(pause.until)));
+        let wait = match (next, ring.pause()) {
             _ if busy => WaitMode::NoWait,
-            (_, Some(until)) => WaitMode::Pause(time_until(until.min(next.unwrap_or(until)))),
+            (_, Some(pause)) if pause.is_fixed => WaitMode::Pause(rest_of(pause)),
+            // Sends complete while they are submitted, which must not end the pause.
+            (_, Some(_)) if ring.has_work() => WaitMode::NoWait,
+            (_, Some(pause)) => WaitMode::Timeout(rest_of(pause)),
             (Some(next), None) => WaitMode::Timeout(time_until(next)),
             (None, None) => WaitMode::Forever,
         };
@@ -112,7 +117,7 @@ fn submit_and_reap(ring: &Ring, wait: WaitMode) {
         let wait = if sleep { wait } else { WaitMode::NoWait };
         let mut entered = ring.enter(wait);
         ring.waker().mark_awake();
-        if matches!(wait, WaitMode::Pause(_)) {
+        if sleep && ring.pause().is_some() {
             // What has arrived meanwhile joins this round.
             ring.end_pause();
             entered = entered.and_then(|()| ring.enter(WaitMode::NoWait));

@@ -1,7 +1,7 @@
 //! Finds out which way of committing medium-sized appends is the fastest.
 //!
 //! That depends on whether the bandwidth of the disk, its operations per second, its latency or the processor is the limit, and on how
-//! clients spread their records. So a shard under heavy load tries each strategy, and keeps the one with the highest throughput.
+//! clients spread their records. So shards under heavy load try each strategy, and keep the one with the highest throughput.
 
 use crate::limits::{
     SATURATED_TIME_PERCENT, SLOW_STRATEGY_RETRY_MS, STRATEGY_TRIAL_WINDOWS_MAX,
@@ -52,7 +52,7 @@ impl CommitStrategy {
 #[derive(Debug, Default)]
 pub(super) struct Window {
     started: Nanos,
-    /// Time during which a joint commit was running.
+    /// Time during which a joint commit was running, on the shard with the longest.
     pub busy_nanos: u64,
     pub committed_bytes: u64,
     /// The part of `committed_bytes` for which the strategy matters.
@@ -102,11 +102,11 @@ impl StrategySelector {
         Self { current: pinned.unwrap_or_default(), is_pinned: pinned.is_some(), ..Self::default() }
     }
 
-    /// Chooses the next strategy if the window is long enough. No joint commit may be running.
-    pub fn update(&mut self, now: Nanos) {
+    /// Chooses the next strategy if the window is long enough. Returns whether it was.
+    pub fn update(&mut self, now: Nanos) -> bool {
         let window_ms = if self.is_warming_up { STRATEGY_WARMUP_MS } else { STRATEGY_WINDOW_MS };
         if now.ms_since(self.window.started) < window_ms {
-            return;
+            return false;
         }
         let (window, before) = (std::mem::take(&mut self.window), self.current);
         if !self.is_warming_up && !self.is_pinned {
@@ -114,6 +114,7 @@ impl StrategySelector {
         }
         self.is_warming_up = self.current != before;
         self.window.started = now;
+        true
     }
 
     fn choose(&mut self, now: Nanos, window: &Window) {

@@ -1,11 +1,20 @@
 //! Writes the tails of partitions to their segment files, and handles the results of all writes to segments.
 
-use crate::limits::{URGENT_FLUSH_BYTES, URGENT_RECLAIM_FLUSHES};
+use millrace_formats::splitmix;
+
+use crate::limits::{FLUSH_BYTES, URGENT_FLUSH_BYTES};
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
 use crate::shard::event::{Effect, Job, StorageError, WritePriority, WrittenSegment};
 use crate::shard::{PartitionState, PendingAppend, Shard};
 use crate::types::TopicPartition;
+
+/// How many bytes of a partition only the write-ahead log may have. Partitions that grow at the same rate would otherwise all be flushed
+/// at once, and commits would wait for a write of each shard.
+pub(super) fn threshold_bytes(id: TopicPartition) -> u64 {
+    let hash = splitmix::mix(id.topic_id.0 as u64 ^ u64::from(id.partition.unsigned_abs()));
+    FLUSH_BYTES - hash % (FLUSH_BYTES / 2)
+}
 
 impl Shard {
     /// Starts to write the end of a log to its segment files if at least `bytes` are missing there, or any bytes of
@@ -34,7 +43,7 @@ impl Shard {
             || is_awaited
             || self.is_reclaiming_memory()
             || self.commits.path.prefers_direct()
-            || self.commits.wal.flush_pressure() >= URGENT_RECLAIM_FLUSHES;
+            || self.commits.is_reclaim_urgent();
         effects.push(Effect::Run(Job::Flush {
             partition: id,
             dir,
@@ -67,7 +76,7 @@ impl Shard {
     ) {
         self.commits.path.segment_write_ended(id);
         if self.commits.running.direct.remove(&id) {
-            self.end_commit_if_finished(now.monotonic);
+            self.commits.end_commit_if_finished(now.monotonic, effects);
         }
         if let Err(failure) = result {
             self.on_write_failed(now, id, written, &failure, effects);

@@ -4,8 +4,13 @@ pub mod append;
 mod commit_strategy;
 pub mod conversion;
 pub(super) mod flush;
+mod peers;
+pub mod policy;
+pub mod shared_wal;
 pub mod stages;
+pub mod turns;
 pub(super) mod verification;
+mod wal_commit;
 mod wal_files;
 pub mod write_path;
 
@@ -13,20 +18,27 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::limits::{DIRECT_APPEND_BYTES_MAX, FLUSH_BYTES, WAL_ENTRY_BYTES_MAX};
+use crate::limits::{DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX};
+use crate::metadata::placement::LogDirs;
 use crate::partition::append::Clock;
 use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
 use crate::partition::{AppendError, Partition};
 use crate::shard::controller_host::METADATA_PARTITION;
-use crate::shard::event::{Commit, Effect, Job, StorageError, WalWrite, WritePriority};
+use crate::shard::event::{Effect, Job, WritePriority};
 use crate::shard::pending::PendingAppends;
-use crate::shard::{PartitionState, Shard};
-use crate::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
-use crate::wal::allocator::{Wal, WalPosition};
-use crate::wal::entry::{EntryBuilder, EntrySize, RedoRange};
+use crate::shard::{PartitionState, Shard, ShardSettings};
+use crate::types::{Nanos, Offset, TopicPartition, Uuid};
+use crate::wal::allocator::Wal;
+use crate::wal::entry::EntrySize;
 use append::QueuedAppend;
 pub use commit_strategy::CommitStrategy;
 use conversion::Conversions;
+use peers::Role;
+use policy::Policy;
+use shared_wal::guest::{Guest, LogEnds};
+use shared_wal::host::Host;
+use turns::{Turn, TurnRequest};
+use wal_commit::wal_range;
 use wal_files::{WalGrowth, WalVolume};
 use write_path::{Arrival, WritePath};
 
@@ -49,6 +61,13 @@ pub struct CommitPipeline {
     last_arrival: Arrival,
     running: RunningCommit,
     path: WritePath,
+    role: Role,
+    /// The parts of other shards. Only the first shard of a log directory gets any.
+    host: Host,
+    /// See [`Policy`].
+    shares_wal: bool,
+    turn: Turn,
+    iteration_ended: Nanos,
 }
 
 /// The commit that several partitions share. The next one starts when all of its writes have ended, so that it has
@@ -57,7 +76,7 @@ pub struct CommitPipeline {
 pub struct RunningCommit {
     /// While an entry of the write-ahead log is being written: its partitions, and the offset up to which each becomes
     /// durable.
-    logged: Option<Vec<(TopicPartition, Offset)>>,
+    logged: Option<LogEnds>,
     /// Partitions whose appends are being written directly to their segments.
     direct: BTreeSet<TopicPartition>,
 }
@@ -73,8 +92,10 @@ impl CommitPipeline {
         wal: Wal,
         wal_id: Option<Uuid>,
         may_grow_wal: bool,
-        strategy: Option<CommitStrategy>,
+        settings: &ShardSettings,
+        log_dirs: &LogDirs,
     ) -> Self {
+        let policy = Policy::initial(settings.commit_strategy, settings.shares_wal);
         Self {
             calls: PendingAppends::default(),
             deferred: VecDeque::new(),
@@ -86,7 +107,12 @@ impl CommitPipeline {
             dirty: BTreeMap::new(),
             last_arrival: 0,
             running: RunningCommit::default(),
-            path: WritePath::new(strategy),
+            path: WritePath::new(policy.strategy),
+            role: Role::new(settings, log_dirs),
+            host: Host::default(),
+            shares_wal: policy.shares_wal,
+            turn: Turn::None,
+            iteration_ended: Nanos::default(),
         }
     }
 
@@ -95,6 +121,11 @@ impl CommitPipeline {
         if partition.is_dirty() {
             self.mark_dirty(partition.id);
         }
+    }
+
+    /// Lets the arrivals of different shards be compared.
+    pub(super) fn note_time(&mut self, now: Nanos) {
+        self.last_arrival = self.last_arrival.max(now.0);
     }
 
     fn mark_dirty(&mut self, id: TopicPartition) {
@@ -109,7 +140,12 @@ impl CommitPipeline {
 
     /// How medium-sized appends are committed at present.
     pub(super) fn strategy(&self) -> CommitStrategy {
-        self.path.strategy()
+        self.path.strategy
+    }
+
+    /// Whether small appends go to the log of another shard at present.
+    pub(super) fn uses_shared_wal(&self) -> bool {
+        self.sends_parts(self.iteration_ended)
     }
 
     /// Partitions with appends that are not part of a commit yet.
@@ -134,9 +170,21 @@ impl CommitPipeline {
         !self.deferred.is_empty() || !self.conversions.is_empty()
     }
 
-    /// Whether a joint commit is being written.
+    /// Whether a joint commit is being written, also one of another shard.
     pub(super) fn is_running(&self) -> bool {
-        !self.running.is_finished()
+        self.is_committing() || self.host.is_writing() || self.host.has_waiting_parts()
+    }
+
+    /// Whether a joint commit of this shard's partitions is being written.
+    fn is_committing(&self) -> bool {
+        !self.running.is_finished() || self.role.guest().is_some_and(Guest::is_waiting)
+    }
+
+    fn end_commit_if_finished(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
+        if !self.is_committing() {
+            self.path.commit_ended(now);
+            self.update_policy(now, None, effects);
+        }
     }
 
     /// Partitions whose records only the write-ahead log has on disk, starting with the oldest records.
@@ -155,6 +203,9 @@ impl CommitPipeline {
         if let Some(logged) = &mut self.running.logged {
             logged.retain(|(partition, _)| *partition != id);
         }
+        if let Some(guest) = self.role.guest_mut() {
+            guest.remove_partition(id);
+        }
     }
 }
 
@@ -169,10 +220,15 @@ impl Shard {
         self.start_conversions(effects);
         self.stages.admitted(now.monotonic, &mut self.commits.calls);
         self.notify_followers(effects);
-        if !self.is_offline && !self.commits.dirty.is_empty() {
-            self.begin_commit(now.monotonic, effects);
+        self.commits.iteration_ended = now.monotonic;
+        if self.commits.release_shared_files(effects) {
+            self.checkpointing.make_urgent();
         }
-        self.reclaim_wal(effects);
+        self.commits.report_to_host(now.monotonic, effects);
+        self.begin_commit(now.monotonic, effects);
+        for id in self.commits.take_reclaims(effects) {
+            self.flush_to_reclaim(id, effects);
+        }
         self.grow_wal(now.monotonic, effects);
         self.log_starts.save(effects);
         self.save_clean_offsets(effects);
@@ -182,30 +238,65 @@ impl Shard {
         }
     }
 
-    /// Partitions that have arrived after this one wait for a later joint commit than the one that starts now.
-    fn last_in_turn(&self) -> Option<Arrival> {
+    /// See [`WritePath::next_turn`].
+    fn next_turn(&self) -> Option<(TurnRequest, Arrival)> {
+        // A shard that stops must not wait for the turn of one that has stopped.
+        if self.is_offline || self.is_closing || self.commits.is_committing() {
+            return None;
+        }
         let ready = self.commits.dirty.iter().filter_map(|(id, arrival)| {
             let partition = self.partition(*id)?;
             let is_ready =
                 partition.can_write() && !partition.is_catching_up() && !self.full_disk.blocks(*id);
             is_ready.then(|| (*arrival, partition.unscheduled_bytes()))
         });
-        self.commits.path.last_in_turn(ready)
+        self.commits.path.next_turn(ready)
     }
 
     /// Starts to commit what was appended. Large amounts are written directly to their segments, each partition on
     /// its own. All others share a commit, of which only one runs at a time: most are in one entry of the write-ahead log.
     fn begin_commit(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
-        let can_join = self.commits.running.is_finished();
-        let is_serial = self.commits.path.is_serial();
-        if is_serial && !can_join {
+        let is_usable = !self.is_offline && self.commits.wal_retry_at <= now;
+        let mut size = EntrySize::default();
+        if self.commits.host.has_waiting_parts() && !self.commits.is_writing_wal() {
+            let CommitPipeline { host, wal, .. } = &mut self.commits;
+            match is_usable {
+                true => size = host.choose_parts(wal, effects),
+                false => host.refuse_all(wal, effects),
+            }
+        }
+        let ranges = self.plan_commit(now, &mut size, effects);
+        if ranges.is_empty() && !self.commits.host.has_chosen_parts() {
             return;
         }
-        let last_in_turn = self.last_in_turn();
+        if self.commits.sends_parts(now) {
+            self.commits.send_part(&self.partitions, &ranges, effects);
+        } else if !(is_usable && self.write_entry(now, &ranges, size, effects)) {
+            return self.commit_without_wal(now, &ranges, effects);
+        }
+        for (_, range) in ranges {
+            self.commits.path.joint_write_started(now, range.to - range.from);
+        }
+    }
+
+    /// Starts the direct writes, and returns the ranges for the write-ahead log, which it adds to the `size` of the entry.
+    fn plan_commit(
+        &mut self,
+        now: Nanos,
+        size: &mut EntrySize,
+        effects: &mut Vec<Effect>,
+    ) -> Vec<(TopicPartition, WalRange)> {
+        let mut ranges = Vec::new();
+        let can_join = self.commits.can_join(now);
+        let is_serial = self.commits.path.is_serial();
+        let (request, last_in_turn) = self.next_turn().unzip();
+        let may_begin = self.commits.take_turn(request, can_join, effects);
+        if self.is_offline || (is_serial && !(can_join && may_begin)) {
+            return ranges;
+        }
         let direct_bytes = self.commits.path.direct_append_bytes();
         let delays_separate = self.commits.path.delays_separate_writes();
-        let mut ranges: Vec<(TopicPartition, WalRange)> = Vec::new();
-        let mut size = EntrySize::default();
+        let parts_bytes = size.bytes();
         for (id, arrival) in std::mem::take(&mut self.commits.dirty) {
             let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else {
                 continue;
@@ -252,37 +343,16 @@ impl Shard {
                         partition.unschedule(range);
                         self.commits.dirty.insert(id, arrival);
                     } else {
-                        size = larger;
+                        *size = larger;
                         ranges.push((id, range));
                     }
                 }
             }
         }
         if !ranges.is_empty() {
-            self.commit_to_wal(now, &ranges, size, effects);
+            self.commits.path.wal_write_started(size.bytes() - parts_bytes);
         }
-    }
-
-    fn commit_to_wal(
-        &mut self,
-        now: Nanos,
-        ranges: &[(TopicPartition, WalRange)],
-        size: EntrySize,
-        effects: &mut Vec<Effect>,
-    ) {
-        let is_usable = self.commits.wal_retry_at <= now;
-        let Some(wal) = is_usable.then(|| self.wal_write(ranges, size)).flatten() else {
-            self.commit_without_wal(now, ranges, effects);
-            return;
-        };
-        for (_, range) in ranges {
-            self.commits.path.joint_write_started(now, range.to - range.from);
-        }
-        self.commits.path.wal_write_started(size.bytes());
-        let logged = ranges.iter().map(|&(id, range)| (id, range.to_offset)).collect();
-        self.commits.running.logged = Some(logged);
-        let fsync = self.settings.fsync;
-        effects.push(Effect::Run(Job::Commit(Commit { wal, fsync })));
+        ranges
     }
 
     /// Commits without the write-ahead log, which is full or cannot be overwritten: directly to segment files if possible, or later.
@@ -336,72 +406,6 @@ impl Shard {
         Effect::Run(Job::Flush { partition, dir, writes, truncate_to_content, fsync, priority })
     }
 
-    /// Builds the entry of the write-ahead log for these ranges. None if the log is full.
-    fn wal_write(
-        &mut self,
-        ranges: &[(TopicPartition, WalRange)],
-        size: EntrySize,
-    ) -> Option<WalWrite> {
-        let place = self.commits.wal.allocate(size.bytes())?;
-        if place.begins_file {
-            self.checkpointing.make_urgent();
-        }
-        for &(id, range) in ranges {
-            self.commits.wal.pin(id, place.file_sequence, range.to_offset);
-        }
-        Some(self.wal_entry(place, ranges, size))
-    }
-
-    fn wal_entry(
-        &mut self,
-        position: WalPosition,
-        ranges: &[(TopicPartition, WalRange)],
-        size: EntrySize,
-    ) -> WalWrite {
-        let mut entry = EntryBuilder::new(&self.pool, self.commits.wal.shard(), position, size);
-        for &(id, range) in ranges {
-            let partition = self.partition_mut(id).expect("a scheduled partition is open");
-            let (run, WalRange { from, to, .. }) = (wal_range(partition.log_id(), range), range);
-            if run.is_out_of_line() {
-                let pieces = partition.scheduled_slices(range);
-                let tail = &partition.active().tail;
-                entry.add_out_of_line(&run, pieces, |crc| tail.append_checksum(crc, from, to));
-            } else {
-                let tail = &partition.active().tail;
-                entry.add_inline(&run, |target| tail.copy_to(from, to, target));
-            }
-        }
-        WalWrite { position, slices: entry.finish() }
-    }
-
-    pub(super) fn on_committed(
-        &mut self,
-        now: Clock,
-        result: Result<(), StorageError>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(logged) = self.commits.running.logged.take() else { return };
-        if let Err(failure) = result {
-            self.on_failure(&failure, effects);
-            if failure.is_full {
-                self.end_commit_if_finished(now.monotonic);
-                self.bypass_wal(now.monotonic, logged.into_iter().map(|(id, _)| id), effects);
-            }
-            return;
-        }
-        self.note_wal_progress();
-        self.end_commit_if_finished(now.monotonic);
-        for (id, end) in logged {
-            self.on_durable(now, id, end, effects);
-        }
-    }
-
-    fn end_commit_if_finished(&mut self, now: Nanos) {
-        if self.commits.running.is_finished() {
-            self.commits.path.commit_ended(now);
-        }
-    }
-
     /// Every record of a partition before `end` is durable.
     fn on_durable(
         &mut self,
@@ -417,7 +421,7 @@ impl Shard {
         self.complete_acknowledged(now, id, effects);
         self.complete_delayed_fetches(id, effects);
         self.announce_to_followers(id, effects);
-        self.flush_if_large(id, FLUSH_BYTES, effects);
+        self.flush_if_large(id, flush::threshold_bytes(id), effects);
     }
 
     /// Replies to appends that are durable or replicated as far as their `acks` require.
@@ -448,8 +452,4 @@ impl Shard {
             self.complete_append_item(append.place, Err(AppendError::Storage), None, effects);
         }
     }
-}
-
-fn wal_range(log: LogId, range: WalRange) -> RedoRange {
-    RedoRange { log, segment: range.segment, from: range.from, to: range.to }
 }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::shared_wal::CommitMessage;
 use crate::shard::event::{Effect, Event, Job};
 use crate::shard::pending::PendingAppends;
 use crate::types::{Nanos, TopicPartition};
@@ -86,6 +87,7 @@ impl Stages {
         let began = match event {
             Event::Committed(_) => self.commits.pop_front(),
             Event::SegmentsWritten { partition, .. } => self.flushes.remove(partition),
+            Event::Told(_, CommitMessage::Logged(logged)) => Some(logged.started),
             _ => return,
         };
         self.ended = began.unwrap_or_default();

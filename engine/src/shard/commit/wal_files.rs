@@ -1,5 +1,6 @@
 //! The files of the write-ahead log: creates new ones as the disk allows, and frees old ones for reuse.
 
+use super::CommitPipeline;
 use crate::limits::{FULL_DISK_RETRY_MS, RECLAIM_FLUSHES_MAX, WAL_GROWTH_HOLD_MS};
 use crate::log::wal_identity::progress_key;
 use crate::shard::Shard;
@@ -35,6 +36,16 @@ pub(super) struct WalVolume {
 impl WalVolume {
     pub fn new(wal_id: Uuid) -> Self {
         Self { wal_id, flushed_sequence: None }
+    }
+}
+
+impl CommitPipeline {
+    /// An entry found the disk full, which happens if the file system copies on write. All records are written to their segments for
+    /// a while.
+    pub(super) fn suspend_wal(&mut self, now: Nanos) {
+        // The entry may be torn, and recovery would not reach later ones in this file.
+        self.wal.end_file();
+        self.wal_retry_at = now.plus_ms(FULL_DISK_RETRY_MS);
     }
 }
 
@@ -82,24 +93,6 @@ impl Shard {
         self.commits.wal.block_growth();
     }
 
-    /// An entry with records of these partitions found the disk full, which happens if the file system copies on write. They are
-    /// written to their segments instead, as all records are for a while.
-    pub(super) fn bypass_wal(
-        &mut self,
-        now: Nanos,
-        partitions: impl Iterator<Item = TopicPartition>,
-        effects: &mut Vec<Effect>,
-    ) {
-        // The entry may be torn, and recovery would not reach later ones in this file.
-        self.commits.wal.end_file();
-        self.commits.wal_retry_at = now.plus_ms(FULL_DISK_RETRY_MS);
-        for id in partitions {
-            let Some(partition) = self.partition_mut(id) else { continue };
-            partition.wal_write_failed();
-            self.flush_to_reclaim(id, effects);
-        }
-    }
-
     /// Creates another file if the log needs one.
     pub(super) fn grow_wal(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let WalGrowth { is_allowed, held_until, .. } = self.commits.wal_growth;
@@ -137,14 +130,6 @@ impl Shard {
                     self.on_failure(&failure, effects);
                 }
             }
-        }
-    }
-
-    /// Writes records to segment files so that files of the write-ahead log can be reused. The fuller the log, the
-    /// more partitions are written at a time; commits keep priority on the disk.
-    pub(super) fn reclaim_wal(&mut self, effects: &mut Vec<Effect>) {
-        for id in self.commits.wal.oldest_pinned_by(self.commits.wal.flush_pressure()) {
-            self.flush_to_reclaim(id, effects);
         }
     }
 }

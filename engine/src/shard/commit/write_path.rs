@@ -3,25 +3,29 @@
 //! The log makes the appends of many partitions durable with one operation, but each byte is written a second time later, and
 //! commits wait while the disk does that. A direct write costs an operation per partition, and the file system has to record
 //! the new extents. So large appends are written directly, and small ones go through the log. For those in between, the shard uses
-//! the [`CommitStrategy`] that it has measured to be the fastest.
+//! the [`CommitStrategy`] that was measured to be the fastest.
 
 use std::collections::BTreeSet;
 
-use super::commit_strategy::{CommitStrategy, StrategySelector};
+use super::commit_strategy::CommitStrategy;
+use super::policy::Work;
+use super::turns::TurnRequest;
 use crate::limits::{
     BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, MIXED_BYTES_PER_WRITE,
-    MIXED_DEFICIT_BYTES_MAX, MIXED_TURNS, SMALL_APPENDS_EXPECTED_MS,
+    MIXED_DEFICIT_BYTES_MAX, SMALL_APPENDS_EXPECTED_MS,
 };
 use crate::types::{Nanos, TopicPartition};
 
-/// Orders partitions by their oldest append that is not part of a commit.
+/// Orders partitions by their oldest append that is not part of a commit. It is close to the monotonic time in nanoseconds.
 pub(super) type Arrival = u64;
 
 /// The policy for joint commits, of which one runs at a time, and for the separate commits of large appends.
 #[derive(Debug, Default)]
 pub(super) struct WritePath {
-    selector: StrategySelector,
-    /// When the running joint commit started.
+    pub strategy: CommitStrategy,
+    /// What has not been reported yet.
+    work: Work,
+    /// Since when the running joint commit is not part of `work`.
     started: Option<Nanos>,
     /// How many more bytes the disk would have had to write to justify the operations of the mixed strategy.
     deficit_bytes: u64,
@@ -32,13 +36,21 @@ pub(super) struct WritePath {
 }
 
 impl WritePath {
-    /// A policy that always uses the strategy `pinned`, if there is one.
-    pub fn new(pinned: Option<CommitStrategy>) -> Self {
-        Self { selector: StrategySelector::new(pinned), ..Self::default() }
+    pub fn new(strategy: CommitStrategy) -> Self {
+        Self { strategy, ..Self::default() }
     }
 
-    pub fn strategy(&self) -> CommitStrategy {
-        self.selector.current
+    /// Returns what was committed since the last call.
+    pub fn take_work(&mut self, now: Nanos) -> Work {
+        self.count_busy_time(now);
+        std::mem::take(&mut self.work)
+    }
+
+    fn count_busy_time(&mut self, now: Nanos) {
+        if let Some(started) = &mut self.started {
+            self.work.busy_nanos += now.0.saturating_sub(started.0);
+            *started = now;
+        }
     }
 
     /// If at least this many bytes of a partition are to be committed, they go directly to the segment.
@@ -52,27 +64,31 @@ impl WritePath {
 
     /// Whether medium-sized appends go directly to their segments.
     pub fn prefers_direct(&self) -> bool {
-        self.selector.current != CommitStrategy::Wal
+        self.strategy != CommitStrategy::Wal
     }
 
     /// Whether large appends are part of the joint commit, too. Otherwise each partition writes them on its own.
     pub fn is_serial(&self) -> bool {
-        self.selector.current == CommitStrategy::Mixed
+        self.strategy == CommitStrategy::Mixed
     }
 
     /// Chooses the partitions of the next joint commit while they take turns. Those that have waited longest come first, because that
     /// completes whole requests, whose clients then add to the other partitions.
     ///
-    /// `ready` has the partitions that could be written now, with their waiting bytes. Returns the last one to include, or `None` for all.
-    pub fn last_in_turn(&self, ready: impl Iterator<Item = (Arrival, u64)>) -> Option<Arrival> {
+    /// `ready` has the partitions that could be written now, with their waiting bytes. Returns what waits for a direct write, and the
+    /// last partition to include. With `None`, all are included.
+    pub fn next_turn(
+        &self,
+        ready: impl Iterator<Item = (Arrival, u64)>,
+    ) -> Option<(TurnRequest, Arrival)> {
         if !self.is_serial() || self.is_over_budget() {
             return None;
         }
         let floor = self.direct_append_bytes();
         let mut direct: Vec<Arrival> =
             ready.filter(|(_, bytes)| *bytes >= floor).map(|(arrival, _)| arrival).collect();
-        let last = direct.len().div_ceil(MIXED_TURNS).checked_sub(1)?;
-        Some(*direct.select_nth_unstable(last).1)
+        let request = TurnRequest { partitions: direct.len(), oldest: *direct.iter().min()? };
+        Some((request, *direct.select_nth_unstable(request.writes() - 1).1))
     }
 
     /// Whether the direct writes of the mixed strategy have been too small on average, so that the next commit uses the log.
@@ -109,7 +125,7 @@ impl WritePath {
         if bytes >= DIRECT_APPEND_BYTES_MAX {
             self.separate.insert(id);
         }
-        self.selector.window.committed_bytes += bytes;
+        self.work.committed_bytes += bytes;
     }
 
     /// A write to the segments of a partition has succeeded or failed.
@@ -119,24 +135,24 @@ impl WritePath {
 
     /// This many bytes of a partition are part of the joint commit that starts now.
     pub fn joint_write_started(&mut self, now: Nanos, bytes: u64) {
-        self.started = Some(now);
-        self.selector.window.committed_bytes += bytes;
+        self.started.get_or_insert(now);
+        self.work.committed_bytes += bytes;
         if bytes >= DIRECT_APPEND_BYTES_MIN {
-            self.selector.window.medium_bytes += bytes;
+            self.work.medium_bytes += bytes;
         }
     }
 
     /// All writes of the joint commit have ended.
     pub fn commit_ended(&mut self, now: Nanos) {
-        let Some(started) = self.started.take() else { return };
-        self.selector.window.busy_nanos += now.0.saturating_sub(started.0);
-        self.ended = Some(now);
-        self.selector.update(now);
+        self.count_busy_time(now);
+        if self.started.take().is_some() {
+            self.ended = Some(now);
+        }
     }
 
     /// The segment files have grown by this many bytes.
     pub fn segments_written(&mut self, bytes: u64) {
-        self.selector.window.segment_bytes += bytes;
+        self.work.segment_bytes += bytes;
     }
 }
 

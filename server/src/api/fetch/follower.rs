@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use millrace_engine::io::Env;
-use millrace_engine::rpc::{PendingReply, ShardClient};
+use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{FollowerId, ReadError, ReadPart, Reader};
 use millrace_engine::shard::replica_changes::{GetReplicaChanges, ReplicaChanges};
 use millrace_engine::types::{Nanos, NodeId, ShardId, TopicPartition};
@@ -183,7 +183,7 @@ impl<E: Env> ChangeReader<'_, E> {
     /// Returns the changes so far.
     async fn poll(&mut self) -> Vec<TopicPartition> {
         let mut changed = Vec::new();
-        for (shard, call) in self.call(Nanos::default()) {
+        for (shard, call) in (0..).zip(self.client.call_all(self.calls(Nanos::default()))) {
             self.add(shard, call.await, &mut changed);
         }
         changed
@@ -193,7 +193,8 @@ impl<E: Env> ChangeReader<'_, E> {
     async fn wait(&mut self, deadline: Nanos) -> Vec<TopicPartition> {
         // Calls to the other shards are not cancelled when one replies, so they must end soon.
         let soon = self.client.env().now().plus_ms(DELAYED_FETCH_MS_MAX);
-        let mut calls = self.call(deadline.min(soon));
+        let mut calls =
+            Vec::from_iter((0..).zip(self.client.call_any(self.calls(deadline.min(soon)))));
         let replies = poll_fn(|cx| {
             let mut replies = Vec::new();
             calls.retain_mut(|(shard, call)| match Pin::new(call).poll(cx) {
@@ -212,12 +213,12 @@ impl<E: Env> ChangeReader<'_, E> {
         changed
     }
 
-    fn call(&self, deadline: Nanos) -> Vec<(ShardId, PendingReply<E, GetReplicaChanges>)> {
+    /// A call to each shard, in their order.
+    fn calls(&self, deadline: Nanos) -> Vec<(ShardId, GetReplicaChanges)> {
         let call = |shard| {
             // The first fetch of a session reads everything, so it has to know only later changes.
             let since = self.seen.get(&shard).copied().unwrap_or(u64::MAX);
-            let call = GetReplicaChanges { follower: self.follower, since, deadline };
-            (shard, self.client.call(shard, call))
+            (shard, GetReplicaChanges { follower: self.follower, since, deadline })
         };
         (0..self.client.shards()).map(call).collect()
     }

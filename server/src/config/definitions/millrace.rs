@@ -12,19 +12,21 @@ definitions! {
     "millrace.read.cache.bytes" Long "-1" [AtLeast(-1)] Medium supported
         "Memory for older records that consumers have read from disk, for all shards together and in addition to `millrace.memory.bytes`. The kernel takes it back when it needs memory, as it does with the page cache. -1 uses three quarters of the memory of the machine or container, and 0 disables the cache.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported
-        "Size of each shard's write-ahead log on disk. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
+        "Size of the write-ahead log on disk, for each shard. Unless `millrace.wal.sharing` is `never`, the first shard of a log directory gets up to half of the size of each other one. The files are written in full when they are created, and later reused. The same amount of disk space is reserved for recovery on a full disk.";
     "millrace.wal.dirs" List "" [DistinctList] Medium supported
         "Directories for the write-ahead log on other volumes, one for each entry of `log.dirs` and in the same order. They must exist. By default, the log is in the log directories. Change or remove the setting only after a clean shutdown. The broker does not start with a missing or wrong WAL directory.";
     "millrace.durability" String "fsync" [OneOfIgnoreCase(&["fsync", "written"])] High supported
         "When records are acknowledged: after they have been flushed to disk (`fsync`), or as soon as the operating system has them (`written`). With `written`, a power failure can lose acknowledged records.";
     "millrace.commit.strategy" String "auto" [OneOf(&["auto", "wal", "direct", "mixed"])] Low supported
-        "How appends of 16 to 96 KiB to a partition are committed: through the write-ahead log (`wal`), directly in their segments (`direct`), or directly in turns, and through the log if that takes too many disk operations (`mixed`). All are equally durable. With `auto`, a shard under heavy load tries each from time to time and keeps the fastest, but uses `wal` if `millrace.wal.dirs` is set.";
+        "How appends of 16 to 96 KiB to a partition are committed: through the write-ahead log (`wal`), directly in their segments (`direct`), or directly in turns, and through the log if that takes too many disk operations (`mixed`). All are equally durable. With `auto`, the shards of a log directory try each from time to time under heavy load and keep the fastest, but use `wal` if `millrace.wal.dirs` is set.";
+    "millrace.wal.sharing" String "auto" [OneOf(&["auto", "always", "never"])] Low supported
+        "Whether the shards of a log directory commit small appends together, through the write-ahead log of the first one. That saves disk operations, but lets shards wait for each other. Both ways are equally durable. With `auto`, they share it unless they commit more than 256 MB/s or the first shard is busy.";
     "millrace.io.backend" String "auto" [OneOf(&["auto", "io_uring", "epoll"])] Medium supported
         "How shards wait for sockets and files: with `io_uring`, or with `epoll` and a bounded pool of file threads. Both are equally durable. `auto` uses io_uring where it is available, and otherwise epoll. With another value, the broker does not start if that backend is unavailable.";
     "millrace.validate.records" String "deep" [OneOfIgnoreCase(&["headers", "deep"])] Medium supported
         "How thoroughly produced batches are checked: only the batch header and the checksum (`headers`), or also every record after decompression, as Kafka does (`deep`).";
-    "millrace.pacing.us" Int "800" [Between(0, 5_000)] Low supported
-        "While producers send many small requests without waiting for each response, a shard wakes up only at this interval in microseconds, unless that lowers their throughput. This saves processor time, and adds one to two intervals to the latency. 0 turns pacing off. The epoll backend does not pace.";
+    "millrace.pacing.us" Int "-1" [Between(-1, 5_000)] Low supported
+        "While producers send many small requests without waiting for each response, a shard receives them in rounds, unless that lowers their throughput. This saves processor time. With -1, a round ends with its commit, which adds little to the latency. A positive value is the length of a round in microseconds: 800 saves more, and adds one to two rounds to the latency. 0 turns pacing off. The epoll backend does not pace.";
     "millrace.watchdog.ms" Long "10000" [AtLeast(0)] Medium supported
         "How long a shard may be unresponsive before the broker reports it as stuck, rounded up to whole seconds. 0 turns the watchdog off.";
     "millrace.watchdog.action" String "log" [OneOfIgnoreCase(&["log", "abort"])] Medium supported

@@ -73,6 +73,16 @@ const BROKER: &[(&[&str], &[Test])] = &[
             ),
         ],
     ),
+    (
+        &["millrace.wal.sharing"],
+        &[
+            (ENGINE_SETTINGS, "sharing_of_the_wal_is_pinned_by_its_name"),
+            (
+                "engine/tests/broker/shared_wal.rs",
+                "only_the_first_shard_writes_a_log_unless_sharing_is_off",
+            ),
+        ],
+    ),
     (&["millrace.io.backend"], &[("tools/interop/checks/io_backends.py", "choice")]),
     (
         &["millrace.validate.records"],

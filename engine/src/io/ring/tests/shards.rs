@@ -14,7 +14,7 @@ use crate::io::host_check::StartError;
 use crate::io::ring::{Listener, RingEnv, RingWaker, Stream};
 use crate::io::runtime::{Runtime, ShardSpec};
 use crate::io::shard_queue::shard_queue;
-use crate::io::{Env, Wake};
+use crate::io::{Env, Pause, Wake};
 use crate::types::Nanos;
 
 #[test]
@@ -60,12 +60,12 @@ fn sleep_ends_after_its_deadline() {
 fn deferred_wake_ups_arrive_at_the_end_of_the_pause_and_timers_before_it() {
     on_backend(Backend::IoUring, small_ring(), async |env| {
         let far = env.now().plus_ms(TIMEOUT_MS);
-        env.defer_wake_ups(far);
+        env.defer_wake_ups(Pause { until: far, is_fixed: true });
         pause(&env, 1).await;
         assert!(env.now() < far);
 
         let end = env.now().plus_ms(100);
-        env.defer_wake_ups(end);
+        env.defer_wake_ups(Pause { until: end, is_fixed: true });
         let sleeps = env.ring().stats().sleeps;
         let waker = Arc::clone(env.ring().waker());
         let wake = move || {

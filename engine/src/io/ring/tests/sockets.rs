@@ -8,9 +8,13 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use futures_lite::future::{self, poll_once};
 
-use super::{RingOptions, is_idle, latch, on_shard, pause, small_ring, submit_all, wait_until};
-use crate::io::Env;
+use super::{
+    RingOptions, TIMEOUT_MS, is_idle, latch, on_backend, on_shard, pause, small_ring, submit_all,
+    wait_until,
+};
+use crate::io::backend::Backend;
 use crate::io::ring::{Listener, RingEnv, Stream};
+use crate::io::{Env, Pause};
 
 async fn echo(stream: Stream) {
     loop {
@@ -53,10 +57,10 @@ fn receives_start_after_a_pause_even_if_the_shard_never_sleeps() {
     on_shard(small_ring(), async |env| {
         let (client, server) = connected_pair(&env).await;
         client.send(vec![Bytes::from_static(b"request")]).await.unwrap();
-        env.defer_wake_ups(env.now().plus_ms(5));
+        env.defer_wake_ups(Pause { until: env.now().plus_ms(5), is_fixed: true });
         let stay_busy = async {
             loop {
-                env.defer_wake_ups(env.now().plus_ms(5));
+                env.defer_wake_ups(Pause { until: env.now().plus_ms(5), is_fixed: true });
                 future::yield_now().await;
             }
         };
@@ -65,10 +69,25 @@ fn receives_start_after_a_pause_even_if_the_shard_never_sleeps() {
 }
 
 #[test]
+fn pause_that_is_not_fixed_ends_with_a_completion_but_not_with_a_send() {
+    on_backend(Backend::IoUring, small_ring(), async |env| {
+        let (client, server) = connected_pair(&env).await;
+        let until = env.now().plus_ms(TIMEOUT_MS);
+        env.defer_wake_ups(Pause { until, is_fixed: false });
+        client.send(vec![Bytes::from_static(b"request")]).await.unwrap();
+        assert!(env.ring().pause().is_some());
+        let wait = || std::thread::park_timeout(std::time::Duration::from_millis(200));
+        let (received, _) = future::zip(server.recv(), env.run_blocking(wait)).await;
+        assert_eq!(&*received.unwrap(), b"request");
+        assert!(env.now() < until);
+    });
+}
+
+#[test]
 fn connection_is_closed_although_its_receive_waits_for_a_pause() {
     on_shard(small_ring(), async |env| {
         let (client, server) = connected_pair(&env).await;
-        env.defer_wake_ups(env.now().plus_ms(50));
+        env.defer_wake_ups(Pause { until: env.now().plus_ms(50), is_fixed: true });
         assert!(poll_once(server.recv()).await.is_none());
         drop(server);
         assert!(client.recv().await.unwrap().is_empty());

@@ -8,6 +8,7 @@ use crate::client::client_kind::ClientKind;
 use crate::client::driver::Driver;
 use crate::client::outcome::RunOutcome;
 use crate::client::prepared_run::PreparedRun;
+use crate::client::read_position::start_positions;
 use crate::client::run_error::RunError;
 use crate::client::setup::{self, SetupError, Target, TopicSpec};
 use crate::exit_status::CommandError;
@@ -24,7 +25,7 @@ use crate::target::durability;
 use crate::terminal;
 use crate::wire;
 use crate::wire::end_offsets::EndOffsets;
-use crate::workload::Workload;
+use crate::workload::{Prefilled, ReadFrom, Workload};
 
 #[derive(Debug, thiserror::Error)]
 pub enum SessionError {
@@ -67,6 +68,18 @@ pub struct Measurement {
     pub result: RunResult,
     pub outcome: RunOutcome,
     pub context: RunContext,
+}
+
+fn prefill(workload: &Workload, target: &Target) -> Result<Prefilled, SessionError> {
+    let positions = start_positions(workload, target)?;
+    let outcome = Driver::new(workload, target, &[])?.run(|_| ());
+    if let Some(reason) = outcome.abort_reason {
+        return Err(SessionError::Prefill(reason));
+    }
+    // The counters miss the records that were in flight when the limit was reached.
+    let records = outcome.recorder.seconds.iter().map(|second| second.produced_records).sum();
+    terminal::print_line(&format!("prefilled {records} records"));
+    Ok(Prefilled { positions, records })
 }
 
 impl Session<'_> {
@@ -112,19 +125,11 @@ impl Session<'_> {
                 .map_err(io_error("cannot pin the load generator to the given core"))?;
         }
         sys::minimize_timer_slack().map_err(io_error("cannot set the timer slack"))?;
-        if let Some(bytes) = self.load.prefill {
-            let workload = self.load.prefill_workload(spec, bytes);
-            let outcome = Driver::new(&workload, target, &[])?.run(|_| ());
-            if let Some(reason) = outcome.abort_reason {
-                return Err(SessionError::Prefill(reason));
-            }
-            terminal::print_line(&format!(
-                "prefilled {} records",
-                outcome.recorder.counters.acked_records
-            ));
-        }
+        let prefill = |bytes| prefill(&self.load.prefill_workload(spec, bytes), target);
+        let prefilled = self.load.prefill.map(prefill).transpose()?;
+        let prefilled = prefilled.filter(|_| self.load.read_from == ReadFrom::Prefill);
         let transactions = self.load.transactions(target)?;
-        let workload = Workload { transactions, ..self.load.to_workload(spec) };
+        let workload = Workload { transactions, prefilled, ..self.load.to_workload(spec) };
         if let Some(pid) = self.broker_pid
             && broker_process::command_line(pid).is_none()
         {

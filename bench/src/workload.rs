@@ -1,5 +1,7 @@
 //! The workload of a run, and its description in the result.
 
+use std::collections::BTreeMap;
+
 use millrace_client::transaction_requests::TransactionProtocol;
 use millrace_protocol::ApiKey;
 use serde::{Deserialize, Serialize};
@@ -10,6 +12,7 @@ use crate::batch::payload::Payload;
 use crate::batch::size::SizeDistribution;
 use crate::client::client_kind::ClientKind;
 use crate::client::group_protocol::GroupProtocol;
+use crate::client::read_position::ReadPosition;
 use crate::client::schedule::RateStep;
 
 /// Where consumers start reading.
@@ -20,6 +23,8 @@ pub enum ReadFrom {
     Earliest,
     /// The last `n` bytes of record values, repeatedly.
     Window(u64),
+    /// The records of the prefill, once. The run ends with the last of them.
+    Prefill,
 }
 
 impl ReadFrom {
@@ -28,8 +33,26 @@ impl ReadFrom {
             Self::Latest => "latest",
             Self::Earliest => "earliest",
             Self::Window(_) => "window",
+            Self::Prefill => "prefill",
         }
     }
+}
+
+/// The replica that consumers fetch from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FetchFrom {
+    #[default]
+    Leader,
+    Follower,
+}
+
+/// The records that were written before a run.
+#[derive(Clone, Debug)]
+pub struct Prefilled {
+    /// The position of the first one in each partition.
+    pub positions: BTreeMap<i32, ReadPosition>,
+    pub records: u64,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -75,6 +98,9 @@ pub struct Workload {
     /// Maximum rate of each consumer, bytes per second.
     pub consume_rate: Option<f64>,
     pub read_from: ReadFrom,
+    /// Set once the records for [`ReadFrom::Prefill`] have been written.
+    pub prefilled: Option<Prefilled>,
+    pub fetch_from: FetchFrom,
     pub fetch_bytes: i32,
     pub fetch_min_bytes: i32,
     pub fetch_wait_ms: i32,
@@ -134,8 +160,10 @@ pub struct WorkloadSummary {
     #[serde(default)]
     pub group_protocol: GroupProtocol,
     pub consume_rate: Option<f64>,
-    /// `latest`, `earliest` or `window`. Null in results that do not state it.
+    /// `latest`, `earliest`, `window` or `prefill`. Null in results that do not state it.
     pub read_from: Option<String>,
+    #[serde(default)]
+    pub fetch_from: FetchFrom,
     pub fetch_bytes: i32,
     #[serde(default)]
     pub busy_poll: bool,

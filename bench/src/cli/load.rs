@@ -19,7 +19,7 @@ use crate::client::transaction;
 use crate::clock::Clock;
 use crate::units::parse::{self, Rate};
 use crate::wire::TOPIC_PREFIX;
-use crate::workload::{LoadModel, ReadFrom, TransactionSpec, Workload, WorkloadSummary};
+use crate::workload::{FetchFrom, LoadModel, ReadFrom, TransactionSpec, Workload, WorkloadSummary};
 
 const RAMP_STEPS: u32 = 20;
 
@@ -133,9 +133,13 @@ pub struct LoadArgs {
     /// Maximum rate of each consumer (10MiB/s), to simulate slow consumers.
     #[arg(long, value_parser = parse::byte_rate)]
     pub consume_rate: Option<f64>,
-    /// Where consumers start: latest, earliest, or window:SIZE to read the last SIZE bytes repeatedly.
+    /// Where consumers start: latest, earliest, window:SIZE to read the last SIZE bytes repeatedly, or prefill to read the
+    /// records of --prefill once, which ends the run.
     #[arg(long, default_value = "latest", value_parser = parse_read_from)]
     pub read_from: ReadFrom,
+    /// The replica that consumers fetch from (KIP-392).
+    #[arg(long, value_enum, default_value = "leader")]
+    pub fetch_from: FetchFrom,
     /// Maximum size of a Fetch response, and of each partition in it.
     #[arg(long, default_value = "1MiB", value_parser = parse::bytes_i32)]
     pub fetch_size: i32,
@@ -177,8 +181,9 @@ fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
     match text.split_once(':') {
         None if text == "latest" => Ok(ReadFrom::Latest),
         None if text == "earliest" => Ok(ReadFrom::Earliest),
+        None if text == "prefill" => Ok(ReadFrom::Prefill),
         Some(("window", size)) => parse::bytes(size).map(ReadFrom::Window),
-        _ => Err("expected latest, earliest or window:SIZE".into()),
+        _ => Err("expected latest, earliest, prefill or window:SIZE".into()),
     }
 }
 
@@ -215,11 +220,16 @@ impl LoadArgs {
     /// Fails if the client does not support the flags.
     fn check_client(&self) -> Result<(), String> {
         self.client.version()?;
-        if self.client == ClientKind::Librdkafka && self.busy_poll {
-            return Err("--busy-poll needs --client builtin".into());
-        }
-        if self.client == ClientKind::Librdkafka && self.client_partitions.is_some() {
-            return Err("--client-partitions needs --client builtin".into());
+        let builtin_only = [
+            (self.busy_poll, "--busy-poll"),
+            (self.client_partitions.is_some(), "--client-partitions"),
+            (self.read_from == ReadFrom::Prefill, "--read-from prefill"),
+            (self.fetch_from == FetchFrom::Follower, "--fetch-from follower"),
+        ];
+        if self.client != ClientKind::Builtin
+            && let Some((_, flag)) = builtin_only.iter().find(|(is_given, _)| *is_given)
+        {
+            return Err(format!("{flag} needs --client builtin"));
         }
         if self.client == ClientKind::Librdkafka && self.compression == CompressionType::Zstd {
             return Err(
@@ -264,6 +274,9 @@ impl LoadArgs {
         }
         if self.producers == 0 && self.topic.is_none() && self.prefill.is_none() {
             return error("--producers 0 needs --topic with an existing topic, or --prefill");
+        }
+        if self.read_from == ReadFrom::Prefill && (self.prefill.is_none() || self.producers > 0) {
+            return error("--read-from prefill needs --prefill and --producers 0");
         }
         if self.idempotent && !matches!(self.acks, Acks::All) {
             return error("--idempotent needs --acks all");
@@ -389,6 +402,8 @@ impl LoadArgs {
             group_protocol: self.group_protocol,
             consume_rate: self.consume_rate,
             read_from: self.read_from,
+            prefilled: None,
+            fetch_from: self.fetch_from,
             fetch_bytes: self.fetch_size,
             fetch_min_bytes: self.fetch_min_bytes,
             fetch_wait_ms: self.fetch_max_wait.as_millis() as i32,
@@ -456,6 +471,7 @@ impl LoadArgs {
             group_protocol: workload.group_protocol,
             consume_rate: workload.consume_rate,
             read_from: Some(workload.read_from.name().into()),
+            fetch_from: workload.fetch_from,
             fetch_bytes: workload.fetch_bytes,
             busy_poll: workload.busy_poll,
             warmup_s: self.warmup.as_secs_f64(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use millrace_client::partition::partition_for_key;
 use super::accumulator::{AccumulatorConfig, RecordAccumulator};
 use super::connection::Connection;
 use super::consumer::Consumer;
+use super::fetch_sources::fetch_sources;
 use super::group_member::GroupMember;
 use super::group_protocol::GroupProtocol;
 use super::producer::{IdempotenceState, Producer, ProducerConfig};
@@ -40,8 +42,8 @@ const SECURED_RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ClientPool {
     pub producers: Vec<Producer>,
     pub consumers: Vec<Consumer>,
-    /// With consumer groups, the membership of each consumer, in the same order. Otherwise empty.
-    pub members: Vec<GroupMember>,
+    /// With consumer groups, each member and the indexes of its consumers, one for each broker. Otherwise empty.
+    pub members: Vec<(GroupMember, Range<usize>)>,
     /// Broker address of each producer and consumer.
     pub addresses: Vec<String>,
     /// Whether consumers can compute latencies from stamps in the records.
@@ -267,27 +269,23 @@ impl ClientFactory<'_> {
         }
         let positions = start_positions(workload, self.target)?;
         let codec = self.fetch_codec();
-        for index in 0..workload.consumers {
-            let (address, partitions) = assigned_broker(self.target, index)?;
-            // The consumers of a broker divide its partitions among themselves.
-            let brokers = self.target.partitions_by_leader.len();
-            let (rank, consumers) = (index / brokers, workload.consumers.div_ceil(brokers));
-            let assigned = partitions.iter().skip(rank).step_by(consumers);
-            let assigned = assigned.filter_map(|id| Some((*id, *positions.get(id)?))).collect();
-            self.connect_consumer(pool, &codec, address, assigned)?;
+        let sources = fetch_sources(workload, self.target)?;
+        // The consumers of a broker divide its partitions among themselves, and each broker needs one.
+        let consumers = workload.consumers.div_ceil(sources.len().max(1));
+        for rank in 0..consumers {
+            for (address, partitions) in &sources {
+                let assigned = partitions.iter().skip(rank).step_by(consumers);
+                let assigned = assigned.filter_map(|id| Some((*id, *positions.get(id)?))).collect();
+                self.connect_consumer(pool, &codec, address, assigned)?;
+            }
         }
         Ok(())
     }
 
     fn connect_groups(&self, pool: &mut ClientPool) -> Result<(), RunError> {
         let (workload, target) = (self.workload, self.target);
-        let Some((address, partitions)) = target.partitions_by_leader.first_key_value() else {
-            return Ok(());
-        };
-        if target.partitions_by_leader.len() > 1 {
-            let text = "--groups needs a target whose partitions are all led by one broker";
-            return Err(RunError::Incompatible(text.into()));
-        }
+        let sources = fetch_sources(workload, target)?;
+        let partitions: Vec<i32> = sources.values().flatten().copied().collect();
         let positions = start_positions(workload, target)?;
         let codec = self.fetch_codec();
         let mut joined = Vec::new();
@@ -297,7 +295,7 @@ impl ClientFactory<'_> {
             let count = workload.consumers;
             let members = match workload.group_protocol {
                 GroupProtocol::Classic => {
-                    let partitions = self.client_share(partitions, index);
+                    let partitions = self.client_share(&partitions, index);
                     group_join::join_members(bootstrap, &group, topic, &partitions, count)?
                 }
                 GroupProtocol::Consumer => {
@@ -305,19 +303,22 @@ impl ClientFactory<'_> {
                 }
             };
             for (member, assignment) in members {
-                let assigned =
-                    assignment.iter().filter_map(|id| Some((*id, *positions.get(id)?))).collect();
-                self.connect_consumer(pool, &codec, address, assigned)?;
-                joined.push((group.clone(), member));
+                let first = pool.consumers.len();
+                for (address, served) in &sources {
+                    let assigned = assignment.iter().filter(|id| served.binary_search(id).is_ok());
+                    let assigned = assigned.filter_map(|id| Some((*id, *positions.get(id)?))).collect();
+                    self.connect_consumer(pool, &codec, address, assigned)?;
+                }
+                joined.push((group.clone(), member, first..pool.consumers.len()));
             }
         }
         let first_token = workload.producers + pool.consumers.len();
-        for (index, (group, member)) in joined.into_iter().enumerate() {
+        for (index, (group, member, consumers)) in joined.into_iter().enumerate() {
             let token = (first_token + index) as u64;
             let what = "cannot register a group member with epoll";
             let member = GroupMember::new(member, &group, &workload.topic, token, self.poll)
                 .map_err(|source| RunError::Io { what, source })?;
-            pool.members.push(member);
+            pool.members.push((member, consumers));
         }
         Ok(())
     }

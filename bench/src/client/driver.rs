@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::client_pool::{self, ClientFactory, ClientPool};
+use super::consumer::Consumer;
 use super::end_to_end::EndToEndTracker;
 use super::outcome::RunOutcome;
 use super::producer::Producer;
@@ -158,10 +159,13 @@ impl<'w> Driver<'w> {
         }
     }
 
-    /// Whether `limit_bytes` of the workload have been acknowledged.
+    /// Whether `limit_bytes` of the workload have been acknowledged, or all prefilled records have been read.
     fn is_limit_reached(&self) -> bool {
-        let limit = self.workload.limit_bytes;
-        limit.is_some_and(|limit| self.recorder.counters.acked_bytes >= limit)
+        let Workload { limit_bytes, prefilled, groups, .. } = self.workload;
+        let counters = &self.recorder.counters;
+        let to_read = prefilled.as_ref().map(|it| it.records * *groups.max(&1) as u64);
+        limit_bytes.is_some_and(|limit| counters.acked_bytes >= limit)
+            || to_read.is_some_and(|records| counters.consumed_records >= records)
     }
 
     /// Whether all records have been acknowledged and have reached the consumers, or the time for that is over.
@@ -190,7 +194,9 @@ impl<'w> Driver<'w> {
                 }
             }
         }
-        for index in 0..self.clients.consumers.len() {
+        // Records that are read only once must be read within the measured window.
+        let is_early = self.workload.prefilled.is_some() && now_ns < self.recorder.window.start;
+        for index in 0..if is_early { 0 } else { self.clients.consumers.len() } {
             if let Err(error) = self.clients.consumers[index].send_fetch(&self.poll) {
                 self.handle_disconnect(
                     self.clients.producers.len() + index,
@@ -242,9 +248,10 @@ impl<'w> Driver<'w> {
             return Ok(());
         }
         self.members_wake_ns = u64::MAX;
-        for (member, consumer) in self.clients.members.iter_mut().zip(&self.clients.consumers) {
+        for (member, consumers) in &mut self.clients.members {
+            let offsets = self.clients.consumers[consumers.clone()].iter().flat_map(Consumer::offsets);
             let next_ns = member
-                .send_due_requests(now_ns, consumer.offsets(), &self.poll)
+                .send_due_requests(now_ns, offsets, &self.poll)
                 .map_err(|error| format!("group coordinator: {error}"))?;
             self.members_wake_ns = self.members_wake_ns.min(next_ns);
         }
@@ -281,7 +288,7 @@ impl<'w> Driver<'w> {
                 }
                 Ok(is_open)
             })
-        } else if let Some(member) = clients.members.get_mut(index - producers - consumers) {
+        } else if let Some((member, _)) = clients.members.get_mut(index - producers - consumers) {
             member.receive(recorder)
         } else {
             Ok(true)

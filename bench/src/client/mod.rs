@@ -16,6 +16,7 @@ pub mod consumer;
 mod consumer_group_join;
 pub mod driver;
 pub mod end_to_end;
+mod fetch_sources;
 pub mod group_join;
 pub mod group_member;
 pub mod group_protocol;

@@ -26,6 +26,9 @@ pub fn start_positions(
     workload: &Workload,
     target: &Target,
 ) -> Result<BTreeMap<i32, ReadPosition>, RunError> {
+    if let Some(prefilled) = &workload.prefilled {
+        return Ok(prefilled.positions.clone());
+    }
     let mut positions = BTreeMap::new();
     for (address, partitions) in &target.partitions_by_leader {
         let mut client = BlockingClient::connect(address, &wire::settings(REQUEST_TIMEOUT))?;
@@ -37,7 +40,7 @@ pub fn start_positions(
         for (partition, end) in ends {
             let start = starts.get(&partition).copied().unwrap_or(end);
             let position = match workload.read_from {
-                ReadFrom::Latest | ReadFrom::Earliest => {
+                ReadFrom::Latest | ReadFrom::Earliest | ReadFrom::Prefill => {
                     ReadPosition { offset: start, rewind_to: 0, rewind_at: i64::MAX }
                 }
                 ReadFrom::Window(bytes) => {

@@ -1,8 +1,11 @@
 //! The Markdown table of `compare --all-scenarios`, line by line.
 
 use crate::compare::stats::{self, Ratio};
+use crate::measure::latency::LatencySummary;
 use crate::restart::RestartRow;
 use crate::result::{RunResult, TrafficStats};
+use crate::stages::overhead::Overhead;
+use crate::workload::FetchFrom;
 
 /// A target that is this close to the other one has kept up with a constant rate.
 const CONSTANT_RATE_TOLERANCE: f64 = 0.02;
@@ -20,6 +23,25 @@ pub struct RowResults {
     pub restarts: Vec<RestartRow>,
     /// Whether the sides have different loads, so that only their latencies are comparable.
     pub is_latency_only: bool,
+    /// Whether the second side is a variant of the first one.
+    pub has_variant: bool,
+    pub shows_overhead: bool,
+}
+
+impl RowResults {
+    /// A figure of each pair of runs that has it on both sides.
+    fn pairs(&self, read: impl Fn(&RunResult) -> Option<f64>) -> Vec<(f64, f64)> {
+        let [first, second] = &self.runs;
+        let read = |run| read(run).filter(|value| value.is_finite());
+        first.iter().zip(second).filter_map(|(a, b)| Some((read(a)?, read(b)?))).collect()
+    }
+
+    /// The medians of a figure on both sides, each followed by `unit`.
+    fn against(&self, unit: &str, read: impl Fn(&RunResult) -> Option<f64>) -> Option<String> {
+        let (own, other): (Vec<f64>, Vec<f64>) = self.pairs(read).into_iter().unzip();
+        let (own, other) = (number(stats::median(&own)?), number(stats::median(&other)?));
+        Some(format!("{own}{unit} against {other}{unit}"))
+    }
 }
 
 struct Column {
@@ -117,11 +139,8 @@ fn cell(column: &Column, results: &RowResults) -> String {
     if results.is_latency_only && column.title != LATENCY_TITLE {
         return String::new();
     }
-    let [first, second] = &results.runs;
-    let read = |run| (column.read)(run).filter(|value| value.is_finite());
-    let pairs = first.iter().zip(second).filter_map(|(a, b)| Some((read(a)?, read(b)?)));
-    let is_constant = column.more_is_better && first.iter().all(has_constant_rate);
-    format_pairs(&pairs.collect::<Vec<_>>(), column.more_is_better, is_constant)
+    let is_constant = column.more_is_better && results.runs[0].iter().all(has_constant_rate);
+    format_pairs(&results.pairs(column.read), column.more_is_better, is_constant)
 }
 
 fn format_pairs(pairs: &[(f64, f64)], more_is_better: bool, is_constant: bool) -> String {
@@ -145,11 +164,47 @@ fn number(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-fn notes(RowResults { runs, restarts, .. }: &RowResults) -> String {
+fn median_note(results: &RowResults) -> Option<String> {
+    let pairs = results.pairs(|run| {
+        let latency = &run.produce.as_ref()?.latency_us;
+        (has_constant_rate(run) && latency.count > 0).then_some(latency.p50 / 1e3)
+    });
+    (results.has_variant && !pairs.is_empty())
+        .then(|| format!("p50, ms: {}", format_pairs(&pairs, false, false)))
+}
+
+/// The acknowledgements do not show where consumers read.
+fn end_to_end_note(results: &RowResults) -> Option<String> {
+    results.runs[0].first().filter(|run| run.workload.fetch_from == FetchFrom::Follower)?;
+    let against = |read: fn(&LatencySummary) -> f64| {
+        results.against(" ms", |run| {
+            let latency = &run.end_to_end.latency_us;
+            (latency.count > 0).then(|| read(latency) / 1e3)
+        })
+    };
+    Some(format!("end to end, p50 {}, p99 {}", against(|it| it.p50)?, against(|it| it.p99)?))
+}
+
+fn overhead_note(results: &RowResults) -> Option<String> {
+    let against = |read: fn(Overhead) -> f64| {
+        results.against("", |run| run.produce_stages.as_ref()?.overhead_per_request.map(read))
+    };
+    Some(format!(
+        "per request, {} wake-ups, {} system calls, {} cross-shard messages",
+        against(|it| it.wake_ups)?,
+        against(|it| it.system_calls)?,
+        against(|it| it.cross_shard_messages)?
+    ))
+}
+
+fn notes(results: &RowResults) -> String {
+    let RowResults { runs, restarts, .. } = results;
     let median = |read: fn(&RunResult) -> Option<f64>| {
         stats::median(&runs[0].iter().filter_map(read).collect::<Vec<_>>())
     };
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(median_note(results));
+    notes.extend(end_to_end_note(results));
+    notes.extend(overhead_note(results).filter(|_| results.shows_overhead));
     if let Some(rate) = median(|run| Some(run.transactions.as_ref()?.committed_per_s)) {
         notes.push(format!("{rate:.0} commits/s"));
     }

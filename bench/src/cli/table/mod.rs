@@ -61,7 +61,7 @@ fn target_name(target: &TargetSpec) -> String {
 /// Fails with the reason for the table.
 fn measure(row: &Row, sides: &mut [Side; 2]) -> Result<RowResults, String> {
     let plans = row.sides.as_ref()?;
-    let measured = measure_sides(&row.title, plans, sides);
+    let measured = measure_sides(row, plans, sides);
     for (side, plan) in sides.iter_mut().zip(plans) {
         side.finish_row(plan);
     }
@@ -69,7 +69,7 @@ fn measure(row: &Row, sides: &mut [Side; 2]) -> Result<RowResults, String> {
 }
 
 fn measure_sides(
-    title: &str,
+    Row { title, variant_title, .. }: &Row,
     plans: &[SidePlan; 2],
     sides: &mut [Side; 2],
 ) -> Result<RowResults, String> {
@@ -87,8 +87,12 @@ fn measure_sides(
     for (index, plan) in plans.iter().enumerate() {
         step(index, "warming up", &mut |side| side.begin_row(plan))?;
     }
-    let mut results =
-        RowResults { is_latency_only: plans[0].section.latency_only, ..RowResults::default() };
+    let mut results = RowResults {
+        is_latency_only: plans[0].section.latency_only,
+        has_variant: variant_title.is_some(),
+        shows_overhead: plans[0].section.overhead,
+        ..RowResults::default()
+    };
     for pair in 0..plans[0].args.pairs {
         for index in if pair % 2 == 0 { [0, 1] } else { [1, 0] } {
             step(index, &format!("pair {}", pair + 1), &mut |side| {

@@ -13,13 +13,14 @@ use crate::cli::workload_file::{Invocation, to_flags};
 use crate::scenario::SCENARIOS;
 
 /// These override the flags of a scenario. The settings remove waits from the time between runs.
-const TABLE_FLAGS: [&str; 8] = [
+const TABLE_FLAGS: [&str; 9] = [
     "--pairs=3",
     "--duration=2s",
     "--warmup=500ms",
     "--initial-warmup=16s",
     "--millrace-override=group.initial.rebalance.delay.ms=0",
     "--millrace-override=log.segment.delete.delay.ms=100",
+    "--kafka-override=group.initial.rebalance.delay.ms=0",
     "--kafka-override=log.segment.delete.delay.ms=100",
     "--kafka-override=log.initial.task.delay.ms=100",
 ];
@@ -35,6 +36,8 @@ pub struct RowSection {
     wal_volume: bool,
     pub small_disk: bool,
     pub latency_only: bool,
+    pub overhead: bool,
+    pub kafka_warmup_s: u16,
     flags: toml::Table,
     variant: Option<VariantSection>,
 }

@@ -24,6 +24,7 @@ use crate::target::loop_volume::{FileSystem, LoopVolume};
 use crate::target::start_error::{StartError, io_error};
 use crate::terminal;
 use crate::wire::{self, TOPIC_PREFIX};
+use crate::workload::ReadFrom;
 
 /// A JVM that has served other rows has compiled most of its code, and gets this part of `--initial-warmup`.
 const REUSED_WARMUP_DIVISOR: u32 = 8;
@@ -33,10 +34,10 @@ const MILLRACE_WARMUP_MAX: Duration = Duration::from_secs(2);
 const WARMUP_MIN: Duration = Duration::from_millis(100);
 /// A longer warm-up is split, so that its topic needs no more space than that of a measured run.
 const WARMUP_RUN_MAX: Duration = Duration::from_secs(4);
-/// A broker that has stored more than this in the topic of a row is replaced before the next run.
+/// A millrace that has stored more than this in the topic of a row is replaced before the next run. Kafka would lose its warm-up.
 const ROW_TOPIC_BYTES_MAX: f64 = 8e9;
-/// Creating and deleting a topic with this many partitions takes longer than a run.
-const EXPENSIVE_PARTITIONS_MIN: i32 = 100;
+/// Creating and deleting a topic with this many replicas takes longer than a run.
+const EXPENSIVE_REPLICAS_MIN: i32 = 100;
 /// Removing the files of this many partitions can take minutes, so it waits until the table is complete.
 const LEFTOVER_PARTITIONS_MIN: i32 = 1000;
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,9 +84,10 @@ impl Side {
     pub fn begin_row(&mut self, plan: &SidePlan) -> Result<(), CompareError> {
         let is_reused = self.ensure_broker(plan)?;
         let (mut load, initial) = (plan.args.load.clone(), plan.args.initial_warmup);
+        let needed = Duration::from_secs(plan.section.kafka_warmup_s.into());
         let time = match plan.target {
-            TargetSpec::Kafka(_) if is_reused => initial / REUSED_WARMUP_DIVISOR,
-            TargetSpec::Kafka(_) => initial,
+            TargetSpec::Kafka(_) if is_reused => needed.max(initial / REUSED_WARMUP_DIVISOR),
+            TargetSpec::Kafka(_) => needed.max(initial),
             _ => initial.min(MILLRACE_WARMUP_MAX),
         };
         let runs = time.as_millis().div_ceil(WARMUP_RUN_MAX.as_millis()).max(1) as u32;
@@ -95,14 +97,14 @@ impl Side {
         let deletes_slowly =
             matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;
         self.has_many_files = load.partitions >= Some(LEFTOVER_PARTITIONS_MIN);
-        let is_expensive =
-            load.prefill.is_some() || load.partitions >= Some(EXPENSIVE_PARTITIONS_MIN);
+        let replicas = load.partitions.unwrap_or(1).saturating_mul(load.replication_factor.into());
+        let is_expensive = load.prefill != repeated_prefill(&load) || replicas >= EXPENSIVE_REPLICAS_MIN;
         if deletes_slowly || is_expensive || load.topic.is_some() {
             self.row_topic = Some(load.topic_spec().name);
         }
         for _ in 0..runs {
             self.run_load(plan, load.clone())?;
-            load.prefill = None;
+            load.prefill = repeated_prefill(&load);
         }
         Ok(())
     }
@@ -146,16 +148,19 @@ impl Side {
     }
 
     pub fn run(&mut self, plan: &SidePlan) -> Result<RunResult, CompareError> {
-        if self.row_topic.is_some() && self.row_topic_bytes > ROW_TOPIC_BYTES_MAX {
+        let is_full = self.row_topic.is_some() && self.row_topic_bytes > ROW_TOPIC_BYTES_MAX;
+        if is_full && matches!(plan.target, TargetSpec::Millrace(_)) {
             self.discard();
             self.begin_row(plan)?;
         }
-        self.run_load(plan, LoadArgs { prefill: None, ..plan.args.load.clone() })
+        let load = &plan.args.load;
+        self.run_load(plan, LoadArgs { prefill: repeated_prefill(load), ..load.clone() })
     }
 
     /// Leaves nothing for the disk to do during the next run, and suspends the broker.
     fn run_load(&mut self, plan: &SidePlan, load: LoadArgs) -> Result<RunResult, CompareError> {
         let copied_s = load.total_duration().as_secs_f64() * f64::from(load.replication_factor);
+        self.row_topic_bytes += repeated_prefill(&load).unwrap_or(0) as f64;
         let result = self.measure(plan, load)?;
         let produced = result.produce.as_ref().map(|produce| &produce.traffic);
         self.row_topic_bytes += produced.map_or(0.0, batch_bytes_per_s) * copied_s;
@@ -258,6 +263,11 @@ impl Drop for Side {
             fs::remove_dir_all(directory).ok();
         }
     }
+}
+
+/// Only the first run of a row prefills its topic, unless the consumers need records that have never been read.
+fn repeated_prefill(load: &LoadArgs) -> Option<u64> {
+    load.prefill.filter(|_| load.read_from == ReadFrom::Prefill)
 }
 
 fn not_running() -> StartError {

@@ -41,7 +41,7 @@ pub struct RestartRow {
 /// Creates a topic with this many partitions, then kills and restarts the target, and then stops and starts it. Before each of the
 /// two, it writes a record to every partition. The target must be a single broker that this program has started. It keeps the topic.
 pub fn measure(target: &mut RunningTarget, partitions: i32) -> Result<RestartRow, CompareError> {
-    let RunningTarget { label, address, broker } = target;
+    let RunningTarget { label, address, broker, .. } = target;
     let Some(broker) = broker.as_mut().filter(|broker| broker.is_single_node()) else {
         let text = "restarts are measured on a single broker that this program starts";
         return Err(SessionError::Usage(text.into()).into());

@@ -18,7 +18,7 @@ macro_rules! scenarios {
 scenarios! {
     "producers-1", "producers-4", "producers-50", "producers-400",
     "bulk-produce", "heavy-produce", "small-produce",
-    "app", "app-5-groups", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "app-moderate",
+    "app", "app-5-groups", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "app-moderate", "java",
     "transactions-1", "transactions-64", "replay-recent",
     "cloud-zstd", "cloud-zstd-200", "cloud-zstd-wal", "ten-times",
     "replay", "replay-large", "tls-produce", "tls-consume",

@@ -1,7 +1,7 @@
 //! One measured run against one target, from creating the topic to computing the result.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::cli::load::LoadArgs;
 use crate::client::client_kind::ClientKind;
@@ -62,6 +62,8 @@ pub struct Session<'s> {
     pub disk_limit: Option<DiskLimitSummary>,
     /// The core that the load generator is pinned to.
     pub core: Option<usize>,
+    /// Where the libraries of the Java clients are kept. `None` is the cache directory of the user.
+    pub kafka_cache: Option<&'s Path>,
 }
 
 pub struct Measurement {
@@ -91,6 +93,10 @@ impl Session<'_> {
     ) -> Result<Measurement, SessionError> {
         if self.load.client == ClientKind::Librdkafka && wire::is_secured() {
             let text = "this build of librdkafka has neither TLS nor SASL (use --client builtin)";
+            return Err(SessionError::Usage(text.into()));
+        }
+        if self.load.client == ClientKind::Java && wire::is_secured() {
+            let text = "--client java supports neither TLS nor SASL (use --client builtin)";
             return Err(SessionError::Usage(text.into()));
         }
         if self.load.greedy_client.is_some() && (self.is_shared || wire::is_secured()) {
@@ -149,7 +155,7 @@ impl Session<'_> {
         let offsets = self.is_shared.then(|| EndOffsets::read(&target.bootstrap).ok()).flatten();
         let start_greedy = |quota| GreedyClient::start(target, quota, self.load.total_duration());
         let greedy_client = self.load.greedy_client.map(start_greedy).transpose()?;
-        let run = PreparedRun::new(self.load.client, &workload, target, &broker_pids)?;
+        let run = PreparedRun::new(self.load.client, &workload, target, &broker_pids, self.kafka_cache)?;
         let (clock, window_ns) = run.window();
         let stage_poller = StagePoller::start(target, clock, window_ns, workload.warmup_ns);
         let mut outcome = run.run(on_second);

@@ -2,6 +2,7 @@
 //! broker.
 
 mod commit_latency;
+mod cross_core;
 pub mod direct_io;
 pub mod disk;
 pub mod flushed_writes;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use millrace_formats::record::crc;
 use serde::{Deserialize, Serialize};
 
+use self::cross_core::CrossCoreCall;
 use self::flushed_writes::{FlushMethod, FlushedWrites, WritePattern};
 use crate::measure::latency::LatencySummary;
 use crate::sys;
@@ -57,6 +59,8 @@ pub struct Baseline {
     pub wake_up_flushing_us: LatencySummary,
     /// If these threads were paused regularly, the time from one pause to the next.
     pub pause_period_us: Option<f64>,
+    /// Waking a thread on another core, and being woken by its reply. Null with one core.
+    pub cross_core_call: Option<CrossCoreCall>,
     /// 64 bytes in each direction over TCP.
     pub loopback_round_trip_us: LatencySummary,
     /// One connection, one direction, writes of 1 MiB.
@@ -112,6 +116,7 @@ pub fn measure(
         wake_up_idle_us: wake_ups::measure_during(duration, || Ok(()))?.delay_us,
         wake_up_flushing_us: flushing.delay_us,
         pause_period_us: flushing.pause_period_us,
+        cross_core_call: unless_interrupted(|| cross_core::measure(duration))?,
         crc32c_bytes_per_s: throughput_of(|_, duration| Ok(crc_throughput(duration)))?,
         copy_bytes_per_s: throughput_of(|_, duration| Ok(copy_throughput(duration)))?,
     })
@@ -198,6 +203,10 @@ pub fn format_lines(baseline: &Baseline) -> Vec<String> {
         format!("{:<34} {}", "CRC-32C, one core", format::byte_rate(baseline.crc32c_bytes_per_s)),
         format!("{:<34} {}", "memory copy, one core", format::byte_rate(baseline.copy_bytes_per_s)),
     ]);
+    lines.extend(baseline.cross_core_call.map(|CrossCoreCall { cpu_us, elapsed_us, sleeps }| {
+        let name = "wake-up of another core and reply";
+        format!("{name:<34} CPU {cpu_us:.1} µs in both threads, {elapsed_us:.1} µs elapsed, {sleeps:.1} sleeps")
+    }));
     lines.extend(baseline.pause_period_us.map(|period| {
         let period = format::micros(period);
         format!("note: during flushes, threads were paused every {period}; a CPU quota of the host or container is the likely cause")

@@ -21,7 +21,7 @@ pub struct BaselineArgs {
     /// Directory on the disk to measure.
     #[arg(long, default_value = ".")]
     dir: PathBuf,
-    /// Duration of each measurement. There are 31.
+    /// Duration of each measurement. There are 32.
     #[arg(long, default_value = "2s", value_parser = parse::duration)]
     duration: Duration,
     /// Limit what this program can write to the disk per second, in bytes and operations, as `run --disk-limit` limits

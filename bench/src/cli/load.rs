@@ -10,6 +10,7 @@ use crate::batch::compression::CompressionType;
 use crate::batch::key::KeyDistribution;
 use crate::batch::payload::Payload;
 use crate::batch::size::SizeDistribution;
+use crate::batch::stamp::STAMP_BYTES;
 use crate::client::client_kind::ClientKind;
 use crate::client::group_protocol::GroupProtocol;
 use crate::client::run_error::RunError;
@@ -239,6 +240,21 @@ impl LoadArgs {
         Ok(())
     }
 
+    fn check_java(&self) -> Result<(), String> {
+        let is_constant = self.rate != Rate::Max && self.step.is_empty() && self.ramp.is_none();
+        let needs = [
+            (is_constant, "needs a constant --rate"),
+            (self.producers == 1, "needs --producers 1"),
+            (self.consumers <= 1 && self.groups <= 1, "has at most one consumer"),
+            (self.record_size.smallest() >= STAMP_BYTES, "needs records of at least 32 bytes"),
+            (self.keys == KeyDistribution::None, "cannot be used with --keys"),
+            (self.read_from == ReadFrom::Latest, "cannot be used with --read-from"),
+            (self.consume_rate.is_none(), "cannot be used with --consume-rate"),
+        ];
+        let unmet = needs.iter().find(|(is_met, _)| !is_met && self.client == ClientKind::Java);
+        unmet.map_or(Ok(()), |(_, text)| Err(format!("--client java {text}")))
+    }
+
     fn check_transactions(&self) -> Result<(), String> {
         if self.transaction_records.is_none() {
             let error = |_| Err("--transaction-version needs --transaction-records".into());
@@ -314,6 +330,7 @@ impl LoadArgs {
             return error("--batch-size must not exceed 1 GiB");
         }
         self.check_transactions()?;
+        self.check_java()?;
         self.check_client()
     }
 

@@ -156,6 +156,8 @@ pub struct RunningTarget {
     pub address: String,
     /// `None` if the broker existed before.
     pub broker: Option<BrokerProcess>,
+    /// `--kafka-cache`.
+    pub kafka_cache: Option<PathBuf>,
 }
 
 impl RunningTarget {
@@ -168,6 +170,7 @@ impl RunningTarget {
             is_shared: self.broker.is_none(),
             disk_limit: self.disk_limit(),
             core,
+            kafka_cache: self.kafka_cache.as_deref(),
         }
     }
 
@@ -342,7 +345,7 @@ impl StartArgs {
             }
             TargetSpec::Address(address) => {
                 let (label, address) = (address.clone(), address.clone());
-                return Ok(RunningTarget { label, address, broker: None });
+                return Ok(RunningTarget { label, address, broker: None, kafka_cache: self.kafka_cache.clone() });
             }
             _ if let Some(brokers) = self.cluster => {
                 self.open_cluster(target, brokers, &directory)?
@@ -385,7 +388,7 @@ impl StartArgs {
             broker.label = format!("{} ({})", broker.label, program.display());
         }
         let (label, address) = (broker.label.clone(), broker.address.clone());
-        Ok(RunningTarget { label, address, broker: Some(broker) })
+        Ok(RunningTarget { label, address, broker: Some(broker), kafka_cache: self.kafka_cache.clone() })
     }
 
     /// The millrace program of a target, if one was chosen.

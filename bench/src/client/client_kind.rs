@@ -1,4 +1,4 @@
-//! The choice between the built-in client and librdkafka.
+//! The choice between the built-in client and those of applications.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +10,8 @@ pub enum ClientKind {
     Builtin,
     /// librdkafka, if this program was built with the feature of that name
     Librdkafka,
+    /// One Java producer and one consumer of Apache Kafka, at a constant rate
+    Java,
 }
 
 impl ClientKind {
@@ -17,6 +19,7 @@ impl ClientKind {
         match self {
             Self::Builtin => "builtin",
             Self::Librdkafka => "librdkafka",
+            Self::Java => "java",
         }
     }
 
@@ -24,6 +27,7 @@ impl ClientKind {
     pub fn version(self) -> Result<String, String> {
         match self {
             Self::Builtin => Ok(env!("CARGO_PKG_VERSION").to_owned()),
+            Self::Java => Ok(crate::target::kafka::VERSION.to_owned()),
             #[cfg(feature = "librdkafka")]
             Self::Librdkafka => Ok(rdkafka::util::get_rdkafka_version().1),
             #[cfg(not(feature = "librdkafka"))]

@@ -6,7 +6,7 @@
 //! epoll because io_uring costs the same here: on loopback sockets there are no disk writes to submit together with the
 //! sends.
 //!
-//! `librdkafka` generates the same load through librdkafka.
+//! `librdkafka` generates the same load through librdkafka, and `java` a simple one through the clients of Apache Kafka.
 
 pub mod accumulator;
 pub mod client_kind;
@@ -20,6 +20,7 @@ mod fetch_sources;
 pub mod group_join;
 pub mod group_member;
 pub mod group_protocol;
+pub mod java;
 #[cfg(feature = "librdkafka")]
 pub mod librdkafka;
 pub mod outcome;

@@ -1,9 +1,11 @@
 //! A run whose clients are connected, whichever client generates the load.
 
 use std::ops::Range;
+use std::path::Path;
 
 use super::client_kind::ClientKind;
 use super::driver::Driver;
+use super::java;
 #[cfg(feature = "librdkafka")]
 use super::librdkafka;
 use super::outcome::RunOutcome;
@@ -15,6 +17,7 @@ use crate::workload::Workload;
 
 pub enum PreparedRun<'w> {
     Builtin(Box<Driver<'w>>),
+    Java(Box<java::Driver<'w>>),
     #[cfg(feature = "librdkafka")]
     Librdkafka(Box<librdkafka::Driver<'w>>),
 }
@@ -26,8 +29,12 @@ impl<'w> PreparedRun<'w> {
         workload: &'w Workload,
         target: &Target,
         broker_pids: &[u32],
+        kafka_cache: Option<&Path>,
     ) -> Result<Self, RunError> {
         match client {
+            ClientKind::Java => {
+                Ok(Self::Java(Box::new(java::Driver::new(workload, target, broker_pids, kafka_cache)?)))
+            }
             ClientKind::Builtin => {
                 Ok(Self::Builtin(Box::new(Driver::new(workload, target, broker_pids)?)))
             }
@@ -47,6 +54,7 @@ impl<'w> PreparedRun<'w> {
     pub fn window(&self) -> (Clock, Range<u64>) {
         match self {
             Self::Builtin(driver) => driver.window(),
+            Self::Java(driver) => driver.window(),
             #[cfg(feature = "librdkafka")]
             Self::Librdkafka(driver) => driver.window(),
         }
@@ -56,6 +64,7 @@ impl<'w> PreparedRun<'w> {
     pub fn run(self, on_second: impl FnMut(&SecondStats)) -> RunOutcome {
         match self {
             Self::Builtin(driver) => driver.run(on_second),
+            Self::Java(driver) => driver.run(on_second),
             #[cfg(feature = "librdkafka")]
             Self::Librdkafka(driver) => driver.run(on_second),
         }

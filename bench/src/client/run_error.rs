@@ -13,6 +13,8 @@ pub enum RunError {
     /// The target does not support the workload.
     #[error("{0}")]
     Incompatible(String),
+    #[error("Java clients: {0}")]
+    Java(String),
     #[cfg(feature = "librdkafka")]
     #[error("librdkafka: {0}")]
     Librdkafka(#[from] rdkafka::error::KafkaError),

@@ -107,7 +107,7 @@ pub fn load(
 ) -> Result<(), StartError> {
     let (_, before) = leader(quorum)?;
     let address = quorum.broker(NODE_IDS[0]);
-    let target = RunningTarget { label: address.clone(), address, broker: None };
+    let target = RunningTarget { label: address.clone(), address, broker: None, kafka_cache: None };
     // The session pins its thread, which the nodes that are started later must not inherit.
     let measured = thread::scope(|scope| {
         let measure = || target.session(load, core).measure(|_| ()).map(|it| it.result);

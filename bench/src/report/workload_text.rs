@@ -4,7 +4,7 @@ use crate::batch::compression::CompressionType;
 use crate::client::group_protocol::GroupProtocol;
 use crate::result::RunResult;
 use crate::units::format;
-use crate::workload::WorkloadSummary;
+use crate::workload::{FetchFrom, WorkloadSummary};
 
 /// One line each for the producers, their settings, the consumers, and the time.
 pub fn describe(result: &RunResult) -> Vec<String> {
@@ -96,7 +96,11 @@ fn consumers(workload: &WorkloadSummary) -> String {
         Some("latest") => text += " from the end of the log",
         Some("earliest") => text += " from the start of the log",
         Some("window") => text += " the last part of the log repeatedly",
+        Some("prefill") => text += " once, after the prefill",
         _ => text += " the topic",
+    }
+    if workload.fetch_from == FetchFrom::Follower {
+        text += ", on followers";
     }
     if let Some(rate) = workload.consume_rate {
         text += &format!(", at up to {} each", format::byte_rate(rate));

@@ -140,7 +140,7 @@ pub struct TrafficStats {
     pub requests: u64,
     pub records_per_s: f64,
     pub bytes_per_s: f64,
-    /// Null with librdkafka, which does not report the size of batches.
+    /// Null with librdkafka and Java, which do not report the size of batches.
     pub batch_bytes_per_s: Option<f64>,
     pub requests_per_s: f64,
 }

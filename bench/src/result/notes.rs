@@ -72,8 +72,9 @@ fn workload_notes(result: &RunResult, outcome: &RunOutcome) -> Vec<String> {
     if workload.consumers > 0 && workload.producers > 0 && outcome.is_untracked {
         notes.push("the end-to-end latency of this workload cannot be measured".into());
     }
-    if workload.client == ClientKind::Librdkafka {
-        notes.push("librdkafka generated the load: the service time includes its queue and linger.ms, and it decides by itself how to batch records and when to reconnect".into());
+    if workload.client != ClientKind::Builtin {
+        let name = workload.client.name();
+        notes.push(format!("{name} generated the load: the service time includes its queue and linger.ms, and it decides by itself how to batch records and when to reconnect"));
     } else if workload.compression != CompressionType::None {
         notes.push("each batch was compressed once and sent many times: the client CPU does not include compression, and consumed bytes are compressed bytes".into());
     }

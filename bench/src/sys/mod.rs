@@ -4,6 +4,7 @@
 
 mod affinity;
 mod epoll;
+mod event_waiter;
 mod signal;
 mod syscall;
 mod timer;
@@ -11,6 +12,7 @@ mod usage;
 
 pub use affinity::{CpuSet, pin_to_core, set_thread_affinity, thread_affinity};
 pub use epoll::{Poll, PollEvent};
+pub use event_waiter::EventWaiter;
 pub use rustix::fs::sync as sync_disks;
 pub use signal::{Signal, install_signal_handlers, is_interrupted, send_signal};
 pub use timer::minimize_timer_slack;

@@ -38,6 +38,10 @@ fn invalid_command_lines_are_rejected_with_a_reason() {
         (&["run", "--bootstrap", "h:1", "--file-system", "xfs"], "--millrace or --kafka"),
         (&["run", "--millrace", "--file-system", "xfs,ext4"], "two with compare"),
         (&["run", "--millrace", "--file-system", "fat"], "ext4-no-journal"),
+        (&["run", "--millrace", "--read-from", "prefill"], "needs --prefill"),
+        (&["run", "--millrace", "--client", "java", "--rate", "max"], "constant --rate"),
+        (&["run", "--millrace", "--client", "java", "--consumers", "2"], "one consumer"),
+        (&["run", "--millrace", "--client", "java", "--fetch-from", "follower"], "--client builtin"),
         (&["knee", "--bootstrap", "h:1"], "--budget"),
         (&["knee", "--bootstrap", "h:1", "--budget", "p99=1ms", "--from", "0"], "--from"),
         (&["verify", "--bootstrap", "h:1", "--kill-every", "1s"], "--kill-every"),
@@ -71,6 +75,7 @@ fn missing_files_processes_and_addresses_are_named() {
         (&[&run[..], &["--baseline", missing]].concat(), "is not a directory"),
         (&[&run[..], &["--broker-pid", "4194305"]].concat(), "process 4194305 does not exist"),
         (&[&run[..], &["--client-core", "999"]].concat(), "core"),
+        (&[&run[..], &["--fetch-from", "follower"]].concat(), "--fetch-from follower needs"),
         (&["stub", "--listen", "192.0.2.1:1"], "cannot listen on 192.0.2.1:1"),
     ] {
         let output = run_to_completion(args);

@@ -64,6 +64,24 @@ fn row_compares_a_target_with_its_variant() {
 }
 
 #[test]
+fn notes_compare_the_median_and_the_overhead_with_a_variant() {
+    let scenario = "[flags]\nmillrace_override = 'millrace.shards=2'\npartitions = 4\n[row]\noverhead = true\n\
+                    [row.variant]\ntitle = 'one'\nflags = { millrace_override = 'millrace.shards=1' }";
+    let (status, rows) = run_table("table-notes", &[scenario]);
+    assert_eq!(status, Some(0), "{rows:?}");
+    let notes = &rows[0][6];
+    assert!(notes.starts_with("p50, ms: ") && notes.contains("against 0.00 cross-shard"), "{rows:?}");
+}
+
+#[test]
+fn each_run_replays_records_of_its_own() {
+    let scenario = "[flags]\nproducers = 0\nprefill = '1MiB'\nread_from = 'prefill'";
+    let (status, rows) = run_table("table-prefill", &[scenario]);
+    assert_eq!(status, Some(0), "{rows:?}");
+    assert!(!rows[0][2].is_empty(), "{rows:?}");
+}
+
+#[test]
 fn row_reports_the_times_of_restarts() {
     let scenario = "[flags]\npartitions = 6\nproducers = 3\ngroups = 3\nclient_partitions = 2\n\
                     [row]\nrestarts = 4";

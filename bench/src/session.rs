@@ -155,7 +155,8 @@ impl Session<'_> {
         let offsets = self.is_shared.then(|| EndOffsets::read(&target.bootstrap).ok()).flatten();
         let start_greedy = |quota| GreedyClient::start(target, quota, self.load.total_duration());
         let greedy_client = self.load.greedy_client.map(start_greedy).transpose()?;
-        let run = PreparedRun::new(self.load.client, &workload, target, &broker_pids, self.kafka_cache)?;
+        let run =
+            PreparedRun::new(self.load.client, &workload, target, &broker_pids, self.kafka_cache)?;
         let (clock, window_ns) = run.window();
         let stage_poller = StagePoller::start(target, clock, window_ns, workload.warmup_ns);
         let mut outcome = run.run(on_second);

@@ -35,13 +35,21 @@ pub fn measure(duration: Duration) -> io::Result<Option<CrossCoreCall>> {
             sys::pin_to_core(core)?;
             let mut waiter = EventWaiter::new(own);
             let (before, mut turns) = (sys::thread_usage()?, 0_u64);
-            while turns == 0 || !is_over.load(Ordering::Relaxed) && Duration::from_nanos(clock.now_ns()) < duration && !sys::is_interrupted() {
+            while turns == 0
+                || !is_over.load(Ordering::Relaxed)
+                    && Duration::from_nanos(clock.now_ns()) < duration
+                    && !sys::is_interrupted()
+            {
                 waiter.wait()?;
                 signal(other)?;
                 turns += 1;
             }
             let after = sys::thread_usage()?;
-            io::Result::Ok([turns, after.cpu_us - before.cpu_us, after.context_switches - before.context_switches])
+            io::Result::Ok([
+                turns,
+                after.cpu_us - before.cpu_us,
+                after.context_switches - before.context_switches,
+            ])
         })();
         // The other thread must not wait for a further turn.
         is_over.store(true, Ordering::SeqCst);
@@ -51,7 +59,9 @@ pub fn measure(duration: Duration) -> io::Result<Option<CrossCoreCall>> {
     let [caller, callee] = std::thread::scope(|scope| {
         let caller = scope.spawn(|| take_turns(first, &reply, &request));
         let callee = scope.spawn(|| take_turns(second, &request, &reply));
-        [caller, callee].map(|thread| thread.join().map_err(|_| io::Error::other("a waking thread panicked"))?)
+        [caller, callee].map(|thread| {
+            thread.join().map_err(|_| io::Error::other("a waking thread panicked"))?
+        })
     });
     let ([calls, caller_us, caller_sleeps], [_, callee_us, callee_sleeps]) = (caller?, callee?);
     let mean = |total: u64| total as f64 / calls as f64;
@@ -75,7 +85,10 @@ mod tests {
         let allowed = sys::thread_affinity().expect("the cores");
         let call = measure(Duration::from_millis(50)).expect("a measurement");
         assert_eq!(call.is_some(), allowed.count() > 1);
-        assert!(call.is_none_or(|call| call.elapsed_us > 0.0 && call.cpu_us.is_finite()), "{call:?}");
+        assert!(
+            call.is_none_or(|call| call.elapsed_us > 0.0 && call.cpu_us.is_finite()),
+            "{call:?}"
+        );
         let core = (0..CpuSet::MAX_CPU).find(|core| allowed.is_set(*core)).expect("a core");
         sys::pin_to_core(core).expect("an allowed core");
         assert!(measure(Duration::ZERO).expect("no measurement").is_none());

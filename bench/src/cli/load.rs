@@ -437,7 +437,11 @@ impl LoadArgs {
     /// A closed loop with large batches that writes `bytes` of record values.
     pub fn prefill_workload(&self, topic: &TopicSpec, bytes: u64) -> Workload {
         Workload {
-            producers: self.producers.clamp(1, 4),
+            producers: if self.read_from == ReadFrom::Prefill {
+                4
+            } else {
+                self.producers.clamp(1, 4)
+            },
             in_flight: 5,
             load_model: LoadModel::Closed,
             batch_bytes: (self.batch_size as usize).max(128 << 10),

@@ -345,7 +345,12 @@ impl StartArgs {
             }
             TargetSpec::Address(address) => {
                 let (label, address) = (address.clone(), address.clone());
-                return Ok(RunningTarget { label, address, broker: None, kafka_cache: self.kafka_cache.clone() });
+                return Ok(RunningTarget {
+                    label,
+                    address,
+                    broker: None,
+                    kafka_cache: self.kafka_cache.clone(),
+                });
             }
             _ if let Some(brokers) = self.cluster => {
                 self.open_cluster(target, brokers, &directory)?
@@ -388,7 +393,12 @@ impl StartArgs {
             broker.label = format!("{} ({})", broker.label, program.display());
         }
         let (label, address) = (broker.label.clone(), broker.address.clone());
-        Ok(RunningTarget { label, address, broker: Some(broker), kafka_cache: self.kafka_cache.clone() })
+        Ok(RunningTarget {
+            label,
+            address,
+            broker: Some(broker),
+            kafka_cache: self.kafka_cache.clone(),
+        })
     }
 
     /// The millrace program of a target, if one was chosen.

@@ -306,7 +306,8 @@ impl ClientFactory<'_> {
                 let first = pool.consumers.len();
                 for (address, served) in &sources {
                     let assigned = assignment.iter().filter(|id| served.binary_search(id).is_ok());
-                    let assigned = assigned.filter_map(|id| Some((*id, *positions.get(id)?))).collect();
+                    let assigned =
+                        assigned.filter_map(|id| Some((*id, *positions.get(id)?))).collect();
                     self.connect_consumer(pool, &codec, address, assigned)?;
                 }
                 joined.push((group.clone(), member, first..pool.consumers.len()));

@@ -249,7 +249,8 @@ impl<'w> Driver<'w> {
         }
         self.members_wake_ns = u64::MAX;
         for (member, consumers) in &mut self.clients.members {
-            let offsets = self.clients.consumers[consumers.clone()].iter().flat_map(Consumer::offsets);
+            let offsets =
+                self.clients.consumers[consumers.clone()].iter().flat_map(Consumer::offsets);
             let next_ns = member
                 .send_due_requests(now_ns, offsets, &self.poll)
                 .map_err(|error| format!("group coordinator: {error}"))?;

@@ -19,7 +19,8 @@ pub fn fetch_sources(
     if workload.fetch_from == FetchFrom::Leader {
         return Ok(target.partitions_by_leader.clone());
     }
-    let needs = |what: String| RunError::Incompatible(format!("--fetch-from follower needs {what}"));
+    let needs =
+        |what: String| RunError::Incompatible(format!("--fetch-from follower needs {what}"));
     if target.fetch_version < FOLLOWER_FETCH_VERSION_MIN {
         return Err(needs(format!("version {FOLLOWER_FETCH_VERSION_MIN} of Fetch")));
     }

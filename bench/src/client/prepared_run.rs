@@ -32,9 +32,12 @@ impl<'w> PreparedRun<'w> {
         kafka_cache: Option<&Path>,
     ) -> Result<Self, RunError> {
         match client {
-            ClientKind::Java => {
-                Ok(Self::Java(Box::new(java::Driver::new(workload, target, broker_pids, kafka_cache)?)))
-            }
+            ClientKind::Java => Ok(Self::Java(Box::new(java::Driver::new(
+                workload,
+                target,
+                broker_pids,
+                kafka_cache,
+            )?))),
             ClientKind::Builtin => {
                 Ok(Self::Builtin(Box::new(Driver::new(workload, target, broker_pids)?)))
             }

@@ -26,7 +26,8 @@ impl<'e> EventWaiter<'e> {
 
     pub fn wait(&mut self) -> io::Result<()> {
         let Some(ring) = &mut self.ring else { return self.eventfd.read_exact(&mut [0; 8]) };
-        let read = opcode::Read::new(types::Fd(self.eventfd.as_raw_fd()), COUNTER.as_ptr().cast(), 8);
+        let read =
+            opcode::Read::new(types::Fd(self.eventfd.as_raw_fd()), COUNTER.as_ptr().cast(), 8);
         // SAFETY: the buffer is static, has 8 bytes, and is accessed only by the kernel.
         unsafe { ring.submission().push(&read.build()) }.map_err(io::Error::other)?;
         loop {

@@ -41,7 +41,10 @@ fn invalid_command_lines_are_rejected_with_a_reason() {
         (&["run", "--millrace", "--read-from", "prefill"], "needs --prefill"),
         (&["run", "--millrace", "--client", "java", "--rate", "max"], "constant --rate"),
         (&["run", "--millrace", "--client", "java", "--consumers", "2"], "one consumer"),
-        (&["run", "--millrace", "--client", "java", "--fetch-from", "follower"], "--client builtin"),
+        (
+            &["run", "--millrace", "--client", "java", "--fetch-from", "follower"],
+            "--client builtin",
+        ),
         (&["knee", "--bootstrap", "h:1"], "--budget"),
         (&["knee", "--bootstrap", "h:1", "--budget", "p99=1ms", "--from", "0"], "--from"),
         (&["verify", "--bootstrap", "h:1", "--kill-every", "1s"], "--kill-every"),

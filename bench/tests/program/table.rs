@@ -70,7 +70,10 @@ fn notes_compare_the_median_and_the_overhead_with_a_variant() {
     let (status, rows) = run_table("table-notes", &[scenario]);
     assert_eq!(status, Some(0), "{rows:?}");
     let notes = &rows[0][6];
-    assert!(notes.starts_with("p50, ms: ") && notes.contains("against 0.00 cross-shard"), "{rows:?}");
+    assert!(
+        notes.starts_with("p50, ms: ") && notes.contains("against 0.00 cross-shard"),
+        "{rows:?}"
+    );
 }
 
 #[test]

@@ -100,10 +100,16 @@ fn members_with_the_consumer_protocol_read_each_record_once() {
 
 #[test]
 fn consumers_of_a_cluster_read_each_record_once() {
-    for consumers in [["--groups=1", "--fetch-from=leader"], ["--groups=0", "--fetch-from=follower"]] {
-        let mut flags = vec!["--cluster=3", "--replication-factor=3", "--partitions=6", "--rate=300"];
+    for consumers in
+        [["--groups=1", "--fetch-from=leader"], ["--groups=0", "--fetch-from=follower"]]
+    {
+        let mut flags =
+            vec!["--cluster=3", "--replication-factor=3", "--partitions=6", "--rate=300"];
         flags.extend(["--producers=3", "--consumers=2", "--warmup=0s", "--duration=300ms"]);
-        flags.extend(["--millrace-override=offsets.topic.num.partitions=1", "--fetch-max-wait=50ms"]);
+        flags.extend([
+            "--millrace-override=offsets.topic.num.partitions=1",
+            "--fetch-max-wait=50ms",
+        ]);
         flags.extend(["--millrace-override=replica.fetch.wait.max.ms=50"]);
         flags.extend(consumers);
         let run = || broker::run_with_broker("cluster-consumers", &flags);
@@ -120,7 +126,10 @@ fn prefilled_records_are_read_once_and_end_the_run() {
     let flags = ["--producers=0", "--consumers=2", "--partitions=3", "--prefill=4MiB"];
     let flags = [&flags[..], &["--read-from=prefill", "--warmup=100ms", "--duration=10m"]].concat();
     let (result, text) = broker::run_with_broker("prefill-once", &flags);
-    assert!(text.contains(&format!("prefilled {} records", result["consume"]["records"])), "{text}");
+    assert!(
+        text.contains(&format!("prefilled {} records", result["consume"]["records"])),
+        "{text}"
+    );
     assert!(result["measured_s"].as_f64().expect("a number") < 600.0, "{text}");
 }
 

@@ -175,6 +175,19 @@ def hlog(context):
         context.note(f"{tag}: {total} values, p50 {latency['p50']} us, max {latency['max']} us")
 
 
+@check("bench: the Java clients acknowledge and read every scheduled record", needs=("jars",), stage=FRESH, long=True, seconds=400,
+       targets=MILLRACE)
+def java_clients(context):
+    provision.package("mvn", "maven")
+    with context.fresh() as broker:
+        out = context.work / "run"
+        bench("scenario", "java", "--bootstrap", broker.bootstrap, "--kafka-cache", provision.CACHE / "bench-kafka", "--rate", "500",
+              "--warmup", "1s", "--duration", "2s", "--out", out, seconds=380)
+    result = json.loads((out / "result.json").read_text())
+    counts = [result[part]["latency_us"]["count"] for part in ("produce", "end_to_end")]
+    expect(counts == [1000, 1000] and result["errors"] == 0, f"{counts} latencies and {result['errors']} errors")
+
+
 @check("bench: scenario disk-full stops writing and finds every acknowledged record", needs=("loop",), stage=FRESH,
        seconds=90, targets=MILLRACE, quick=False)
 def disk_full(context):

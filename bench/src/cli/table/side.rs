@@ -98,7 +98,8 @@ impl Side {
             matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;
         self.has_many_files = load.partitions >= Some(LEFTOVER_PARTITIONS_MIN);
         let replicas = load.partitions.unwrap_or(1).saturating_mul(load.replication_factor.into());
-        let is_expensive = load.prefill != repeated_prefill(&load) || replicas >= EXPENSIVE_REPLICAS_MIN;
+        let is_expensive =
+            load.prefill != repeated_prefill(&load) || replicas >= EXPENSIVE_REPLICAS_MIN;
         if deletes_slowly || is_expensive || load.topic.is_some() {
             self.row_topic = Some(load.topic_spec().name);
         }

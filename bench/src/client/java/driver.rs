@@ -95,7 +95,10 @@ impl<'w> Driver<'w> {
                 break;
             }
             let wake_ns = progress.wake_ns(now_ns, &self.recorder.window);
-            sleep(Duration::from_nanos(wake_ns.saturating_sub(self.clock.now_ns())).min(EVENT_DELAY_MAX));
+            sleep(
+                Duration::from_nanos(wake_ns.saturating_sub(self.clock.now_ns()))
+                    .min(EVENT_DELAY_MAX),
+            );
         }
         let mut finished = progress.finish(&mut self.recorder);
         if let Some((first, last)) = first.zip(last) {
@@ -127,7 +130,9 @@ impl<'w> Driver<'w> {
         let deadline_ns = recorder.window.end + self.workload.timeout_ns + EXIT_TIMEOUT_NS;
         while !self.is_finished {
             match next_event(&self.process)? {
-                None if now_ns > deadline_ns => return Err("they have not sent all records in time".into()),
+                None if now_ns > deadline_ns => {
+                    return Err("they have not sent all records in time".into());
+                }
                 None => break,
                 Some(Event::Acked { scheduled_ns, sent_ns, at_ns, bytes }) => {
                     let (sent_ns, acked_ns) = (*begin_ns + sent_ns, *begin_ns + at_ns);
@@ -176,7 +181,8 @@ fn await_ready(process: &JavaProcess) -> Result<(), String> {
 
 /// The number of values, and each value after its length.
 fn encode_values(workload: &Workload) -> Vec<u8> {
-    let values = ValuePool::new(&workload.sizes, workload.payload, 1, &mut Prng::new(workload.seed));
+    let values =
+        ValuePool::new(&workload.sizes, workload.payload, 1, &mut Prng::new(workload.seed));
     let mut bytes = (values.len() as u32).to_be_bytes().to_vec();
     for value in (0..values.len()).map(|index| values.value(index)) {
         bytes.extend((value.len() as u32).to_be_bytes());

@@ -4,10 +4,22 @@
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event {
     Ready,
-    Acked { scheduled_ns: u64, sent_ns: u64, at_ns: u64, bytes: u64 },
-    Consumed { scheduled_ns: u64, at_ns: u64, bytes: u64 },
+    Acked {
+        scheduled_ns: u64,
+        sent_ns: u64,
+        at_ns: u64,
+        bytes: u64,
+    },
+    Consumed {
+        scheduled_ns: u64,
+        at_ns: u64,
+        bytes: u64,
+    },
     /// With the requests that were sent after the warm-up.
-    Finished { produce_requests: u64, fetch_requests: u64 },
+    Finished {
+        produce_requests: u64,
+        fetch_requests: u64,
+    },
     Failed(String),
 }
 
@@ -19,7 +31,12 @@ impl Event {
         let mut next = || numbers.next()?.parse().ok();
         Some(match name {
             "ready" => Self::Ready,
-            "acked" => Self::Acked { scheduled_ns: next()?, sent_ns: next()?, at_ns: next()?, bytes: next()? },
+            "acked" => Self::Acked {
+                scheduled_ns: next()?,
+                sent_ns: next()?,
+                at_ns: next()?,
+                bytes: next()?,
+            },
             "consumed" => Self::Consumed { scheduled_ns: next()?, at_ns: next()?, bytes: next()? },
             "finished" => Self::Finished { produce_requests: next()?, fetch_requests: next()? },
             "failed" => Self::Failed(rest.to_owned()),
@@ -36,7 +53,10 @@ mod tests {
     fn only_complete_events_are_parsed() {
         let acked = Event::Acked { scheduled_ns: 1, sent_ns: 2, at_ns: 3, bytes: 4 };
         assert_eq!(Event::parse("acked 1 2 3 4"), Some(acked));
-        assert_eq!(Event::parse("failed no such topic"), Some(Event::Failed("no such topic".into())));
+        assert_eq!(
+            Event::parse("failed no such topic"),
+            Some(Event::Failed("no such topic".into()))
+        );
         for line in ["acked 1 2 3", "consumed 1 x 3", "[warning] no large pages", ""] {
             assert_eq!(Event::parse(line), None, "{line}");
         }

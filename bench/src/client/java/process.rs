@@ -78,7 +78,9 @@ fn compile(libraries: &Path) -> io::Result<PathBuf> {
     fs::write(&source, SOURCE)?;
     let mut javac = Command::new("javac");
     let output = javac.args(["-proc:none", "-cp"]).arg(libraries.join("*")).arg(source).output();
-    let output = output.map_err(|error| io::Error::other(format!("javac does not start: {error} (install a JDK)")))?;
+    let output = output.map_err(|error| {
+        io::Error::other(format!("javac does not start: {error} (install a JDK)"))
+    })?;
     if !output.status.success() {
         return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)));
     }

@@ -12,6 +12,7 @@ const CONSTANT_RATE_TOLERANCE: f64 = 0.02;
 /// millrace keeps up to this much of each partition only in its write-ahead log.
 const POSTPONED_PARTITION_BYTES: f64 = 1024.0 * 1024.0;
 const LATENCY_TITLE: &str = "p99, ms";
+const WRITTEN_TITLE: &str = "written";
 /// Longer reasons are shortened. Standard error has the whole text.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -54,7 +55,7 @@ const COLUMNS: [Column; 4] = [
     Column { title: "MB/s", more_is_better: true, read: |run| Some(throughput(run)? / 1e6) },
     Column { title: "CPU, s/GB", more_is_better: false, read: cpu_s_per_gb },
     Column { title: LATENCY_TITLE, more_is_better: false, read: p99_ms },
-    Column { title: "written", more_is_better: false, read: written_per_byte },
+    Column { title: WRITTEN_TITLE, more_is_better: false, read: written_per_byte },
 ];
 
 /// Batches count as they are sent and stored, so compression does not inflate the figures.
@@ -140,7 +141,19 @@ fn cell(column: &Column, results: &RowResults) -> String {
         return String::new();
     }
     let is_constant = column.more_is_better && results.runs[0].iter().all(has_constant_rate);
-    format_pairs(&results.pairs(column.read), column.more_is_better, is_constant)
+    let pairs = results.pairs(column.read);
+    let is_awaited = column.title == WRITTEN_TITLE
+        && results.runs[0].iter().any(|run| run.broker.writes_awaited);
+    format_pairs(
+        if is_awaited { without_first(&pairs) } else { &pairs },
+        column.more_is_better,
+        is_constant,
+    )
+}
+
+/// The first run of a row also awaits the postponed writes of the row's warm-up. A ratio needs two pairs.
+fn without_first(pairs: &[(f64, f64)]) -> &[(f64, f64)] {
+    &pairs[usize::from(pairs.len() > 2)..]
 }
 
 fn format_pairs(pairs: &[(f64, f64)], more_is_better: bool, is_constant: bool) -> String {
@@ -252,6 +265,13 @@ mod tests {
     fn constant_rate_has_a_ratio_only_if_a_target_falls_behind() {
         assert_eq!(format_pairs(&[(60.0, 60.1), (60.0, 60.1)], true, true), "60.0 (fixed)");
         assert_eq!(format_pairs(&[(30.0, 60.0), (30.0, 60.1)], true, true), "**30.0 (0.50)**");
+    }
+
+    #[test]
+    fn first_pair_is_left_out_only_if_a_ratio_remains() {
+        let pairs = [(4.0, 1.0), (2.0, 1.0), (3.0, 1.0)];
+        assert_eq!(without_first(&pairs), &pairs[1..]);
+        assert_eq!(without_first(&pairs[..2]), &pairs[..2]);
     }
 
     #[test]

@@ -245,6 +245,7 @@ impl<E: Env> Driver<E> {
             Effect::ApplyImage(image) => self.client.set_image(image),
             Effect::DiskFull => self.disks.report_full(),
             Effect::PrioritizeOpen(dir) => self.storage.prioritize_open(&dir),
+            Effect::Cache(range) => self.storage.cache_written(*range),
             Effect::MovePartition(started) => {
                 let (storage, client) = (self.storage.clone(), self.client.clone());
                 self.env.spawn(log_dir_move::run(storage, client, *started));

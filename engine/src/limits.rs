@@ -303,6 +303,12 @@ pub const INDEX_INTERVAL_BYTES_MIN: u32 = bound(32 * 1024, 2 * 1024);
 /// Bytes at the end of a partition that stay in memory for consumers even if memory is short.
 pub const TAIL_CACHE_BYTES: u64 = bound(1024 * 1024, 32 * 1024);
 
+/// Time between two replicated appends whose stages a shard measures. Milliseconds.
+pub const REPLICATION_SAMPLE_INTERVAL_MS: u64 = 10;
+
+/// Records are offered to the read cache in aligned ranges of their segment that have a multiple of this size. Bytes.
+pub const CACHED_WRITE_BYTES: u64 = bound(2 * 1024 * 1024, 16 * 1024);
+
 /// A partition that has not been read for this many milliseconds keeps only [`TAIL_CACHE_BYTES`] in memory. This is longer than
 /// the default session timeout of consumers, so their successors still find the records in memory.
 pub const UNREAD_MS: u64 = 60_000;

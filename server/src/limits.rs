@@ -81,6 +81,9 @@ pub const UNPROVEN_READER_MEMORY_DIVISOR: usize = 4;
 /// fetches on the others are not cancelled, so they must expire soon. Milliseconds.
 pub const DELAYED_FETCH_MS_MAX: u64 = 1_000;
 
+/// How long a new high watermark waits for records with which it can be sent to a follower that consumers read from. Milliseconds.
+pub const HIGH_WATERMARK_DELAY_MS: u64 = 2;
+
 /// Part of the response memory for followers, if the broker belongs to a cluster.
 pub const FOLLOWER_MEMORY_DIVISOR: usize = 4;
 

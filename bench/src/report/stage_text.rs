@@ -60,6 +60,14 @@ pub fn produce_lines(result: &RunResult, stages: &ProduceBreakdown) -> Vec<Strin
         let p999 = format::micros(stages.total_us.p999);
         lines.push(format!("  broker p99.9 ({p999}) by stage: {tail}"));
     }
+    if let Some(mean) = stages.replication {
+        lines.push(format!(
+            "  mean time from an append: sent to all followers {}, flushed by the leader {}, by all replicas {}",
+            format::micros(mean.sent_us),
+            format::micros(mean.leader_flushed_us),
+            format::micros(mean.acknowledged_us),
+        ));
+    }
     if let Some(each) = stages.overhead_per_request {
         lines.push(format!(
             "  per request: {} wake-ups, {} system calls, {} messages between shards",

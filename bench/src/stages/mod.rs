@@ -11,6 +11,7 @@ pub mod overhead;
 pub mod percentiles;
 pub mod poller;
 pub mod produce_breakdown;
+pub mod replication;
 pub mod response;
 pub mod window;
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::interval_histogram::IntervalHistogram;
 use super::overhead::Overhead;
 use super::percentiles::{LatencyPercentiles, to_micros};
+use super::replication::ReplicationTimes;
 use super::response::SlowRequestEntry;
 use super::window::StageWindow;
 use crate::units::format;
@@ -26,6 +27,8 @@ pub struct ProduceBreakdown {
     pub slowest: Vec<SlowRequest>,
     /// Everything that the broker did in the window, also for fetches, divided by `requests`.
     pub overhead_per_request: Option<Overhead>,
+    /// `None` unless appends have waited for followers.
+    pub replication: Option<ReplicationTimes>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -124,6 +127,7 @@ impl ProduceBreakdown {
             by_stage: window.stages.iter().zip(&window.by_stage).map(stage).collect(),
             p999_attribution: TailAttribution::of(window),
             overhead_per_request: window.overhead.map(|total| total.per(window.total.count())),
+            replication: window.replication.means(),
             slowest: window
                 .slowest
                 .iter()

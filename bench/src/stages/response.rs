@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::http;
 use super::overhead::Overhead;
+use super::replication::ReplicationTotals;
 
 const VERSION: u32 = 1;
 
@@ -22,6 +23,8 @@ pub struct StagesResponse {
     pub fetch: Option<FetchStagesResponse>,
     /// Since the broker's start.
     pub overhead: Option<Overhead>,
+    #[serde(default)]
+    pub replication: ReplicationTotals,
 }
 
 #[derive(Clone, Debug, Deserialize)]

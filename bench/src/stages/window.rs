@@ -3,6 +3,7 @@
 use super::fetch_window::FetchWindow;
 use super::interval_histogram::{IntervalHistogram, interval_histograms};
 use super::overhead::Overhead;
+use super::replication::ReplicationTotals;
 use super::response::{SlowRequestEntry, StagesResponse};
 
 const SLOW_REQUESTS_MAX: usize = 4_096;
@@ -19,6 +20,7 @@ pub struct StageWindow {
     pub fetch: Option<FetchWindow>,
     /// `None` if the broker does not report it.
     pub overhead: Option<Overhead>,
+    pub replication: ReplicationTotals,
 }
 
 impl StageWindow {
@@ -44,6 +46,7 @@ impl StageWindow {
             slowest,
             begin_ns: from.now_ns,
             overhead: to.overhead.zip(from.overhead).map(|(to, from)| to.zip(from, |a, b| a - b)),
+            replication: to.replication.zip(from.replication, u64::saturating_sub),
             fetch: from
                 .fetch
                 .as_ref()
@@ -71,6 +74,7 @@ impl StageWindow {
             histogram.merge(more);
         }
         self.total.merge(&other.total);
+        self.replication = self.replication.zip(other.replication, u64::saturating_add);
         self.overhead =
             self.overhead.zip(other.overhead).map(|(own, more)| own.zip(more, |a, b| a + b));
         if let (Some(fetch), Some(more)) = (&mut self.fetch, &other.fetch) {

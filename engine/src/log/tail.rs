@@ -76,6 +76,12 @@ impl Tail {
         self.chunks.len().saturating_sub(1) * CHUNK_BYTES + last
     }
 
+    /// Position of the first byte in memory, which may be within a batch.
+    #[must_use]
+    pub fn memory_start(&self) -> u64 {
+        self.chunks_start
+    }
+
     /// The first batch that can be read from memory.
     #[must_use]
     pub fn first_batch(&self) -> Option<&BatchPosition> {

@@ -137,7 +137,7 @@ impl Drop for Lease {
     fn drop(&mut self) {
         // SAFETY: references to the bytes borrow from the frame's only lease.
         let offered = unsafe { self.0.offer() };
-        // The same call has succeeded in `EmptyBlock::prefault`.
+        // The same call has succeeded in `EmptyBlock::prefault` or `EmptyBlock::fill`.
         drop(offered);
         self.0.is_leased.store(false, Ordering::Release);
     }
@@ -196,6 +196,27 @@ impl EmptyBlock {
         unsafe { self.0.touch() };
         // SAFETY: as above.
         unsafe { self.0.offer() }
+    }
+
+    /// Copies the content into the block, which may take page faults.
+    ///
+    /// # Errors
+    /// The kernel does not support `MADV_FREE`.
+    ///
+    /// # Panics
+    /// If the content has another length than the block.
+    pub fn fill(self, content: &[Bytes]) -> io::Result<DiscardableBlock> {
+        // SAFETY: `self` is the only way to the frame.
+        unsafe { self.0.offer() }?;
+        let mut block = self.into_writable();
+        let mut rest = block.bytes();
+        for slice in content {
+            let (target, later) = rest.split_at_mut(slice.len());
+            target.copy_from_slice(slice);
+            rest = later;
+        }
+        assert!(rest.is_empty());
+        Ok(block.finish())
     }
 
     /// Keeps the kernel from discarding the block until it is filled.

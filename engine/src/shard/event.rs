@@ -213,6 +213,21 @@ pub enum Effect {
     PrioritizeOpen(Arc<Path>),
     /// Start to move a partition to another log directory.
     MovePartition(Box<StartedMove>),
+    /// Offer the read cache what has just been written.
+    Cache(Box<WrittenRange>),
+}
+
+/// Bytes of a segment file that never change.
+#[derive(Debug)]
+pub struct WrittenRange {
+    /// The directory of the partition.
+    pub dir: Arc<Path>,
+    /// Base offset of the segment.
+    pub segment: Offset,
+    /// Position of the first byte in the file.
+    pub position: u64,
+    /// The bytes, in order.
+    pub slices: Vec<Bytes>,
 }
 
 /// Work that takes time and runs next to the shard. Each job ends with an [`Event`].

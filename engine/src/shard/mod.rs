@@ -28,7 +28,7 @@ pub use coordinators::{controller_host, metadata_follower};
 pub use fetch::{purgatory, query, read};
 pub use maintenance::{checkpoint, cleaner, housekeeping, log_dir_moves, scrub};
 pub use partitions::{memory_budget, opening, reconcile, recovery, truncation};
-pub use replication::{in_sync, leadership, record_deletions, replica_changes};
+pub use replication::{in_sync, leadership, record_deletions, replica_changes, timeline};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -192,6 +192,7 @@ pub struct Shard {
     last_iteration: Nanos,
     checkpointing: Checkpointing,
     in_sync: InSyncChanges,
+    timeline: timeline::Timeline,
     deletions: RecordDeletions,
     replica_changes: ReplicaChangeLog,
     scrubbing: Scrubbing,
@@ -298,6 +299,7 @@ impl Shard {
             last_iteration: Nanos::default(),
             checkpointing: Checkpointing::new(recovery_points, has_old_wal),
             in_sync: InSyncChanges::default(),
+            timeline: timeline::Timeline::default(),
             deletions: RecordDeletions::default(),
             replica_changes: ReplicaChangeLog::default(),
             scrubbing: Scrubbing::default(),
@@ -330,7 +332,7 @@ impl Shard {
     /// Processes one event.
     pub fn on_event(&mut self, now: Clock, event: Event, effects: &mut Vec<Effect>) {
         self.stages.end(&event);
-        self.commits.note_time(now.monotonic);
+        self.commits.begin_event(now.monotonic);
         match event {
             Event::Call(caller, call) => self.on_call(now, caller, call, effects),
             Event::Committed(result) => self.on_committed(now, result, effects),

@@ -1,6 +1,7 @@
 //! Counters and gauges of a shard.
 
 use super::cleaner::CleanerStats;
+use super::timeline::ReplicationTimes;
 use super::{CommitStrategy, PartitionState, Shard};
 use crate::metadata::topics::NO_LEADER;
 use crate::transaction::TransactionStats;
@@ -19,6 +20,8 @@ pub struct ReplicationStats {
     pub leaderless: usize,
     /// Whether the controllers have fenced this broker.
     pub is_fenced: bool,
+    /// How long appends take to reach the replicas.
+    pub times: ReplicationTimes,
 }
 
 /// The counters and gauges of a shard at one moment.
@@ -115,7 +118,11 @@ impl Shard {
         let node_id = self.settings.node_id;
         let own = self.image.cluster.broker(node_id);
         let is_fenced = own.is_some_and(|broker| broker.fenced);
-        let mut stats = ReplicationStats { is_fenced, ..ReplicationStats::default() };
+        let mut stats = ReplicationStats {
+            is_fenced,
+            times: self.timeline.totals(),
+            ..ReplicationStats::default()
+        };
         if self.settings.shard == 0 {
             let partitions = self.image.topics.iter().flat_map(|topic| &topic.partitions);
             stats.leaderless = partitions.filter(|image| image.leader == NO_LEADER).count();

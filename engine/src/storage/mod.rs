@@ -39,7 +39,7 @@ use write::shared_flush::SharedFlush;
 use crate::io::shortage::Shortage;
 use crate::io::{Env, lacks_resources};
 use crate::log::offset_checkpoint::LogOffsets;
-use crate::shard::event::{Event, Job, StorageError};
+use crate::shard::event::{Event, Job, StorageError, WrittenRange};
 use crate::types::{LogId, Offset, ShardId};
 
 /// Settings of a shard's storage.
@@ -59,7 +59,7 @@ pub struct StorageSettings {
     pub may_have_holes: bool,
     /// Offsets below which everything had been flushed before this start, from the checkpoint files.
     pub recovery_points: Arc<LogOffsets>,
-    /// Limit for cached indexes, and for data that is read ahead. Bytes, each.
+    /// Limit for cached indexes, for data that is read ahead, and for records that wait to be copied to the read cache. Bytes, each.
     pub cache_bytes: usize,
     /// Limit for the read cache, whose memory the kernel can take back. Bytes.
     pub read_cache_bytes: usize,
@@ -137,6 +137,7 @@ impl<E: Env> Storage<E> {
                 env.clone(),
                 Rc::clone(&read_queue),
                 settings.read_cache_bytes,
+                settings.cache_bytes,
             ),
             read_queue,
             env,
@@ -229,6 +230,12 @@ impl<E: Env> Storage<E> {
         let incarnation = self.0.partition_dirs.acquire(dir).incarnation;
         self.0.open_permits.prioritize(incarnation);
         self.0.scan_permits.prioritize(incarnation);
+    }
+
+    /// Copies what has just been written to the read cache, if a processor has time for that.
+    pub fn cache_written(&self, range: WrittenRange) {
+        let incarnation = self.0.partition_dirs.acquire(&range.dir).incarnation;
+        self.0.read_cache.add_written((incarnation, range.segment), range.position, range.slices);
     }
 
     /// Number of files that are kept open.

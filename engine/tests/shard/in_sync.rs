@@ -289,7 +289,16 @@ fn changes(
     since: u64,
     deadline: u64,
 ) -> Option<(Vec<TopicPartition>, u64)> {
-    shard.call(at, 600, GetReplicaChanges { follower, since, deadline: Nanos(deadline) });
+    shard.call(
+        at,
+        600,
+        GetReplicaChanges {
+            follower,
+            since,
+            deadline: Nanos(deadline),
+            wants_high_watermarks: false,
+        },
+    );
     taken_changes(shard)
 }
 

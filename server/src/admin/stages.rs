@@ -44,6 +44,16 @@ pub(super) struct StagesResponse {
     slowest: Vec<SlowRequest>,
     fetch: FetchStages,
     overhead: Overhead,
+    replication: Replication,
+}
+
+/// Totals of a sample of the appends that have waited for followers, since the start.
+#[derive(Default, Serialize)]
+struct Replication {
+    samples: u64,
+    sent_ns: u64,
+    leader_flushed_ns: u64,
+    acknowledged_ns: u64,
 }
 
 /// What all shards have done since the start in order to coordinate.
@@ -205,11 +215,16 @@ impl StagesResponse {
         // The earliest report, so that a later query with this time misses no request of any shard.
         let now = reports.iter().map(|report| report.now).min().unwrap_or_default();
         let fetch = FetchStages::new(&reports);
-        let mut overhead = Overhead::default();
+        let (mut overhead, mut replication) = (Overhead::default(), Replication::default());
         for ShardReport { shard, histograms, slowest: of_shard, stats, .. } in reports {
             overhead.wake_ups += stats.wake_ups;
             overhead.system_calls += stats.system_calls;
             overhead.cross_shard_messages += stats.cross_shard_messages;
+            let times = stats.replication.times;
+            replication.samples += times.samples;
+            replication.sent_ns += times.sent_ns;
+            replication.leader_flushed_ns += times.leader_flushed_ns;
+            replication.acknowledged_ns += times.acknowledged_ns;
             merged.merge(&histograms);
             shards.push(ShardProduceSnapshot {
                 shard,
@@ -225,6 +240,7 @@ impl StagesResponse {
             node_id,
             now_ns: now.0,
             overhead,
+            replication,
             stages: PRODUCE_STAGES,
             merged: ProduceSnapshot::from(&merged),
             shards,

@@ -126,9 +126,13 @@ fn follower_id(request: &FetchRequest) -> Option<FollowerId> {
 
 /// The rack of a consumer that may be referred to a follower.
 fn rack<E: Env>(ctx: &Broker<E>, request: &FetchRequest) -> Option<Arc<str>> {
-    let cluster = ctx.config.cluster.as_ref()?;
-    let is_known = cluster.replication.rack_aware_reads && !request.rack_id.is_empty();
+    let is_known = refers_consumers(ctx) && !request.rack_id.is_empty();
     is_known.then(|| Arc::from(request.rack_id.as_str()))
+}
+
+/// Whether leaders refer consumers to followers.
+fn refers_consumers<E: Env>(ctx: &Broker<E>) -> bool {
+    ctx.config.cluster.as_ref().is_some_and(|cluster| cluster.replication.rack_aware_reads)
 }
 
 fn bounds<E: Env>(

@@ -184,6 +184,9 @@ impl Shard {
             Acks::All if end > partition.offsets.high_watermark() => {
                 partition.acks.wait_for_all(end, waiter);
                 self.in_sync.expect_timeout(deadline);
+                if deadline != Nanos::NEVER {
+                    self.timeline.appended(now.monotonic, id, end, deadline);
+                }
             }
             Acks::None | Acks::Leader | Acks::All => return Some(Ok(appended)),
         }

@@ -5,9 +5,9 @@ use millrace_formats::splitmix;
 use crate::limits::{FLUSH_BYTES, URGENT_FLUSH_BYTES};
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
-use crate::shard::event::{Effect, Job, StorageError, WritePriority, WrittenSegment};
+use crate::shard::event::{Effect, Job, StorageError, WritePriority, WrittenRange, WrittenSegment};
 use crate::shard::{PartitionState, PendingAppend, Shard};
-use crate::types::TopicPartition;
+use crate::types::{Offset, TopicPartition};
 
 /// How many bytes of a partition only the write-ahead log may have. Partitions that grow at the same rate would otherwise all be flushed
 /// at once, and commits would wait for a write of each shard.
@@ -93,7 +93,9 @@ impl Shard {
         }
         let mut bytes = 0;
         for write in written {
-            bytes += partition.write_completed(write.segment, write.end, write.end_offset);
+            let gained = partition.write_completed(write.segment, write.end, write.end_offset);
+            bytes += gained;
+            effects.extend(offer_to_cache(partition, write.segment, gained));
         }
         let is_catching_up = partition.is_catching_up();
         let end = partition.written_offset();
@@ -149,6 +151,14 @@ impl Shard {
             self.complete_append(now, id, waiter, Err(AppendError::Storage), effects);
         }
     }
+}
+
+/// What the read cache can take after the file of a segment has gained this many bytes.
+fn offer_to_cache<W>(partition: &Partition<W>, segment: Offset, gained: u64) -> Option<Effect> {
+    let open = partition.open_segments().find(|open| open.base_offset == segment)?;
+    let (position, slices) = open.newly_cacheable(gained)?;
+    let dir = partition.dir.clone();
+    Some(Effect::Cache(Box::new(WrittenRange { dir, segment, position, slices })))
 }
 
 /// Writes the end of a log to its segment files. The active file is truncated to its content, unless space is

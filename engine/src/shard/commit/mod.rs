@@ -123,13 +123,12 @@ impl CommitPipeline {
         }
     }
 
-    /// Lets the arrivals of different shards be compared.
-    pub(super) fn note_time(&mut self, now: Nanos) {
-        self.last_arrival = self.last_arrival.max(now.0);
+    /// The appends of one event arrive together. The time lets the arrivals of different shards be compared.
+    pub(super) fn begin_event(&mut self, now: Nanos) {
+        self.last_arrival = (self.last_arrival + 1).max(now.0);
     }
 
     fn mark_dirty(&mut self, id: TopicPartition) {
-        self.last_arrival += 1;
         self.dirty.entry(id).or_insert(self.last_arrival);
     }
 
@@ -417,6 +416,7 @@ impl Shard {
         self.checkpointing.advanced();
         let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id) else { return };
         partition.advance_durable(end);
+        self.timeline.flushed(now.monotonic, id, end);
         self.commits.note_appends(partition);
         self.complete_acknowledged(now, id, effects);
         self.complete_delayed_fetches(id, effects);
@@ -431,9 +431,10 @@ impl Shard {
         id: TopicPartition,
         effects: &mut Vec<Effect>,
     ) {
-        while let Some(partition) = self.partition_mut(id)
+        while let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id)
             && let Some(waiter) = partition.acks.release(&partition.offsets)
         {
+            self.timeline.acknowledged(now.monotonic, id, partition.offsets.high_watermark());
             self.complete_append(now, id, waiter, Ok(()), effects);
         }
     }

@@ -80,6 +80,14 @@ impl Shard {
                     {
                         partition.last_cache_hit = Some(now.monotonic);
                     }
+                    if matches!(reader, Reader::Follower(_)) {
+                        self.timeline.sent(
+                            now.monotonic,
+                            item.partition,
+                            item.offset,
+                            part.next_offset,
+                        );
+                    }
                     bytes_left = bytes_left.saturating_sub(part.bytes);
                     needs_one &= part.bytes == 0;
                     results.push(Some(Ok(part)));

@@ -139,7 +139,8 @@ impl Shard {
         if let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id)
             && (is_short || partition.last_read.is_none_or(|read| now.ms_since(read) > UNREAD_MS))
         {
-            self.memory.release(partition, TAIL_CACHE_BYTES);
+            let keep = TAIL_CACHE_BYTES.max(partition.active().uncached_bytes());
+            self.memory.release(partition, keep);
         }
     }
 

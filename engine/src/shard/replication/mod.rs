@@ -9,6 +9,7 @@ pub mod in_sync;
 pub mod leadership;
 pub mod record_deletions;
 pub mod replica_changes;
+pub mod timeline;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -21,6 +21,8 @@ pub struct GetReplicaChanges {
     pub since: u64,
     /// When to reply even if nothing has changed.
     pub deadline: Nanos,
+    /// Whether a new high watermark ends the wait, too.
+    pub wants_high_watermarks: bool,
 }
 
 /// The reply to [`GetReplicaChanges`].
@@ -131,7 +133,11 @@ impl Shard {
             followers.refresh_idle(earlier.log_end, |id| fetched_at.get(&id).copied());
         }
         self.replica_changes.add(id);
-        if has_records {
+        let mut waiting = self.replica_changes.waiting.iter();
+        if has_records
+            || (earlier.high_watermark != offsets.high_watermark
+                && waiting.any(|(call, _)| call.wants_high_watermarks))
+        {
             self.wake_followers(Nanos::default(), effects);
         }
     }

@@ -1,7 +1,9 @@
-//! Keeps what sequential readers have read from segment files in memory that the kernel can take back.
+//! Keeps what sequential readers have read from segment files, and what was last written to them, in memory that the kernel can take back.
 //!
 //! The cache has aligned blocks of the files as they are on disk, so readers verify them like the result of any other read. It only has blocks
 //! that end within the content of their segment, which appends never change. See `docs/internals/decisions/0031-read-cache.md`.
+
+mod written;
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -15,22 +17,39 @@ use crate::limits::BLOCK_BYTES;
 use crate::memory::discardable::{DiscardableBlock, DiscardablePool, EmptyBlock};
 use crate::storage::limits::{
     READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_KEEP_MS_MIN, READ_CACHE_PREFAULT_BLOCKS,
+    READ_CACHE_WRITTEN_DIVISOR,
 };
 use crate::storage::lru_cache::LruCache;
 use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::types::{Nanos, Offset};
+use written::WrittenBlocks;
 
 /// The incarnation of a partition's directory, and the base offset of a segment.
 pub type SegmentKey = (u64, Offset);
 
+/// A segment, and the position of the first byte of a block in it.
+type BlockKey = (SegmentKey, u64);
+
 struct Entry {
-    /// Its permit is taken until the read has ended.
+    /// Its permit is taken until a read from disk has ended.
     reading: Semaphore,
-    /// `None` during the read, and if that has failed.
+    /// `None` until it is filled, and if that has failed.
     block: RefCell<Option<DiscardableBlock>>,
-    last_used: Cell<Nanos>,
+    /// `None` until a reader asks for a block that was written.
+    last_used: Cell<Option<Nanos>>,
+}
+
+impl Entry {
+    fn empty(last_used: Option<Nanos>) -> Rc<Self> {
+        let (reading, last_used) = (Semaphore::new(1), Cell::new(last_used));
+        Rc::new(Self { reading, block: RefCell::new(None), last_used })
+    }
+
+    fn is_recently_used(&self, now: Nanos) -> bool {
+        self.last_used.get().is_some_and(|used| now.ms_since(used) < READ_CACHE_KEEP_MS_MIN)
+    }
 }
 
 /// The read cache of one shard.
@@ -38,8 +57,8 @@ pub struct ReadCache<E: Env> {
     env: E,
     read_queue: Rc<ReadQueue>,
     block_bytes: usize,
-    /// By the position of their first byte.
-    entries: RefCell<LruCache<(SegmentKey, u64), Rc<Entry>>>,
+    entries: RefCell<LruCache<BlockKey, Rc<Entry>>>,
+    written: RefCell<WrittenBlocks>,
     pool: RefCell<DiscardablePool>,
     /// Blocks that can be filled without page faults.
     prefaulted: RefCell<Vec<EmptyBlock>>,
@@ -49,8 +68,13 @@ pub struct ReadCache<E: Env> {
 }
 
 impl<E: Env> ReadCache<E> {
-    /// Creates a cache that never uses more than `bytes_max`.
-    pub fn new(env: E, read_queue: Rc<ReadQueue>, bytes_max: usize) -> Rc<Self> {
+    /// Creates a cache that never uses more than `bytes_max`, and holds at most `waiting_bytes_max` of records that it has yet to copy.
+    pub fn new(
+        env: E,
+        read_queue: Rc<ReadQueue>,
+        bytes_max: usize,
+        waiting_bytes_max: usize,
+    ) -> Rc<Self> {
         let block_bytes = (bytes_max / READ_CACHE_PREFAULT_BLOCKS).max(BLOCK_BYTES);
         let block_bytes = READ_CACHE_BLOCK_BYTES_MAX.min(1 << block_bytes.ilog2());
         Rc::new(Self {
@@ -59,6 +83,10 @@ impl<E: Env> ReadCache<E> {
             block_bytes,
             // The pool limits their number.
             entries: RefCell::new(LruCache::new(usize::MAX)),
+            written: RefCell::new(WrittenBlocks::new(
+                bytes_max / READ_CACHE_WRITTEN_DIVISOR / block_bytes,
+                waiting_bytes_max.div_ceil(block_bytes),
+            )),
             pool: RefCell::new(DiscardablePool::new(
                 block_bytes,
                 bytes_max / block_bytes,
@@ -81,7 +109,7 @@ impl<E: Env> ReadCache<E> {
         for start in self.blocks(&range) {
             let Some(entry) = self.entries.borrow_mut().get(&(segment, start)) else { break };
             drop(entry.reading.acquire().await);
-            entry.last_used.set(self.env.now());
+            entry.last_used.set(Some(self.env.now()));
             let within = |position: u64| {
                 usize::try_from(position.saturating_sub(start))
                     .map_or(self.block_bytes, |at| at.min(self.block_bytes))
@@ -118,9 +146,8 @@ impl<E: Env> ReadCache<E> {
         let empty = self.prefaulted.borrow_mut().pop();
         self.prefault();
         let Some(empty) = empty else { return false };
-        let (reading, last_used) = (Semaphore::new(1), Cell::new(self.env.now()));
-        let permit = reading.acquire();
-        let entry = Rc::new(Entry { reading, block: RefCell::new(None), last_used });
+        let entry = Entry::empty(Some(self.env.now()));
+        let permit = entry.reading.acquire();
         self.entries.borrow_mut().insert((segment, start), Rc::clone(&entry), 1);
         self.loaded_bytes.update(|bytes| bytes + self.block_bytes as u64);
         let (file, read_queue, len) = (file.clone(), Rc::clone(&self.read_queue), self.block_bytes);
@@ -174,7 +201,7 @@ impl<E: Env> ReadCache<E> {
                 Err(error) => report_lack_of_memory(&error),
             }
             let (key, entry) = entries.least_recently_used()?;
-            if self.env.now().ms_since(entry.last_used.get()) < READ_CACHE_KEEP_MS_MIN {
+            if entry.is_recently_used(self.env.now()) {
                 return None;
             }
             entries.remove(&key);

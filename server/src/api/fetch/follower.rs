@@ -2,7 +2,8 @@
 //!
 //! They see records up to the end of the log, and their offsets tell the leader how far they have copied it. A broker may follow
 //! thousands of partitions in one session, so a fetch reads only those that it names, that have changed since the previous one, or that
-//! had records left. It returns as soon as there is any record, whatever `min_bytes` is.
+//! had records left. It returns as soon as there is any record, whatever `min_bytes` is. If consumers are referred to followers, it
+//! also returns soon after a high watermark has changed, because they see no record beyond that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
@@ -18,12 +19,14 @@ use millrace_engine::types::{Nanos, NodeId, ShardId, TopicPartition};
 use super::super::authorization::{Operation, Resource};
 use super::super::{Broker, RequestContext};
 use super::held_back::ThrottledReads;
-use super::{bounds, error_response, partition_response, readable_partitions, response};
+use super::{
+    bounds, error_response, partition_response, readable_partitions, refers_consumers, response,
+};
 use crate::fetch_reader::FetchReader;
 use crate::fetch_sessions::{
     FetchContext, FetchPartition, FetchedPartition, TopicKey, is_full_fetch,
 };
-use crate::limits::DELAYED_FETCH_MS_MAX;
+use crate::limits::{DELAYED_FETCH_MS_MAX, HIGH_WATERMARK_DELAY_MS};
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -62,12 +65,18 @@ pub(super) async fn handle<E: Env>(
     let bounds = bounds(ctx, &request, Reader::Follower(follower), started);
     drop(request);
     let seen = context.follower.take().map(|known| known.changes_seen).unwrap_or_default();
-    let mut changes = ChangeReader { client: &ctx.client, follower: follower.broker, seen };
+    let wants_high_watermarks = refers_consumers(ctx);
+    let mut changes = ChangeReader {
+        client: &ctx.client,
+        follower: follower.broker,
+        wants_high_watermarks,
+        seen,
+    };
     // A partition may be named by the request and have changed, too.
     let mut unread: BTreeSet<usize> = (0..context.partitions.len()).collect();
     unread.extend(indexes(ctx, &mut context, changes.poll().await));
     let (mut results, mut responses) = (Results::new(), Vec::new());
-    let (mut waited_ns, mut is_cold) = (None, false);
+    let (mut waited_ns, mut is_cold, mut deadline) = (None, false, bounds.deadline);
     let read_finished = loop {
         responses.resize(context.partitions.len(), None);
         let mut targets = readable_partitions(
@@ -87,13 +96,16 @@ pub(super) async fn handle<E: Env>(
         let held = reads.finish(env.now(), &read);
         let has_news = has_error || read.iter().any(|(_, part)| is_news(part));
         is_cold |= read.iter().flat_map(|(_, part)| part).any(|part| part.is_from_disk);
-        results.extend(read);
         let now = env.now();
-        if has_news || now >= bounds.deadline || ctx.client.is_stopping() {
+        if wants_high_watermarks && !has_news && has_new_high_watermark(ctx, &context, &read) {
+            deadline = deadline.min(now.plus_ms(HIGH_WATERMARK_DELAY_MS));
+        }
+        results.extend(read);
+        if has_news || now >= deadline || ctx.client.is_stopping() {
             break now;
         }
         memory.release(usize::MAX);
-        let changed = changes.wait(held.until.unwrap_or(Nanos::NEVER).min(bounds.deadline)).await;
+        let changed = changes.wait(held.until.unwrap_or(Nanos::NEVER).min(deadline)).await;
         unread = indexes(ctx, &mut context, changed);
         unread.extend(held.indexes);
         *waited_ns.get_or_insert(0) += env.now().0.saturating_sub(now.0);
@@ -145,6 +157,19 @@ fn is_news(result: &Result<ReadPart, ReadError>) -> bool {
     }
 }
 
+/// Whether one of these reads has found a high watermark that the follower was not sent yet.
+fn has_new_high_watermark<E: Env>(
+    ctx: &Broker<E>,
+    context: &FetchContext,
+    read: &[(usize, Result<ReadPart, ReadError>)],
+) -> bool {
+    let sessions = ctx.fetch_sessions.borrow();
+    read.iter().any(|(index, result)| {
+        let sent = sessions.sent_high_watermark(context, &context.partitions[*index]);
+        result.as_ref().is_ok_and(|part| sent.is_some_and(|sent| sent < part.high_watermark))
+    })
+}
+
 /// Whether the follower has the whole log, so that it need not be read again until it changes.
 fn is_settled(result: &Result<ReadPart, ReadError>) -> bool {
     let has_all = |part: &ReadPart| part.next_offset == part.log_end_offset;
@@ -175,6 +200,7 @@ fn indexes<E: Env>(
 struct ChangeReader<'a, E: Env> {
     client: &'a ShardClient<E>,
     follower: NodeId,
+    wants_high_watermarks: bool,
     /// By shard, the changes that are known already.
     seen: BTreeMap<ShardId, u64>,
 }
@@ -218,7 +244,8 @@ impl<E: Env> ChangeReader<'_, E> {
         let call = |shard| {
             // The first fetch of a session reads everything, so it has to know only later changes.
             let since = self.seen.get(&shard).copied().unwrap_or(u64::MAX);
-            (shard, GetReplicaChanges { follower: self.follower, since, deadline })
+            let Self { follower, wants_high_watermarks, .. } = *self;
+            (shard, GetReplicaChanges { follower, since, deadline, wants_high_watermarks })
         };
         (0..self.client.shards()).map(call).collect()
     }

@@ -1,0 +1,90 @@
+//! Fills the read cache with records that have just been written. The background thread copies them, so producers do not wait for that.
+
+use std::collections::VecDeque;
+use std::rc::{Rc, Weak};
+
+use bytes::Bytes;
+
+use super::{BlockKey, Entry, ReadCache, SegmentKey, report_lack_of_memory};
+use crate::io::Env;
+use crate::memory::discardable::EmptyBlock;
+
+/// The blocks that came from appends.
+pub(super) struct WrittenBlocks {
+    /// Oldest first.
+    cached: VecDeque<(BlockKey, Weak<Entry>)>,
+    cached_max: usize,
+    /// How many more may wait for the background thread. Their records stay in memory until then.
+    free_slots: usize,
+}
+
+impl WrittenBlocks {
+    pub fn new(cached_max: usize, waiting_max: usize) -> Self {
+        let free_slots = if cached_max == 0 { 0 } else { waiting_max };
+        Self { cached: VecDeque::new(), cached_max, free_slots }
+    }
+}
+
+/// Removes the first `len` bytes, unless there are fewer.
+fn split_off(slices: &mut VecDeque<Bytes>, mut len: usize) -> Option<Vec<Bytes>> {
+    let mut first = Vec::new();
+    while len > 0 {
+        let slice = slices.front_mut()?;
+        let count = len.min(slice.len());
+        first.push(slice.split_to(count));
+        len -= count;
+        if slice.is_empty() {
+            slices.pop_front();
+        }
+    }
+    Some(first)
+}
+
+impl<E: Env> ReadCache<E> {
+    /// Caches the whole blocks among bytes that the file has from `position` on, as far as the background thread keeps up.
+    pub fn add_written(self: &Rc<Self>, segment: SegmentKey, position: u64, slices: Vec<Bytes>) {
+        let mut slices = VecDeque::from(slices);
+        let mut start = position.next_multiple_of(self.block_bytes as u64);
+        drop(split_off(&mut slices, (start - position) as usize));
+        while self.written.borrow().free_slots > 0
+            && let Some(content) = split_off(&mut slices, self.block_bytes)
+            && let Some(empty) = self.block_for_written()
+        {
+            self.copy_in_background((segment, start), content, empty);
+            start += self.block_bytes as u64;
+        }
+    }
+
+    /// Reuses the oldest block from an append if there are too many. One that readers have just used stays, as if they had loaded it.
+    fn block_for_written(&self) -> Option<EmptyBlock> {
+        let mut written = self.written.borrow_mut();
+        if written.cached.len() >= written.cached_max
+            && let Some((key, entry)) = written.cached.pop_front()
+            && entry.upgrade().is_some_and(|entry| !entry.is_recently_used(self.env.now()))
+        {
+            self.entries.borrow_mut().remove(&key);
+        }
+        self.unused_block()
+    }
+
+    /// A reader that comes earlier removes the entry and reads from disk: the background thread may get no processor for a long time.
+    fn copy_in_background(self: &Rc<Self>, key: BlockKey, content: Vec<Bytes>, empty: EmptyBlock) {
+        let entry = Entry::empty(None);
+        let mut written = self.written.borrow_mut();
+        written.free_slots -= 1;
+        written.cached.push_back((key, Rc::downgrade(&entry)));
+        self.entries.borrow_mut().insert(key, Rc::clone(&entry), 1);
+        let own = Rc::clone(self);
+        self.env.spawn(async move {
+            // The content comes back, because only shards may return memory to their pools.
+            let work = move || (empty.fill(&content), content);
+            match own.env.compute_in_background(work).await {
+                Ok((Ok(block), _)) => {
+                    entry.block.replace(Some(block));
+                    own.written.borrow_mut().free_slots += 1;
+                }
+                Ok((Err(error), _)) | Err(error) => report_lack_of_memory(&error),
+            }
+        });
+    }
+}

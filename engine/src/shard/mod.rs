@@ -396,6 +396,7 @@ impl Shard {
             }
             Call::TruncateLog(call) => self.on_truncate_log(now, caller.of(&call), call, effects),
             Call::Replicate(call) => {
+                self.commits.note_fetched(now.monotonic);
                 self.on_queries(now, caller.of(&call), call.items, &REPLICATE, effects);
             }
             Call::AwaitFollowed(call) => self.on_await_followed(caller.of(&call)),

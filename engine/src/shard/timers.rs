@@ -64,6 +64,8 @@ const TIMERS: &[Timer] = &[
         deadline: |shard| shard.replication.next(),
         run: Shard::checkpoint_high_watermarks,
     },
+    // The end of the iteration starts the commit.
+    Timer::on_demand(|shard| shard.commits.next_deadline(), |_, _, _| {}),
     Timer::on_demand(|shard| shard.full_disk.next_retry(), Shard::retry_blocked),
 ];
 

@@ -3,6 +3,7 @@
 pub mod append;
 mod commit_strategy;
 pub mod conversion;
+mod fetch_wait;
 pub(super) mod flush;
 mod peers;
 pub mod policy;
@@ -23,6 +24,7 @@ use crate::metadata::placement::LogDirs;
 use crate::partition::append::Clock;
 use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
 use crate::partition::{AppendError, Partition};
+use crate::shard::call::Reply;
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{Effect, Job, WritePriority};
 use crate::shard::pending::PendingAppends;
@@ -33,6 +35,7 @@ use crate::wal::entry::EntrySize;
 use append::QueuedAppend;
 pub use commit_strategy::CommitStrategy;
 use conversion::Conversions;
+use fetch_wait::FetchWait;
 use peers::Role;
 use policy::Policy;
 use shared_wal::guest::{Guest, LogEnds};
@@ -67,6 +70,7 @@ pub struct CommitPipeline {
     /// See [`Policy`].
     shares_wal: bool,
     turn: Turn,
+    fetch_wait: FetchWait,
     iteration_ended: Nanos,
 }
 
@@ -112,6 +116,7 @@ impl CommitPipeline {
             host: Host::default(),
             shares_wal: policy.shares_wal,
             turn: Turn::None,
+            fetch_wait: FetchWait::default(),
             iteration_ended: Nanos::default(),
         }
     }
@@ -130,6 +135,16 @@ impl CommitPipeline {
 
     fn mark_dirty(&mut self, id: TopicPartition) {
         self.dirty.entry(id).or_insert(self.last_arrival);
+    }
+
+    /// A follower has brought what it has fetched.
+    pub(super) fn note_fetched(&mut self, now: Nanos) {
+        self.fetch_wait.fetcher_returned(now);
+    }
+
+    /// When a commit that waits for fetched records starts without them.
+    pub(super) fn next_deadline(&self) -> Nanos {
+        self.fetch_wait.deadline()
     }
 
     /// Whether the write-ahead log is on another volume than the segments.
@@ -182,6 +197,7 @@ impl CommitPipeline {
     fn end_commit_if_finished(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         if !self.is_committing() {
             self.path.commit_ended(now);
+            self.fetch_wait.commit_ended(now);
             self.update_policy(now, None, effects);
         }
     }
@@ -224,7 +240,12 @@ impl Shard {
             self.checkpointing.make_urgent();
         }
         self.commits.report_to_host(now.monotonic, effects);
-        self.begin_commit(now.monotonic, effects);
+        if !self.waits_for_fetches(now.monotonic, effects) {
+            self.begin_commit(now.monotonic, effects);
+        }
+        if self.commits.is_committing() {
+            self.commits.fetch_wait.commit_started(now.monotonic);
+        }
         for id in self.commits.take_reclaims(effects) {
             self.flush_to_reclaim(id, effects);
         }
@@ -235,6 +256,14 @@ impl Shard {
         if cfg!(debug_assertions) {
             self.assert_invariants();
         }
+    }
+
+    /// See [`FetchWait`]. A shard that stops runs no timers.
+    fn waits_for_fetches(&mut self, now: Nanos, effects: &[Effect]) -> bool {
+        let continues = |effect: &&Effect| matches!(effect, Effect::Reply(_, Reply::Replicate(_)));
+        let wait = &mut self.commits.fetch_wait;
+        wait.fetchers_left(effects.iter().filter(continues).count());
+        wait.holds(if self.is_closing { Nanos::NEVER } else { now })
     }
 
     /// See [`WritePath::next_turn`].

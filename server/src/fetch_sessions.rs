@@ -315,17 +315,6 @@ impl FetchSessions {
         Some(entry?.requested.clone())
     }
 
-    /// The high watermark of a partition that the session has last sent, or -1 if the client may not have it. `None` without a session.
-    #[must_use]
-    pub fn sent_high_watermark(
-        &self,
-        context: &FetchContext,
-        of: &FetchPartition,
-    ) -> Option<Offset> {
-        let session = self.sessions.get(&context.session_id())?;
-        Some(session.partitions.get(&(of.topic.clone(), of.partition))?.high_watermark)
-    }
-
     /// Notes what a follower has seen. `read` has the partitions that were read, and whether each is settled: the follower has all of its
     /// records.
     pub fn record_follower(

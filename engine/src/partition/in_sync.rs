@@ -52,6 +52,8 @@ pub struct Follower {
     caught_up_at: Option<Nanos>,
     /// The time of its last fetch, and the end of the leader's log then.
     last_fetch: Option<(Nanos, Offset)>,
+    /// The high watermark that it has last read, or -1.
+    high_watermark: Offset,
 }
 
 /// A fetch of a follower. Its offset is the end of the follower's log.
@@ -86,6 +88,7 @@ impl Follower {
             is_joining: false,
             caught_up_at: is_in_sync.then_some(now),
             last_fetch: None,
+            high_watermark: -1,
         }
     }
 
@@ -147,6 +150,12 @@ impl Followers {
         let keep =
             |new: Follower| known.iter().find(|old| old.id == new.id).copied().unwrap_or(new);
         self.followers = newer.followers.into_iter().map(keep).collect();
+    }
+
+    /// A follower reads this high watermark. Returns whether it is new to it.
+    pub fn tell_high_watermark(&mut self, id: NodeId, offset: Offset) -> bool {
+        let follower = self.followers.iter_mut().find(|follower| follower.id == id);
+        follower.is_some_and(|known| std::mem::replace(&mut known.high_watermark, offset) < offset)
     }
 
     /// The partition epoch of the in-sync replicas.

@@ -423,6 +423,8 @@ pub struct ReadPart {
     pub is_in_older_segment: bool,
     /// The high watermark.
     pub high_watermark: Offset,
+    /// Whether the reader is a follower whose earlier reads have found a lower high watermark.
+    pub has_new_high_watermark: bool,
     /// The last stable offset.
     pub last_stable_offset: Offset,
     /// The first offset of the log.

@@ -333,6 +333,7 @@ impl Shard {
     pub fn on_event(&mut self, now: Clock, event: Event, effects: &mut Vec<Effect>) {
         self.stages.end(&event);
         self.commits.begin_event(now.monotonic);
+        let earlier_effects = effects.len();
         match event {
             Event::Call(caller, call) => self.on_call(now, caller, call, effects),
             Event::Committed(result) => self.on_committed(now, result, effects),
@@ -373,6 +374,7 @@ impl Shard {
             Event::DiskFull { is_own } => self.on_disk_full(now, is_own),
             Event::Tick => self.on_tick(now, effects),
         }
+        self.commits.note_fetching(&effects[earlier_effects..]);
     }
 
     fn on_call(&mut self, now: Clock, caller: Caller, call: Call, effects: &mut Vec<Effect>) {

@@ -14,6 +14,7 @@ mod many_partitions;
 mod memory_at_start;
 mod missing_logs;
 mod old_formats;
+mod read_cache;
 mod releases;
 mod replication;
 mod segment_checkpoints;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use millrace_engine::metadata::record;
 use millrace_engine::partition::{AppendError, RecoveredLog};
 use millrace_engine::shard::RecoveredState;
+use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::call::{
     FollowerId, GetStats, Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply,
 };
@@ -15,6 +16,7 @@ use millrace_engine::shard::in_sync::{
     AwaitInSyncChanges, FinishInSyncChanges, InSyncChange, InSyncDecision, InSyncOutcome,
 };
 use millrace_engine::shard::replica_changes::GetReplicaChanges;
+use millrace_engine::shard::timeline::ReplicationTimes;
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
 
@@ -201,6 +203,46 @@ fn followers_learn_the_high_watermark_without_being_woken() {
     assert_eq!(taken_changes(&mut shard), None);
     shard.event(2 * S, Event::Tick);
     assert_eq!(taken_changes(&mut shard).unwrap().0, [partition(0)]);
+}
+
+#[test]
+fn followers_with_consumers_are_woken_by_the_high_watermark() {
+    let mut shard = leader(&ALL_IN_SYNC, 1);
+    shard.append(S, 1, &[(0, 10)]);
+    shard.commit_all(S);
+    fetch(&mut shard, S, 2, 1);
+    let (_, since) = changes(&mut shard, S, 2, u64::MAX, 0).unwrap();
+    let deadline = Nanos(2 * S);
+    shard.call(
+        S,
+        600,
+        GetReplicaChanges { follower: 2, since, deadline, wants_high_watermarks: true },
+    );
+    assert!(!fetch(&mut shard, S, 2, 1).has_new_high_watermark);
+    assert_eq!(taken_changes(&mut shard), None);
+    assert!(fetch(&mut shard, S + 1, 3, 1).has_new_high_watermark);
+    assert_eq!(taken_changes(&mut shard).unwrap().0, [partition(0)]);
+    assert_eq!(
+        [2, 2, 3].map(|id| fetch(&mut shard, S + 2, id, 1).has_new_high_watermark),
+        [true, false, false]
+    );
+}
+
+#[test]
+fn statistics_show_that_followers_read_while_the_leader_flushes() {
+    let mut shard = leader(&ALL_IN_SYNC, 1);
+    shard.append(S, 1, &[(0, 10)]);
+    shard.end_iteration(S);
+    fetch(&mut shard, S + 10, 2, 0);
+    fetch(&mut shard, S + 20, 3, 0);
+    shard.commit_all(S + 100);
+    fetch(&mut shard, S + 110, 2, 1);
+    fetch(&mut shard, S + 120, 3, 1);
+    shard.call(S + 130, 700, GetStats);
+    let Some(Reply::GetStats(stats)) = shard.replies.remove(&700) else { panic!("no reply") };
+    let expected =
+        ReplicationTimes { samples: 1, sent_ns: 20, leader_flushed_ns: 100, acknowledged_ns: 120 };
+    assert_eq!(stats.replication.times, expected);
 }
 
 #[test]

@@ -146,18 +146,22 @@ fn pending_targets(shard: &TestShard) -> Vec<Option<i32>> {
 fn pinned_strategy_decides_how_medium_appends_are_committed() {
     for (strategy, commits) in [
         (CommitStrategy::Wal, &[&[None][..]][..]),
-        (CommitStrategy::Direct, &[&[Some(0), Some(2), Some(3), None]]),
-        // In order of arrival. The small append shares the turn of the next one.
-        (CommitStrategy::Mixed, &[&[Some(2)], &[Some(3), None], &[Some(0)]]),
+        (CommitStrategy::Direct, &[&[Some(0), Some(2), Some(3), Some(4), None]]),
+        // In order of arrival, and whole requests. The small append shares the turn of the next one.
+        (CommitStrategy::Mixed, &[&[Some(2), Some(4)], &[Some(3), None], &[Some(0)]]),
     ] {
-        let mut shard = TestShard::with_commit_strategy(4, Some(strategy));
-        shard.append(0, 1, &[(2, 40_000), (1, 10), (3, 50_000), (0, 60_000)]);
+        let mut shard = TestShard::with_commit_strategy(5, Some(strategy));
+        shard.append(0, 1, &[(2, 40_000), (4, 40_000)]);
+        for (call, batch) in (2..).zip([(1, 10), (3, 50_000), (0, 60_000)]) {
+            shard.append(0, call, &[batch]);
+        }
         for expected in commits {
             shard.end_iteration(0);
             assert_eq!(pending_targets(&shard), *expected, "{strategy:?}");
             expected.iter().for_each(|_| shard.complete_oldest_write(0));
         }
-        assert_eq!(shard.base_offsets(1), Some(vec![Ok(0); 4]));
+        assert_eq!(shard.base_offsets(1), Some(vec![Ok(0); 2]));
+        assert!((2..5).all(|call| shard.base_offsets(call) == Some(vec![Ok(0)])));
     }
 }
 

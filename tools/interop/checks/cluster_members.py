@@ -13,6 +13,7 @@ from . import confluent
 from .wire import API_VERSIONS, FETCH, uvarint
 
 REGISTRATION_MS = 3000
+FETCH_WAIT_MS = 24_000
 SELECTOR = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
 
 
@@ -76,7 +77,8 @@ def candidates(cluster, old_controller):
 
 
 def read_in_rack(context):
-    """Expects that a consumer reads all records, and fetches them from the follower in its rack (KIP-392)."""
+    """Expects that a consumer reads all records, and fetches them from the follower in its rack (KIP-392). That has to learn the high
+    watermark before its fetch times out."""
     from confluent_kafka import TopicPartition
     confluent.create(context, "racks", 1, replicas=3)
     topic = confluent.until(lambda: confluent.admin(context).list_topics(timeout=10).topics.get("racks"), "the new topic is not listed")
@@ -92,7 +94,7 @@ def read_in_rack(context):
         nonlocal sent
         confluent.produce(context, "racks", [(0, str(number)) for number in range(sent, sent + 100)])
         sent += 100
-        found.extend(int(message.value()) for message in confluent.read(reader, 100))
+        found.extend(int(message.value()) for message in confluent.read(reader, 100, FETCH_WAIT_MS * 3 // 4000))
         topic = statistics.get("topics", {}).get("racks", {"partitions": {}})
         return topic["partitions"].get("0", {}).get("broker") == follower
 
@@ -120,6 +122,7 @@ def members(context):
     cluster = context.broker = Cluster(context.work, controllers=1, overrides=SELECTOR, controller_kind="millrace")
     for broker in cluster.brokers.values():
         broker.overrides["broker.rack"] = f"rack-{broker.id}"
+        broker.overrides["replica.fetch.wait.max.ms"] = FETCH_WAIT_MS
     cluster.brokers[1].overrides["max.incremental.fetch.session.cache.slots"] = 0
     cluster.controllers[FIRST_CONTROLLER].overrides["num.partitions"] = 3
     with cluster:

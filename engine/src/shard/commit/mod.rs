@@ -142,6 +142,12 @@ impl CommitPipeline {
         self.fetch_wait.fetcher_returned(now);
     }
 
+    /// Notes the followers that these effects of an event tell to fetch again.
+    pub(super) fn note_fetching(&mut self, effects: &[Effect]) {
+        let continues = |effect: &&Effect| matches!(effect, Effect::Reply(_, Reply::Replicate(_)));
+        self.fetch_wait.fetchers_left(effects.iter().filter(continues).count());
+    }
+
     /// When a commit that waits for fetched records starts without them.
     pub(super) fn next_deadline(&self) -> Nanos {
         self.fetch_wait.deadline()
@@ -240,7 +246,12 @@ impl Shard {
             self.checkpointing.make_urgent();
         }
         self.commits.report_to_host(now.monotonic, effects);
-        if !self.waits_for_fetches(now.monotonic, effects) {
+        // A shard that stops runs no timers.
+        if !self.commits.fetch_wait.holds(if self.is_closing {
+            Nanos::NEVER
+        } else {
+            now.monotonic
+        }) {
             self.begin_commit(now.monotonic, effects);
         }
         if self.commits.is_committing() {
@@ -256,14 +267,6 @@ impl Shard {
         if cfg!(debug_assertions) {
             self.assert_invariants();
         }
-    }
-
-    /// See [`FetchWait`]. A shard that stops runs no timers.
-    fn waits_for_fetches(&mut self, now: Nanos, effects: &[Effect]) -> bool {
-        let continues = |effect: &&Effect| matches!(effect, Effect::Reply(_, Reply::Replicate(_)));
-        let wait = &mut self.commits.fetch_wait;
-        wait.fetchers_left(effects.iter().filter(continues).count());
-        wait.holds(if self.is_closing { Nanos::NEVER } else { now })
     }
 
     /// See [`WritePath::next_turn`].

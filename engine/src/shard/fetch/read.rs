@@ -74,19 +74,14 @@ impl Shard {
                 Err(error) => Err(error),
             };
             match result {
-                Ok(ItemRead::Done(part)) => {
+                Ok(ItemRead::Done(mut part)) => {
                     if part.bytes > 0
                         && let Some(partition) = self.partition_mut(item.partition)
                     {
                         partition.last_cache_hit = Some(now.monotonic);
                     }
-                    if matches!(reader, Reader::Follower(_)) {
-                        self.timeline.sent(
-                            now.monotonic,
-                            item.partition,
-                            item.offset,
-                            part.next_offset,
-                        );
+                    if let Reader::Follower(follower) = &reader {
+                        self.note_follower_read(now, follower.broker, &item, &mut part);
                     }
                     bytes_left = bytes_left.saturating_sub(part.bytes);
                     needs_one &= part.bytes == 0;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use crate::limits::APPEND_TIMEOUT_CHECK_MS;
 use crate::metadata::MetadataImage;
-use crate::partition::AppendError;
 use crate::partition::append::Clock;
 use crate::partition::in_sync::{Follower, FollowerFetch};
+use crate::partition::{AppendError, Partition};
 use crate::shard::call::{Acks, FollowerId, ReadError, ReadItem, ReadPart, ReplyTo};
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, PendingAppend, Shard};
@@ -185,6 +185,20 @@ impl Shard {
         self.complete_replicated(now, id, offsets.high_watermark(), effects);
         self.complete_deletions(id, effects);
         Ok(())
+    }
+
+    /// Notes what a follower has read from memory.
+    pub(in crate::shard) fn note_follower_read(
+        &mut self,
+        now: Clock,
+        follower: NodeId,
+        item: &ReadItem,
+        part: &mut ReadPart,
+    ) {
+        self.timeline.sent(now.monotonic, item.partition, item.offset, part.next_offset);
+        let followers = self.partition_mut(item.partition).and_then(Partition::followers_mut);
+        part.has_new_high_watermark =
+            followers.is_some_and(|all| all.tell_high_watermark(follower, part.high_watermark));
     }
 
     /// Refers a consumer to the in-sync follower in its rack that has copied most, if there is one and this broker is elsewhere

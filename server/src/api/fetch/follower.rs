@@ -97,7 +97,8 @@ pub(super) async fn handle<E: Env>(
         let has_news = has_error || read.iter().any(|(_, part)| is_news(part));
         is_cold |= read.iter().flat_map(|(_, part)| part).any(|part| part.is_from_disk);
         let now = env.now();
-        if wants_high_watermarks && !has_news && has_new_high_watermark(ctx, &context, &read) {
+        let mut parts = read.iter().flat_map(|(_, part)| part);
+        if wants_high_watermarks && parts.any(|part| part.has_new_high_watermark) {
             deadline = deadline.min(now.plus_ms(HIGH_WATERMARK_DELAY_MS));
         }
         results.extend(read);
@@ -155,19 +156,6 @@ fn is_news(result: &Result<ReadPart, ReadError>) -> bool {
         Err(ReadError::Opening) => false,
         Err(_) => true,
     }
-}
-
-/// Whether one of these reads has found a high watermark that the follower was not sent yet.
-fn has_new_high_watermark<E: Env>(
-    ctx: &Broker<E>,
-    context: &FetchContext,
-    read: &[(usize, Result<ReadPart, ReadError>)],
-) -> bool {
-    let sessions = ctx.fetch_sessions.borrow();
-    read.iter().any(|(index, result)| {
-        let sent = sessions.sent_high_watermark(context, &context.partitions[*index]);
-        result.as_ref().is_ok_and(|part| sent.is_some_and(|sent| sent < part.high_watermark))
-    })
 }
 
 /// Whether the follower has the whole log, so that it need not be read again until it changes.

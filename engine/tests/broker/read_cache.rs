@@ -1,18 +1,19 @@
 //! Appends fill the read cache.
 
+use std::rc::Rc;
+
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::sim::{Fault, FaultRule, Sim};
 use millrace_engine::limits::CACHED_WRITE_BYTES;
 use millrace_engine::shard::call::GetStats;
 use millrace_engine::storage::limits::READ_CACHE_WRITTEN_DIVISOR;
 use millrace_engine::topic_config::TopicConfig;
-use std::rc::Rc;
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{LOG_DIR, append_value, create_topic, read, run_broker};
 
 const BLOCK: usize = CACHED_WRITE_BYTES as usize;
-const RECORD_BYTES: usize = BLOCK / 8;
+const RECORD_BYTES: usize = BLOCK / 128;
 
 #[test]
 fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
@@ -26,11 +27,11 @@ fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
     let own = Rc::clone(&sim);
     run_broker(&sim, settings, move |client| async move {
         create_topic(&client, "t").await;
-        let value = |offset: i64| vec![1 + offset as u8; RECORD_BYTES];
+        let value = |offset: i64| vec![1 + (offset % 251) as u8; RECORD_BYTES];
         // A little more than six blocks.
-        for offset in 0..49 {
+        for offset in 0..6 * 128 + 10 {
             assert_eq!(append_value(&client, "t", &value(offset)).await, Ok(offset));
-            sleep(&client, 50).await;
+            sleep(&client, 5).await;
         }
         // Until the tail is released.
         sleep(&client, 20_000).await;
@@ -38,7 +39,7 @@ fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
         assert_eq!((stats.read_cache_bytes, stats.read_cache_loaded_bytes), (3 * BLOCK, 0));
         assert!(stats.tail_bytes < BLOCK, "{}", stats.tail_bytes);
         own.add_fault(FaultRule::Every("t-0/00000000000000000000.log".to_owned(), Fault::Io));
-        for offset in 26..40 {
+        for offset in 3 * 128 + 1..6 * 128 - 10 {
             let records = read(&client, "t", offset).await.unwrap();
             assert!(records[100..RECORD_BYTES] == value(offset)[100..], "{offset}");
         }

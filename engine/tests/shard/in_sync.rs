@@ -7,7 +7,6 @@ use std::sync::Arc;
 use millrace_engine::metadata::record;
 use millrace_engine::partition::{AppendError, RecoveredLog};
 use millrace_engine::shard::RecoveredState;
-use millrace_engine::shard::call::GetStats;
 use millrace_engine::shard::call::{
     FollowerId, GetStats, Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply,
 };

@@ -43,7 +43,7 @@ use shared_wal::host::Host;
 use turns::{Turn, TurnRequest};
 use wal_commit::wal_range;
 use wal_files::{WalGrowth, WalVolume};
-use write_path::{Arrival, WritePath};
+use write_path::{Arrival, TurnEnd, WritePath};
 
 /// Appends from their arrival until they are durable, and the write-ahead log.
 #[derive(Debug)]
@@ -270,7 +270,7 @@ impl Shard {
     }
 
     /// See [`WritePath::next_turn`].
-    fn next_turn(&self) -> Option<(TurnRequest, Arrival)> {
+    fn next_turn(&self) -> Option<(TurnRequest, TurnEnd)> {
         // A shard that stops must not wait for the turn of one that has stopped.
         if self.is_offline || self.is_closing || self.commits.is_committing() {
             return None;
@@ -279,7 +279,7 @@ impl Shard {
             let partition = self.partition(*id)?;
             let is_ready =
                 partition.can_write() && !partition.is_catching_up() && !self.full_disk.blocks(*id);
-            is_ready.then(|| (*arrival, partition.unscheduled_bytes()))
+            is_ready.then(|| (*arrival, *id, partition.unscheduled_bytes()))
         });
         self.commits.path.next_turn(ready)
     }
@@ -344,7 +344,7 @@ impl Shard {
             let direct_bytes = if avoids_wal { 1 } else { direct_bytes };
             let is_delayed = (delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX)
                 || (avoids_wal && !partition.can_write())
-                || last_in_turn.is_some_and(|last| arrival > last);
+                || last_in_turn.is_some_and(|last| !last.includes(arrival, partition));
             let plan = match is_delayed && !partition.is_catching_up() {
                 true => CommitPlan::Later,
                 false => partition.plan_commit(can_join, direct_bytes),

@@ -14,10 +14,25 @@ use crate::limits::{
     BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, MIXED_BYTES_PER_WRITE,
     MIXED_DEFICIT_BYTES_MAX, SMALL_APPENDS_EXPECTED_MS,
 };
+use crate::partition::Partition;
 use crate::types::{Nanos, TopicPartition};
 
 /// Orders partitions by their oldest append that is not part of a commit. It is close to the monotonic time in nanoseconds.
 pub(super) type Arrival = u64;
+
+/// The last partition of a turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TurnEnd(Arrival, TopicPartition);
+
+impl TurnEnd {
+    /// Whether the turn includes a partition. The rest of the last request joins it, so that its client waits
+    /// for fewer turns, except for writes that are still small. Those of followers do not grow, because they fetch nothing meanwhile.
+    pub fn includes<W>(self, arrival: Arrival, partition: &Partition<W>) -> bool {
+        let is_grown =
+            partition.unscheduled_bytes() >= MIXED_BYTES_PER_WRITE / 2 || !partition.is_leader();
+        Self(arrival, partition.id) <= self || (arrival == self.0 && is_grown)
+    }
+}
 
 /// The policy for joint commits, of which one runs at a time, and for the separate commits of large appends.
 #[derive(Debug, Default)]
@@ -76,18 +91,18 @@ impl WritePath {
     /// completes whole requests, whose clients then add to the other partitions.
     ///
     /// `ready` has the partitions that could be written now, with their waiting bytes. Returns what waits for a direct write, and the
-    /// last partition to include. With `None`, all are included.
+    /// end of the turn. With `None`, all are included.
     pub fn next_turn(
         &self,
-        ready: impl Iterator<Item = (Arrival, u64)>,
-    ) -> Option<(TurnRequest, Arrival)> {
+        ready: impl Iterator<Item = (Arrival, TopicPartition, u64)>,
+    ) -> Option<(TurnRequest, TurnEnd)> {
         if !self.is_serial() || self.is_over_budget() {
             return None;
         }
         let floor = self.direct_append_bytes();
-        let mut direct: Vec<Arrival> =
-            ready.filter(|(_, bytes)| *bytes >= floor).map(|(arrival, _)| arrival).collect();
-        let request = TurnRequest { partitions: direct.len(), oldest: *direct.iter().min()? };
+        let direct = ready.filter(|(.., bytes)| *bytes >= floor);
+        let mut direct: Vec<_> = direct.map(|(arrival, id, _)| TurnEnd(arrival, id)).collect();
+        let request = TurnRequest { partitions: direct.len(), oldest: direct.iter().min()?.0 };
         Some((request, *direct.select_nth_unstable(request.writes() - 1).1))
     }
 

@@ -34,7 +34,7 @@ impl ReplicationTotals {
 
     /// `None` without samples.
     pub fn means(self) -> Option<ReplicationTimes> {
-        let mean = |total: u64| total.checked_div(self.samples).map(super::percentiles::to_micros);
+        let mean = |total: u64| total.checked_div(self.samples).map(|ns| ns as f64 / 1e3);
         Some(ReplicationTimes {
             samples: self.samples,
             sent_us: mean(self.sent_ns)?,

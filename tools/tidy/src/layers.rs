@@ -262,7 +262,7 @@ pub const SERVER: &[Layer] = &[
     layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
     layer("stages", &["limits"], &["codec", "shard", "types"]),
     // `config` only for tests.
-    layer("pacer", &["config"], &["types"]),
+    layer("pacer", &["config"], &["io", "types"]),
     layer(
         "fanout",
         &["error_mapping", "protocol"],

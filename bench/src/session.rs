@@ -74,6 +74,7 @@ pub struct Measurement {
 
 fn prefill(workload: &Workload, target: &Target) -> Result<Prefilled, SessionError> {
     let positions = start_positions(workload, target)?;
+    let offsets = positions.into_iter().map(|(id, position)| (id, position.offset)).collect();
     let outcome = Driver::new(workload, target, &[])?.run(|_| ());
     if let Some(reason) = outcome.abort_reason {
         return Err(SessionError::Prefill(reason));
@@ -81,7 +82,7 @@ fn prefill(workload: &Workload, target: &Target) -> Result<Prefilled, SessionErr
     // The counters miss the records that were in flight when the limit was reached.
     let records = outcome.recorder.seconds.iter().map(|second| second.produced_records).sum();
     terminal::print_line(&format!("prefilled {records} records"));
-    Ok(Prefilled { positions, records })
+    Ok(Prefilled { offsets, records })
 }
 
 impl Session<'_> {

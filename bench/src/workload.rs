@@ -12,7 +12,6 @@ use crate::batch::payload::Payload;
 use crate::batch::size::SizeDistribution;
 use crate::client::client_kind::ClientKind;
 use crate::client::group_protocol::GroupProtocol;
-use crate::client::read_position::ReadPosition;
 use crate::client::schedule::RateStep;
 
 /// Where consumers start reading.
@@ -50,8 +49,8 @@ pub enum FetchFrom {
 /// The records that were written before a run.
 #[derive(Clone, Debug)]
 pub struct Prefilled {
-    /// The position of the first one in each partition.
-    pub positions: BTreeMap<i32, ReadPosition>,
+    /// The offset of the first one in each partition.
+    pub offsets: BTreeMap<i32, i64>,
     pub records: u64,
 }
 

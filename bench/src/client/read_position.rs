@@ -21,13 +21,21 @@ pub struct ReadPosition {
     pub rewind_at: i64,
 }
 
+impl ReadPosition {
+    /// Never starts over.
+    fn onward(offset: i64) -> Self {
+        Self { offset, rewind_to: 0, rewind_at: i64::MAX }
+    }
+}
+
 /// The initial position in each partition.
 pub fn start_positions(
     workload: &Workload,
     target: &Target,
 ) -> Result<BTreeMap<i32, ReadPosition>, RunError> {
     if let Some(prefilled) = &workload.prefilled {
-        return Ok(prefilled.positions.clone());
+        let offsets = prefilled.offsets.iter();
+        return Ok(offsets.map(|(id, offset)| (*id, ReadPosition::onward(*offset))).collect());
     }
     let mut positions = BTreeMap::new();
     for (address, partitions) in &target.partitions_by_leader {
@@ -41,7 +49,7 @@ pub fn start_positions(
             let start = starts.get(&partition).copied().unwrap_or(end);
             let position = match workload.read_from {
                 ReadFrom::Latest | ReadFrom::Earliest | ReadFrom::Prefill => {
-                    ReadPosition { offset: start, rewind_to: 0, rewind_at: i64::MAX }
+                    ReadPosition::onward(start)
                 }
                 ReadFrom::Window(bytes) => {
                     let size = workload.sizes.mean().max(1.0);

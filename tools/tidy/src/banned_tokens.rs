@@ -97,7 +97,7 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["io_uring"],
         scope: &[],
-        except: &[IO, FLOOR],
+        except: &[IO, FLOOR, ("bench/src/sys/event_waiter.rs", "measures a bare wake-up")],
         instead: "engine/src/io must not expose types of io_uring",
     },
     BannedTokens {

@@ -3,7 +3,10 @@
 //! A [`ShardClient`] lets code on one shard call any shard, its own included. A call goes into the inbox of its own shard or into
 //! a cross-shard queue; the reply comes back as a future.
 
-use std::cell::{Cell, RefCell, RefMut};
+mod outbox;
+mod reply_slots;
+
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::marker::PhantomData;
@@ -29,6 +32,8 @@ use crate::signals::{BrokerSignals, ShardWakeUp};
 use crate::transaction::TransactionCall;
 use crate::typed_call::TypedCall;
 use crate::types::{Nanos, ShardId, TopicPartition, Uuid};
+use outbox::Outbox;
+use reply_slots::ReplySlots;
 
 /// The shard that hosts the controller.
 pub const CONTROLLER_SHARD: ShardId = 0;
@@ -102,25 +107,6 @@ pub struct ClientStats {
 }
 
 #[derive(Debug, Default)]
-enum ReplySlot {
-    #[default]
-    Free,
-    Waiting(Option<Waker>),
-    Ready(Reply),
-    /// The caller has dropped its future. The slot is freed when the reply comes.
-    Abandoned,
-}
-
-#[derive(Debug)]
-struct OutgoingQueue {
-    sender: ShardQueueSender<Message>,
-    /// Messages that did not fit into the queue, in order.
-    overflow: VecDeque<Message>,
-    /// Whether it is listed in [`Inner::dirty_queues`].
-    is_dirty: bool,
-}
-
-#[derive(Debug, Default)]
 struct QueuedMarkers {
     queue: Vec<(SendId, Markers)>,
     receiver: Option<Waker>,
@@ -131,11 +117,8 @@ struct Inner<E: Env> {
     shard: ShardId,
     shards: ShardId,
     inbox: RefCell<VecDeque<Event>>,
-    reply_slots: RefCell<Vec<ReplySlot>>,
-    free_slots: RefCell<Vec<usize>>,
-    queues: RefCell<Vec<Option<OutgoingQueue>>>,
-    /// The shards that have not been woken for all of their messages yet.
-    dirty_queues: RefCell<Vec<ShardId>>,
+    replies: ReplySlots,
+    outbox: RefCell<Outbox<Message>>,
     /// Of the received calls that have no reply yet.
     countdowns: RefCell<BTreeMap<Caller, Countdown>>,
     image: RefCell<Arc<MetadataImage>>,
@@ -167,16 +150,13 @@ impl<E: Env> ShardClient<E> {
         signals: BrokerSignals,
     ) -> Self {
         let shards = ShardId::try_from(queues.len()).expect("there are fewer than 65,536 shards");
-        let queue = |sender| OutgoingQueue { sender, overflow: VecDeque::new(), is_dirty: false };
         Self(Rc::new(Inner {
             env,
             shard,
             shards,
             inbox: RefCell::default(),
-            reply_slots: RefCell::default(),
-            free_slots: RefCell::default(),
-            queues: RefCell::new(queues.into_iter().map(|sender| sender.map(queue)).collect()),
-            dirty_queues: RefCell::default(),
+            replies: ReplySlots::default(),
+            outbox: RefCell::new(Outbox::new(queues)),
             countdowns: RefCell::default(),
             image: RefCell::default(),
             log_dirs: RefCell::default(),
@@ -324,7 +304,7 @@ impl<E: Env> ShardClient<E> {
         countdown: Option<&Countdown>,
     ) -> PendingReply<E, C> {
         let call = call.into_call();
-        let index = self.take_slot();
+        let index = self.0.replies.reserve();
         let token = Token(index as u64);
         let caller = Caller { shard: self.0.shard, token };
         if shard == self.0.shard {
@@ -408,18 +388,6 @@ impl<E: Env> ShardClient<E> {
         self.0.stats.set(stats);
     }
 
-    fn take_slot(&self) -> usize {
-        let mut slots = self.0.reply_slots.borrow_mut();
-        let index = self.0.free_slots.borrow_mut().pop().unwrap_or_else(|| {
-            slots.push(ReplySlot::Free);
-            slots.len() - 1
-        });
-        if let Some(slot) = slots.get_mut(index) {
-            *slot = ReplySlot::Waiting(None);
-        }
-        index
-    }
-
     /// Adds an event to the inbox of this shard.
     pub(crate) fn push(&self, event: Event) {
         let mut inbox = self.0.inbox.borrow_mut();
@@ -469,10 +437,8 @@ impl<E: Env> ShardClient<E> {
             return self.resolve(caller.token, reply);
         }
         let countdown = self.0.countdowns.borrow_mut().remove(&caller);
-        let is_queued = self.enqueue(caller.shard, Message::Reply { token: caller.token, reply });
-        if countdown.is_none_or(|countdown| countdown.count()) || !is_queued {
-            self.wake_later(caller.shard);
-        }
+        let message = Message::Reply { token: caller.token, reply };
+        self.send_with(caller.shard, message, || countdown.is_none_or(|it| it.count()));
     }
 
     /// Processes a message from another shard. Returns an event if the shard itself has to act.
@@ -502,79 +468,31 @@ impl<E: Env> ShardClient<E> {
     }
 
     fn resolve(&self, token: Token, reply: Reply) {
-        let Ok(index) = usize::try_from(token.0) else { return };
-        let mut slots = self.0.reply_slots.borrow_mut();
-        let Some(slot) = slots.get_mut(index) else { return };
-        match std::mem::take(slot) {
-            ReplySlot::Waiting(waker) => {
-                *slot = ReplySlot::Ready(reply);
-                drop(slots);
-                if let Some(waker) = waker {
-                    waker.wake();
-                }
-            }
-            ReplySlot::Abandoned => self.0.free_slots.borrow_mut().push(index),
-            other => *slot = other,
+        if let Ok(index) = usize::try_from(token.0) {
+            self.0.replies.resolve(index, reply);
         }
     }
 
     /// Sends a message to another shard of the log directory. Some need not wake a host that is writing an entry.
     pub(crate) fn tell(&self, shard: ShardId, message: CommitMessage) {
         let may_wait = message.can_wait_for_entry();
-        let is_queued = self.enqueue(shard, Message::Commit(self.0.shard, message));
-        if !(is_queued && may_wait && self.0.signals.activity.is_writing_wal(shard)) {
-            self.wake_later(shard);
-        }
+        let needs_wake_up = || !(may_wait && self.0.signals.activity.is_writing_wal(shard));
+        self.send_with(shard, Message::Commit(self.0.shard, message), needs_wake_up);
     }
 
     fn send(&self, shard: ShardId, message: Message) {
-        self.enqueue(shard, message);
-        self.wake_later(shard);
+        self.send_with(shard, message, || true);
     }
 
-    fn queue_to(&self, shard: ShardId) -> RefMut<'_, OutgoingQueue> {
-        RefMut::map(self.0.queues.borrow_mut(), |queues| {
-            let queue = queues.get_mut(usize::from(shard)).and_then(Option::as_mut);
-            queue.expect("there is a queue to every other shard")
-        })
-    }
-
-    /// Returns whether the message has fit into the queue.
-    fn enqueue(&self, shard: ShardId, message: Message) -> bool {
+    fn send_with(&self, shard: ShardId, message: Message, needs_wake_up: impl FnOnce() -> bool) {
         self.count(|stats| stats.cross_shard_messages += 1);
-        let mut queue = self.queue_to(shard);
-        if !queue.overflow.is_empty() {
-            queue.overflow.push_back(message);
-        } else if let Err(message) = queue.sender.push(message) {
-            queue.overflow.push_back(message);
-        }
-        queue.overflow.is_empty()
-    }
-
-    fn wake_later(&self, shard: ShardId) {
-        if !std::mem::replace(&mut self.queue_to(shard).is_dirty, true) {
-            self.0.dirty_queues.borrow_mut().push(shard);
-        }
+        self.0.outbox.borrow_mut().send(shard, message, needs_wake_up);
     }
 
     /// Wakes the shards that have new messages. Returns whether a queue is full, so that the caller has to try again
     /// soon.
     pub(crate) fn flush_queues(&self) -> bool {
-        let (mut queues, mut dirty) =
-            (self.0.queues.borrow_mut(), self.0.dirty_queues.borrow_mut());
-        dirty.retain(|shard| {
-            let Some(Some(queue)) = queues.get_mut(usize::from(*shard)) else { return false };
-            while let Some(message) = queue.overflow.pop_front() {
-                if let Err(message) = queue.sender.push(message) {
-                    queue.overflow.push_front(message);
-                    break;
-                }
-            }
-            queue.sender.wake_receiver();
-            queue.is_dirty = !queue.overflow.is_empty();
-            queue.is_dirty
-        });
-        !dirty.is_empty()
+        self.0.outbox.borrow_mut().flush()
     }
 }
 
@@ -590,38 +508,16 @@ impl<E: Env, C: TypedCall<Call>> Future for PendingReply<E, C> {
     type Output = C::Reply;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<C::Reply> {
-        let inner = Rc::clone(&self.client.0);
-        let mut slots = inner.reply_slots.borrow_mut();
-        let slot = slots.get_mut(self.index).expect("a pending call has a slot");
-        match std::mem::take(slot) {
-            ReplySlot::Ready(reply) => {
-                self.is_done = true;
-                inner.free_slots.borrow_mut().push(self.index);
-                Poll::Ready(C::unwrap_reply(reply))
-            }
-            _ => {
-                *slot = ReplySlot::Waiting(Some(cx.waker().clone()));
-                Poll::Pending
-            }
-        }
+        let reply = self.client.0.replies.poll(self.index, cx.waker());
+        self.is_done = reply.is_ready();
+        reply.map(C::unwrap_reply)
     }
 }
 
 impl<E: Env, C> Drop for PendingReply<E, C> {
     fn drop(&mut self) {
-        if self.is_done {
-            return;
-        }
-        let mut slots = self.client.0.reply_slots.borrow_mut();
-        let Some(slot) = slots.get_mut(self.index) else { return };
-        let old = std::mem::take(slot);
-        match old {
-            ReplySlot::Waiting(_) => *slot = ReplySlot::Abandoned,
-            finished => {
-                self.client.0.free_slots.borrow_mut().push(self.index);
-                drop(slots);
-                drop(finished);
-            }
+        if !self.is_done {
+            self.client.0.replies.abandon(self.index);
         }
     }
 }

@@ -218,13 +218,9 @@ impl EngineSettings {
     /// How many WAL files a shard may have. Those that can use the log of the first shard of their directory leave it half of theirs,
     /// because all their partitions are flushed each time that it fills up.
     fn wal_files_of(&self, shard: ShardId) -> u64 {
-        let (files, dirs) =
-            (self.wal_bytes / crate::limits::WAL_FILE_BYTES, self.log_dirs.len().max(1));
-        let lent = if self.shares_wal == Some(false) {
-            0
-        } else {
-            (files / 2).min(files.saturating_sub(2))
-        };
+        let files = (self.wal_bytes / crate::limits::WAL_FILE_BYTES).max(2);
+        let dirs = self.log_dirs.len().max(1);
+        let lent = if self.shares_wal == Some(false) { 0 } else { (files / 2).min(files - 2) };
         if usize::from(shard) >= dirs {
             return files - lent;
         }

@@ -439,9 +439,13 @@ impl RecoveredBrokerState {
             .map(|shard| {
                 let own_files = self.wal_files.iter().filter(|file| is_of(file, shard));
                 let next_wal_file = own_files.clone().map(|found| found.file + 1).max();
+                let mut reusable: Vec<_> =
+                    own_files.filter(|found| !is_needed && found.is_full_length).collect();
+                // Its share of the space may have become smaller. The newest file shows how far the log has come.
+                reusable.sort_by_key(|found| std::cmp::Reverse(found.sequence));
+                let files_max = settings.shard_settings(shard).wal_files_max;
                 let reusable_wal_files =
-                    own_files.filter(|found| !is_needed && found.is_full_length);
-                let reusable_wal_files = reusable_wal_files.map(|found| found.file).collect();
+                    reusable.iter().take(files_max).rev().map(|found| found.file).collect();
                 let has_old_wal = is_needed && !self.wal_files.is_empty();
                 RecoveredState {
                     next_wal_file: next_wal_file.unwrap_or(0),
@@ -483,9 +487,8 @@ impl RecoveredBrokerState {
             }
         }
         let is_reused = |file: &WalFileFound| {
-            !is_needed
-                && file.is_full_length
-                && file.shard < settings.shards
+            let recovered = by_shard.get(usize::from(file.shard));
+            recovered.is_some_and(|it| it.reusable_wal_files.contains(&file.file))
                 && is_of(file, file.shard)
         };
         let old = self.wal_files.iter().filter(|file| !is_reused(file));

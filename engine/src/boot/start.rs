@@ -430,13 +430,15 @@ async fn wait_for_recovered_state<E: Env>(
     receivers: &[ShardQueueReceiver<Message>],
 ) -> Option<(RecoveredState, BrokerIdentity)> {
     loop {
+        // Read before the queue: a shard that has guests must not stop at once if these may have started.
+        let is_stopping = client.is_stopping();
         for receiver in receivers {
             // It is the first message in the queue.
             if let Some(Message::Start(begin)) = receiver.pop() {
                 return Some(*begin);
             }
         }
-        if client.is_stopping() {
+        if is_stopping {
             return None;
         }
         client.env().notified().await;

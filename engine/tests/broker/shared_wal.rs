@@ -1,5 +1,6 @@
 //! The write-ahead log that the shards of a log directory share: `millrace.wal.sharing`.
 
+use std::path::Path;
 use std::rc::Rc;
 
 use millrace_engine::boot::EngineSettings;
@@ -8,15 +9,15 @@ use millrace_engine::io::join_all::join_all;
 use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::partition::AppendError;
-use millrace_engine::shard::call::GetStats;
+use millrace_engine::shard::call::{GetStats, TruncateLog, TruncationError};
 use millrace_engine::shard::stats::ShardStats;
-use millrace_engine::storage::write::wal_file::{list_wal_files, read_wal_file};
+use millrace_engine::storage::write::wal_file::{list_wal_files, read_wal_file, wal_file_name};
 use millrace_engine::types::ShardId;
 use millrace_engine::wal::replay::parse_file;
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, create_topic, partition, read_all, run_broker, settings, stop,
+    LOG_DIR, SimClient, append, create_topic, partition, read, read_all, run_broker, settings, stop,
 };
 
 const SHARDS: ShardId = 3;
@@ -163,11 +164,12 @@ fn records_after_a_refused_part_are_not_logged_and_those_of_two_logs_stay_in_ord
             sleep(&client, 400).await;
         }
         assert_eq!(in_own_log, [true, true, true, false, false, false]);
+        // The first record was flushed together with the refused ones, so the host has reused its file.
+        assert!(stats(&client, 1).await.flushes > 0);
+        let batch_bytes = read(&client, guest, 0).await.unwrap().len() as u64;
         let logged = logged_positions(&client, guest).await;
-        assert!(
-            logged.len() >= 7 && logged.is_sorted_by_key(|(_, position)| *position),
-            "{logged:?}"
-        );
+        let offsets: Vec<_> = logged.iter().map(|(_, position)| position / batch_bytes).collect();
+        assert_eq!(offsets, [3, 4, 5, 6, 7, 8], "{logged:?}");
         topics
     });
     expect_after_crash(&sim, topics, [1, 9, 1]);
@@ -218,4 +220,64 @@ fn shutdown_voids_the_shared_log_after_the_slowest_shard_has_flushed() {
     };
     assert_eq!(sim.run(count_records).unwrap(), 0);
     expect_after_crash(&sim, topics, [1; 3]);
+}
+
+#[test]
+fn partition_that_cannot_be_opened_again_keeps_its_records_and_stops_no_other() {
+    const BYTES: usize = 60_000;
+    const RECORDS: i64 = 2 * WAL_FILE_BYTES as i64 / BYTES as i64;
+    let sim = Rc::new(Sim::new(7));
+    let machine = Rc::clone(&sim);
+    let settings = EngineSettings { shares_wal: Some(true), ..settings(SHARDS) };
+    let settings = EngineSettings { commit_strategy: Some(Default::default()), ..settings };
+    let (topics, signals, ended) = run_broker(&sim, settings, |client| async move {
+        let topics = topic_on_each_shard(&client).await;
+        assert_eq!(append(&client, &topics[1], 100).await, Ok(1));
+        machine.add_fault(FaultRule::Every(format!("/{}-0", topics[1]), Fault::Io));
+        let truncate = TruncateLog { partition: partition(&client, &topics[1]), end_offset: 1 };
+        assert_eq!(client.call(1, truncate).await, Err(TruncationError::Storage));
+        for offset in 1..RECORDS {
+            let appends = [0, 2].map(|shard| append(&client, &topics[shard], BYTES));
+            assert_eq!(join_all(appends).await, [Ok(offset), Ok(offset)]);
+        }
+        let before = stats(&client, 0).await.commits;
+        assert_eq!(append(&client, &topics[0], BYTES).await, Ok(RECORDS));
+        assert_eq!(stats(&client, 0).await.commits, before, "the shared log is not full");
+        topics
+    });
+    stop(&sim, &signals, &ended, SHARDS);
+    expect_after_crash(&sim, topics, [RECORDS + 1, 2, RECORDS]);
+}
+
+#[test]
+fn guests_give_up_the_files_that_their_host_may_have() {
+    const FILES: u32 = 4;
+    let sim = Sim::new(8);
+    let settings =
+        || EngineSettings { wal_bytes: u64::from(FILES) * WAL_FILE_BYTES, ..settings(2) };
+    let count_files = |client: SimClient| async move {
+        sleep(&client, 2_000).await;
+        let files = list_wal_files(client.env(), LOG_DIR.as_ref()).await.unwrap();
+        files.iter().filter(|(shard, ..)| *shard == 1).count()
+    };
+    let (_, signals, ended) = run_broker(&sim, settings(), count_files);
+    stop(&sim, &signals, &ended, 2);
+    sim.kill();
+    // As if the shard had filled a log of its own.
+    let env = sim.env(0);
+    let add_files = async move {
+        for file in 1..FILES {
+            let path = Path::new(LOG_DIR).join(wal_file_name(1, file));
+            let zeros = vec![0; WAL_FILE_BYTES as usize];
+            env.write_file_atomically(&path, zeros.into()).await.unwrap();
+        }
+    };
+    sim.run(add_files).unwrap();
+    for (shares_wal, expected) in [(Some(false), 4), (None, 2)] {
+        let (files, signals, ended) =
+            run_broker(&sim, EngineSettings { shares_wal, ..settings() }, count_files);
+        assert_eq!(files, expected);
+        stop(&sim, &signals, &ended, 2);
+        sim.kill();
+    }
 }

@@ -136,8 +136,9 @@ impl<E: Env> Driver<E> {
             taken += 1;
         }
         let receivers = std::mem::take(&mut self.receivers);
+        let messages_max = if self.env.delays_messages() { 0 } else { ITERATION_CALLS_MAX };
         for receiver in &receivers {
-            for message in receiver.drain(ITERATION_CALLS_MAX) {
+            for message in receiver.drain(messages_max) {
                 taken += 1;
                 if let Some(event) = self.client.receive(message) {
                     self.deliver(now, event);

@@ -116,6 +116,11 @@ pub trait Env: Network + Clone + 'static {
     /// Waits for the next [`Env::notify`] or wake-up; returns immediately if there was one since the last
     /// wait. Only the shard's driver may wait, and it must read its queues *after* this returns.
     fn notified(&self) -> impl Future<Output = ()>;
+    /// Whether the shard has to leave the messages of other shards in its queue until a wake-up. With that, a simulation in one thread
+    /// lets messages cross.
+    fn delays_messages(&self) -> bool {
+        false
+    }
 
     /// Opens a file for direct I/O.
     fn open(&self, path: &Path, mode: OpenMode) -> impl Future<Output = io::Result<Self::File>>;

@@ -202,6 +202,10 @@ impl Wal {
     /// another log that this one [continues after](Wal::continue_after).
     pub fn pin(&mut self, partition: TopicPartition, sequence: u64, end: Offset) {
         let pins = self.pins.entry(partition).or_default();
+        debug_assert!(
+            pins.back().is_none_or(|last| last.0 <= sequence),
+            "the records of {partition:?} continue in a file with a lower sequence"
+        );
         match pins.back_mut() {
             Some(last) if last.0 == sequence => last.1 = last.1.max(end),
             Some(_) => pins.push_back((sequence, end)),

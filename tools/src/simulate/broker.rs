@@ -44,6 +44,8 @@ pub struct BrokerConfig {
     pub memory_bytes: usize,
     /// Size limit of the write-ahead log in bytes.
     pub wal_bytes: u64,
+    /// Whether the shards of a log directory share a write-ahead log, unless that depends on the load.
+    pub shares_wal: Option<bool>,
     pub fsync: bool,
 }
 
@@ -51,12 +53,14 @@ impl BrokerConfig {
     /// Chooses random settings. There is at least one shard per log directory.
     pub fn random(context: &SimContext) -> Self {
         let (rng, log_dir_count) = (&context.rng, context.log_dir_count.get());
-        let drawn = rng.between(1, 4);
+        let drawn = rng.between(1, 2 * log_dir_count as u64 + 2);
         let shards = if context.workload.has(Feature::Shards) { drawn } else { 1 };
         let shards = ShardId::try_from(shards.max(log_dir_count as u64)).unwrap_or(1);
         let memory_bytes = if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 };
         let wal_bytes = rng.between(2, 5) * WAL_FILE_BYTES;
-        Self { shards, log_dir_count, memory_bytes, wal_bytes, fsync: context.fsync.get() }
+        let shares_wal = rng.chance_percent(40).then(|| rng.chance_percent(70));
+        let fsync = context.fsync.get();
+        Self { shards, log_dir_count, memory_bytes, wal_bytes, shares_wal, fsync }
     }
 }
 
@@ -69,6 +73,7 @@ fn settings(setup: BrokerConfig) -> EngineSettings {
         memory_bytes: setup.memory_bytes,
         read_cache_bytes: READ_CACHE_BYTES,
         wal_bytes: setup.wal_bytes,
+        shares_wal: setup.shares_wal,
         fsync: setup.fsync,
         metadata_segment_ms: 50,
         // Only the end of the metadata log is kept.
@@ -156,6 +161,10 @@ impl Broker {
             self.startup_error.borrow_mut().get_or_insert(error);
         }
         self.startup_error.borrow().as_ref().map(ToString::to_string)
+    }
+
+    pub fn shards(&self) -> ShardId {
+        self.settings.shards
     }
 
     pub fn stop(&self) {

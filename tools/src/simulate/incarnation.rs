@@ -11,7 +11,7 @@ use super::context::{DiskFault, Phase, SimContext};
 use super::operator::Action;
 use super::rng::Rng;
 use super::shrink::Feature;
-use super::{disk_check, wal_dirs};
+use super::{disk_check, shared_wal, wal_dirs};
 
 /// Maximum number of simulation steps for a start or a stop.
 const STEPS_MAX: u64 = 4_000_000;
@@ -49,6 +49,8 @@ enum PlannedDiskFault {
     SlowDisk,
     /// The disk is full for a while.
     FullDisk,
+    /// Shards, their messages and their shared write-ahead log are slow, and that log may be full.
+    SharedWal,
 }
 
 /// Detects that the broker makes no progress.
@@ -111,7 +113,8 @@ pub fn run_incarnation(
     let rng = &context.rng;
     let planned_fault = match rng.below(100) {
         _ if !context.workload.has(Feature::DiskFaults) => PlannedDiskFault::None,
-        0..70 => PlannedDiskFault::None,
+        0..58 => PlannedDiskFault::None,
+        58..70 => PlannedDiskFault::SharedWal,
         70..82 => PlannedDiskFault::IoError,
         82..90 => PlannedDiskFault::SlowDisk,
         _ => PlannedDiskFault::FullDisk,
@@ -134,12 +137,9 @@ pub fn run_incarnation(
     }
     let has_served = start_or_crash(sim, context, &broker, end);
     if has_served {
-        run_clients(sim, context, planned_fault);
+        let expects_replies = run_clients(sim, context, &broker, planned_fault);
         meanwhile();
-        if matches!(
-            planned_fault,
-            PlannedDiskFault::None | PlannedDiskFault::IoError | PlannedDiskFault::LogDirFailure
-        ) {
+        if expects_replies {
             await_pending_calls(sim, context);
         }
     }
@@ -268,8 +268,13 @@ fn fail_second_log_dir(sim: &Sim, context: &SimContext) {
     sim.add_fault(FaultRule::Every(SECOND_LOG_DIR_PREFIX.to_owned(), Fault::Io));
 }
 
-/// Lets clients work for a while, and applies the planned disk fault.
-fn run_clients(sim: &Sim, context: &Rc<SimContext>, planned_fault: PlannedDiskFault) {
+/// Lets clients work for a while, and applies the planned disk fault. Returns whether their calls have to be answered soon.
+fn run_clients(
+    sim: &Sim,
+    context: &Rc<SimContext>,
+    broker: &Broker,
+    planned_fault: PlannedDiskFault,
+) -> bool {
     let steps = context.rng.log_uniform(context.workload.steps_max);
     match planned_fault {
         PlannedDiskFault::None => {}
@@ -300,10 +305,16 @@ fn run_clients(sim: &Sim, context: &Rc<SimContext>, planned_fault: PlannedDiskFa
         }
         PlannedDiskFault::FullDisk => {
             fill_disk(sim, context, steps);
-            return;
+            return false;
+        }
+        PlannedDiskFault::SharedWal => {
+            // Short runs would rarely fill a file.
+            let steps = steps.max(context.workload.steps_max / 4);
+            return shared_wal::disturb(sim, context, broker.shards(), steps);
         }
     }
     run_steps(sim, context, steps);
+    planned_fault != PlannedDiskFault::SlowDisk
 }
 
 pub fn run_steps(sim: &Sim, context: &SimContext, steps: u64) {
@@ -354,6 +365,9 @@ fn end_incarnation(
     }
     if has_served && matches!(end, Termination::CleanStop | Termination::PowerCutDuringStop) {
         broker.stop();
+        if context.workload.has(Feature::DiskFaults) {
+            shared_wal::stall_any_shard(sim, context, broker.shards());
+        }
         if end == Termination::CleanStop {
             if stop_cleanly(sim, context, broker) {
                 stats.clean_stops += 1;
@@ -385,7 +399,7 @@ fn stop_cleanly(sim: &Sim, context: &SimContext, broker: &Broker) -> bool {
     let mut timeout = ProgressTimeout::new(sim);
     while !broker.has_stopped() {
         if context.run_steps(sim, 1) == 0 || timeout.is_expired(sim) {
-            context.fail_unless_disk_fault(|| "the broker does not stop".to_owned());
+            context.fail("the broker does not stop");
             return false;
         }
     }

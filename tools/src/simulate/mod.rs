@@ -9,7 +9,7 @@
 //! * [`model`], [`idempotent_producers`], [`committed_offsets`], [`expected_keys`], [`expected_transactions`]: the expected
 //!   state; [`clients`], [`disk_check`]: compare it with the broker and its files.
 //! * [`crash_explorer`]: cuts the power at every change of the disk; [`io_faults`]: makes every
-//!   disk operation fail once.
+//!   disk operation fail once; [`shared_wal`]: disturbs the shards that share a write-ahead log.
 //! * `injected_faults`: injects known bugs into the broker to prove that the simulation finds them.
 //! * [`shrink`]: reduces a failing run; [`soak`]: runs everything for a given time; [`ledger`]: lists such runs.
 //! * [`cluster`]: simulates several brokers that replicate partitions.
@@ -46,6 +46,7 @@ mod parallel;
 mod produce;
 mod read;
 mod rng;
+mod shared_wal;
 pub mod shrink;
 mod soak;
 mod transactions;

@@ -16,6 +16,7 @@ use super::context::{DiskFault, SimClient, SimContext, sleep};
 use super::idempotent_producers::{IN_FLIGHT_MAX, ProducerIndex};
 use super::model::PartitionKey;
 use super::read;
+use super::shared_wal::wal_file_prefix;
 
 #[derive(Debug, Clone)]
 struct InFlightBatch {
@@ -46,12 +47,12 @@ fn earlier_io_error(context: &SimContext, client: &SimClient, key: PartitionKey)
     let shard = client.owner(context.topic_partition(key)?);
     let model = context.model.borrow();
     let dir = format!("{}-{}", model.topic(key.topic).name, key.partition);
-    let wal_prefix = format!("millrace-wal-{shard}-");
+    let wal_prefixes = [shard, client.log_dirs().first_shard_beside(shard)].map(wal_file_prefix);
     let is_its_own = |path: &PathBuf| {
         let parent = path.parent().and_then(Path::file_name).is_some_and(|parent| *parent == *dir);
         let file = path.file_name().unwrap_or_default().to_string_lossy();
         parent && file.ends_with(".log") && model.is_first_with_name(key.topic)
-            || file.starts_with(&wal_prefix) && !file.ends_with(".tmp")
+            || wal_prefixes.iter().any(|it| file.starts_with(it)) && !file.ends_with(".tmp")
     };
     let failed = client.env().failed_files().into_iter().find(is_its_own)?;
     Some(format!("a write or flush of {} had failed", failed.display()))

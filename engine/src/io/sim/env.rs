@@ -426,6 +426,10 @@ impl Env for SimEnv {
         self.shard.notify.notified().await;
     }
 
+    fn delays_messages(&self) -> bool {
+        self.now() < self.shard.messages_delayed_until.get()
+    }
+
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<SimFile> {
         let (create, writable) = match mode {
             OpenMode::ReadWrite => (false, true),

@@ -216,6 +216,18 @@ impl Sim {
         self.world.advance_clock_to(time);
     }
 
+    /// Lets no task of a shard run for this many nanoseconds, as if its thread were not scheduled. Its disk operations complete.
+    pub fn stall_shard(&self, shard: ShardId, nanos: u64) {
+        self.world.shard(shard).stalled_until.set(Nanos(self.now().0 + nanos));
+    }
+
+    /// Lets a shard work on without the messages of other shards for this many nanoseconds, instead of any earlier delay.
+    pub fn delay_messages(&self, shard: ShardId, nanos: u64) {
+        let shard = self.world.shard(shard);
+        shard.messages_delayed_until.set(Nanos(self.now().0 + nanos));
+        self.world.complete_after(nanos, move |_| shard.notify.notify());
+    }
+
     /// Changes the wall clock, but not the monotonic one.
     pub fn adjust_wall_clock(&self, ms: i64) {
         self.world.wall_adjustment_ms.set(self.world.wall_adjustment_ms.get() + ms);

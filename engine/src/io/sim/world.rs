@@ -67,6 +67,9 @@ pub(super) struct SimShard {
     pub(super) waker: Arc<SimWaker>,
     pub(super) notify: Notify,
     pub(super) shortages: Shortages,
+    /// None of its tasks runs before this time.
+    pub(super) stalled_until: Cell<Nanos>,
+    pub(super) messages_delayed_until: Cell<Nanos>,
 }
 
 impl SimShard {
@@ -77,6 +80,8 @@ impl SimShard {
             waker: Arc::new(SimWaker::default()),
             notify: Notify::new(),
             shortages: Shortages::default(),
+            stalled_until: Cell::default(),
+            messages_delayed_until: Cell::default(),
         }
     }
 }
@@ -97,7 +102,7 @@ pub(super) struct World {
     pub(super) op_kinds: RefCell<Vec<OpKind>>,
     /// Files with a failed write or flush.
     pub(super) failed_files: RefCell<Vec<PathBuf>>,
-    tasks: RefCell<BTreeMap<u64, Task>>,
+    tasks: RefCell<BTreeMap<u64, (ShardId, Task)>>,
     next_id: Cell<u64>,
     ready: Arc<SegQueue<u64>>,
     /// Tasks taken from `ready`, from which the seed chooses the next one to run.
@@ -185,7 +190,7 @@ impl World {
     pub(super) fn spawn(&self, shard: ShardId, task: impl Future<Output = ()> + 'static) {
         let id = self.allocate_id();
         self.trace(&[1, u64::from(shard), id]);
-        self.tasks.borrow_mut().insert(id, Box::pin(task));
+        self.tasks.borrow_mut().insert(id, (shard, Box::pin(task)));
         self.ready.push(id);
     }
 
@@ -237,11 +242,16 @@ impl World {
 
     fn poll(&self, id: u64) {
         // The task may have ended after it was woken.
-        let Some(mut task) = self.tasks.borrow_mut().remove(&id) else { return };
+        let Some((shard, mut task)) = self.tasks.borrow_mut().remove(&id) else { return };
+        let stalled_until = self.shards.borrow().get(&shard).map(|it| it.stalled_until.get());
+        if let Some(until) = stalled_until.filter(|until| *until > self.time()) {
+            self.tasks.borrow_mut().insert(id, (shard, task));
+            return self.complete_after(until.0 - self.time().0, move |world| world.ready.push(id));
+        }
         self.trace(&[2, id]);
         let waker = Waker::from(Arc::new(TaskWaker { id, ready: Arc::clone(&self.ready) }));
         if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-            self.tasks.borrow_mut().insert(id, task);
+            self.tasks.borrow_mut().insert(id, (shard, task));
         }
         let spent = self.below(POLL_NANOS_MAX);
         self.clock.set(Nanos(self.clock.get().0 + spent));

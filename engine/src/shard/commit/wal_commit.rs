@@ -55,7 +55,7 @@ impl CommitPipeline {
             }
         }
         let guest = self.role.guest_mut().expect("only guests send parts");
-        guest.send(part, ends_of(ranges), bytes, effects);
+        guest.send(part, ends_of(ranges), bytes, &self.wal, effects);
     }
 }
 
@@ -134,7 +134,7 @@ impl Shard {
     ) {
         let commits = &mut self.commits;
         match (message, commits.role.guest_mut()) {
-            (CommitMessage::Part(part), None) => commits.host.on_part(from, part),
+            (CommitMessage::Part(part), None) => commits.host.on_part(from, part, &commits.wal),
             (CommitMessage::Release(needed), None) => commits.wal.release_for_guest(from, needed),
             (CommitMessage::Work(work), None) => {
                 commits.update_policy(now.monotonic, Some((from, work)), effects);
@@ -145,7 +145,7 @@ impl Shard {
             (CommitMessage::Reclaim(reclaim), Some(guest)) => guest.on_reclaim(reclaim),
             (CommitMessage::Logged(logged), Some(guest)) => {
                 let ends = guest.on_logged(now.monotonic, logged, &mut commits.wal);
-                for &(id, end) in &ends {
+                for &(id, end) in ends.iter().filter(|_| logged.is_durable) {
                     // A flush may have overtaken the log, and nothing would release the pin.
                     if self.partition(id).is_some_and(|open| open.written_offset() < end) {
                         self.commits.wal.pin(id, logged.sequence, end);
@@ -168,6 +168,10 @@ impl Shard {
         self.commits.end_commit_if_finished(now.monotonic, effects);
         for (id, end) in ends {
             if is_durable {
+                debug_assert!(
+                    self.partition(id).is_none_or(|open| !open.has_unlogged_records()),
+                    "records of {id:?} were logged behind some that are not durable"
+                );
                 self.on_durable(now, id, end, effects);
             } else if let Some(partition) = self.partition_mut(id) {
                 partition.wal_write_failed();

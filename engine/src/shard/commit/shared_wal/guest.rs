@@ -28,6 +28,8 @@ pub(in crate::shard::commit) struct Guest {
     own_sequence: u64,
     /// The sequence in the last result.
     host_sequence: u64,
+    /// The sequence in the last result of durable parts.
+    durable_sequence: Option<u64>,
     /// The oldest file that the host may keep for this guest.
     oldest_held: Option<u64>,
     reclaim: Reclaim,
@@ -42,6 +44,7 @@ impl Guest {
             retry_ms: 0,
             own_sequence: 0,
             host_sequence: 0,
+            durable_sequence: None,
             oldest_held: None,
             reclaim: Reclaim::default(),
         }
@@ -73,10 +76,13 @@ impl Guest {
         records: EntryPart,
         ends: LogEnds,
         bytes: u64,
+        wal: &Wal,
         effects: &mut Vec<Effect>,
     ) {
         let after_sequence = if inject_fault!(UnorderedSharedWal) { 0 } else { self.own_sequence };
-        let part = Part { records, after_sequence, is_pipelined: self.is_waiting() };
+        let is_needed = |sequence: &u64| wal.oldest_pin().is_some_and(|pin| pin <= *sequence);
+        let needed_file = self.durable_sequence.filter(is_needed);
+        let part = Part { records, after_sequence, is_pipelined: self.is_waiting(), needed_file };
         self.sent.push_back((ends, bytes));
         self.tell_host(CommitMessage::Part(part), effects);
     }
@@ -99,6 +105,9 @@ impl Guest {
         }
         self.oldest_held.get_or_insert(logged.sequence);
         self.host_sequence = logged.sequence;
+        if logged.is_durable {
+            self.durable_sequence = Some(logged.sequence);
+        }
         self.sent.drain(..logged.parts).flat_map(|(ends, _)| ends).collect()
     }
 

@@ -34,7 +34,11 @@ struct Entry {
 }
 
 impl Host {
-    pub fn on_part(&mut self, guest: ShardId, part: Part) {
+    pub fn on_part(&mut self, guest: ShardId, part: Part, wal: &Wal) {
+        debug_assert!(
+            part.needed_file.is_none_or(|needed| wal.guests_up_to(needed).any(|it| it == guest)),
+            "a file with records of shard {guest} may be reused before they are flushed"
+        );
         self.waiting.push_back((guest, part));
     }
 

@@ -52,6 +52,8 @@ pub struct Part {
     after_sequence: u64,
     /// Whether an earlier part had no result yet. If that one is refused, this one would follow a gap.
     is_pipelined: bool,
+    /// The sequence of a file that the host must still keep for the guest. Builds with assertions check that.
+    needed_file: Option<u64>,
 }
 
 /// The result of consecutive parts.

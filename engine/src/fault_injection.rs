@@ -131,8 +131,6 @@ define_faults! {
     UnorderedSharedWal = "unordered-shared-wal",
     /// A shard lets the shared write-ahead log reuse files with records whose result it has not received yet.
     ReleaseSharedWalEarly = "release-shared-wal-early",
-    /// The shared write-ahead log takes records of a shard although it has refused earlier ones.
-    LogAfterRefusedPart = "log-after-refused-part",
     /// A controller forgets its vote when it restarts.
     ForgetVote = "forget-vote",
     /// A controller reports metadata to its leader before they are flushed.

@@ -303,6 +303,12 @@ pub const INDEX_INTERVAL_BYTES_MIN: u32 = bound(32 * 1024, 2 * 1024);
 /// Bytes at the end of a partition that stay in memory for consumers even if memory is short.
 pub const TAIL_CACHE_BYTES: u64 = bound(1024 * 1024, 32 * 1024);
 
+/// The longest time that a commit waits for the next fetch of a follower. Milliseconds.
+pub const FETCH_WAIT_MS_MAX: u64 = 2;
+
+/// After this time, a shard measures the stages of another replicated append, because its partition may be gone. Milliseconds.
+pub const REPLICATION_SAMPLE_MS_MAX: u64 = 10_000;
+
 /// Time between two replicated appends whose stages a shard measures. Milliseconds.
 pub const REPLICATION_SAMPLE_INTERVAL_MS: u64 = 10;
 

@@ -398,7 +398,7 @@ impl Shard {
             }
             Call::TruncateLog(call) => self.on_truncate_log(now, caller.of(&call), call, effects),
             Call::Replicate(call) => {
-                self.commits.note_fetched(now.monotonic);
+                self.commits.note_fetched(now.monotonic, &call);
                 self.on_queries(now, caller.of(&call), call.items, &REPLICATE, effects);
             }
             Call::AwaitFollowed(call) => self.on_await_followed(caller.of(&call)),

@@ -15,17 +15,21 @@ use crate::broker::harness::{LOG_DIR, append_value, create_topic, read, run_brok
 const BLOCK: usize = CACHED_WRITE_BYTES as usize;
 const RECORD_BYTES: usize = BLOCK / 128;
 
-#[test]
-fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
-    let sim = Rc::new(Sim::new(1));
-    let settings = EngineSettings {
+/// Appends may fill three blocks.
+fn settings() -> EngineSettings {
+    EngineSettings {
         shards: 1,
         memory_bytes: 32 * BLOCK,
         read_cache_bytes: 3 * BLOCK * READ_CACHE_WRITTEN_DIVISOR,
         ..EngineSettings::single_node(1, LOG_DIR.into(), TopicConfig::default())
-    };
+    }
+}
+
+#[test]
+fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
+    let sim = Rc::new(Sim::new(1));
     let own = Rc::clone(&sim);
-    run_broker(&sim, settings, move |client| async move {
+    run_broker(&sim, settings(), move |client| async move {
         create_topic(&client, "t").await;
         let value = |offset: i64| vec![1 + (offset % 251) as u8; RECORD_BYTES];
         // A little more than six blocks.
@@ -44,5 +48,22 @@ fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
             assert!(records[100..RECORD_BYTES] == value(offset)[100..], "{offset}");
         }
         assert!(read(&client, "t", 10).await.is_err());
+    });
+}
+
+#[test]
+fn batch_that_is_larger_than_the_fetch_comes_from_memory() {
+    let sim = Rc::new(Sim::new(1));
+    let own = Rc::clone(&sim);
+    run_broker(&sim, settings(), move |client| async move {
+        create_topic(&client, "t").await;
+        for offset in 0..9 {
+            assert_eq!(append_value(&client, "t", &vec![7; BLOCK / 4]).await, Ok(offset));
+        }
+        sleep(&client, 20_000).await;
+        own.add_fault(FaultRule::Every("t-0/00000000000000000000.log".to_owned(), Fault::Io));
+        for offset in 0..7 {
+            assert!(read(&client, "t", offset).await.unwrap().len() > BLOCK / 4);
+        }
     });
 }

@@ -25,6 +25,8 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
     let bytes = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
     let pool_bytes = millrace.memory_bytes - request_memory_bytes(config);
     let cache_bytes = millrace.memory_bytes / CACHE_MEMORY_DIVISOR;
+    // Indexes, read-ahead, and records that wait to be copied to the read cache.
+    let caches = 2 + u64::from(millrace.read_cache_bytes > 0);
     EngineSettings {
         node_id: config.node_id,
         cluster_id: configured_cluster_id(config),
@@ -38,7 +40,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         cores: shard_cores(config),
         io_backend: forced_backend(config).unwrap_or_default(),
         memory_bytes: bytes(
-            pool_bytes - millrace.memory_bytes / RESPONSE_MEMORY_DIVISOR - 2 * cache_bytes,
+            pool_bytes - millrace.memory_bytes / RESPONSE_MEMORY_DIVISOR - caches * cache_bytes,
         ),
         cache_bytes: bytes(cache_bytes),
         read_cache_bytes: bytes(millrace.read_cache_bytes),

@@ -71,7 +71,6 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::ReorderWhileOpening
         | InjectedFault::UnorderedSharedWal
         | InjectedFault::ReleaseSharedWalEarly
-        | InjectedFault::LogAfterRefusedPart
         | InjectedFault::SwapBeforeFlush => &[Detector::Crashes, Detector::PowerCuts],
         InjectedFault::ReleaseLockEarly => &[Detector::QuickRestarts],
         InjectedFault::KeepWalAfterShutdown => &[Detector::Operator(with_repairs)],

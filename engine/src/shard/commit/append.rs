@@ -185,7 +185,7 @@ impl Shard {
                 partition.acks.wait_for_all(end, waiter);
                 self.in_sync.expect_timeout(deadline);
                 if deadline != Nanos::NEVER {
-                    self.timeline.appended(now.monotonic, id, end, deadline);
+                    self.timeline.appended(now.monotonic, id, end);
                 }
             }
             Acks::None | Acks::Leader | Acks::All => return Some(Ok(appended)),

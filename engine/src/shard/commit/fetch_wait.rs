@@ -3,6 +3,7 @@
 //! A follower fetches again when its records are durable, so the next ones arrive a round trip after the end of a commit. If the next commit
 //! started at once, they would just miss it every time, and a producer would wait for three commits instead of one and a half.
 
+use crate::limits::FETCH_WAIT_MS_MAX;
 use crate::types::Nanos;
 
 /// Knows whether fetches are about to return.
@@ -11,7 +12,7 @@ pub(super) struct FetchWait {
     commit_started: Option<Nanos>,
     /// Fetchers that have continued since the last commit started, and have brought nothing yet.
     away: usize,
-    /// They are worth waiting for until then: half as long as that commit took.
+    /// They are worth waiting for until then: half as long as that commit took, unless it has stalled.
     until: Nanos,
     /// Whether they were back by then.
     were_prompt: bool,
@@ -30,7 +31,8 @@ impl FetchWait {
 
     pub fn commit_ended(&mut self, now: Nanos) {
         if let Some(started) = self.commit_started.take() {
-            self.until = Nanos(now.0 + now.0.saturating_sub(started.0) / 2);
+            let half = Nanos(now.0 + now.0.saturating_sub(started.0) / 2);
+            self.until = half.min(now.plus_ms(FETCH_WAIT_MS_MAX));
             self.is_worthwhile = std::mem::take(&mut self.were_prompt);
         }
     }
@@ -41,14 +43,15 @@ impl FetchWait {
     }
 
     /// A fetcher has brought a response.
-    pub fn fetcher_returned(&mut self, now: Nanos) {
+    pub fn fetcher_returned(&mut self, now: Nanos, has_records: bool) {
         self.away = self.away.saturating_sub(1);
-        self.were_prompt |= self.away == 0 && now < self.until;
+        self.were_prompt |= has_records && self.away == 0 && now < self.until;
     }
 
-    /// Decides whether the next commit has to wait.
-    pub fn holds(&mut self, now: Nanos) -> bool {
-        self.is_holding = self.is_worthwhile
+    /// Decides whether the next commit has to wait, if it `may_wait`.
+    pub fn holds(&mut self, now: Nanos, may_wait: bool) -> bool {
+        self.is_holding = may_wait
+            && self.is_worthwhile
             && self.commit_started.is_none()
             && self.away > 0
             && now < self.until;
@@ -77,15 +80,15 @@ mod tests {
     fn commit_waits_for_all_fetchers_once_they_have_been_prompt() {
         let mut wait = FetchWait::default();
         let end = commit(&mut wait, 0);
-        assert!(!wait.holds(Nanos(end)));
-        wait.fetcher_returned(Nanos(end + 10));
-        wait.fetcher_returned(Nanos(end + 20));
+        assert!(!wait.holds(Nanos(end), true));
+        wait.fetcher_returned(Nanos(end + 10), true);
+        wait.fetcher_returned(Nanos(end + 20), true);
         let end = commit(&mut wait, end + 20);
-        wait.fetcher_returned(Nanos(end + 10));
-        assert!(wait.holds(Nanos(end + 10)));
+        wait.fetcher_returned(Nanos(end + 10), true);
+        assert!(wait.holds(Nanos(end + 10), true));
         assert_eq!(wait.deadline(), Nanos(end + 50));
-        wait.fetcher_returned(Nanos(end + 20));
-        assert!(!wait.holds(Nanos(end + 20)));
+        wait.fetcher_returned(Nanos(end + 20), true);
+        assert!(!wait.holds(Nanos(end + 20), true));
         assert_eq!(wait.deadline(), Nanos::NEVER);
     }
 
@@ -93,10 +96,21 @@ mod tests {
     fn slow_leader_delays_one_commit_by_half_of_its_time() {
         let mut wait = FetchWait { were_prompt: true, ..FetchWait::default() };
         let end = commit(&mut wait, 0);
-        assert!(wait.holds(Nanos(end + 49)) && !wait.holds(Nanos(end + 50)));
+        assert!(wait.holds(Nanos(end + 49), true) && !wait.holds(Nanos(end + 50), true));
         wait.commit_started(Nanos(end + 50));
-        wait.fetcher_returned(Nanos(end + 60));
+        wait.fetcher_returned(Nanos(end + 60), true);
         let end = commit(&mut wait, end + 50);
-        assert!(!wait.holds(Nanos(end)));
+        assert!(!wait.holds(Nanos(end), true));
+    }
+
+    #[test]
+    fn stalled_commit_does_not_cause_a_long_wait() {
+        let mut wait = FetchWait { were_prompt: true, ..FetchWait::default() };
+        let end = Nanos(0).plus_ms(30_000);
+        wait.commit_started(Nanos(0));
+        wait.commit_ended(end);
+        wait.fetchers_left(1);
+        assert!(wait.holds(end, true));
+        assert_eq!(wait.deadline(), end.plus_ms(FETCH_WAIT_MS_MAX));
     }
 }

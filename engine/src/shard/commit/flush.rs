@@ -153,8 +153,12 @@ impl Shard {
     }
 }
 
-/// What the read cache can take after the file of a segment has gained this many bytes.
+/// What the read cache can take after the file of a segment has gained this many bytes. The old records of a follower that is behind
+/// would evict recent ones.
 fn offer_to_cache<W>(partition: &Partition<W>, segment: Offset, gained: u64) -> Option<Effect> {
+    if partition.is_catching_up() {
+        return None;
+    }
     let open = partition.open_segments().find(|open| open.base_offset == segment)?;
     let (position, slices) = open.newly_cacheable(gained)?;
     let dir = partition.dir.clone();

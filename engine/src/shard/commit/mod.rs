@@ -24,7 +24,7 @@ use crate::metadata::placement::LogDirs;
 use crate::partition::append::Clock;
 use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
 use crate::partition::{AppendError, Partition};
-use crate::shard::call::Reply;
+use crate::shard::call::{Fetched, Replicate, ReplicateItem, Reply};
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::{Effect, Job, WritePriority};
 use crate::shard::pending::PendingAppends;
@@ -40,7 +40,7 @@ use peers::Role;
 use policy::Policy;
 use shared_wal::guest::{Guest, LogEnds};
 use shared_wal::host::Host;
-use turns::{Turn, TurnRequest};
+use turns::{Turn, TurnClaim};
 use wal_commit::wal_range;
 use wal_files::{WalGrowth, WalVolume};
 use write_path::{Arrival, TurnEnd, WritePath};
@@ -138,8 +138,9 @@ impl CommitPipeline {
     }
 
     /// A follower has brought what it has fetched.
-    pub(super) fn note_fetched(&mut self, now: Nanos) {
-        self.fetch_wait.fetcher_returned(now);
+    pub(super) fn note_fetched(&mut self, now: Nanos, call: &Replicate) {
+        let has_records = |item: &ReplicateItem| matches!(&item.fetched, Fetched::Records { records, .. } if !records.is_empty());
+        self.fetch_wait.fetcher_returned(now, call.items.iter().any(has_records));
     }
 
     /// Notes the followers that these effects of an event tell to fetch again.
@@ -246,12 +247,9 @@ impl Shard {
             self.checkpointing.make_urgent();
         }
         self.commits.report_to_host(now.monotonic, effects);
+        let has_work = !self.commits.dirty.is_empty() || self.commits.host.has_waiting_parts();
         // A shard that stops runs no timers.
-        if !self.commits.fetch_wait.holds(if self.is_closing {
-            Nanos::NEVER
-        } else {
-            now.monotonic
-        }) {
+        if !self.commits.fetch_wait.holds(now.monotonic, has_work && !self.is_closing) {
             self.begin_commit(now.monotonic, effects);
         }
         if self.commits.is_committing() {
@@ -270,7 +268,7 @@ impl Shard {
     }
 
     /// See [`WritePath::next_turn`].
-    fn next_turn(&self) -> Option<(TurnRequest, TurnEnd)> {
+    fn next_turn(&self) -> Option<(TurnClaim, TurnEnd)> {
         // A shard that stops must not wait for the turn of one that has stopped.
         if self.is_offline || self.is_closing || self.commits.is_committing() {
             return None;

@@ -4,7 +4,7 @@ use super::CommitPipeline;
 use super::policy::{Policy, PolicySelector, Work};
 use super::shared_wal::CommitMessage;
 use super::shared_wal::guest::Guest;
-use super::turns::{Turn, TurnRequest, Turns};
+use super::turns::{Turn, TurnClaim, Turns};
 use crate::limits::{URGENT_RECLAIM_FLUSHES, WORK_REPORT_MS};
 use crate::metadata::placement::LogDirs;
 use crate::shard::ShardSettings;
@@ -101,7 +101,7 @@ impl CommitPipeline {
     /// partitions may be written now, which they have to be if the shard `can_join`.
     pub(super) fn take_turn(
         &mut self,
-        request: Option<TurnRequest>,
+        request: Option<TurnClaim>,
         can_join: bool,
         effects: &mut Vec<Effect>,
     ) -> bool {
@@ -143,7 +143,7 @@ impl CommitPipeline {
     }
 
     /// A guest has ended its turn or withdrawn its request, and may ask for the next one.
-    pub(super) fn on_turn_wanted(&mut self, guest: ShardId, request: Option<TurnRequest>) {
+    pub(super) fn on_turn_wanted(&mut self, guest: ShardId, request: Option<TurnClaim>) {
         if let Role::Host { turns, .. } = &mut self.role {
             turns.replace(guest, request);
         }

@@ -9,12 +9,12 @@ use crate::types::ShardId;
 
 /// The partitions of a shard that wait for a direct write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TurnRequest {
+pub struct TurnClaim {
     pub(super) partitions: usize,
     pub(super) oldest: Arrival,
 }
 
-impl TurnRequest {
+impl TurnClaim {
     /// How many of them a turn writes.
     pub(super) fn writes(self) -> usize {
         self.partitions.div_ceil(MIXED_TURNS)
@@ -36,12 +36,12 @@ pub(super) enum Turn {
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     /// The last request of each shard, and whether it was granted.
-    requests: BTreeMap<ShardId, (TurnRequest, bool)>,
+    requests: BTreeMap<ShardId, (TurnClaim, bool)>,
 }
 
 impl Turns {
     /// Ends the turn or the request of a shard, which may ask for the next one.
-    pub fn replace(&mut self, shard: ShardId, request: Option<TurnRequest>) {
+    pub fn replace(&mut self, shard: ShardId, request: Option<TurnClaim>) {
         match request {
             Some(request) => self.requests.insert(shard, (request, false)),
             None => self.requests.remove(&shard),
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn as_many_partitions_write_as_on_one_shard_and_the_oldest_first() {
         let mut turns = Turns::default();
-        let request = |oldest| Some(TurnRequest { partitions: 3, oldest });
+        let request = |oldest| Some(TurnClaim { partitions: 3, oldest });
         (0..16).for_each(|shard| turns.replace(shard, request(100 - u64::from(shard))));
         let granted = |turns: &mut Turns| Vec::from_iter(std::iter::from_fn(|| turns.grant()));
         assert_eq!(granted(&mut turns), [15, 14, 13, 12]);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::commit_strategy::CommitStrategy;
 use super::policy::Work;
-use super::turns::TurnRequest;
+use super::turns::TurnClaim;
 use crate::limits::{
     BUSY_DISK_WRITES, DIRECT_APPEND_BYTES_MAX, DIRECT_APPEND_BYTES_MIN, MIXED_BYTES_PER_WRITE,
     MIXED_DEFICIT_BYTES_MAX, SMALL_APPENDS_EXPECTED_MS,
@@ -95,14 +95,14 @@ impl WritePath {
     pub fn next_turn(
         &self,
         ready: impl Iterator<Item = (Arrival, TopicPartition, u64)>,
-    ) -> Option<(TurnRequest, TurnEnd)> {
+    ) -> Option<(TurnClaim, TurnEnd)> {
         if !self.is_serial() || self.is_over_budget() {
             return None;
         }
         let floor = self.direct_append_bytes();
         let direct = ready.filter(|(.., bytes)| *bytes >= floor);
         let mut direct: Vec<_> = direct.map(|(arrival, id, _)| TurnEnd(arrival, id)).collect();
-        let request = TurnRequest { partitions: direct.len(), oldest: direct.iter().min()?.0 };
+        let request = TurnClaim { partitions: direct.len(), oldest: direct.iter().min()?.0 };
         Some((request, *direct.select_nth_unstable(request.writes() - 1).1))
     }
 

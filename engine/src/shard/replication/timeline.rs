@@ -1,6 +1,6 @@
 //! When the leader's flush, the transfer to the followers and their flushes end, for a sample of the replicated appends.
 
-use crate::limits::REPLICATION_SAMPLE_INTERVAL_MS;
+use crate::limits::{REPLICATION_SAMPLE_INTERVAL_MS, REPLICATION_SAMPLE_MS_MAX};
 use crate::types::{Nanos, Offset, TopicPartition};
 
 /// Totals of the sampled appends since the start. All times count from the append to the leader's log in memory.
@@ -22,8 +22,6 @@ struct Sample {
     /// The offset after the append.
     end: Offset,
     appended: Nanos,
-    /// When its producer stops waiting.
-    deadline: Nanos,
     sent: Option<Nanos>,
     leader_flushed: Option<Nanos>,
 }
@@ -41,25 +39,16 @@ impl Timeline {
         self.totals
     }
 
-    /// Records before `end` were appended, and wait for followers until the deadline.
-    pub fn appended(
-        &mut self,
-        now: Nanos,
-        partition: TopicPartition,
-        end: Offset,
-        deadline: Nanos,
-    ) {
+    /// Records before `end` were appended, and wait for followers.
+    pub fn appended(&mut self, now: Nanos, partition: TopicPartition, end: Offset) {
         if now >= self.next_sample
-            && self.sample.as_ref().is_none_or(|sample| sample.deadline < now)
+            && self
+                .sample
+                .as_ref()
+                .is_none_or(|sample| now.ms_since(sample.appended) > REPLICATION_SAMPLE_MS_MAX)
         {
-            self.sample = Some(Sample {
-                partition,
-                end,
-                appended: now,
-                deadline,
-                sent: None,
-                leader_flushed: None,
-            });
+            self.sample =
+                Some(Sample { partition, end, appended: now, sent: None, leader_flushed: None });
         }
     }
 
@@ -110,8 +99,8 @@ mod tests {
     #[test]
     fn times_are_those_of_the_sampled_append_and_of_the_last_follower() {
         let mut timeline = Timeline::default();
-        timeline.appended(Nanos(100), ID, 10, Nanos::NEVER);
-        timeline.appended(Nanos(101), ID, 20, Nanos::NEVER);
+        timeline.appended(Nanos(100), ID, 10);
+        timeline.appended(Nanos(101), ID, 20);
         timeline.sent(Nanos(102), ID, 0, 10);
         timeline.flushed(Nanos(103), OTHER, 10);
         timeline.flushed(Nanos(104), ID, 9);
@@ -130,11 +119,12 @@ mod tests {
     #[test]
     fn append_that_is_never_acknowledged_does_not_end_the_sampling() {
         let mut timeline = Timeline::default();
-        timeline.appended(Nanos(0), OTHER, 1, Nanos(50));
-        timeline.appended(Nanos(60), ID, 1, Nanos(110));
-        timeline.sent(Nanos(61), ID, 0, 1);
-        timeline.flushed(Nanos(62), ID, 1);
-        timeline.acknowledged(Nanos(63), ID, 1);
+        timeline.appended(Nanos(0), OTHER, 1);
+        let later = |ns| Nanos(Nanos(0).plus_ms(REPLICATION_SAMPLE_MS_MAX + 1).0 + ns);
+        timeline.appended(later(0), ID, 1);
+        timeline.sent(later(1), ID, 0, 1);
+        timeline.flushed(later(2), ID, 1);
+        timeline.acknowledged(later(3), ID, 1);
         assert_eq!((timeline.totals().samples, timeline.totals().acknowledged_ns), (1, 3));
     }
 }

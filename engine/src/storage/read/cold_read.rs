@@ -177,6 +177,15 @@ async fn read_batches<E: Env>(
     if range.begin == range.end {
         return Ok(DiskRecords { next_offset: plan.offset, ..DiskRecords::default() });
     }
+    if reader.buffered_end() < range.end {
+        // The batch is larger than the reader has asked for.
+        let cached = cache.get(segment, range.begin..range.end).await;
+        if range.begin + cached.iter().map(|part| part.len() as u64).sum::<u64>()
+            > reader.buffered_end()
+        {
+            reader.preload(range.begin, cached);
+        }
+    }
     reader.fill(range.begin, range.end).await?;
     let range = match verify_batches(&mut reader, range, &plan).await? {
         VerifiedBatches::Valid(range) => range,

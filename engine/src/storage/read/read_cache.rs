@@ -59,6 +59,8 @@ pub struct ReadCache<E: Env> {
     block_bytes: usize,
     entries: RefCell<LruCache<BlockKey, Rc<Entry>>>,
     written: RefCell<WrittenBlocks>,
+    /// The background thread gets one copy at a time, so that its other work waits for no more.
+    copying: Semaphore,
     pool: RefCell<DiscardablePool>,
     /// Blocks that can be filled without page faults.
     prefaulted: RefCell<Vec<EmptyBlock>>,
@@ -87,6 +89,7 @@ impl<E: Env> ReadCache<E> {
                 bytes_max / READ_CACHE_WRITTEN_DIVISOR / block_bytes,
                 waiting_bytes_max.div_ceil(block_bytes),
             )),
+            copying: Semaphore::new(1),
             pool: RefCell::new(DiscardablePool::new(
                 block_bytes,
                 bytes_max / block_bytes,
@@ -134,15 +137,17 @@ impl<E: Env> ReadCache<E> {
         range: &Range<u64>,
         content_end: u64,
     ) -> bool {
-        let is_complete = |start: &u64| start + self.block_bytes as u64 <= content_end;
-        let blocks = self.blocks(range).take_while(is_complete);
-        blocks.take_while(|start| self.load_block(segment, file, *start)).count() > 0
+        // A block from an append may extend into the tail.
+        let is_available = |start: &u64| {
+            let is_cached = self.entries.borrow_mut().get(&(segment, *start)).is_some();
+            is_cached
+                || (start + self.block_bytes as u64 <= content_end
+                    && self.load_block(segment, file, *start))
+        };
+        self.blocks(range).take_while(is_available).count() > 0
     }
 
     fn load_block(self: &Rc<Self>, segment: SegmentKey, file: &E::File, start: u64) -> bool {
-        if self.entries.borrow_mut().get(&(segment, start)).is_some() {
-            return true;
-        }
         let empty = self.prefaulted.borrow_mut().pop();
         self.prefault();
         let Some(empty) = empty else { return false };
@@ -286,8 +291,10 @@ mod tests {
             content.as_mut_slice().fill(7);
             file.write_at(0, vec![content.into_aligned_slice()]).await.unwrap();
             let read_queue = Rc::new(ReadQueue::new(env.pool().clone()));
-            let fixture =
-                Fixture { cache: ReadCache::new(env, read_queue, (BLOCKS * BLOCK) as usize), file };
+            let fixture = Fixture {
+                cache: ReadCache::new(env, read_queue, (BLOCKS * BLOCK) as usize, 0),
+                file,
+            };
             fixture.warm_up().await;
             test(fixture).await;
         };

@@ -55,9 +55,7 @@ impl Host {
     pub fn choose_parts(&mut self, wal: &mut Wal, effects: &mut Vec<Effect>) -> EntrySize {
         let mut size = EntrySize::default();
         while let Some((guest, part)) = self.waiting.pop_front() {
-            let follows_gap = part.is_pipelined
-                && self.refused.contains(&guest)
-                && !inject_fault!(LogAfterRefusedPart);
+            let follows_gap = part.is_pipelined && self.refused.contains(&guest);
             let larger = part.records.added_to(size);
             let is_possible = !follows_gap && wal.can_continue_after(part.after_sequence);
             // A refusal must not overtake the result of an earlier part.
@@ -141,5 +139,40 @@ impl Host {
                 effects.push(Effect::Tell(guest, CommitMessage::Reclaim(reclaim)));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offer(host: &mut Host, wal: &Wal, guest: ShardId, is_pipelined: bool) {
+        let records = EntryPart::default();
+        host.on_part(
+            guest,
+            Part { records, after_sequence: 0, is_pipelined, needed_file: None },
+            wal,
+        );
+    }
+
+    #[test]
+    fn parts_that_were_sent_behind_a_refused_one_are_refused_too() {
+        let (mut host, mut wal, mut effects) = (Host::default(), Wal::new(0, 2, 1, 0), Vec::new());
+        offer(&mut host, &wal, 1, false);
+        host.choose_parts(&mut wal, &mut effects);
+        assert_eq!((host.chosen.len(), effects.len()), (0, 1), "the log has no file");
+        wal.add_file(0);
+        for (guest, is_pipelined) in [(1, true), (1, true), (2, true), (1, false), (1, true)] {
+            offer(&mut host, &wal, guest, is_pipelined);
+        }
+        host.choose_parts(&mut wal, &mut effects);
+        assert_eq!(Vec::from_iter(host.chosen.iter().map(|(guest, _)| *guest)), [2, 1, 1]);
+        let is_refusal = |effect: &Effect| {
+            matches!(
+                effect,
+                Effect::Tell(1, CommitMessage::Logged(Logged { is_durable: false, .. }))
+            )
+        };
+        assert!(effects.len() == 3 && effects.iter().all(is_refusal));
     }
 }

@@ -11,7 +11,7 @@ pub(super) mod guest;
 pub(super) mod host;
 
 use super::policy::{Policy, Work};
-use super::turns::TurnRequest;
+use super::turns::TurnClaim;
 use crate::types::Nanos;
 use crate::wal::part::EntryPart;
 
@@ -25,7 +25,7 @@ pub enum CommitMessage {
     /// To the host: what the guest has committed since its last report.
     Work(Work),
     /// To the host: the guest's turn or request has ended, and it may want another one.
-    TurnWanted(Option<TurnRequest>),
+    TurnWanted(Option<TurnClaim>),
     /// To a guest: it has its turn.
     TurnGranted,
     /// To a guest: the result of its oldest parts.

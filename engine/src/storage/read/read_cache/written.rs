@@ -76,6 +76,7 @@ impl<E: Env> ReadCache<E> {
         self.entries.borrow_mut().insert(key, Rc::clone(&entry), 1);
         let own = Rc::clone(self);
         self.env.spawn(async move {
+            let _turn = own.copying.acquire().await;
             // The content comes back, because only shards may return memory to their pools.
             let work = move || (empty.fill(&content), content);
             match own.env.compute_in_background(work).await {

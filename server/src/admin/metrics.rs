@@ -489,6 +489,7 @@ mod tests {
             under_min_in_sync: 2,
             leaderless: 4,
             is_fenced: true,
+            ..ReplicationStats::default()
         };
         let mut report = ShardReport::default();
         report.stats.replication = replication;

@@ -188,6 +188,7 @@ fn fetch(client: &mut crate::broker::Client, offset: i64, max_wait_ms: i32) -> F
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the fetch should be waiting in a real process")]
 fn waiting_fetch_returns_the_new_record_of_any_shard_and_the_ends_of_the_others() {
     let broker = Broker::start("admin-overhead", &["millrace.shards=4"]);
     let address = address(&broker);

@@ -62,7 +62,7 @@ fn shard_below(rng: &Rng, bound: u64) -> ShardId {
     ShardId::try_from(rng.below(bound)).unwrap_or_default()
 }
 
-/// Lets an entry find the disk full. The parts that were sent behind it arrive when the host takes parts again, but before the refused
+/// Lets an entry find the disk full. The parts that were sent after it arrive when the host takes parts again, but before the refused
 /// records are in their segments.
 fn fail_entry(sim: &Sim, context: &SimContext, host: ShardId) {
     context.trace(|| format!("the next entry of shard {host} finds the disk full"));

@@ -170,7 +170,7 @@ impl Shard {
             if is_durable {
                 debug_assert!(
                     self.partition(id).is_none_or(|open| !open.has_unlogged_records()),
-                    "records of {id:?} were logged behind some that are not durable"
+                    "records of {id:?} were logged after some that are not durable"
                 );
                 self.on_durable(now, id, end, effects);
             } else if let Some(partition) = self.partition_mut(id) {

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_were_sent_behind_a_refused_one_are_refused_too() {
+    fn parts_that_were_sent_after_a_refused_one_are_refused_too() {
         let (mut host, mut wal, mut effects) = (Host::default(), Wal::new(0, 2, 1, 0), Vec::new());
         offer(&mut host, &wal, 1, false);
         host.choose_parts(&mut wal, &mut effects);

@@ -144,6 +144,24 @@ fn sequential_reads_use_read_ahead() {
 }
 
 #[test]
+fn read_ahead_for_small_fetches_is_small() {
+    let sim = Sim::new(5);
+    let env = sim.env(0);
+    let test = async move {
+        let model = Rc::new(RefCell::new(Model::default()));
+        let shard = write_log(&env, &model, &[10_000; 200]).await;
+        let (before, mut offset) = (env.pool().used_bytes(), 0);
+        for _ in 0..4 {
+            offset = split_batches(&shard.read(offset, 50_000).await).last().unwrap().1;
+        }
+        assert!(shard.storage.read_ahead_hits() > 0);
+        let held = env.pool().used_bytes().saturating_sub(before);
+        assert!(held <= 4 * 128 * 1024, "{held}");
+    };
+    sim.run(test).expect("ends");
+}
+
+#[test]
 fn segments_with_missing_or_corrupt_index_are_readable() {
     let sim = Sim::new(9);
     let env = sim.env(0);

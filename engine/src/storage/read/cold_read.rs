@@ -198,7 +198,7 @@ async fn read_batches<E: Env>(
     read_ahead.set_cursor(dir, plan.segment, range.next_offset, range.end);
     let next = range.end..range.end + step as u64;
     if cursor.is_some() && !cache.load((segment, &file), &next, plan.to) {
-        read_ahead.prefetch(dir, plan.segment, &file, range.end, plan.to);
+        read_ahead.prefetch(dir, plan.segment, &file, range.end, next.end.min(plan.to));
     }
     let slices = reader.slices(range.begin, range.end);
     Ok(DiskRecords { slices, next_offset: range.next_offset, aborted: Vec::new() })

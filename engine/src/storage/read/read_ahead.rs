@@ -62,7 +62,7 @@ impl<E: Env> ReadAhead<E> {
         self.cursors.borrow_mut().insert((dir.incarnation, segment, offset), position, 1);
     }
 
-    /// Reads from `position` on in the background. The segment's content ends at `to`.
+    /// Reads from `position` on in the background, at most up to `to`, which is within the segment's content.
     pub fn prefetch(
         &self,
         dir: &PartitionDir,

@@ -34,7 +34,7 @@ pub const READ_CACHE_PREFAULT_BLOCKS: usize = 8;
 /// Time after its last use during which a block of the read cache is not evicted, in milliseconds.
 pub const READ_CACHE_KEEP_MS_MIN: u64 = 10_000;
 /// Records that no reader has asked for take at most this part of the read cache. Reusing their blocks is much cheaper than new memory.
-pub const READ_CACHE_WRITTEN_DIVISOR: usize = 8;
+pub const READ_CACHE_WRITTEN_DIVISOR: usize = 16;
 /// Size of a read operation while the shard writes, in bytes.
 pub const QUEUED_READ_BYTES: usize = 256 * 1024;
 /// Time between the starts of cold reads while the shard writes, in nanoseconds per byte. Sending takes about a quarter of that.

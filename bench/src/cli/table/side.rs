@@ -28,8 +28,8 @@ use crate::workload::ReadFrom;
 
 /// A JVM that has served other rows has compiled most of its code, and gets this part of `--initial-warmup`.
 const REUSED_WARMUP_DIVISOR: u32 = 8;
-/// millrace only has to allocate its memory and its write-ahead log.
-const MILLRACE_WARMUP_MAX: Duration = Duration::from_secs(2);
+/// millrace only has to allocate its memory, its cache of appends and its write-ahead log.
+const MILLRACE_WARMUP_MAX: Duration = Duration::from_secs(4);
 /// The run that creates a topic cannot be left out.
 const WARMUP_MIN: Duration = Duration::from_millis(100);
 /// A longer warm-up is split, so that its topic needs no more space than that of a measured run.

@@ -293,6 +293,17 @@ impl DiscardableBlock {
         Some(Bytes::from_owner(Claimed { lease, range }))
     }
 
+    /// Whether the kernel has taken the first page that had content. That does not keep it from doing so afterwards.
+    #[must_use]
+    pub fn seems_discarded(&self) -> bool {
+        let mut pages = self.witnesses.iter().enumerate();
+        pages.find(|(_, witness)| **witness != NO_WITNESS).is_some_and(|(page, witness)| {
+            let witness = self.frame.address(page * PAGE_BYTES + usize::from(*witness));
+            // SAFETY: within the frame, to which only `&mut self` writes.
+            unsafe { witness.read_volatile() == 0 }
+        })
+    }
+
     /// Discards a page as the kernel does. It must not be in use.
     #[cfg(test)]
     pub(crate) fn discard(&mut self, at: usize) {

@@ -108,6 +108,7 @@ impl<E: Env> ReadCache<E> {
 
     /// Returns a range from its start on, as far as it is cached. Waits for blocks that are being read.
     pub async fn get(&self, segment: SegmentKey, range: Range<u64>) -> Vec<Bytes> {
+        self.written.borrow_mut().note_reader(self.env.now());
         let mut parts = Vec::new();
         for start in self.blocks(&range) {
             let Some(entry) = self.entries.borrow_mut().get(&(segment, start)) else { break };
@@ -246,6 +247,7 @@ mod tests {
     use super::*;
     use crate::io::sim::{Sim, SimEnv};
     use crate::io::{File, OpenMode};
+    use crate::storage::limits::READ_CACHE_LOSS_PAUSE_MS;
 
     const BLOCK: u64 = 64 * 1024;
     const BLOCKS: u64 = READ_CACHE_PREFAULT_BLOCKS as u64;
@@ -319,6 +321,30 @@ mod tests {
     #[test]
     fn block_that_can_still_grow_is_not_cached() {
         run(async |it| assert_eq!(it.replay(4 * BLOCKS - 2..4 * BLOCKS).await, 1));
+    }
+
+    #[test]
+    fn appends_take_back_discarded_memory_slowly_unless_there_are_readers() {
+        run(async |mut it| {
+            let (env, read_queue) = (it.cache.env.clone(), Rc::clone(&it.cache.read_queue));
+            it.cache = ReadCache::new(env, read_queue, 256 << 20, 1);
+            let len = it.cache.block_bytes;
+            // Returns whether the block is cached. The kernel discards it at once.
+            let append = async |index: usize| {
+                let start = (index * len) as u64;
+                it.cache.add_written(SEGMENT, start, vec![vec![7; len].into()]);
+                it.pause(READ_CACHE_LOSS_PAUSE_MS / 2).await;
+                let entry = it.cache.entries.borrow_mut().get(&(SEGMENT, start));
+                entry.map(|entry| entry.block.borrow_mut().as_mut().unwrap().discard(0)).is_some()
+            };
+            for index in 0..6 {
+                assert_eq!(append(index).await, index % 3 == 0);
+            }
+            it.cache.get(SEGMENT, 0..1).await;
+            for index in 6..9 {
+                assert!(append(index).await);
+            }
+        });
     }
 
     #[test]

@@ -7,7 +7,9 @@ use bytes::Bytes;
 
 use super::{BlockKey, Entry, ReadCache, SegmentKey, report_lack_of_memory};
 use crate::io::Env;
-use crate::memory::discardable::EmptyBlock;
+use crate::memory::discardable::{DiscardableBlock, EmptyBlock};
+use crate::storage::limits::{READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_WANTED_MS};
+use crate::types::Nanos;
 
 /// The blocks that came from appends.
 pub(super) struct WrittenBlocks {
@@ -16,12 +18,20 @@ pub(super) struct WrittenBlocks {
     cached_max: usize,
     /// How many more may wait for the background thread. Their records stay in memory until then.
     free_slots: usize,
+    /// Until then, appends are not cached unless readers want them.
+    paused_until: Nanos,
+    wanted_until: Nanos,
 }
 
 impl WrittenBlocks {
     pub fn new(cached_max: usize, waiting_max: usize) -> Self {
         let free_slots = if cached_max == 0 { 0 } else { waiting_max };
-        Self { cached: VecDeque::new(), cached_max, free_slots }
+        let (paused_until, wanted_until) = Default::default();
+        Self { cached: VecDeque::new(), cached_max, free_slots, paused_until, wanted_until }
+    }
+
+    pub fn note_reader(&mut self, now: Nanos) {
+        (self.paused_until, self.wanted_until) = (now, now.plus_ms(READ_CACHE_WANTED_MS));
     }
 }
 
@@ -43,6 +53,9 @@ fn split_off(slices: &mut VecDeque<Bytes>, mut len: usize) -> Option<Vec<Bytes>>
 impl<E: Env> ReadCache<E> {
     /// Caches the whole blocks among bytes that the file has from `position` on, as far as the background thread keeps up.
     pub fn add_written(self: &Rc<Self>, segment: SegmentKey, position: u64, slices: Vec<Bytes>) {
+        if self.is_paused() {
+            return;
+        }
         let mut slices = VecDeque::from(slices);
         let mut start = position.next_multiple_of(self.block_bytes as u64);
         drop(split_off(&mut slices, (start - position) as usize));
@@ -53,6 +66,25 @@ impl<E: Env> ReadCache<E> {
             self.copy_in_background((segment, start), content, empty);
             start += self.block_bytes as u64;
         }
+    }
+
+    /// Memory that the kernel has taken back costs page faults to fill again. Without readers, each such block therefore causes a pause.
+    fn is_paused(&self) -> bool {
+        let (mut written, now) = (self.written.borrow_mut(), self.env.now());
+        let is_lost = |entry: Rc<Entry>| {
+            entry.block.borrow().as_ref().is_some_and(DiscardableBlock::seems_discarded)
+        };
+        while now >= written.wanted_until
+            && let Some((key, entry)) =
+                written.cached.pop_front_if(|(_, entry)| entry.upgrade().is_none_or(is_lost))
+        {
+            if entry.strong_count() > 0 {
+                self.entries.borrow_mut().remove(&key);
+                written.paused_until =
+                    written.paused_until.max(now).plus_ms(READ_CACHE_LOSS_PAUSE_MS);
+            }
+        }
+        now < written.paused_until
     }
 
     /// Reuses the oldest block from an append if there are too many. One that readers have just used stays, as if they had loaded it.

@@ -296,7 +296,7 @@ impl VerifyArgs {
 }
 
 fn new_topic_name() -> String {
-    format!("millrace-verify-{}", Clock::start().unix_ms(0))
+    format!("millrace-verify-{}-{}", Clock::start().unix_ms(0), std::process::id())
 }
 
 fn exit_code(is_clean: bool, has_ended_early: bool) -> ExitCode {

@@ -161,7 +161,10 @@ impl ToErrorCode for GroupError {
             GroupError::GroupTooLarge => ErrorCode::UnknownServerError,
             GroupError::GroupIdNotFound
             | GroupError::NotConsumerGroup
+            | GroupError::NotStreamsGroup
             | GroupError::CannotUpgrade(_) => ErrorCode::GroupIdNotFound,
+            GroupError::InvalidTopology(_) => ErrorCode::StreamsInvalidTopology,
+            GroupError::InvalidRequest(_) => ErrorCode::InvalidRequest,
             GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
             GroupError::GroupSubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
             GroupError::OffsetMetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,

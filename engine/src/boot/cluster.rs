@@ -72,7 +72,7 @@ pub trait Quorum {
         request: ObserverFetch,
     ) -> BoxedLocal<Result<ObserverReply, QuorumError>>;
 
-    /// Asks another broker for the ids of its share groups and streams groups. There are none if it does not respond.
+    /// Asks another broker for the ids of its share groups. There are none if it does not respond.
     fn list_foreign_groups(&self, _: &BrokerImage) -> BoxedLocal<Vec<(String, ForeignGroupType)>> {
         Box::pin(async { Vec::new() })
     }

@@ -7,6 +7,9 @@ use super::consumer::call::{
     ResolvePatternsCall,
 };
 use super::foreign::ForeignGroupType;
+use super::streams::call::{
+    DescribedStreamsGroup, StreamsDescribeCall, StreamsHeartbeatCall, StreamsHeartbeatReply,
+};
 use crate::coordinator::ProducerIdAndEpoch;
 use crate::typed_call::typed_calls;
 use crate::types::{LeaderEpoch, Offset, TopicId, Verification};
@@ -49,6 +52,10 @@ typed_calls! {
     ResolvePatterns(ResolvePatternsCall) -> (),
     /// Describes one consumer group.
     ConsumerDescribe(ConsumerDescribeCall) -> Result<DescribedConsumerGroup, GroupError>,
+    /// Joins a streams group, stays in it or leaves it. The reply comes when what it says is committed.
+    StreamsHeartbeat(Box<StreamsHeartbeatCall>) -> Result<StreamsHeartbeatReply, GroupError>,
+    /// Describes one streams group.
+    StreamsDescribe(StreamsDescribeCall) -> Result<DescribedStreamsGroup, GroupError>,
 }
 
 impl GroupCall {
@@ -69,7 +76,9 @@ impl GroupCall {
             | Self::List(_)
             | Self::ConsumerHeartbeat(_)
             | Self::ResolvePatterns(_)
-            | Self::ConsumerDescribe(_) => false,
+            | Self::ConsumerDescribe(_)
+            | Self::StreamsHeartbeat(_)
+            | Self::StreamsDescribe(_) => false,
         }
     }
 }
@@ -107,7 +116,7 @@ pub enum GroupError {
     /// The group is rebalancing, so the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// The group has `group.max.size` or `group.consumer.max.size` members.
+    /// The group has as many members as `group.max.size` or its counterpart for this kind of group allows.
     #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
     /// The record of the group would exceed the maximum batch size. Kafka has no specific code for this.
@@ -148,6 +157,15 @@ pub enum GroupError {
     /// A classic group cannot become a consumer group, for this reason. Kafka's code is `GROUP_ID_NOT_FOUND`.
     #[error("cannot convert the classic group to the consumer protocol, because {0}")]
     CannotUpgrade(&'static str),
+    /// The group exists, but is of another kind. Kafka's code is `GROUP_ID_NOT_FOUND`.
+    #[error("the group is not a streams group")]
+    NotStreamsGroup,
+    /// A topology cannot work, as this sentence explains.
+    #[error("{0}")]
+    InvalidTopology(String),
+    /// A heartbeat contradicts the topology of its group, as this sentence explains.
+    #[error("{0}")]
+    InvalidRequest(String),
 }
 
 /// `JoinGroup`.
@@ -509,10 +527,12 @@ pub enum GroupState {
     Stable,
     /// The group does not exist.
     Dead,
-    /// The target assignment of a consumer group is out of date.
+    /// The target assignment is out of date.
     Assigning,
-    /// Members of a consumer group have not reached the target assignment yet.
+    /// Members have not reached the target assignment yet.
     Reconciling,
+    /// The topics of a streams group do not suit its topology.
+    NotReady,
     /// The group is one that only Apache Kafka serves.
     Unknown,
 }
@@ -529,6 +549,7 @@ impl GroupState {
             Self::Dead => "Dead",
             Self::Assigning => "Assigning",
             Self::Reconciling => "Reconciling",
+            Self::NotReady => "NotReady",
             Self::Unknown => "Unknown",
         }
     }
@@ -541,7 +562,9 @@ pub enum GroupType {
     Classic,
     /// `ConsumerGroupHeartbeat` (KIP-848).
     Consumer,
-    /// A share group or a streams group, which only Apache Kafka serves.
+    /// `StreamsGroupHeartbeat` (KIP-1071).
+    Streams,
+    /// A share group, which only Apache Kafka serves.
     Foreign(ForeignGroupType),
 }
 
@@ -552,6 +575,7 @@ impl GroupType {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Streams => "streams",
             Self::Foreign(group_type) => group_type.name(),
         }
     }

@@ -27,6 +27,8 @@ pub struct GroupConfig {
     pub batch_bytes_max: usize,
     /// `group.consumer.*`.
     pub consumer: ConsumerGroupConfig,
+    /// `group.streams.*`.
+    pub streams: StreamsGroupConfig,
 }
 
 impl Default for GroupConfig {
@@ -43,6 +45,7 @@ impl Default for GroupConfig {
             commit_timeout_ms: 5_000,
             batch_bytes_max: 1_048_588,
             consumer: ConsumerGroupConfig::default(),
+            streams: StreamsGroupConfig::default(),
         }
     }
 }
@@ -53,11 +56,11 @@ pub struct ConsumerGroupConfig {
     /// Whether `group.coordinator.rebalance.protocols` contains `consumer`.
     pub is_enabled: bool,
     /// The timing of groups without settings of their own.
-    pub timing: ConsumerTiming,
+    pub timing: MemberTiming,
     /// `group.consumer.min.*`: the lower bounds for a group's own settings.
-    pub timing_min: ConsumerTiming,
+    pub timing_min: MemberTiming,
     /// `group.consumer.max.*`: the upper bounds for a group's own settings.
-    pub timing_max: ConsumerTiming,
+    pub timing_max: MemberTiming,
     /// `group.consumer.max.size`. Members.
     pub members_max: usize,
     /// `group.consumer.assignors`. The first is the default.
@@ -71,7 +74,7 @@ pub struct ConsumerGroupConfig {
 impl Default for ConsumerGroupConfig {
     fn default() -> Self {
         let timing = |session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms| {
-            ConsumerTiming { session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms }
+            MemberTiming { session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms }
         };
         Self {
             is_enabled: true,
@@ -86,14 +89,64 @@ impl Default for ConsumerGroupConfig {
     }
 }
 
-/// The settings that a consumer group can override.
+/// Settings of groups that use the streams protocol (KIP-1071).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamsGroupConfig {
+    /// Whether `group.coordinator.rebalance.protocols` contains `streams`.
+    pub is_enabled: bool,
+    /// The timing of groups without settings of their own.
+    pub timing: MemberTiming,
+    /// `group.streams.min.*`: the lower bounds for a group's own settings.
+    pub timing_min: MemberTiming,
+    /// `group.streams.max.*`: the upper bounds for a group's own settings.
+    pub timing_max: MemberTiming,
+    /// `group.streams.max.size`. Members.
+    pub members_max: usize,
+    /// `group.streams.initial.rebalance.delay.ms`.
+    pub initial_rebalance_delay_ms: u64,
+    /// `group.streams.num.standby.replicas`.
+    pub standby_replicas: usize,
+    /// `group.streams.max.standby.replicas`.
+    pub standby_replicas_max: usize,
+    /// `group.streams.task.offset.interval.ms`.
+    pub task_offset_interval_ms: i32,
+    /// `group.streams.min.task.offset.interval.ms`.
+    pub task_offset_interval_ms_min: i32,
+    /// `group.streams.acceptable.recovery.lag`. Records.
+    pub acceptable_recovery_lag: i64,
+    /// `group.streams.rack.aware.assignment.tags`.
+    pub required_tags: Vec<String>,
+}
+
+impl Default for StreamsGroupConfig {
+    fn default() -> Self {
+        let ConsumerGroupConfig { timing, timing_min, timing_max, members_max, .. } =
+            ConsumerGroupConfig::default();
+        Self {
+            is_enabled: true,
+            timing,
+            timing_min,
+            timing_max,
+            members_max,
+            initial_rebalance_delay_ms: 3_000,
+            standby_replicas: 0,
+            standby_replicas_max: 2,
+            task_offset_interval_ms: 60_000,
+            task_offset_interval_ms_min: 15_000,
+            acceptable_recovery_lag: 10_000,
+            required_tags: Vec::new(),
+        }
+    }
+}
+
+/// The times that a consumer group or a streams group can override.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConsumerTiming {
-    /// `group.consumer.session.timeout.ms`.
+pub struct MemberTiming {
+    /// `group.*.session.timeout.ms`.
     pub session_timeout_ms: i32,
-    /// `group.consumer.heartbeat.interval.ms`.
+    /// `group.*.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i32,
-    /// `group.consumer.assignment.interval.ms`.
+    /// `group.*.assignment.interval.ms`.
     pub assignment_interval_ms: i32,
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::in_flight::{InFlightAppends, OnCommit};
 use super::timers::Timers;
-use super::{ConsumerTiming, GroupConfig, GroupReply};
+use super::{GroupConfig, GroupReply, MemberTiming};
 use crate::coordinator::{Action, CoordinatorRecord, ProducerIdAndEpoch, Token};
 use crate::metadata::MetadataImage;
 use crate::metadata::group_config::GroupOverrides;
@@ -43,18 +43,22 @@ impl<'a> Context<'a> {
         Self { clock, config, metadata, timers, appends, actions, last_append: None }
     }
 
-    /// The timing of a consumer group. Its own settings may date from a time when the broker had other bounds.
-    pub(super) fn consumer_timing(&self, group_id: &str) -> ConsumerTiming {
-        let own = GroupOverrides::of(&self.metadata.image.configs, group_id);
-        let config = &self.config.consumer;
-        let pick = |own: Option<i32>, field: fn(ConsumerTiming) -> i32| match own {
-            Some(ms) => ms.max(field(config.timing_min)).min(field(config.timing_max)),
-            None => field(config.timing),
+    /// The timing of a group, whose own settings begin with `kind`. They may date from a time when the broker had other bounds.
+    pub(super) fn timing(
+        &self,
+        kind: &str,
+        group_id: &str,
+        [default, min, max]: [MemberTiming; 3],
+    ) -> MemberTiming {
+        let own = GroupOverrides::of(&self.metadata.image.configs, kind, group_id);
+        let pick = |name: &str, field: fn(MemberTiming) -> i32| match own.number::<i32>(name) {
+            Some(ms) => ms.max(field(min)).min(field(max)),
+            None => field(default),
         };
-        ConsumerTiming {
-            session_timeout_ms: pick(own.session_timeout_ms, |t| t.session_timeout_ms),
-            heartbeat_interval_ms: pick(own.heartbeat_interval_ms, |t| t.heartbeat_interval_ms),
-            assignment_interval_ms: pick(own.assignment_interval_ms, |t| t.assignment_interval_ms),
+        MemberTiming {
+            session_timeout_ms: pick("session.timeout.ms", |t| t.session_timeout_ms),
+            heartbeat_interval_ms: pick("heartbeat.interval.ms", |t| t.heartbeat_interval_ms),
+            assignment_interval_ms: pick("assignment.interval.ms", |t| t.assignment_interval_ms),
         }
     }
 

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::classic::ClassicGroup;
+use super::consumer::record::Consumer;
 use super::context::{Context, KnownMetadata};
 use super::foreign::ForeignGroups;
 use super::in_flight::InFlightAppends;
-use super::kind::{Group, find_consumer_group, replay_consumer_record};
+use super::kind::{Group, find, replay_epoch_record};
 use super::offsets::OffsetStore;
 use super::record::{self, GroupRecord};
+use super::streams::record::Streams;
 use super::timers::{TimerKey, Timers};
 use super::{
     GroupCall, GroupConfig, GroupError, GroupId, GroupRecordError, GroupReply, Groups, admin,
@@ -119,8 +121,10 @@ impl Coordinator for GroupCoordinator {
         let changed: BTreeSet<_> = changed.flatten().map(|topic| &*topic.name).collect();
         if !changed.is_empty() {
             for group in self.groups.values_mut() {
-                if let Group::Consumer(group) = group {
-                    group.on_topics_changed(&changed);
+                match group {
+                    Group::Classic(_) => {}
+                    Group::Consumer(group) => group.on_topics_changed(&changed),
+                    Group::Streams(group) => group.on_topics_changed(&changed),
                 }
             }
         }
@@ -161,15 +165,24 @@ impl Coordinator for GroupCoordinator {
                 membership::consumer_heartbeat(groups, &call, token, ctx);
             }
             GroupCall::ResolvePatterns(call) => {
-                if let Ok(group) = find_consumer_group(groups, &call.group_id) {
+                if let Ok(group) = find::<Consumer>(groups, &call.group_id) {
                     group.resolve_patterns(call, ctx);
                 }
                 ctx.reply(token, GroupReply::ResolvePatterns(()));
             }
             GroupCall::ConsumerDescribe(call) => {
-                let found = find_consumer_group(groups, &call.group_id);
+                let found = find::<Consumer>(groups, &call.group_id);
                 let described = found.map(|group| group.describe(ctx));
                 ctx.reply(token, GroupReply::ConsumerDescribe(described));
+            }
+            GroupCall::StreamsHeartbeat(call) => {
+                if let Err(error) = membership::streams_heartbeat(groups, &call, token, ctx) {
+                    ctx.reply(token, GroupReply::StreamsHeartbeat(Err(error)));
+                }
+            }
+            GroupCall::StreamsDescribe(call) => {
+                let described = find::<Streams>(groups, &call.group_id).map(|it| it.describe(ctx));
+                ctx.reply(token, GroupReply::StreamsDescribe(described));
             }
             GroupCall::OffsetCommit(call) => offsets.commit(groups, &call, token, ctx),
             GroupCall::TxnOffsetCommit(call) => {
@@ -235,14 +248,8 @@ impl Coordinator for GroupCoordinator {
                     );
                 }
                 TimerKey::Rebalance(group_id, member_id) => {
-                    let reason = format!("member {member_id} exceeded its rebalance timeout");
-                    membership::remove_consumers(
-                        groups,
-                        &group_id,
-                        &[member_id],
-                        &reason,
-                        &mut ctx,
-                    );
+                    let failure = "exceeded its rebalance timeout";
+                    membership::expel(groups, (&group_id, member_id), failure, &mut ctx);
                 }
             }
         }
@@ -284,9 +291,10 @@ impl GroupCoordinator {
         self.config.batch_bytes_max = bytes;
     }
 
-    /// Sets `group.consumer.assignment.interval.ms`, which can change at any time.
-    pub const fn set_assignment_interval_ms(&mut self, interval_ms: i32) {
-        self.config.consumer.timing.assignment_interval_ms = interval_ms;
+    /// Sets `group.consumer.assignment.interval.ms` and `group.streams.assignment.interval.ms`, which can change at any time.
+    pub const fn set_assignment_intervals_ms(&mut self, consumer: i32, streams: i32) {
+        self.config.consumer.timing.assignment_interval_ms = consumer;
+        self.config.streams.timing.assignment_interval_ms = streams;
     }
 
     /// Applies one record of the log that is not part of a transaction.
@@ -330,7 +338,10 @@ impl GroupCoordinator {
                 self.groups.remove(group_id.as_str());
             }
             GroupRecord::Consumer { group_id, record } => {
-                replay_consumer_record(&mut self.groups, &group_id, record, value.is_none());
+                replay_epoch_record(&mut self.groups, &group_id, record, value.is_none());
+            }
+            GroupRecord::Streams { group_id, record } => {
+                replay_epoch_record(&mut self.groups, &group_id, record, value.is_none());
             }
             GroupRecord::Unknown(key_type) => {
                 self.foreign.replay(key.map_or(&[], |key| key), value.is_some());

@@ -1,4 +1,4 @@
-//! Share groups (KIP-932) and streams groups (KIP-1071). Brokers of Apache Kafka store them in `__consumer_offsets`, and this
+//! Share groups (KIP-932). Brokers of Apache Kafka store them in `__consumer_offsets`, and this
 //! broker cannot serve them. It has to know their ids, because its own records would replace them.
 
 use std::collections::BTreeMap;
@@ -6,31 +6,27 @@ use std::collections::BTreeMap;
 use super::admin::matches_filter;
 use super::call::{GroupType, ListedGroup};
 use super::{GroupCall, GroupError, GroupId, GroupReply, GroupState, Groups};
-use crate::metadata::features::{SHARE_VERSION, STREAMS_VERSION};
+use crate::metadata::features::SHARE_VERSION;
 
-/// The key types of the records with the epoch of a group. A group exists as long as this record does.
+/// The key type of the record with the epoch of a group. A group exists as long as this record does.
 const SHARE_GROUP_KEY: i16 = 11;
-const STREAMS_GROUP_KEY: i16 = 17;
 
 /// A type of group that only Apache Kafka serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ForeignGroupType {
     /// A share group.
     Share,
-    /// A streams group.
-    Streams,
 }
 
 impl ForeignGroupType {
-    /// Both types.
-    pub const ALL: [Self; 2] = [Self::Share, Self::Streams];
+    /// All types.
+    pub const ALL: [Self; 1] = [Self::Share];
 
     /// The name in ListGroups.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Share => "share",
-            Self::Streams => "streams",
         }
     }
 
@@ -39,12 +35,11 @@ impl ForeignGroupType {
     pub const fn feature(self) -> &'static str {
         match self {
             Self::Share => SHARE_VERSION,
-            Self::Streams => STREAMS_VERSION,
         }
     }
 }
 
-/// The share groups and streams groups in a partition of `__consumer_offsets`.
+/// The share groups in a partition of `__consumer_offsets`.
 #[derive(Debug, Default)]
 pub struct ForeignGroups(BTreeMap<GroupId, ForeignGroupType>);
 
@@ -66,7 +61,7 @@ impl ForeignGroups {
             tracing::warn!(
                 groups = self.0.len(),
                 first,
-                "share groups or streams groups do not work while this broker is their coordinator: their records are kept; move \
+                "share groups do not work while this broker is their coordinator: their records are kept; move \
                  their partition of __consumer_offsets to a broker of Apache Kafka"
             );
         }
@@ -82,6 +77,9 @@ impl ForeignGroups {
             }
             GroupCall::ConsumerHeartbeat(call) => {
                 (&call.group_id, GroupReply::ConsumerHeartbeat(Err(GroupError::NotConsumerGroup)))
+            }
+            GroupCall::StreamsHeartbeat(call) => {
+                (&call.group_id, GroupReply::StreamsHeartbeat(Err(GroupError::NotStreamsGroup)))
             }
             GroupCall::OffsetCommit(call) => {
                 (&call.group_id, GroupReply::OffsetCommit(Err(missing)))
@@ -122,7 +120,6 @@ fn parse_key(key: &[u8]) -> Option<(ForeignGroupType, GroupId)> {
     let (key_type, rest) = key.split_first_chunk()?;
     let group_type = match i16::from_be_bytes(*key_type) {
         SHARE_GROUP_KEY => ForeignGroupType::Share,
-        STREAMS_GROUP_KEY => ForeignGroupType::Streams,
         _ => return None,
     };
     let (length, rest) = rest.split_first_chunk()?;

@@ -4,10 +4,12 @@
 use super::call::{GroupType, ListedGroup};
 use super::classic::ClassicGroup;
 use super::consumer::ConsumerGroup;
-use super::consumer::record::ConsumerRecord;
+use super::consumer::record::Consumer;
 use super::context::Context;
+use super::epochs::{EpochGroup, EpochRecord, Protocol};
 use super::record::group_record;
-use super::subscription::CONSUMER_PROTOCOL;
+use super::streams::StreamsGroup;
+use super::streams::record::Streams;
 use super::{GroupError, GroupId, GroupState, Groups};
 use crate::coordinator::CoordinatorRecord;
 use crate::types::TimestampMs;
@@ -16,6 +18,7 @@ use crate::types::TimestampMs;
 pub(super) enum Group {
     Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
+    Streams(Box<StreamsGroup>),
 }
 
 impl Group {
@@ -28,6 +31,7 @@ impl Group {
         match self {
             Self::Classic(group) => &group.id,
             Self::Consumer(group) => &group.id,
+            Self::Streams(group) => &group.id,
         }
     }
 
@@ -35,6 +39,7 @@ impl Group {
         match self {
             Self::Classic(_) => GroupType::Classic,
             Self::Consumer(_) => GroupType::Consumer,
+            Self::Streams(_) => GroupType::Streams,
         }
     }
 
@@ -46,6 +51,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.state(),
             Self::Consumer(group) => group.state(),
+            Self::Streams(group) => group.state_with_topology(),
         }
     }
 
@@ -53,6 +59,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.size(),
             Self::Consumer(group) => group.size(),
+            Self::Streams(group) => group.size(),
         }
     }
 
@@ -65,6 +72,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.is_subscribed(topic),
             Self::Consumer(group) => group.is_subscribed(topic),
+            Self::Streams(group) => group.is_subscribed(topic),
         }
     }
 
@@ -72,18 +80,18 @@ impl Group {
     pub(super) fn retention_base(&self, committed_ms: TimestampMs) -> Option<TimestampMs> {
         match self {
             Self::Classic(group) => group.retention_base(committed_ms),
-            Self::Consumer(_) => Some(committed_ms),
+            Self::Consumer(_) | Self::Streams(_) => Some(committed_ms),
         }
     }
 
     pub(super) fn list(&self) -> ListedGroup {
         match self {
             Self::Classic(group) => group.list(),
-            Self::Consumer(group) => ListedGroup {
-                group_id: group.id.to_string(),
-                protocol_type: CONSUMER_PROTOCOL.to_owned(),
-                state: group.state(),
-                group_type: GroupType::Consumer,
+            Self::Consumer(_) | Self::Streams(_) => ListedGroup {
+                group_id: self.id().to_string(),
+                protocol_type: self.group_type().name().to_owned(),
+                state: self.state(),
+                group_type: self.group_type(),
             },
         }
     }
@@ -94,6 +102,7 @@ impl Group {
             // This does not fail: the length of a group id is checked when the group is created.
             Self::Classic(group) => group_record(wall_ms, &group.id, None).into_iter().collect(),
             Self::Consumer(group) => group.tombstones(wall_ms),
+            Self::Streams(group) => group.tombstones(wall_ms),
         }
     }
 
@@ -104,6 +113,7 @@ impl Group {
                 group.members().for_each(|member| group.renew_session(&member.id, ctx));
             }
             Self::Consumer(group) => group.restart_timers(ctx),
+            Self::Streams(group) => group.restart_timers(ctx),
         }
     }
 
@@ -112,38 +122,69 @@ impl Group {
         match self {
             Self::Classic(group) => group.fail_all(error, ctx),
             Self::Consumer(group) => group.cancel_timers(ctx),
+            Self::Streams(group) => group.cancel_timers(ctx),
         }
     }
 }
 
-/// Finds the consumer group that a call names.
-pub(super) fn find_consumer_group<'a>(
-    groups: &'a mut Groups,
-    group_id: &str,
-) -> Result<&'a mut ConsumerGroup, GroupError> {
-    match groups.get_mut(group_id) {
-        Some(Group::Consumer(group)) => Ok(group),
-        Some(_) => Err(GroupError::NotConsumerGroup),
-        None => Err(GroupError::GroupIdNotFound),
+/// A kind of group with epochs, as one of the variants of [`Group`].
+pub(super) trait Kind: Protocol {
+    /// The error for a group of another kind.
+    const MISMATCH: GroupError;
+
+    fn wrap(group: EpochGroup<Self>) -> Group;
+
+    fn select(group: &mut Group) -> Option<&mut EpochGroup<Self>>;
+}
+
+impl Kind for Consumer {
+    const MISMATCH: GroupError = GroupError::NotConsumerGroup;
+
+    fn wrap(group: ConsumerGroup) -> Group {
+        Group::Consumer(Box::new(group))
+    }
+
+    fn select(group: &mut Group) -> Option<&mut ConsumerGroup> {
+        if let Group::Consumer(group) = group { Some(group) } else { None }
     }
 }
 
-/// Applies a record of a consumer group from the log. A value replaces a group of another kind, which the group's offsets may have
-/// created. A tombstone never creates a group.
-pub(super) fn replay_consumer_record(
+impl Kind for Streams {
+    const MISMATCH: GroupError = GroupError::NotStreamsGroup;
+
+    fn wrap(group: StreamsGroup) -> Group {
+        Group::Streams(Box::new(group))
+    }
+
+    fn select(group: &mut Group) -> Option<&mut StreamsGroup> {
+        if let Group::Streams(group) = group { Some(group) } else { None }
+    }
+}
+
+/// Finds the group that a call names.
+pub(super) fn find<'a, P: Kind>(
+    groups: &'a mut Groups,
+    group_id: &str,
+) -> Result<&'a mut EpochGroup<P>, GroupError> {
+    P::select(groups.get_mut(group_id).ok_or(GroupError::GroupIdNotFound)?).ok_or(P::MISMATCH)
+}
+
+/// Applies a record from the log. A value replaces a group of another kind, which the group's offsets may have created. A tombstone
+/// never creates a group.
+pub(super) fn replay_epoch_record<P: Kind>(
     groups: &mut Groups,
     group_id: &str,
-    record: ConsumerRecord,
+    record: EpochRecord<P>,
     is_tombstone: bool,
 ) {
-    match (find_consumer_group(groups, group_id), record) {
-        (Ok(_), ConsumerRecord::Epoch(None)) => drop(groups.remove(group_id)),
+    match (find::<P>(groups, group_id), record) {
+        (Ok(_), EpochRecord::Epoch(None)) => drop(groups.remove(group_id)),
         (Ok(group), record) => group.apply(record),
         (Err(_), _) if is_tombstone => {}
         (Err(_), record) => {
-            let mut group = Box::new(ConsumerGroup::new(group_id.into()));
+            let mut group = EpochGroup::<P>::new(group_id.into());
             group.apply(record);
-            groups.insert(group.id.clone(), Group::Consumer(group));
+            groups.insert(group.id.clone(), P::wrap(group));
         }
     }
 }

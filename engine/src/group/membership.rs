@@ -2,14 +2,19 @@
 
 use super::call::{HeartbeatCall, JoinCall, LeaveCall, LeaveResult, SyncCall};
 use super::classic::ClassicGroup;
+use super::consumer::ConsumerGroup;
 use super::consumer::call::{
     ConsumerHeartbeatCall, ConsumerHeartbeatReply, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH,
 };
-use super::consumer::{Admission, ConsumerGroup};
+use super::consumer::record::Consumer;
 use super::context::Context;
+use super::epochs::Admission;
 use super::in_flight::OnCommit;
-use super::kind::{Group, find_consumer_group};
+use super::kind::{Group, Kind, find};
 use super::offsets::OffsetStore;
+use super::streams::StreamsGroup;
+use super::streams::call::StreamsHeartbeatCall;
+use super::streams::record::Streams;
 use super::{GroupConfig, GroupError, GroupId, GroupReply, GroupState, Groups};
 use super::{MemberId, NAME_BYTES_MAX};
 use crate::coordinator::Token;
@@ -27,13 +32,16 @@ pub(super) fn join(
     }
     let (group_id, wall_ms) = (GroupId::from(call.group_id.as_str()), ctx.clock.wall_ms);
     let new = || Group::simple(group_id.clone(), wall_ms);
-    let is_new = groups.get(&group_id).is_none_or(is_empty_consumer_group);
+    let is_new = groups.get(&group_id).is_none_or(is_empty_group_with_epochs);
     let group = groups.entry(group_id.clone()).or_insert_with(new);
-    if is_empty_consumer_group(group) {
+    if is_empty_group_with_epochs(group) {
         ctx.append(std::mem::replace(group, new()).tombstones(wall_ms), OnCommit::default());
     }
     match group {
         Group::Classic(classic) => classic.join(call, token, ctx),
+        Group::Streams(_) => {
+            ctx.reply(token, GroupReply::Join(Err(GroupError::InconsistentGroupProtocol)))
+        }
         Group::Consumer(consumer) => match consumer.classic_join(call, ctx) {
             Err(error) => ctx.reply(token, GroupReply::Join(Err(error))),
             // A static member can replace the last one that used the consumer protocol.
@@ -57,8 +65,8 @@ pub(super) fn join(
     }
 }
 
-fn is_empty_consumer_group(group: &Group) -> bool {
-    matches!(group, Group::Consumer(group) if group.size() == 0)
+fn is_empty_group_with_epochs(group: &Group) -> bool {
+    group.as_classic().is_none() && group.size() == 0
 }
 
 fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Result<(), GroupError> {
@@ -67,7 +75,7 @@ fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Resu
     if !timeouts.contains(&call.session_timeout_ms) {
         return Err(GroupError::InvalidSessionTimeout);
     }
-    let is_new_group = groups.get(call.group_id.as_str()).is_none_or(is_empty_consumer_group);
+    let is_new_group = groups.get(call.group_id.as_str()).is_none_or(is_empty_group_with_epochs);
     if !call.member_id.is_empty() && is_new_group {
         return Err(GroupError::UnknownMemberId);
     }
@@ -94,6 +102,9 @@ pub(super) fn sync(groups: &mut Groups, call: &SyncCall, token: Token, ctx: &mut
             let result = group.classic_sync(call, ctx);
             group.reply(&call.member_id, token, GroupReply::Sync(result), ctx);
         }
+        Ok(Group::Streams(_)) => {
+            ctx.reply(token, GroupReply::Sync(Err(GroupError::UnknownMemberId)))
+        }
         Err(error) => ctx.reply(token, GroupReply::Sync(Err(error))),
     }
 }
@@ -107,6 +118,7 @@ pub(super) fn heartbeat(
     match find_group(groups, &call.group_id)? {
         Group::Classic(group) => group.heartbeat(call, ctx),
         Group::Consumer(group) => group.classic_heartbeat(call, ctx),
+        Group::Streams(_) => Err(GroupError::UnknownMemberId),
     }
 }
 
@@ -128,7 +140,7 @@ pub(super) fn leave(
             return;
         }
         Ok(Group::Consumer(group)) => Some(&*group),
-        Err(GroupError::UnknownMemberId) => None,
+        Ok(Group::Streams(_)) | Err(GroupError::UnknownMemberId) => None,
         Err(error) => return ctx.reply(token, GroupReply::Leave(Err(error))),
     };
     let mut leaving = Vec::new();
@@ -166,7 +178,7 @@ fn admit_consumer<'a>(
     groups: &'a mut Groups,
     call: &ConsumerHeartbeatCall,
     ctx: &mut Context<'_>,
-) -> Result<(&'a mut ConsumerGroup, Admission), GroupError> {
+) -> Result<(&'a mut ConsumerGroup, Admission<Consumer>), GroupError> {
     let group_id = call.group_id.as_str();
     let (mut new, was_rebalancing) = match groups.get(group_id) {
         None if call.member_epoch == JOIN_EPOCH => {
@@ -177,7 +189,7 @@ fn admit_consumer<'a>(
             (old.upgraded(ctx)?, old.size() > 0 && old.state() != GroupState::Stable)
         }
         _ => {
-            let group = find_consumer_group(groups, group_id)?;
+            let group = find::<Consumer>(groups, group_id)?;
             let admission = group.admit(call, ctx)?;
             return Ok((group, admission));
         }
@@ -193,8 +205,8 @@ fn admit_consumer<'a>(
     if was_rebalancing {
         new.update_epoch(Some("the group was converted in a rebalance"), ctx);
     }
-    groups.insert(new.id.clone(), Group::Consumer(Box::new(new)));
-    Ok((find_consumer_group(groups, group_id)?, admission))
+    groups.insert(new.id.clone(), Consumer::wrap(new));
+    Ok((find::<Consumer>(groups, group_id)?, admission))
 }
 
 fn consumer_leave(
@@ -203,12 +215,56 @@ fn consumer_leave(
     token: Token,
     ctx: &mut Context<'_>,
 ) -> Result<(), GroupError> {
-    let leaving = find_consumer_group(groups, &call.group_id)?.leave(call, ctx)?;
+    let leaving = find::<Consumer>(groups, &call.group_id)?.leave(call.caller(), ctx)?;
     let reason = format!("member {} left", call.member_id);
     remove_consumers(groups, &call.group_id, leaving.as_slice(), &reason, ctx);
     let reply = ConsumerHeartbeatReply { member_epoch: call.member_epoch, ..Default::default() };
     ctx.reply_when_committed(token, GroupReply::ConsumerHeartbeat(Ok(reply)));
     Ok(())
+}
+
+/// Handles `StreamsGroupHeartbeat`. Only a member that is admitted creates a group, or replaces an empty classic one.
+pub(super) fn streams_heartbeat(
+    groups: &mut Groups,
+    call: &StreamsHeartbeatCall,
+    token: Token,
+    ctx: &mut Context<'_>,
+) -> Result<(), GroupError> {
+    let group_id = call.group_id.as_str();
+    let is_free = |old: &Group| old.as_classic().is_some() && old.state() == GroupState::Empty;
+    if call.member_epoch == JOIN_EPOCH && groups.get(group_id).is_none_or(is_free) {
+        validate_new_group_id(group_id)?;
+        let mut new = StreamsGroup::new(group_id.into());
+        let admission = new.admit(call, ctx)?;
+        if let Some(old) = groups.remove(group_id) {
+            new.staged().extend(old.tombstones(ctx.clock.wall_ms));
+            old.fail_all(&GroupError::UnknownMemberId, ctx);
+        }
+        new.heartbeat(admission, call, token, ctx);
+        groups.insert(new.id.clone(), Streams::wrap(new));
+        return Ok(());
+    }
+    let group = find::<Streams>(groups, group_id)?;
+    if matches!(call.member_epoch, LEAVE_EPOCH | STATIC_LEAVE_EPOCH) {
+        return group.last_heartbeat(call, token, ctx);
+    }
+    let admission = group.admit(call, ctx)?;
+    group.heartbeat(admission, call, token, ctx);
+    Ok(())
+}
+
+/// Removes a member of a group with epochs that has missed a deadline.
+pub(super) fn expel(
+    groups: &mut Groups,
+    (group_id, member_id): (&str, MemberId),
+    failure: &str,
+    ctx: &mut Context<'_>,
+) {
+    let reason = format!("member {member_id} {failure}");
+    match find::<Streams>(groups, group_id) {
+        Ok(group) => group.remove_member(&member_id, &reason, ctx),
+        Err(_) => remove_consumers(groups, group_id, &[member_id], &reason, ctx),
+    }
 }
 
 /// Removes a member whose session has timed out.
@@ -222,20 +278,19 @@ pub(super) fn on_session_timeout(
         group.on_session_timeout(&member_id, ctx);
         remove_if_unused(groups, offsets, group_id);
     } else {
-        let reason = format!("member {member_id} timed out");
-        remove_consumers(groups, group_id, &[member_id], &reason, ctx);
+        expel(groups, (group_id, member_id), "timed out", ctx);
     }
 }
 
 /// Removes members of a consumer group. It becomes a classic group if only classic members remain.
-pub(super) fn remove_consumers(
+fn remove_consumers(
     groups: &mut Groups,
     group_id: &str,
     members: &[MemberId],
     reason: &str,
     ctx: &mut Context<'_>,
 ) {
-    let found = find_consumer_group(groups, group_id).ok();
+    let found = find::<Consumer>(groups, group_id).ok();
     let Some(group) = found.filter(|_| !members.is_empty()) else { return };
     group.remove_members(members, ctx);
     match ClassicGroup::downgraded(group, Some(reason), ctx) {

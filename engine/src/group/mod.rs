@@ -12,6 +12,7 @@ pub mod consumer;
 mod context;
 mod coordinator;
 mod embedded_protocol;
+pub mod epochs;
 mod expiration;
 pub mod foreign;
 mod in_flight;
@@ -21,6 +22,7 @@ mod offsets;
 mod partition_for;
 pub mod record;
 pub mod stats;
+pub mod streams;
 mod subscription;
 mod timers;
 mod transactional_offsets;
@@ -32,7 +34,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use call::{DescribedGroup, DescribedMember, GroupCall, GroupError, GroupReply, GroupState};
-pub use config::{ConsumerGroupConfig, ConsumerTiming, GroupConfig, MigrationPolicy};
+pub use config::{
+    ConsumerGroupConfig, GroupConfig, MemberTiming, MigrationPolicy, StreamsGroupConfig,
+};
 pub use coordinator::{GroupCoordinator, ReplayOutcome};
 pub use partition_for::partition_for;
 pub use record::GroupRecordError;

@@ -217,10 +217,12 @@ impl OffsetStore {
         token: Token,
         ctx: &mut Context<'_>,
     ) {
-        if let Some((member_id, epoch)) = &call.member
-            && let Some(Group::Consumer(group)) = groups.get(call.group_id.as_str())
-            && let Err(error) = group.validate_fetch(member_id, *epoch)
-        {
+        let validation = match (&call.member, groups.get(call.group_id.as_str())) {
+            (Some((id, epoch)), Some(Group::Consumer(group))) => group.validate_fetch(id, *epoch),
+            (Some((id, epoch)), Some(Group::Streams(group))) => group.validate_fetch(id, *epoch),
+            _ => Ok(()),
+        };
+        if let Err(error) = validation {
             return ctx.reply(token, GroupReply::OffsetFetch(Err(error)));
         }
         let none = OffsetsByTopic::new();
@@ -516,6 +518,7 @@ fn validate_commit(
     let group = match group {
         Group::Classic(group) => group,
         Group::Consumer(group) => return group.validate_commit(call, is_transactional),
+        Group::Streams(group) => return group.validate_commit(call, is_transactional),
     };
     let is_empty = group.state() == GroupState::Empty;
     if call.generation < 0 && is_empty {

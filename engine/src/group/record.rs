@@ -1,5 +1,5 @@
-//! The records of `__consumer_offsets` that store committed offsets and classic groups. Those of consumer groups are in
-//! [`super::consumer::record`].
+//! The records of `__consumer_offsets` that store committed offsets and classic groups. Those of other groups are in
+//! [`super::consumer::record`] and [`super::streams::record`].
 //!
 //! A key starts with its type, a value with its version, both as i16. Keys never use the flexible encoding.
 //!
@@ -12,6 +12,7 @@
 use bytes::Bytes;
 
 use super::consumer::record::ConsumerRecord;
+use super::streams::record::{self as streams_record, StreamsRecord};
 use crate::codec::{DecodeError, EncodeError, Message, Reader, Str, Writer};
 use crate::coordinator::CoordinatorRecord;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, Uuid};
@@ -115,6 +116,13 @@ pub enum GroupRecord {
         /// The part.
         record: ConsumerRecord,
     },
+    /// A part of a streams group.
+    Streams {
+        /// The group id.
+        group_id: String,
+        /// The part.
+        record: StreamsRecord,
+    },
     /// A record with an unknown key type.
     Unknown(i16),
 }
@@ -155,8 +163,12 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRecord,
             decode_remaining(key_type, reader).map_err(GroupRecordError::Key)?;
         let value = value.map(decode_versioned::<GroupMetadataValue>).transpose()?;
         Ok(GroupRecord::Group { group_id: key.group.into(), value })
-    } else if let Some((group_id, record)) = ConsumerRecord::decode(key_type, reader, value)? {
+    } else if let Some((group_id, record)) =
+        ConsumerRecord::decode(key_type, reader.clone(), value)?
+    {
         Ok(GroupRecord::Consumer { group_id, record })
+    } else if let Some((group_id, record)) = streams_record::decode(key_type, reader, value)? {
+        Ok(GroupRecord::Streams { group_id, record })
     } else {
         Ok(GroupRecord::Unknown(key_type))
     }

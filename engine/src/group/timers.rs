@@ -16,7 +16,7 @@ pub(super) enum TimerKey {
     Sync(GroupId),
     /// The session timeout of a member, or the join timeout of a pending member.
     Member(GroupId, MemberId),
-    /// The rebalance timeout of a member of a consumer group.
+    /// The rebalance timeout of a member of a group with epochs.
     Rebalance(GroupId, MemberId),
 }
 

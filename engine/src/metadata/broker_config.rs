@@ -47,6 +47,8 @@ pub struct DynamicSettings {
     pub cordoned_log_dirs: Vec<usize>,
     /// `group.consumer.assignment.interval.ms`.
     pub assignment_interval_ms: i32,
+    /// `group.streams.assignment.interval.ms`.
+    pub streams_assignment_interval_ms: i32,
 }
 
 /// Why the values of a group or of a subscription to client metrics are refused, with a message for the client.
@@ -122,6 +124,7 @@ impl FixedBrokerConfig {
             move_bytes_per_second: None,
             cordoned_log_dirs: Vec::new(),
             assignment_interval_ms: 1_000,
+            streams_assignment_interval_ms: 1_000,
         })
     }
 }

@@ -51,12 +51,6 @@ impl Features {
         self.level(TRANSACTION_VERSION)
     }
 
-    /// The level of `group.version`, 0 or 1.
-    #[must_use]
-    pub fn group_version(&self) -> i16 {
-        self.level(GROUP_VERSION)
-    }
-
     /// Whether controllers keep eligible leader replicas (KIP-966).
     #[must_use]
     pub fn has_eligible_leader_replicas(&self) -> bool {

@@ -61,11 +61,10 @@ pub enum Refusal {
         /// Names and levels.
         features: String,
     },
-    /// Share groups or streams groups exist.
+    /// Share groups exist.
     #[error(
-        "the cluster has share groups or streams groups ({count}, such as the {group_type} group {group_id:?}), which millrace cannot \
-         serve: keep using Apache Kafka, or delete them with `kafka-share-groups --delete` and `kafka-streams-groups --delete`, \
-         which a running Kafka broker has to process"
+        "the cluster has share groups ({count}, such as the {group_type} group {group_id:?}), which millrace cannot \
+         serve: keep using Apache Kafka, or delete them with `kafka-share-groups --delete`, which a running Kafka broker has to process"
     )]
     ForeignGroups {
         /// The number of groups.

@@ -170,6 +170,8 @@ apis! {
     DescribeTopicPartitions = 75, (0, 0), Some(0);
     AddRaftVoter = 80, (0, 1), Some(0);
     RemoveRaftVoter = 81, (0, 0), Some(0);
+    StreamsGroupHeartbeat = 88, (0, 1), Some(0);
+    StreamsGroupDescribe = 89, (0, 1), Some(0);
     UnregisterController = 94, (0, 0), Some(0);
     MillraceQuorum = 19000, (0, 0), Some(0);
 }
@@ -178,7 +180,7 @@ impl ApiKey {
     /// The memory that a decoded request may take beyond the usual limit for its size. Bytes.
     ///
     /// A controller accepts 10,000 changes in one request. One with a short name or a single replica takes ten bytes on the wire,
-    /// and about a hundred in memory.
+    /// and about a hundred in memory. Subtopologies are similar.
     #[must_use]
     pub const fn extra_budget(self) -> usize {
         match self {
@@ -191,7 +193,8 @@ impl ApiKey {
             | Self::AlterClientQuotas
             | Self::AlterUserScramCredentials
             | Self::AlterConfigs
-            | Self::IncrementalAlterConfigs => 10_000 * 128,
+            | Self::IncrementalAlterConfigs
+            | Self::StreamsGroupHeartbeat => 10_000 * 128,
             _ => 0,
         }
     }

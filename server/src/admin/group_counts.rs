@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use millrace_engine::group::GroupState::{
-    self, Assigning, CompletingRebalance, Dead, Empty, PreparingRebalance, Reconciling, Stable,
+    self, Assigning, CompletingRebalance, Dead, Empty, NotReady, PreparingRebalance, Reconciling,
+    Stable,
 };
 use millrace_engine::group::call::GroupType;
 use millrace_engine::group::stats::GroupStats;
@@ -11,18 +12,24 @@ use millrace_engine::group::stats::GroupStats;
 use super::prometheus::{Exposition, MetricType};
 
 /// For each protocol, the metric of its states, its help, and the states.
-const PROTOCOLS: [(GroupType, &str, &str, [GroupState; 5]); 2] = [
+const PROTOCOLS: [(GroupType, &str, &str, &[GroupState]); 3] = [
     (
         GroupType::Classic,
         "kafka_server_group_coordinator_metrics_classic_group_count",
         "Groups with the classic protocol, by state.",
-        [Empty, PreparingRebalance, CompletingRebalance, Stable, Dead],
+        &[Empty, PreparingRebalance, CompletingRebalance, Stable, Dead],
     ),
     (
         GroupType::Consumer,
         "kafka_server_group_coordinator_metrics_consumer_group_count",
         "Groups with the consumer protocol, by state.",
-        [Empty, Assigning, Reconciling, Stable, Dead],
+        &[Empty, Assigning, Reconciling, Stable, Dead],
+    ),
+    (
+        GroupType::Streams,
+        "kafka_server_group_coordinator_metrics_streams_group_count",
+        "Groups with the streams protocol, by state.",
+        &[Empty, NotReady, Assigning, Reconciling, Stable, Dead],
     ),
 ];
 
@@ -48,12 +55,12 @@ impl GroupCounts {
         let mut family =
             out.family(MetricType::Gauge, name, "Groups that this broker coordinates.");
         for (protocol, _, _, states) in PROTOCOLS {
-            let total: usize = states.into_iter().map(|state| count(protocol, state)).sum();
+            let total: usize = states.iter().map(|&state| count(protocol, state)).sum();
             family.put(&[("protocol", &protocol.name())], total);
         }
         for (protocol, name, help, states) in PROTOCOLS {
             let mut family = out.family(MetricType::Gauge, name, help);
-            for state in states {
+            for &state in states {
                 family.put(&[("state", &state.name())], count(protocol, state));
             }
         }

@@ -255,6 +255,16 @@ async fn check_consumer_groups(client: &Client, seen: &mut CheckedPermissions) {
             topic_partitions: Some(Vec::new())
         }
         ConsumerGroupDescribeRequest { group_ids: vec!["consumers".into()] }
+        StreamsGroupHeartbeatRequest {
+            group_id: "streams".into(),
+            member_id: "a".into(),
+            rebalance_timeout_ms: 1,
+            topology: Some(simulated_broker::counting_topology(TOPIC)),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new())
+        }
+        StreamsGroupDescribeRequest { group_ids: vec!["streams".into()] }
     }
 }
 

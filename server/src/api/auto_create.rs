@@ -1,6 +1,6 @@
 //! Creates topics on demand: topics that clients use (`auto.create.topics.enable`), and internal topics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use millrace_engine::io::Env;
@@ -10,8 +10,10 @@ use millrace_engine::metadata::controller::internal_topics::{self, InternalTopic
 use millrace_engine::metadata::controller::topic_name::{
     CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal,
 };
+use millrace_engine::types::Nanos;
 
 use super::create_topics::log_created_topic;
+use super::epoch_groups::shortened;
 use super::quotas::Mutations;
 use super::{Broker, RequestContext, forwarding};
 use crate::cluster::forwarding::Controllers;
@@ -29,18 +31,39 @@ enum Creator {
     Broker,
 }
 
+/// The names of topics that could not be created, each with the reason.
+type Failures = Vec<(String, String)>;
+
+/// How long a failure is remembered, and how many are.
+const FAILURE_KEPT_MS: u64 = 10_000;
+const FAILURES_MAX: usize = 1_000;
+
+/// The topics that requests to one shard create in the background.
+#[derive(Debug, Default)]
+pub(super) struct Creations {
+    running: BTreeSet<String>,
+    /// The reason of each failure, and when it is forgotten.
+    failed: BTreeMap<String, (String, Nanos)>,
+}
+
 /// Creates topics. The future completes when this shard knows them, or when the creation has failed.
 async fn create<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     creator: Creator,
-    names: &BTreeSet<String>,
-) {
-    let topics: Vec<_> = names.iter().filter_map(|name| new_topic(broker, name)).collect();
-    match &broker.controllers {
+    topics: Vec<NewTopic>,
+) -> Failures {
+    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let result = match &broker.controllers {
         Some(controllers) => create_in_cluster(broker, controllers, context, creator, topics).await,
         None => create_in_single_node(broker, context, topics).await,
+    };
+    let failures = result
+        .unwrap_or_else(|error| names.into_iter().map(|name| (name, error.clone())).collect());
+    if let Some((topic, error)) = failures.first() {
+        tracing::warn!(topic, error, topics = failures.len(), "cannot create a topic on demand");
     }
+    failures
 }
 
 /// Creates an internal topic, unless it exists.
@@ -50,7 +73,7 @@ pub(super) async fn create_if_missing<E: Env>(
     name: &str,
 ) {
     if broker.image().topics.by_name(name).is_none() {
-        create(broker, context, Creator::Broker, &BTreeSet::from([name.to_owned()])).await;
+        create(broker, context, Creator::Broker, Vec::from_iter(new_topic(broker, name))).await;
     }
 }
 
@@ -60,7 +83,7 @@ async fn create_in_cluster<E: Env>(
     context: &RequestContext,
     creator: Creator,
     topics: Vec<NewTopic>,
-) {
+) -> Result<Failures, String> {
     let topic = |topic: NewTopic| CreateTopicsRequestTopic {
         name: topic.name.into(),
         num_partitions: topic.partitions,
@@ -84,13 +107,8 @@ async fn create_in_cluster<E: Env>(
         }
         Creator::Broker => controllers.call(&request).await,
     };
-    let response = match response {
-        Ok(response) => response,
-        Err(error) => {
-            tracing::warn!(%error, "cannot create topics on demand");
-            return;
-        }
-    };
+    let response = response.map_err(|error| error.to_string())?;
+    let mut failures = Failures::new();
     for topic in &response.topics {
         let name = topic.name.as_str();
         match ErrorCode::from_code(topic.error_code) {
@@ -101,54 +119,79 @@ async fn create_in_cluster<E: Env>(
             Some(ErrorCode::TopicAlreadyExists) => {}
             _ => {
                 let error = topic.error_message.as_deref().unwrap_or_default();
-                tracing::warn!(topic = name, error, "cannot create a topic on demand");
+                failures.push((name.to_owned(), error.to_owned()));
             }
         }
     }
     forwarding::await_applied(broker, &request, &response).await;
+    Ok(failures)
 }
 
 async fn create_in_single_node<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     mut topics: Vec<NewTopic>,
-) {
+) -> Result<Failures, String> {
     let mut mutations = Mutations::new(broker, context, false);
     // The client asks again for the topics that exceed its quota.
     topics.retain(|topic| mutations.admit_creation(topic).is_ok());
     let results = broker.client.call_controller(CreateTopics { topics, validate_only: false });
-    let results = results.await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "cannot create topics on demand");
-        Vec::new()
-    });
-    mutations.finish(results.iter().filter(|it| it.result.is_ok()).map(|it| it.name.as_str()));
-    for created in results {
+    let results = results.await;
+    let created = results.iter().flatten().filter(|it| it.result.is_ok());
+    mutations.finish(created.map(|it| it.name.as_str()));
+    let mut failures = Failures::new();
+    for created in results.map_err(|error| error.to_string())? {
         match created.result {
             Ok(topic) => log_created_topic(&created.name, &topic, context),
             // Another request has created the topic in the meantime.
             Err(ControllerError::TopicExists(_)) => {}
-            Err(error) => {
-                tracing::warn!(topic = created.name, %error, "cannot create a topic on demand");
-            }
+            Err(error) => failures.push((created.name, error.to_string())),
         }
     }
+    Ok(failures)
 }
 
-/// Starts to create topics, except those that an earlier request to this shard is creating.
+/// Starts to create topics with the default settings.
 pub(super) fn create_in_background<E: Env>(
     broker: &Rc<Broker<E>>,
     context: &RequestContext,
-    mut names: BTreeSet<String>,
+    names: BTreeSet<String>,
 ) {
-    names.retain(|name| broker.topics_in_creation.borrow_mut().insert(name.clone()));
-    if names.is_empty() {
+    start_creation(
+        broker,
+        context,
+        names.iter().filter_map(|name| new_topic(broker, name)).collect(),
+    );
+}
+
+/// Starts to create topics with the permissions of the client, except those that an earlier request to this shard is creating.
+pub(super) fn start_creation<E: Env>(
+    broker: &Rc<Broker<E>>,
+    context: &RequestContext,
+    mut topics: Vec<NewTopic>,
+) {
+    topics.retain(|topic| broker.creations.borrow_mut().running.insert(topic.name.clone()));
+    if topics.is_empty() {
         return;
     }
+    let names: BTreeSet<_> = topics.iter().map(|topic| topic.name.clone()).collect();
     let (creator, context) = (Rc::clone(broker), context.clone());
     broker.client.env().spawn(async move {
-        create(&creator, &context, Creator::Client, &names).await;
-        creator.topics_in_creation.borrow_mut().retain(|name| !names.contains(name));
+        let failures = create(&creator, &context, Creator::Client, topics).await;
+        let (mut creations, now) = (creator.creations.borrow_mut(), creator.client.env().now());
+        creations.running.retain(|name| !names.contains(name));
+        creations.failed.retain(|_, (_, until)| now < *until);
+        for (name, reason) in failures.into_iter().take(FAILURES_MAX - creations.failed.len()) {
+            creations.failed.insert(name, (shortened(&reason), now.plus_ms(FAILURE_KEPT_MS)));
+        }
     });
+}
+
+/// Why this shard has just failed to create a topic in the background.
+pub(super) fn recent_failure<E: Env>(broker: &Broker<E>, name: &str) -> Option<String> {
+    let creations = broker.creations.borrow();
+    let (reason, until) = creations.failed.get(name)?;
+    (broker.client.env().now() < *until).then(|| reason.clone())
 }
 
 /// Returns `None` for internal topics that this broker does not use.

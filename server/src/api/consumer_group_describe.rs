@@ -13,11 +13,8 @@ use millrace_engine::metadata::MetadataImage;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
-use super::consumer_group_heartbeat::{check_enabled, group_error};
+use super::epoch_groups::{self, CONSUMER};
 use super::{Broker, RequestContext};
-use crate::error_mapping::ToErrorCode;
-use crate::fanout;
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::consumer_group_describe::{
     ConsumerGroupDescribeResponseAssignment, ConsumerGroupDescribeResponseGroup,
     ConsumerGroupDescribeResponseMember, ConsumerGroupDescribeResponseTopic,
@@ -29,28 +26,17 @@ pub(super) async fn handle<E: Env>(
     context: &RequestContext,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let mut groups = Vec::with_capacity(request.group_ids.len());
-    // A group that is named again is described once, so that a small request cannot cause a huge response.
-    let mut seen = BTreeSet::new();
-    for group_id in request.group_ids {
-        if seen.contains(group_id.as_str()) {
-            continue;
-        }
-        let mut group = ConsumerGroupDescribeResponseGroup::default();
-        match describe(broker, context, &group_id).await {
-            Ok(described) => {
-                seen.insert(group_id.to_string());
-                group = described;
-            }
-            Err(error) => (group.error_code, group.error_message) = (error.code, error.message),
-        }
-        if request.include_authorized_operations && group.error_code == ErrorCode::None.code() {
-            let resource = Resource::Group(&group_id);
-            group.authorized_operations = broker.authorized_operations(context, resource);
-        }
-        groups.push(ConsumerGroupDescribeResponseGroup { group_id, ..group });
-    }
-    ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() }
+    let wanted = (request.group_ids, request.include_authorized_operations);
+    let describe = async |group_id: &str| describe(broker, context, group_id).await;
+    let groups = epoch_groups::describe_each((broker, context), CONSUMER, wanted, describe).await;
+    let groups = groups.map(|it| ConsumerGroupDescribeResponseGroup {
+        error_code: it.error.code,
+        error_message: it.error.message,
+        group_id: it.group_id,
+        authorized_operations: it.authorized_operations,
+        ..it.group
+    });
+    ConsumerGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
 }
 
 async fn describe<E: Env>(
@@ -58,15 +44,8 @@ async fn describe<E: Env>(
     context: &RequestContext,
     group_id: &str,
 ) -> Result<ConsumerGroupDescribeResponseGroup, ApiError> {
-    check_enabled(broker)?;
-    broker.authorize(context, Operation::Describe, Resource::Group(group_id))?;
-    if group_id.is_empty() {
-        return Err(ErrorCode::InvalidGroupId.into());
-    }
     let call = ConsumerDescribeCall { group_id: group_id.to_owned() };
-    let reply = fanout::call_group(&broker.client, group_id, call).await;
-    let reply = reply.map_err(|error| error.error_code())?;
-    let group = reply.map_err(|error| group_error(group_id, &error))?;
+    let group = epoch_groups::call(broker, group_id, call).await?;
     let image = broker.image();
     let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target]);
     let ids: BTreeSet<_> = assignments.flat_map(Assignment::keys).collect();

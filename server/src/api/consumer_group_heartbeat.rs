@@ -8,22 +8,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_engine::codec::Str;
-use millrace_engine::group::GroupError;
 use millrace_engine::group::assignor::{Assignment, Assignor};
-use millrace_engine::group::consumer::call::{
-    ConsumerHeartbeatCall, JOIN_EPOCH, ResolvePatternsCall, STATIC_LEAVE_EPOCH,
-};
+use millrace_engine::group::consumer::call::{ConsumerHeartbeatCall, ResolvePatternsCall};
+use millrace_engine::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use millrace_engine::io::Env;
-use millrace_engine::metadata::features::GROUP_VERSION;
 use millrace_engine::metadata::topics::Topics;
 use millrace_engine::text::pattern::NamePattern;
 use millrace_engine::types::Uuid;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
+use super::epoch_groups::{self, CONSUMER, HeartbeatFields, check_rules, shortened};
 use super::{Broker, RequestContext};
-use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::consumer_group_heartbeat::{
@@ -33,8 +29,6 @@ use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHear
 
 /// How much matching one job does, in the unit of [`NamePattern::cost`]. Other jobs of the helper thread run in between.
 const JOB_COST_MAX: usize = 2_000_000;
-/// How much of a client's text an error message repeats. Characters.
-const QUOTED_CHARS_MAX: usize = 1_000;
 
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
@@ -50,47 +44,22 @@ pub(super) async fn handle<E: Env>(
     })
 }
 
-/// Checks that the cluster and this broker have the consumer protocol enabled.
-pub(super) fn check_enabled<E: Env>(broker: &Broker<E>) -> Result<(), ApiError> {
-    let message = if broker.image().features.group_version() < 1 {
-        "The consumer protocol is disabled: raise group.version to 1 with kafka-features."
-    } else if !broker.config.consumer_groups.is_enabled {
-        "The consumer protocol is disabled: add it to group.coordinator.rebalance.protocols."
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::with_message(ErrorCode::UnsupportedVersion, message))
-}
-
-/// The error for a call to a consumer group. Kafka's tools print the messages about missing groups.
-pub(super) fn group_error(group_id: &str, error: &GroupError) -> ApiError {
-    let group_id = shortened(group_id);
-    let message = match error {
-        GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
-        GroupError::NotConsumerGroup => format!("Group {group_id} is not a consumer group."),
-        error => format!("Group {group_id}: {error}."),
-    };
-    ApiError::with_message(error.error_code(), message)
-}
-
 async fn heartbeat<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
-    check_enabled(broker)?;
+    CONSUMER.check_enabled(broker)?;
     let group_id = &request.group_id;
     broker.authorize(context, Operation::Read, Resource::Group(group_id))?;
     for topic in request.subscribed_topic_names.iter().flatten() {
         broker.authorize(context, Operation::Describe, Resource::Topic(topic))?;
     }
-    if let Some(message) = find_violation(context.version(), &request) {
-        return Err(ApiError::with_message(ErrorCode::InvalidRequest, message));
-    }
+    check_request(context.version(), &request)?;
     let configured = &broker.config.consumer_groups.assignors;
     let assignor = request.server_assignor.as_ref().map(|name| find_assignor(name, configured));
     let assignor = assignor.transpose()?;
-    super::update_features::store_if_implied(broker, GROUP_VERSION).await;
+    super::update_features::store_if_implied(broker, CONSUMER.feature).await;
     if let Some(pattern) = &request.subscribed_topic_regex
         && request.member_epoch >= JOIN_EPOCH
         && !pattern.is_empty()
@@ -102,9 +71,7 @@ async fn heartbeat<E: Env>(
         given => given.to_owned(),
     };
     let call = heartbeat_call(context, &request, member_id.clone(), assignor);
-    let reply = fanout::call_group(&broker.client, group_id, call).await;
-    let reply = reply.map_err(|error| error.error_code())?;
-    let reply = reply.map_err(|error| group_error(group_id, &error))?;
+    let reply = epoch_groups::call(broker, group_id, call).await?;
     if !reply.patterns_to_resolve.is_empty() {
         resolve_patterns(broker, context, group_id, reply.patterns_to_resolve).await;
     }
@@ -122,33 +89,28 @@ async fn heartbeat<E: Env>(
     })
 }
 
-/// The first rule of the protocol that a request breaks.
-fn find_violation(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
-    let is_blank = |text: &Str| text.bytes().all(|byte| byte <= b' ');
+fn check_request(version: i16, request: &ConsumerGroupHeartbeatRequest) -> Result<(), ApiError> {
     let epoch = request.member_epoch;
     let is_joining = epoch == JOIN_EPOCH;
     let may_lack_id = version == 0 && (is_joining || epoch <= STATIC_LEAVE_EPOCH);
+    let fields = HeartbeatFields {
+        group_id: &request.group_id,
+        member_id: (!may_lack_id).then_some(&request.member_id),
+        epoch,
+        instance_id: request.instance_id.as_ref(),
+        rack_id: request.rack_id.as_ref(),
+        lacks_rebalance_timeout: request.rebalance_timeout_ms == -1,
+    };
     let has_subscription =
         request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
-    let rules = [
-        (is_blank(&request.member_id) && !may_lack_id, "MemberId can't be empty."),
-        (is_blank(&request.group_id), "GroupId can't be empty."),
-        (request.instance_id.as_ref().is_some_and(is_blank), "InstanceId can't be empty."),
-        (request.rack_id.as_ref().is_some_and(is_blank), "RackId can't be empty."),
-        (
-            is_joining && request.rebalance_timeout_ms == -1,
-            "RebalanceTimeoutMs must be provided in first request.",
-        ),
+    check_rules(fields.rules().into_iter().chain([
         (is_joining && !owns_nothing, "TopicPartitions must be empty when (re-)joining."),
         (
             is_joining && !has_subscription,
             "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
         ),
-        (epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(), "InstanceId can't be null."),
-        (epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
-    ];
-    rules.into_iter().find_map(|(is_broken, message)| is_broken.then_some(message))
+    ]))
 }
 
 fn find_assignor(name: &str, configured: &[Assignor]) -> Result<Assignor, ApiError> {
@@ -159,13 +121,6 @@ fn find_assignor(name: &str, configured: &[Assignor]) -> Result<Assignor, ApiErr
             format!("ServerAssignor {name} is not supported. Supported assignors: {names}.");
         ApiError::with_message(ErrorCode::UnsupportedAssignor, message)
     })
-}
-
-fn shortened(text: &str) -> String {
-    match text.char_indices().nth(QUOTED_CHARS_MAX) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
 }
 
 fn heartbeat_call(

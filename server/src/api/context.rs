@@ -1,7 +1,6 @@
 //! What request handlers work with: the broker, and the context of the request.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use millrace_engine::types::NodeId;
 
 use super::api_error::ControllerUnavailable;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
+use super::auto_create::Creations;
 use super::init_producer_id::ProducerIds;
 use super::peer::Peer;
 use super::quotas::ClientQuotas;
@@ -65,8 +65,7 @@ pub struct Broker<E: Env> {
     pub(crate) pacer: RefCell<Pacer>,
     pub(super) quotas: ClientQuotas,
     pub(super) producer_ids: RefCell<ProducerIds>,
-    /// The topics that Metadata requests to this shard are creating.
-    pub(super) topics_in_creation: RefCell<BTreeSet<String>>,
+    pub(super) creations: RefCell<Creations>,
     pub(super) transaction_requests: TransactionRequests,
     /// The memory for requests of other brokers while clients hold all other memory for requests.
     pub request_reserve: MemoryBudget,
@@ -125,7 +124,7 @@ impl<E: Env> Broker<E> {
             stages: RefCell::default(),
             fetch_sessions: RefCell::new(sessions),
             producer_ids: RefCell::default(),
-            topics_in_creation: RefCell::default(),
+            creations: RefCell::default(),
             transaction_requests: TransactionRequests::default(),
             request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
             response_memory: ResponseMemory::new(

@@ -12,6 +12,7 @@ mod api_error;
 pub mod authorization;
 mod auto_create;
 pub mod context;
+mod epoch_groups;
 pub(crate) mod on_controller;
 mod peer;
 mod quotas;
@@ -79,6 +80,8 @@ mod remove_raft_voter;
 mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod streams_group_describe;
+mod streams_group_heartbeat;
 mod sync_group;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -294,6 +297,9 @@ served! {
     describe_topic_partitions DescribeTopicPartitionsRequest [Describe Topic],
     add_raft_voter AddRaftVoterRequest [Alter Cluster],
     remove_raft_voter RemoveRaftVoterRequest [Alter Cluster],
+    streams_group_heartbeat StreamsGroupHeartbeatRequest
+        [Read Group, Describe Topic, Create Topic, Create Cluster],
+    streams_group_describe StreamsGroupDescribeRequest [Describe Group, Describe Topic],
     unregister_controller UnregisterControllerRequest [Alter Cluster],
 }
 

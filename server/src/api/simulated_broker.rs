@@ -23,6 +23,9 @@ use crate::metrics::Counters;
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::header::get_response_header;
 use crate::protocol::messages::create_topics::CreateTopicsRequestTopic;
+use crate::protocol::messages::streams_group_heartbeat::{
+    StreamsSubtopology, StreamsTopicInfo, StreamsTopology,
+};
 use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, Request};
 
 /// A client on the listener `PLAINTEXT`.
@@ -133,4 +136,16 @@ pub fn run<F>(
     while !is_done.get() {
         assert!(sim.run_steps(100) > 0, "the test does not make progress");
     }
+}
+
+/// The topology of an application that reads `source` and has one state store, with the changelog `counts-changelog`.
+pub(crate) fn counting_topology(source: &str) -> StreamsTopology {
+    let changelog = StreamsTopicInfo { name: "counts-changelog".into(), ..Default::default() };
+    let part = StreamsSubtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec![source.into()],
+        state_changelog_topics: vec![changelog],
+        ..Default::default()
+    };
+    StreamsTopology { epoch: 0, subtopologies: vec![part] }
 }

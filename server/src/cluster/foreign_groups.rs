@@ -1,4 +1,4 @@
-//! Asks another broker for its share groups and streams groups, before this one joins the cluster.
+//! Asks another broker for its share groups, before this one joins the cluster.
 
 use millrace_engine::group::foreign::ForeignGroupType;
 use millrace_engine::io::Env;

@@ -147,7 +147,7 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
                 tracing::warn!(
                     broker = id,
                     error,
-                    "cannot ask a broker for its share groups and streams groups: joining anyway"
+                    "cannot ask a broker for its share groups: joining anyway"
                 );
                 Vec::new()
             })

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use millrace_engine::group::ConsumerGroupConfig;
+use millrace_engine::group::{ConsumerGroupConfig, StreamsGroupConfig};
 use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::snapshot_schedule::SnapshotSettings;
 use millrace_engine::topic_config::value::ConfigValueError;
@@ -23,7 +23,7 @@ use super::tls::{self, TlsConfig};
 use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
 use super::{HostEnvironment, Notice, Problem};
-use super::{consumer_groups, log_cleaner};
+use super::{groups, log_cleaner};
 use crate::limits::LISTEN_BACKLOG;
 
 #[doc(hidden)]
@@ -69,6 +69,8 @@ pub struct BrokerConfig {
     pub groups: GroupsConfig,
     /// Groups of the consumer protocol.
     pub consumer_groups: ConsumerGroupConfig,
+    /// Groups of the streams protocol.
+    pub streams_groups: StreamsGroupConfig,
     /// Committed offsets and their topic.
     pub offsets: OffsetsConfig,
     /// Transactions and their topic.
@@ -304,7 +306,7 @@ impl BrokerConfig {
     ) -> Option<Self> {
         check_broker_id(&settings, problems);
         check_limits(&settings, notices, problems);
-        consumer_groups::check(&settings, problems);
+        groups::check(&settings, problems);
         log_cleaner::check(&settings, problems);
         let (listeners, of_controller) = listeners::read(&settings, environment, notices, problems);
         let all = [&listeners[..], &of_controller].concat();
@@ -360,7 +362,8 @@ impl BrokerConfig {
                 sessions_max: s.count_u32("max.incremental.fetch.session.cache.slots"),
             },
             groups: groups_config(s),
-            consumer_groups: consumer_groups::consumer_group_config(s),
+            consumer_groups: groups::consumer_group_config(s),
+            streams_groups: groups::streams_group_config(s),
             offsets: OffsetsConfig {
                 topic_partitions: s.count_u32("offsets.topic.num.partitions"),
                 topic_replication_factor: s.count_u32("offsets.topic.replication.factor"),

@@ -327,6 +327,7 @@ impl DynamicBrokerConfig for ServerProperties {
             move_bytes_per_second: throttled_rate(overrides, MOVE_THROTTLE),
             cordoned_log_dirs: config.cordoned_log_dirs.clone(),
             assignment_interval_ms: config.consumer_groups.timing.assignment_interval_ms,
+            streams_assignment_interval_ms: config.streams_groups.timing.assignment_interval_ms,
         }
     }
 

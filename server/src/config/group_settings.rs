@@ -1,6 +1,6 @@
 //! The settings of single groups (`kafka-configs --entity-type groups`), as Kafka 4.4 defines them.
 //!
-//! Only those of consumer groups have an effect. The others are validated and stored, so that Kafka finds them.
+//! Those of share groups have no effect. They are validated and stored, so that Kafka finds them.
 
 use millrace_engine::metadata::configs::ConfigMap;
 use millrace_engine::text::pattern::NamePattern;
@@ -43,19 +43,19 @@ const RACK_TAGS: &str = "streams.rack.aware.assignment.tags";
 const STREAMS_ASSIGNOR: &str = "streams.assignor.name";
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
+const ASSIGNMENT: &str = "Minimum time between two assignments of the group.";
+const HEARTBEAT: &str = "How often the members of the group send heartbeats.";
+const SESSION: &str =
+    "How long the coordinator waits for a heartbeat before it removes a member from the group.";
 const OFFLOAD: &str = "Whether Kafka computes assignments on background threads. It has no effect.";
 const SHARE: &str = "A setting of share groups. It is stored, and has no effect.";
-const STREAMS: &str = "A setting of streams groups. It is stored, and has no effect.";
 
 /// The settings that are always described, sorted by name.
 #[rustfmt::skip]
 pub(super) const PUBLIC: &[ResourceSetting] = &[
-    ResourceSetting::new("consumer.assignment.interval.ms", Int, "1000", AtLeast(0),
-        "Minimum time between two assignments of the group."),
-    ResourceSetting::new("consumer.heartbeat.interval.ms", Int, "5000", AtLeast(1),
-        "How often the members of the group send heartbeats."),
-    ResourceSetting::new("consumer.session.timeout.ms", Int, "45000", AtLeast(1),
-        "How long the coordinator waits for a heartbeat before it removes a member from the group."),
+    ResourceSetting::new("consumer.assignment.interval.ms", Int, "1000", AtLeast(0), ASSIGNMENT),
+    ResourceSetting::new("consumer.heartbeat.interval.ms", Int, "5000", AtLeast(1), HEARTBEAT),
+    ResourceSetting::new("consumer.session.timeout.ms", Int, "45000", AtLeast(1), SESSION),
     ResourceSetting::new("errors.deadletterqueue.copy.record.enable", Boolean, "false", Any, SHARE),
     ResourceSetting::new(DEAD_LETTER_TOPIC, Text, "", Any, SHARE),
     ResourceSetting::new("share.assignment.interval.ms", Int, "1000", AtLeast(0), SHARE),
@@ -67,13 +67,17 @@ pub(super) const PUBLIC: &[ResourceSetting] = &[
     ResourceSetting::new("share.record.lock.duration.ms", Int, "30000", AtLeast(1000), SHARE),
     ResourceSetting::new("share.renew.acknowledge.enable", Boolean, "true", Any, SHARE),
     ResourceSetting::new("share.session.timeout.ms", Int, "45000", AtLeast(1), SHARE),
-    ResourceSetting::new("streams.assignment.interval.ms", Int, "1000", AtLeast(0), STREAMS),
-    ResourceSetting::new(STREAMS_ASSIGNOR, Text, "sticky", OneOf(&["sticky"]), STREAMS),
-    ResourceSetting::new("streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), STREAMS),
-    ResourceSetting::new("streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0), STREAMS),
-    ResourceSetting::new("streams.num.standby.replicas", Int, "0", AtLeast(0), STREAMS),
-    ResourceSetting::new(RACK_TAGS, List, "", DistinctList, STREAMS),
-    ResourceSetting::new("streams.session.timeout.ms", Int, "45000", AtLeast(1), STREAMS),
+    ResourceSetting::new("streams.assignment.interval.ms", Int, "1000", AtLeast(0), ASSIGNMENT),
+    ResourceSetting::new(STREAMS_ASSIGNOR, Text, "sticky", OneOf(&["sticky"]),
+        "The assignor of the group."),
+    ResourceSetting::new("streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), HEARTBEAT),
+    ResourceSetting::new("streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0),
+        "How long the empty group waits for more members."),
+    ResourceSetting::new("streams.num.standby.replicas", Int, "0", AtLeast(0),
+        "How many standby replicas each task with state has."),
+    ResourceSetting::new(RACK_TAGS, List, "", DistinctList,
+        "The client tags that members should have. They do not affect the assignment."),
+    ResourceSetting::new("streams.session.timeout.ms", Int, "45000", AtLeast(1), SESSION),
 ];
 
 /// Kafka's internal settings, which are described only if they are set.
@@ -81,10 +85,13 @@ pub(super) const PUBLIC: &[ResourceSetting] = &[
 pub(super) const INTERNAL: &[ResourceSetting] = &[
     ResourceSetting::new("consumer.assignor.offload.enable", Boolean, "true", Any, OFFLOAD),
     ResourceSetting::new("share.assignor.offload.enable", Boolean, "true", Any, OFFLOAD),
-    ResourceSetting::new("streams.acceptable.recovery.lag", Long, "10000", AtLeast(0), STREAMS),
+    ResourceSetting::new("streams.acceptable.recovery.lag", Long, "10000", AtLeast(0),
+        "The lag up to which a task counts as caught up."),
     ResourceSetting::new("streams.assignor.offload.enable", Boolean, "true", Any, OFFLOAD),
-    ResourceSetting::new("streams.num.warmup.replicas", Int, "2", Validator::Between(0, 20), STREAMS),
-    ResourceSetting::new("streams.task.offset.interval.ms", Int, "60000", AtLeast(15_000), STREAMS),
+    ResourceSetting::new("streams.num.warmup.replicas", Int, "2", Validator::Between(0, 20),
+        "As in Kafka, it has no effect."),
+    ResourceSetting::new("streams.task.offset.interval.ms", Int, "60000", AtLeast(15_000),
+        "How often members report the offsets of their tasks."),
 ];
 
 /// Kafka's strategies. The last one has a duration of ISO 8601 that is not negative and fits in 64 bits.

@@ -13,7 +13,6 @@ pub mod broker_config;
 mod cgroup;
 mod client_metrics;
 pub mod cluster;
-mod consumer_groups;
 pub mod container;
 pub mod controller;
 pub mod definitions;
@@ -26,6 +25,7 @@ pub mod document;
 pub mod dynamic;
 mod file;
 mod group_settings;
+mod groups;
 #[cfg_attr(doc, doc(hidden))]
 pub mod initial_users;
 mod jaas_source;

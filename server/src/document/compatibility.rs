@@ -23,8 +23,6 @@ const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
 const QUORUM: &str = "a single node returns `UNSUPPORTED_VERSION`, like a static quorum of Kafka";
 const SHARE: &str = "share groups are not implemented yet";
-const STREAMS: &str =
-    "streams groups (KIP-1071) are not implemented yet; applications use the classic protocol";
 const TELEMETRY: &str =
     "as in Kafka without a telemetry reporter, which does not announce these APIs either";
 
@@ -111,12 +109,12 @@ kafka_apis! {
     85 WriteShareGroupState 0 1 SHARE;
     86 DeleteShareGroupState 0 0 SHARE;
     87 ReadShareGroupStateSummary 0 1 SHARE;
-    88 StreamsGroupHeartbeat 0 1 STREAMS;
-    89 StreamsGroupDescribe 0 1 STREAMS;
+    88 StreamsGroupHeartbeat 0 1 "a group without members accepts another topology";
+    89 StreamsGroupDescribe 0 1 "a group that is named twice is described once";
     90 DescribeShareGroupOffsets 0 1 SHARE;
     91 AlterShareGroupOffsets 0 0 SHARE;
     92 DeleteShareGroupOffsets 0 0 SHARE;
-    93 StreamsGroupTopologyDescriptionUpdate 0 0 STREAMS;
+    93 StreamsGroupTopologyDescriptionUpdate 0 0 "clients use it only if the broker has a plug-in for descriptions of topologies";
     94 UnregisterController 0 0 "in a cluster, only with controllers of Kafka 4.4";
 }
 
@@ -175,7 +173,7 @@ const TOOLS: &str = "
 |--|--|
 | `kafka-topics` | everything |
 | `kafka-console-producer`, `kafka-console-consumer` | everything |
-| `kafka-consumer-groups` | everything: list, describe (offsets, members, state), reset and delete offsets, delete |
+| `kafka-consumer-groups`, `kafka-streams-groups` | everything: list, describe (offsets, members, state), reset and delete offsets, delete |
 | `kafka-groups` | list |
 | `kafka-configs` | everything for topics, brokers, groups, client metrics, users, clients, IP addresses and [loggers](metrics.md#log) |
 | `kafka-get-offsets`, `kafka-delete-records`, `kafka-log-dirs` | everything |

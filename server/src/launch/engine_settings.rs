@@ -144,6 +144,7 @@ fn group_config(config: &BrokerConfig) -> GroupConfig {
         offsets_retention_check_ms: offsets.retention_check_interval_ms,
         commit_timeout_ms: offsets.commit_timeout_ms,
         consumer: config.consumer_groups.clone(),
+        streams: config.streams_groups.clone(),
         ..GroupConfig::default()
     }
 }

@@ -7,6 +7,7 @@ mod offsets_topic;
 mod quotas;
 mod resources;
 mod sasl;
+mod streams_groups;
 mod tls;
 mod transaction_coordinator;
 mod validation;

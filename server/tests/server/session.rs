@@ -173,7 +173,12 @@ fn unsupported_version_of_api_versions_has_a_response_in_version_0() {
     let levels: Vec<_> = finalized.iter().map(|it| (&*it.name, it.max_version_level)).collect();
     assert_eq!(
         levels,
-        [("group.version", 1), ("metadata.version", 30), ("transaction.version", 2)]
+        [
+            ("group.version", 1),
+            ("metadata.version", 30),
+            ("streams.version", 1),
+            ("transaction.version", 2)
+        ]
     );
     let own = client.call(&MetadataRequest::default(), 12).cluster_id;
     let other = Some("other".into());

@@ -34,7 +34,7 @@ const CONTROLLER_APIS: [ApiKey; 11] = [
 ];
 
 /// Key, name and versions of the APIs of Kafka's brokers that [`ApiKey`] lacks.
-const OTHER_APIS: [(i16, &str, (i16, i16)); 17] = [
+const OTHER_APIS: [(i16, &str, (i16, i16)); 15] = [
     (71, "GetTelemetrySubscriptions", (0, 0)),
     (72, "PushTelemetry", (0, 0)),
     (76, "ShareGroupHeartbeat", (1, 1)),
@@ -46,8 +46,6 @@ const OTHER_APIS: [(i16, &str, (i16, i16)); 17] = [
     (85, "WriteShareGroupState", (0, 1)),
     (86, "DeleteShareGroupState", (0, 0)),
     (87, "ReadShareGroupStateSummary", (0, 1)),
-    (88, "StreamsGroupHeartbeat", (0, 1)),
-    (89, "StreamsGroupDescribe", (0, 1)),
     (90, "DescribeShareGroupOffsets", (0, 1)),
     (91, "AlterShareGroupOffsets", (0, 0)),
     (92, "DeleteShareGroupOffsets", (0, 0)),

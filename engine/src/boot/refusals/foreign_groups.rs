@@ -1,4 +1,4 @@
-//! Keeps a broker from joining while share groups or streams groups exist, which would stop working wherever it leads.
+//! Keeps a broker from joining while share groups exist, which would stop working wherever it leads.
 //!
 //! Only the first start on its log directories is refused. A client must not be able to keep a member of the cluster from restarting.
 

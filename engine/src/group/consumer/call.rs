@@ -4,14 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::group::GroupState;
 use crate::group::assignor::{Assignment, Assignor};
+use crate::group::epochs::Caller;
+pub use crate::group::epochs::{JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::types::Offset;
-
-/// The member epoch with which a member joins.
-pub const JOIN_EPOCH: i32 = 0;
-/// The member epoch with which a member leaves.
-pub const LEAVE_EPOCH: i32 = -1;
-/// The member epoch with which a static member leaves and keeps its partitions for its return.
-pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// `ConsumerGroupHeartbeat`. A field that is none has not changed since the member's last heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,6 +35,13 @@ pub struct ConsumerHeartbeatCall {
     pub assignor: Option<Assignor>,
     /// The partitions that the member consumes.
     pub owned: Option<Assignment>,
+}
+
+impl ConsumerHeartbeatCall {
+    pub(in crate::group) fn caller(&self) -> Caller<'_> {
+        let instance_id = self.instance_id.as_deref();
+        Caller { member_id: &self.member_id, instance_id, epoch: self.member_epoch }
+    }
 }
 
 /// The reply to `ConsumerGroupHeartbeat`.

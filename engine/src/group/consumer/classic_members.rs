@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use super::group::ConsumerGroup;
-use super::heartbeat::Admission;
-use super::member::{ClassicProfile, Member, MemberState, Profile, partitions_of, to_assignment};
+use super::member::{ClassicProfile, Member, Profile, partitions_of, to_assignment};
 use crate::group::call::{HeartbeatCall, JoinCall, JoinReply, MemberIdentity, SyncCall, SyncReply};
 use crate::group::classic::dedup_protocols;
 use crate::group::config::MigrationPolicy;
 use crate::group::context::Context;
 use crate::group::embedded_protocol::{encode_assignment, read_subscription};
+use crate::group::epochs::{Admission, MemberState};
 use crate::group::subscription::CONSUMER_PROTOCOL;
 use crate::group::{GroupError, MemberId};
 use crate::types::Uuid;
@@ -20,7 +20,7 @@ use crate::types::Uuid;
 impl ConsumerGroup {
     /// Whether there are members, and all of them use the classic protocol.
     pub(in crate::group) fn has_only_classic_members(&self) -> bool {
-        self.size() > 0 && self.index.classic_members == self.size()
+        self.size() > 0 && self.own.classic_members == self.size()
     }
 
     /// Handles `JoinGroup`, and stages the records.
@@ -83,7 +83,7 @@ impl ConsumerGroup {
 
     /// Whether the member shares a protocol with all classic members, so that the group can become a classic one.
     fn supports(&self, call: &JoinCall) -> bool {
-        let is_shared = |name| self.index.classic_protocols.get(name) == self.index.classic_members;
+        let is_shared = |name| self.own.classic_protocols.get(name) == self.own.classic_members;
         call.protocol_type == CONSUMER_PROTOCOL
             && call.protocols.iter().any(|(name, _)| is_shared(name))
     }
@@ -128,7 +128,7 @@ impl ConsumerGroup {
         let id = self.find_classic(&call.member_id, instance_id, call.generation)?.0.clone();
         self.renew_session(&id, ctx);
         // If only classic members are left, no other call would start the rebalance.
-        if !self.are_topics_checked {
+        if !self.own.are_topics_checked {
             self.update_epoch(None, ctx);
         }
         self.update_target(ctx);
@@ -138,7 +138,7 @@ impl ConsumerGroup {
             MemberState::Stable => false,
             MemberState::Unrevoked => true,
             MemberState::Unreleased => partitions_of(self.target(&id)).all(|partition| {
-                current.assigned.contains_key(&partition) || self.index.owners.get(&partition) == 0
+                current.assigned.contains_key(&partition) || self.owners.get(&partition) == 0
             }),
         };
         let must_join = can_proceed || current.epoch < self.target_epoch.epoch;

@@ -1,27 +1,17 @@
 //! `ConsumerGroupHeartbeat` of a member that joins or stays.
-//!
-//! A call is checked completely before it changes anything, because a change cannot be taken back.
 
 use std::sync::Arc;
 
 use super::call::{ConsumerHeartbeatCall, ConsumerHeartbeatReply, JOIN_EPOCH};
 use super::group::ConsumerGroup;
-use super::member::{CurrentAssignment, Member, Profile, partitions_of, to_assignment};
+use super::member::{Profile, to_assignment};
 use super::reconcile::Report;
-use super::record::ConsumerRecord;
+use super::record::{Consumer, ConsumerRecord};
 use crate::coordinator::Token;
 use crate::group::assignor::Assignment;
 use crate::group::context::Context;
+use crate::group::epochs::{Admission, Protocol};
 use crate::group::{GroupError, GroupReply, MemberId, NAME_BYTES_MAX};
-
-/// A call that has passed all checks.
-#[derive(Debug)]
-pub(in crate::group) struct Admission {
-    pub(super) member_id: MemberId,
-    /// The static member whose place the caller takes.
-    pub(super) replaced: Option<MemberId>,
-    pub(super) profile: Profile,
-}
 
 impl ConsumerGroup {
     /// Checks a heartbeat.
@@ -29,66 +19,18 @@ impl ConsumerGroup {
         &self,
         call: &ConsumerHeartbeatCall,
         ctx: &Context<'_>,
-    ) -> Result<Admission, GroupError> {
-        let instance_id = call.instance_id.as_deref();
-        self.check_size(&call.member_id, instance_id, ctx)?;
-        let mut replaced = None;
-        let known = if call.member_epoch != JOIN_EPOCH {
-            let (_, member) = self.find_member(&call.member_id, instance_id)?;
-            check_epoch(&member.current, call)?;
-            Some(member)
-        } else if let Some((id, member)) = self.static_member(instance_id) {
-            // A member of the classic protocol does not announce that it leaves.
-            if member.profile.classic.is_some() || member.current.is_away() {
-                replaced = Some(id.clone());
-            } else if **id != *call.member_id {
-                // Only the owner itself may join again, which it does after it has missed a reply or was fenced.
-                return Err(GroupError::UnreleasedInstanceId);
-            }
-            Some(member)
-        } else {
-            self.members.get(call.member_id.as_str())
-        };
-        let profile = updated_profile(known, call);
-        self.check_storable(
-            Admission { member_id: call.member_id.as_str().into(), replaced, profile },
-            ctx,
-        )
-    }
-
-    pub(super) fn check_size(
-        &self,
-        member_id: &str,
-        instance_id: Option<&str>,
-        ctx: &Context<'_>,
-    ) -> Result<(), GroupError> {
-        let has_place = self.size() < ctx.config.consumer.members_max
-            || self.members.contains_key(member_id)
-            || self.static_member(instance_id).is_some();
-        if has_place { Ok(()) } else { Err(GroupError::GroupMaxSizeReached) }
-    }
-
-    /// Checks that records can hold what the member has sent.
-    pub(super) fn check_storable(
-        &self,
-        admission: Admission,
-        ctx: &Context<'_>,
-    ) -> Result<Admission, GroupError> {
-        let Admission { member_id, profile, .. } = &admission;
-        if self.members.get(member_id).is_some_and(|member| member.profile == *profile) {
-            return Ok(admission);
-        }
-        let record = ConsumerRecord::Member(member_id.clone(), Some(profile.clone()));
-        let record = record.encode(&self.id, ctx.clock.wall_ms);
-        let fits = record.is_ok_and(|record| ctx.fits_in_batch([&record].into_iter()))
-            && profile.pattern.as_ref().is_none_or(|pattern| pattern.len() <= NAME_BYTES_MAX);
+    ) -> Result<Admission<Consumer>, GroupError> {
+        let update = |old| updated_profile(old, call);
+        let admission = self.admit_caller(call.caller(), call.owned.as_ref(), update, ctx)?;
+        // An expression is also the key of a record.
+        let fits = call.pattern.as_ref().is_none_or(|pattern| pattern.len() <= NAME_BYTES_MAX);
         if fits { Ok(admission) } else { Err(GroupError::GroupTooLarge) }
     }
 
     /// Handles a heartbeat that [`ConsumerGroup::admit`] has accepted.
     pub(in crate::group) fn heartbeat(
         &mut self,
-        admission: Admission,
+        admission: Admission<Consumer>,
         call: &ConsumerHeartbeatCall,
         token: Token,
         ctx: &mut Context<'_>,
@@ -101,7 +43,7 @@ impl ConsumerGroup {
             && (call.topics.is_some() || call.pattern.is_some())
             && call.owned.is_some();
         // The interval is no shorter during a rebalance, because librdkafka also uses it as the timeout of its heartbeats.
-        let heartbeat_interval_ms = ctx.consumer_timing(&self.id).heartbeat_interval_ms;
+        let heartbeat_interval_ms = Consumer::timing(&self.id, ctx).heartbeat_interval_ms;
         let patterns_to_resolve = self.start_resolving(ctx);
         let current = &self.members[&member_id].current;
         let reply = ConsumerHeartbeatReply {
@@ -118,7 +60,7 @@ impl ConsumerGroup {
     /// partitions have changed.
     pub(super) fn update_member(
         &mut self,
-        Admission { member_id, replaced, profile }: Admission,
+        Admission { member_id, replaced, profile }: Admission<Consumer>,
         owned: Option<&Assignment>,
         ctx: &mut Context<'_>,
     ) -> bool {
@@ -135,7 +77,7 @@ impl ConsumerGroup {
             is_subscription_changed = is_pattern_changed || old.topics != profile.topics;
             // A new expression changes nothing before it is resolved.
             let is_resolved =
-                profile.pattern.as_deref().is_none_or(|p| self.resolved.contains_key(p));
+                profile.pattern.as_deref().is_none_or(|p| self.own.resolved.contains_key(p));
             let is_effective = old.topics != profile.topics || (is_pattern_changed && is_resolved);
             self.write(ConsumerRecord::Member(member_id.clone(), Some(profile)), ctx);
             self.delete_pattern_if_unused(old.pattern.as_deref(), ctx);
@@ -143,7 +85,7 @@ impl ConsumerGroup {
                 reason = Some(format!("member {member_id} {action}"));
             }
         }
-        if reason.is_some() || !self.are_topics_checked {
+        if reason.is_some() || !self.own.are_topics_checked {
             self.update_epoch(reason.as_deref(), ctx);
         }
         self.update_target(ctx);
@@ -151,44 +93,20 @@ impl ConsumerGroup {
         self.reconcile(&member_id, Report { owned, is_subscription_changed }, ctx)
     }
 
-    /// Gives the partitions and the target of a static member to its successor, without a rebalance.
     fn replace_member(&mut self, old_id: &MemberId, new_id: &MemberId, ctx: &mut Context<'_>) {
-        let Some(Member { profile, current, .. }) = self.members.get(old_id) else { return };
-        let current =
-            CurrentAssignment { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..current.clone() };
-        let (profile, target) = (profile.clone(), self.target(old_id).clone());
         // The caller can be a member already, under no or another instance id.
         let is_merged = old_id != new_id && self.members.contains_key(new_id);
         if is_merged {
             self.remove_members(std::slice::from_ref(new_id), ctx);
         }
-        self.delete_member(old_id, ctx);
-        self.write(ConsumerRecord::Member(new_id.clone(), Some(profile)), ctx);
-        self.write(ConsumerRecord::Target(new_id.clone(), Some(target)), ctx);
-        self.write(ConsumerRecord::Current(new_id.clone(), Some(current)), ctx);
+        self.hand_over(old_id, new_id, ctx);
         if is_merged {
             self.update_epoch(Some("a member took the place of another"), ctx);
         }
     }
 }
 
-/// Accepts the member's epoch, and its previous one if the reply with the new epoch can have been lost.
-fn check_epoch(
-    current: &CurrentAssignment,
-    call: &ConsumerHeartbeatCall,
-) -> Result<(), GroupError> {
-    let is_assigned = |owned| partitions_of(owned).all(|id| current.assigned.contains_key(&id));
-    let has_missed_reply = || {
-        call.member_epoch < current.epoch
-            && call.member_epoch == current.previous_epoch
-            && call.owned.as_ref().is_some_and(is_assigned)
-    };
-    let is_valid = call.member_epoch == current.epoch || has_missed_reply();
-    if is_valid { Ok(()) } else { Err(GroupError::FencedMemberEpoch) }
-}
-
-fn updated_profile(known: Option<&Member>, call: &ConsumerHeartbeatCall) -> Profile {
-    let old = known.map(|member| member.profile.clone()).unwrap_or_default();
+fn updated_profile(old: Profile, call: &ConsumerHeartbeatCall) -> Profile {
     Profile {
         instance_id: call.instance_id.clone().or(old.instance_id),
         rack_id: call.rack_id.clone().or(old.rack_id),

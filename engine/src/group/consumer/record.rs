@@ -1,17 +1,19 @@
-//! The records of `__consumer_offsets` that store consumer groups. Kafka knows only version 0 of each value.
+//! The records of `__consumer_offsets` that store consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::member::{ClassicProfile, MemberState, PartitionEpochs};
-pub use super::member::{CurrentAssignment, Profile};
-use crate::codec::{EncodeError, Message, Reader, Str};
+pub use super::member::Profile;
+use super::member::{ClassicProfile, CurrentAssignment, PartitionEpochs};
+use crate::codec::{EncodeError, Reader, Str};
 use crate::coordinator::CoordinatorRecord;
 use crate::group::GroupRecordError;
 use crate::group::assignor::Assignment;
-use crate::group::record::{decode_remaining, decode_versioned, encode_prefixed};
+use crate::group::epochs::{
+    EpochRecord, MemberState, Stored, decode_key, decode_value, encode_record, encode_value,
+};
 use crate::types::{Offset, TimestampMs, TopicPartition, Uuid};
 
 const EPOCH_KEY: i16 = 3;
@@ -23,17 +25,6 @@ const CURRENT_KEY: i16 = 8;
 const PATTERN_KEY: i16 = 16;
 
 crate::message! {
-    /// The key of a record about a whole group.
-    pub struct WholeGroupKey(0..=0) {
-        group: Str,
-    }
-
-    /// The key of a record about a member or a regular expression.
-    pub struct GroupPartKey(0..=0) {
-        group: Str,
-        name: Str,
-    }
-
     /// The group epoch, and the hash of the subscribed topics in it.
     pub struct ConsumerGroupMetadataValue(0..=0, flexible 0..) {
         epoch: i32,
@@ -64,12 +55,6 @@ crate::message! {
     pub struct ClassicProtocol {
         name: Str,
         metadata: Bytes,
-    }
-
-    /// The group epoch of the target assignment, and when that was computed; 0 allows the next computation at once.
-    pub struct ConsumerGroupTargetAssignmentMetadataValue(0..=0, flexible 0..) {
-        epoch: i32,
-        timestamp_ms: i64 [.., tag 0],
     }
 
     /// A member's share of the target assignment.
@@ -103,7 +88,6 @@ crate::message! {
 }
 
 pub(in crate::group) type GroupEpoch = ConsumerGroupMetadataValue;
-pub(in crate::group) type TargetEpoch = ConsumerGroupTargetAssignmentMetadataValue;
 
 /// The topics that a regular expression matched.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,25 +97,30 @@ pub struct ResolvedPattern {
     pub(super) resolved_ms: TimestampMs,
 }
 
-/// A record of a consumer group. A value of none is a tombstone.
-#[derive(Debug, Clone, PartialEq)]
-pub enum ConsumerRecord {
-    /// The group epoch. The tombstone deletes the group.
-    Epoch(Option<ConsumerGroupMetadataValue>),
+/// The consumer group protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Consumer;
+
+impl Stored for Consumer {
+    type Epoch = ConsumerGroupMetadataValue;
+    type Profile = Profile;
+    type Unit = TopicPartition;
+    type Units = Assignment;
+    type Extra = ConsumerExtra;
+}
+
+/// A record of a consumer group.
+pub type ConsumerRecord = EpochRecord<Consumer>;
+
+/// A record that only consumer groups have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ConsumerExtra {
     /// The subscribed topics, which Kafka 4.0 stores instead of their hash. Only the tombstone is written.
     Topics {
         /// Whether the record has a value.
         exists: bool,
     },
-    /// A member, by its id. The tombstone removes it.
-    Member(Arc<str>, Option<Profile>),
-    /// The epoch of the target assignment.
-    TargetEpoch(Option<ConsumerGroupTargetAssignmentMetadataValue>),
-    /// A member's share of the target assignment.
-    Target(Arc<str>, Option<Assignment>),
-    /// The epoch and the partitions of a member.
-    Current(Arc<str>, Option<CurrentAssignment>),
-    /// The topics of a regular expression.
+    /// The topics of a regular expression, or none for a tombstone.
     Pattern(Arc<str>, Option<ResolvedPattern>),
 }
 
@@ -143,26 +132,20 @@ impl ConsumerRecord {
         value: Option<&Bytes>,
     ) -> Result<Option<(String, Self)>, GroupRecordError> {
         let (group, name) = match key_type {
-            EPOCH_KEY | TOPICS_KEY | TARGET_EPOCH_KEY => {
-                decode_remaining(0, key).map(|key: WholeGroupKey| (key.group, Str::default()))
-            }
-            MEMBER_KEY | TARGET_KEY | CURRENT_KEY | PATTERN_KEY => {
-                decode_remaining(0, key).map(|key: GroupPartKey| (key.group, key.name))
-            }
+            EPOCH_KEY | TOPICS_KEY | TARGET_EPOCH_KEY => decode_key(key, false)?,
+            MEMBER_KEY | TARGET_KEY | CURRENT_KEY | PATTERN_KEY => decode_key(key, true)?,
             _ => return Ok(None),
-        }
-        .map_err(GroupRecordError::Key)?;
-        let name = Arc::from(name.as_str());
+        };
         let record = match key_type {
             EPOCH_KEY => Self::Epoch(decode_value(value)?),
-            TOPICS_KEY => Self::Topics { exists: value.is_some() },
+            TOPICS_KEY => Self::Extra(ConsumerExtra::Topics { exists: value.is_some() }),
             TARGET_EPOCH_KEY => Self::TargetEpoch(decode_value(value)?),
             MEMBER_KEY => Self::Member(name, decode_value(value)?.map(read_profile)),
             TARGET_KEY => Self::Target(name, decode_value(value)?.map(read_target)),
             CURRENT_KEY => Self::Current(name, decode_value(value)?.map(read_current)),
-            _ => Self::Pattern(name, decode_value(value)?.map(read_pattern)),
+            _ => Self::Extra(ConsumerExtra::Pattern(name, decode_value(value)?.map(read_pattern))),
         };
-        Ok(Some((group.into(), record)))
+        Ok(Some((group, record)))
     }
 
     /// Fails if a string is too long for the format.
@@ -171,36 +154,19 @@ impl ConsumerRecord {
         group_id: &str,
         timestamp_ms: TimestampMs,
     ) -> Result<CoordinatorRecord, EncodeError> {
-        let whole = |kind| encode_prefixed(kind, &WholeGroupKey { group: group_id.into() }, 0);
-        let part = |kind, name: &str| {
-            encode_prefixed(kind, &GroupPartKey { group: group_id.into(), name: name.into() }, 0)
-        };
-        let (key, value) = match self {
-            Self::Epoch(value) => (whole(EPOCH_KEY), encode_value(value, Clone::clone)),
-            Self::Topics { .. } => (whole(TOPICS_KEY), None),
-            Self::TargetEpoch(value) => {
-                (whole(TARGET_EPOCH_KEY), encode_value(value, Clone::clone))
-            }
-            Self::Member(id, value) => (part(MEMBER_KEY, id), encode_value(value, write_profile)),
-            Self::Target(id, value) => (part(TARGET_KEY, id), encode_value(value, write_target)),
-            Self::Current(id, value) => (part(CURRENT_KEY, id), encode_value(value, write_current)),
-            Self::Pattern(pattern, value) => {
-                (part(PATTERN_KEY, pattern), encode_value(value, write_pattern))
+        let (key_type, name, value) = match self {
+            Self::Epoch(value) => (EPOCH_KEY, None, encode_value(value, Clone::clone)),
+            Self::TargetEpoch(value) => (TARGET_EPOCH_KEY, None, encode_value(value, Clone::clone)),
+            Self::Member(id, value) => (MEMBER_KEY, Some(id), encode_value(value, write_profile)),
+            Self::Target(id, value) => (TARGET_KEY, Some(id), encode_value(value, write_target)),
+            Self::Current(id, value) => (CURRENT_KEY, Some(id), encode_value(value, write_current)),
+            Self::Extra(ConsumerExtra::Topics { .. }) => (TOPICS_KEY, None, Ok(None)),
+            Self::Extra(ConsumerExtra::Pattern(pattern, value)) => {
+                (PATTERN_KEY, Some(pattern), encode_value(value, write_pattern))
             }
         };
-        Ok(CoordinatorRecord { timestamp_ms, key: Some(key?), value: value.transpose()? })
+        encode_record((key_type, group_id, name), value?, timestamp_ms)
     }
-}
-
-fn decode_value<M: Message>(value: Option<&Bytes>) -> Result<Option<M>, GroupRecordError> {
-    value.map(decode_versioned).transpose()
-}
-
-fn encode_value<T, M: Message>(
-    value: &Option<T>,
-    to_message: fn(&T) -> M,
-) -> Option<Result<Bytes, EncodeError>> {
-    value.as_ref().map(|value| encode_prefixed(0, &to_message(value), 0))
 }
 
 fn read_profile(value: ConsumerGroupMemberMetadataValue) -> Profile {
@@ -277,12 +243,7 @@ fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssi
     CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
-        state: match value.state {
-            0 => MemberState::Stable,
-            2 => MemberState::Unreleased,
-            // Also for a state of a newer version: the member must say what it owns before it proceeds.
-            _ => MemberState::Unrevoked,
-        },
+        state: MemberState::from_number(value.state),
         assigned: read(value.assigned),
         revoking: read(value.pending_revocation),
     }

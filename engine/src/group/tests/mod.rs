@@ -12,4 +12,5 @@ mod records;
 mod restarts;
 mod simulation;
 mod static_members;
+mod streams;
 mod transactions;

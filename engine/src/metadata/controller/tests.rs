@@ -63,6 +63,7 @@ impl DynamicBrokerConfig for TestBrokerConfig {
             move_bytes_per_second: None,
             cordoned_log_dirs: Vec::new(),
             assignment_interval_ms: 0,
+            streams_assignment_interval_ms: 0,
         }
     }
 }

@@ -73,7 +73,7 @@ const RECORDS: &[Row] = &[
 #[rustfmt::skip]
 const CONFIG_RESOURCES: &[Row] = &[
     (&["topic", "broker"], HonouredOrRefused("See the settings below.")),
-    (&["group"], Honoured("The settings of consumer groups apply. Those of share and streams groups are stored and described.")),
+    (&["group"], Honoured("The settings of consumer and streams groups apply. Those of share groups are stored and described.")),
     (&["client-metrics"], NoEffect("Subscriptions are stored and described. Clients send metrics only to brokers that offer the APIs of KIP-714.")),
 ];
 
@@ -82,10 +82,10 @@ const FEATURES: &[Row] = &[
     (&["metadata.version"],
         HonouredOrRefused("At a level that is too old or too new, the broker stops, and does not start.")),
     (&["kraft.version"], Honoured("")),
-    (&["transaction.version", "group.version", "eligible.leader.replicas.version"],
+    (&["transaction.version", "group.version", "streams.version", "eligible.leader.replicas.version"],
         HonouredOrRefused("At a level that Kafka 4.4 lacks, the broker stops, and does not start.")),
-    (&["share.version", "streams.version"],
-        HonouredOrRefused("They may be enabled, but the broker does not serve [such groups](../operate/cluster.md#share-groups-and-streams-groups).")),
+    (&["share.version"],
+        HonouredOrRefused("It may be enabled, but the broker does not serve [share groups](../operate/cluster.md#share-groups).")),
     (&[ANY_OTHER],
         Refused("Above level 0, the broker stops, and does not start. Controllers do not raise a level that a registered broker lacks.")),
 ];
@@ -164,8 +164,10 @@ const BROKER_SETTINGS: &[Row] = &[
                            PKCS12 or JKS, or without a version and a cipher suite that it has. The same holds for dynamic values.")),
     (&["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
         NoEffect("They apply only to tiered topics, which are refused.")),
-    (&["group.share.*", "group.streams.*", "share.coordinator.*", "errors.deadletterqueue.*"],
-        NoEffect("They apply only to the kinds of groups that the broker does not serve.")),
+    (&["group.share.*", "share.coordinator.*", "errors.deadletterqueue.*"],
+        NoEffect("They apply only to share groups, which the broker does not serve.")),
+    (&["group.streams.assignors", "group.streams.topology.description.plugin.class"],
+        Reported("The broker uses the assignor `sticky`, and stores no descriptions of topologies.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
         Refused("A single node or a controller does not start. Kafka's controllers apply the policies for millrace's brokers too.")),
     (&["client.quota.callback.class"], Refused("The broker does not start.")),

@@ -185,7 +185,10 @@ impl Shard {
             }
         });
         if let Some(groups) = self.coordinators.runtimes.groups.coordinator_mut(id) {
-            groups.set_assignment_interval_ms(self.dynamic_settings.assignment_interval_ms);
+            groups.set_assignment_intervals_ms(
+                self.dynamic_settings.assignment_interval_ms,
+                self.dynamic_settings.streams_assignment_interval_ms,
+            );
         }
     }
 

@@ -66,6 +66,8 @@ pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod streams_group_describe;
+pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -201,6 +203,8 @@ requests! {
     DescribeTopicPartitions describe_topic_partitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
     AddRaftVoter add_raft_voter AddRaftVoterRequest AddRaftVoterResponse,
     RemoveRaftVoter remove_raft_voter RemoveRaftVoterRequest RemoveRaftVoterResponse,
+    StreamsGroupHeartbeat streams_group_heartbeat StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse,
+    StreamsGroupDescribe streams_group_describe StreamsGroupDescribeRequest StreamsGroupDescribeResponse,
     UnregisterController unregister_controller UnregisterControllerRequest UnregisterControllerResponse,
     MillraceQuorum millrace_quorum MillraceQuorumRequest MillraceQuorumResponse,
 }

@@ -28,6 +28,10 @@ const NOT_IN_ORACLE: &[(ApiKey, i16)] = &[
     (ApiKey::DeleteGroups, 3),
     (ApiKey::BrokerHeartbeat, 2),
     (ApiKey::AddRaftVoter, 1),
+    (ApiKey::StreamsGroupHeartbeat, 0),
+    (ApiKey::StreamsGroupHeartbeat, 1),
+    (ApiKey::StreamsGroupDescribe, 0),
+    (ApiKey::StreamsGroupDescribe, 1),
     (ApiKey::UnregisterController, 0),
     (ApiKey::MillraceQuorum, 0),
 ];

@@ -36,7 +36,7 @@ definitions! {
     "group.coordinator.cached.buffer.max.bytes" Int "1048588" [AtLeast(524_288)] Medium ignored BUFFERS
         "Maximum size of the append buffers that Kafka's group coordinator reuses.";
     "group.coordinator.rebalance.protocols" List "classic,consumer,streams" [ListOf(&["consumer", "classic", "share", "streams"])] Medium supported
-        "Enabled group protocols. It must contain `classic`; `share` and `streams` have no effect.";
+        "Enabled group protocols. It must contain `classic`; `share` has no effect.";
     "group.coordinator.threads" Int "4" [AtLeast(1)] High ignored THREADS
         "Number of threads of Kafka's group coordinator.";
     "group.consumer.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium supported
@@ -65,50 +65,50 @@ definitions! {
         "How often subscribed patterns are matched against the topics again.";
     "group.consumer.session.timeout.ms" Int "45000" [AtLeast(1)] Medium supported
         "How long the coordinator waits for a heartbeat before it removes a member from a KIP-848 group.";
-    "group.streams.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium unsupported STREAMS
+    "group.streams.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium supported
         "How often a streams group's assignment may change.";
-    "group.streams.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium unsupported STREAMS
+    "group.streams.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium supported
         "How often a member of a streams group sends heartbeats.";
-    "group.streams.initial.rebalance.delay.ms" Int "3000" [AtLeast(0)] Medium unsupported STREAMS
+    "group.streams.initial.rebalance.delay.ms" Int "3000" [AtLeast(0)] Medium supported
         "How long an empty streams group waits for more members.";
-    "group.streams.max.assignment.interval.ms" Int "15000" [AtLeast(0)] Medium unsupported STREAMS
+    "group.streams.max.assignment.interval.ms" Int "15000" [AtLeast(0)] Medium supported
         "Maximum assignment interval that a streams group can configure.";
-    "group.streams.max.heartbeat.interval.ms" Int "15000" [AtLeast(1)] Medium unsupported STREAMS
+    "group.streams.max.heartbeat.interval.ms" Int "15000" [AtLeast(1)] Medium supported
         "Maximum heartbeat interval that a streams group can configure.";
-    "group.streams.max.session.timeout.ms" Int "60000" [AtLeast(1)] Medium unsupported STREAMS
+    "group.streams.max.session.timeout.ms" Int "60000" [AtLeast(1)] Medium supported
         "Maximum session timeout that a streams group can configure.";
-    "group.streams.max.size" Int "2147483647" [AtLeast(1)] Medium unsupported STREAMS
+    "group.streams.max.size" Int "2147483647" [AtLeast(1)] Medium supported
         "Maximum number of members of a streams group.";
-    "group.streams.max.standby.replicas" Int "2" [AtLeast(0)] Medium unsupported STREAMS
+    "group.streams.max.standby.replicas" Int "2" [AtLeast(0)] Medium supported
         "Maximum number of standby replicas that a streams group can configure.";
-    "group.streams.min.assignment.interval.ms" Int "0" [AtLeast(0)] Medium unsupported STREAMS
+    "group.streams.min.assignment.interval.ms" Int "0" [AtLeast(0)] Medium supported
         "Minimum assignment interval that a streams group can configure.";
-    "group.streams.min.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium unsupported STREAMS
+    "group.streams.min.heartbeat.interval.ms" Int "5000" [AtLeast(1)] Medium supported
         "Minimum heartbeat interval that a streams group can configure.";
-    "group.streams.min.session.timeout.ms" Int "45000" [AtLeast(1)] Medium unsupported STREAMS
+    "group.streams.min.session.timeout.ms" Int "45000" [AtLeast(1)] Medium supported
         "Minimum session timeout that a streams group can configure.";
-    "group.streams.num.standby.replicas" Int "0" [AtLeast(0)] Medium unsupported STREAMS
+    "group.streams.num.standby.replicas" Int "0" [AtLeast(0)] Medium supported
         "How many standby replicas each task of a streams group has.";
-    "group.streams.session.timeout.ms" Int "45000" [AtLeast(1)] Medium unsupported STREAMS
+    "group.streams.session.timeout.ms" Int "45000" [AtLeast(1)] Medium supported
         "How long the coordinator waits for a heartbeat before it removes a member from a streams group.";
     "group.consumer.assignor.offload.enable" Boolean "true" [Any] Medium ignored THREADS internal
         "Whether background threads compute the assignments of consumer groups.";
-    "group.streams.acceptable.recovery.lag" Long "10000" [AtLeast(0)] Medium unsupported STREAMS internal
+    "group.streams.acceptable.recovery.lag" Long "10000" [AtLeast(0)] Medium supported internal
         "The lag up to which a task counts as caught up.";
-    "group.streams.assignor.offload.enable" Boolean "true" [Any] Medium unsupported STREAMS internal
+    "group.streams.assignor.offload.enable" Boolean "true" [Any] Medium ignored THREADS internal
         "Whether background threads compute the assignments of streams groups.";
-    "group.streams.assignors" List "sticky" [Any] Medium unsupported STREAMS internal
+    "group.streams.assignors" List "sticky" [Any] Medium unsupported PLUG_IN internal
         "The assignors of streams groups.";
-    "group.streams.max.warmup.replicas" Int "20" [AtLeast(0)] Medium unsupported STREAMS internal
+    "group.streams.max.warmup.replicas" Int "20" [AtLeast(0)] Medium ignored WARM_UP internal
         "Maximum number of warm-up tasks that a group can be configured with.";
-    "group.streams.min.task.offset.interval.ms" Int "15000" [AtLeast(1)] Medium unsupported STREAMS internal
+    "group.streams.min.task.offset.interval.ms" Int "15000" [AtLeast(1)] Medium supported internal
         "Minimum interval between reports of task offsets.";
-    "group.streams.num.warmup.replicas" Int "2" [AtLeast(0)] Medium unsupported STREAMS internal
+    "group.streams.num.warmup.replicas" Int "2" [AtLeast(0)] Medium ignored WARM_UP internal
         "Default number of warm-up tasks.";
-    "group.streams.rack.aware.assignment.tags" List "" [Any] Low unsupported STREAMS internal
-        "The client tags by which standby tasks are spread.";
-    "group.streams.task.offset.interval.ms" Int "60000" [AtLeast(1)] Medium unsupported STREAMS internal
+    "group.streams.rack.aware.assignment.tags" List "" [Any] Low supported internal
+        "The client tags that members should have. As in Kafka, they do not affect the assignment.";
+    "group.streams.task.offset.interval.ms" Int "60000" [AtLeast(1)] Medium supported internal
         "Default interval between reports of task offsets.";
-    "group.streams.topology.description.plugin.class" Class null [Any] Medium unsupported STREAMS internal
+    "group.streams.topology.description.plugin.class" Class null [Any] Medium unsupported PLUG_IN internal
         "The Java class that stores descriptions of topologies.";
 }

@@ -32,7 +32,7 @@ fn join_with_pattern(member_id: &str, pattern: &str) -> Heartbeat {
 }
 
 impl Client {
-    async fn prepare_groups(&self) {
+    pub(super) async fn prepare_groups(&self) {
         self.topic().await;
         self.find_coordinator().await;
     }
@@ -83,6 +83,14 @@ fn consumer_groups_follow_the_broker_settings() {
     });
 }
 
+/// `setting` lacks the prefix `group.`.
+pub(super) fn expect_refusal(setting: &str, message: &str) {
+    let host = HostEnvironment { cores: 1, host_name: None };
+    let properties = format!("log.dirs=/data\ngroup.{setting}");
+    let errors = load(properties.as_bytes(), &[], &host).err().unwrap().to_string();
+    assert!(errors.contains(message), "{errors}");
+}
+
 #[test]
 fn consumer_group_settings_outside_their_bounds_are_refused() {
     for (setting, message) in [
@@ -95,10 +103,7 @@ fn consumer_group_settings_outside_their_bounds_are_refused() {
         ("consumer.assignors=com.example.Assignor", "no Java classes"),
         ("coordinator.rebalance.protocols=consumer", "must contain classic"),
     ] {
-        let host = HostEnvironment { cores: 1, host_name: None };
-        let properties = format!("log.dirs=/data\ngroup.{setting}");
-        let errors = load(properties.as_bytes(), &[], &host).err().unwrap().to_string();
-        assert!(errors.contains(message), "{errors}");
+        expect_refusal(setting, message);
     }
 }
 

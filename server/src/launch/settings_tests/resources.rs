@@ -85,8 +85,9 @@ fn group_settings_are_described_with_synonyms_and_survive_a_restart() {
         assert_eq!(without_broker_setting, ["5:share.auto.offset.reset=latest"]);
         assert!(client.synonyms("consumer.assignor.offload.enable").await.is_empty(), "internal");
         assert_eq!(client.configured(GROUPS).await, [GROUP]);
-        let overrides = GroupOverrides::of(&client.broker.image().configs, GROUP);
-        assert_eq!(overrides.session_timeout_ms, Some(50_000));
+        let image = client.broker.image();
+        let overrides = GroupOverrides::of(&image.configs, "consumer", GROUP);
+        assert_eq!(overrides.number("session.timeout.ms"), Some(50_000));
 
         client.change(GROUPS, GROUP, DELETE, "consumer.session.timeout.ms=").await;
         assert_eq!(client.synonyms(SESSION_TIMEOUT).await, synonyms[1..]);

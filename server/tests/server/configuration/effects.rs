@@ -19,6 +19,7 @@ const CONFIGURATION: &str = "server/tests/server/configuration.rs";
 const SIMULATED: &str = "server/src/launch/settings_tests.rs";
 const METADATA_SNAPSHOTS: &str = "server/src/launch/settings_tests/metadata_snapshots.rs";
 const CONSUMER_GROUPS: &str = "server/src/launch/settings_tests/consumer_groups.rs";
+const STREAMS_GROUPS: &str = "server/src/launch/settings_tests/streams_groups.rs";
 const LOG_CLEANER: &str = "server/src/launch/settings_tests/log_cleaner.rs";
 const TRANSACTION_COORDINATOR: &str = "server/src/launch/settings_tests/transaction_coordinator.rs";
 const ENGINE_SETTINGS: &str = "server/src/launch/engine_settings.rs";
@@ -397,6 +398,33 @@ const BROKER: &[(&[&str], &[Test])] = &[
             "group.consumer.min.session.timeout.ms",
         ],
         &[(CONSUMER_GROUPS, "consumer_group_settings_outside_their_bounds_are_refused")],
+    ),
+    (
+        &[
+            "group.streams.acceptable.recovery.lag",
+            "group.streams.assignment.interval.ms",
+            "group.streams.heartbeat.interval.ms",
+            "group.streams.initial.rebalance.delay.ms",
+            "group.streams.max.size",
+            "group.streams.num.standby.replicas",
+            "group.streams.rack.aware.assignment.tags",
+            "group.streams.session.timeout.ms",
+            "group.streams.task.offset.interval.ms",
+        ],
+        &[(STREAMS_GROUPS, "streams_groups_follow_the_broker_settings")],
+    ),
+    (
+        &[
+            "group.streams.max.assignment.interval.ms",
+            "group.streams.max.heartbeat.interval.ms",
+            "group.streams.max.session.timeout.ms",
+            "group.streams.max.standby.replicas",
+            "group.streams.min.assignment.interval.ms",
+            "group.streams.min.heartbeat.interval.ms",
+            "group.streams.min.session.timeout.ms",
+            "group.streams.min.task.offset.interval.ms",
+        ],
+        &[(STREAMS_GROUPS, "streams_group_settings_outside_their_bounds_are_refused")],
     ),
     (
         &["group.consumer.regex.refresh.interval.ms"],

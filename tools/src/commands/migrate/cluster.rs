@@ -113,9 +113,13 @@ fn check_groups(survey: &mut Survey<'_>, image: &MetadataImage, report: &mut Rep
     }
     for kind in enabled {
         report
-            .add(Severity::Differs, FEATURES, "kinds of groups are enabled that millrace does not serve")
+            .add(
+                Severity::Differs,
+                FEATURES,
+                "kinds of groups are enabled that millrace does not serve",
+            )
             .item(kind.feature())
-            .remedy("keep clients from creating them (docs/operate/cluster.md#share-groups-and-streams-groups)");
+            .remedy("keep clients from creating them (docs/operate/cluster.md#share-groups)");
     }
 }
 

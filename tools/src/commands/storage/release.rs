@@ -32,8 +32,8 @@ const DEFAULTS: [(&str, &[(i16, i16)]); 6] = [
     (SHARE_VERSION, &[(1, 28), (2, 31)]),
     (STREAMS_VERSION, &[(1, 29)]),
 ];
-/// `format` gives these no default: the quorum decides the first, and share and streams groups are not served.
-const WITHOUT_DEFAULT: [&str; 3] = [KRAFT_VERSION, SHARE_VERSION, STREAMS_VERSION];
+/// `format` gives these no default: the quorum decides the first, and share groups are not served.
+const WITHOUT_DEFAULT: [&str; 2] = [KRAFT_VERSION, SHARE_VERSION];
 /// The features that need a `metadata.version` above level 0.
 const DEPENDENCIES: [(&str, i16); 2] =
     [(KRAFT_VERSION, DYNAMIC_QUORUM_LEVEL), (ELR_VERSION, ELR_LEVEL)];

@@ -18,12 +18,12 @@ use crate::metadata::image_builder::ImageBuilder;
 use crate::metadata::record::{self, MetadataRecord};
 use crate::types::{TopicId, Uuid};
 
-pub(super) const ORDERS: TopicId = Uuid(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+pub(in crate::group::tests) const ORDERS: TopicId = Uuid(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 pub(super) const AUDIT: TopicId = Uuid(77);
 
-pub(super) struct Host {
+pub(in crate::group::tests) struct Host {
     harness: Harness,
-    pub(super) image: Arc<MetadataImage>,
+    pub(in crate::group::tests) image: Arc<MetadataImage>,
 }
 
 impl Deref for Host {
@@ -42,14 +42,20 @@ impl DerefMut for Host {
 
 impl Host {
     /// A host that assigns at once. Topic `orders` has 6 partitions, on brokers in two racks and without one.
-    pub(super) fn new() -> Self {
+    pub(in crate::group::tests) fn new() -> Self {
         Self::with(|_| {})
     }
 
     pub(super) fn with(configure: impl FnOnce(&mut ConsumerGroupConfig)) -> Self {
+        Self::with_any(|config| configure(&mut config.consumer))
+    }
+
+    pub(in crate::group::tests) fn with_any(configure: impl FnOnce(&mut GroupConfig)) -> Self {
         let mut config = GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
         config.consumer.timing.assignment_interval_ms = 0;
-        configure(&mut config.consumer);
+        config.streams.timing.assignment_interval_ms = 0;
+        config.streams.initial_rebalance_delay_ms = 0;
+        configure(&mut config);
         let mut host = Self { harness: Harness::with(config), image: Arc::default() };
         for (broker_id, rack) in [(1, Some("zürich")), (2, Some("basel")), (3, None)] {
             let rack = rack.map(Into::into);
@@ -59,7 +65,10 @@ impl Host {
         host
     }
 
-    pub(super) fn publish(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
+    pub(in crate::group::tests) fn publish(
+        &mut self,
+        records: impl IntoIterator<Item = MetadataRecord>,
+    ) {
         let mut builder = ImageBuilder::new(&self.image);
         records.into_iter().for_each(|record| builder.apply(record).unwrap());
         let offset = self.image.provenance.offset + 1;
@@ -71,7 +80,12 @@ impl Host {
     }
 
     /// Creates a topic, or adds partitions to it.
-    pub(super) fn grow_topic(&mut self, name: &str, topic_id: TopicId, partitions: i32) {
+    pub(in crate::group::tests) fn grow_topic(
+        &mut self,
+        name: &str,
+        topic_id: TopicId,
+        partitions: i32,
+    ) {
         let is_new = self.image.topics.by_id(topic_id).is_none();
         let topic = is_new.then(|| record::Topic { name: name.into(), topic_id }.into());
         let partitions = (0..partitions).map(|partition_id| {
@@ -82,7 +96,7 @@ impl Host {
     }
 
     /// Simulates a crash: uncommitted records and pending calls are lost.
-    pub(super) fn reload(&mut self) {
+    pub(in crate::group::tests) fn reload(&mut self) {
         self.in_flight.clear();
         self.waiting.clear();
         self.replies.clear();
@@ -93,7 +107,7 @@ impl Host {
     }
 
     /// Keeps the last record of each key, and tombstones only if `keeps_tombstones`.
-    pub(super) fn compact(&mut self, keeps_tombstones: bool) {
+    pub(in crate::group::tests) fn compact(&mut self, keeps_tombstones: bool) {
         let mut seen = BTreeSet::new();
         self.log.reverse();
         self.log.retain(|record| seen.insert(record.key.clone()));

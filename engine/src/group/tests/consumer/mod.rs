@@ -1,7 +1,7 @@
 //! Tests of consumer groups (KIP-848).
 
 mod conversion;
-mod host;
+pub(super) mod host;
 mod membership;
 mod offsets;
 mod patterns;

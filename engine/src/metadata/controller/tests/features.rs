@@ -73,7 +73,7 @@ impl Node {
     fn levels(&self) -> [(i16, i16); 2] {
         let image = self.controller.image();
         [&image.features, &replay(image.to_records()).features]
-            .map(|features| (features.transaction_version(), features.group_version()))
+            .map(|features| (features.transaction_version(), features.level(GROUP_VERSION)))
     }
 }
 

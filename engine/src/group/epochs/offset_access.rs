@@ -1,20 +1,21 @@
-//! Who may commit and fetch the offsets of a consumer group.
+//! Who may commit and fetch the offsets of a group with epochs.
 
-use super::group::ConsumerGroup;
+use super::group::EpochGroup;
 use super::member::Member;
+use super::protocol::Protocol;
 use crate::group::GroupError;
-use crate::group::call::OffsetCommitCall;
-use crate::types::TopicPartition;
+use crate::group::call::{OffsetCommitCall, OffsetCommitTopic};
 
-impl ConsumerGroup {
+impl<P: Protocol> EpochGroup<P> {
     /// Checks the member and the epoch of a commit.
     ///
     /// A commit can cross the heartbeat that raises the member's epoch. An older epoch is therefore accepted for partitions that the
-    /// member has owned ever since (KIP-1251).
-    pub(in crate::group) fn validate_commit(
+    /// member has owned ever since (KIP-1251). `unit_of` finds the unit that reads a partition.
+    pub(in crate::group) fn validate_commit_of_units(
         &self,
         call: &OffsetCommitCall,
         is_transactional: bool,
+        unit_of: impl Fn(&OffsetCommitTopic, i32) -> Option<P::Unit>,
     ) -> Result<(), GroupError> {
         let epoch = call.generation;
         let is_anonymous = epoch == -1 && call.member_id.is_empty() && call.instance_id.is_none();
@@ -22,20 +23,18 @@ impl ConsumerGroup {
             return Ok(());
         }
         let (_, member) = self.find_member(&call.member_id, None)?;
-        if !call.supports_member_epoch && member.profile.classic.is_none() {
+        if !call.supports_member_epoch && !member.is_classic() {
             return Err(GroupError::UnsupportedVersion);
         }
         let current = &member.current;
-        let is_owned_since = |id| {
-            let received = current.assigned.get(&id).or_else(|| current.revoking.get(&id));
-            received.is_some_and(|received| *received <= epoch)
+        let is_owned_since = |topic: &OffsetCommitTopic| {
+            topic.partitions.iter().all(|offset| {
+                let unit = unit_of(topic, offset.partition);
+                unit.and_then(|unit| current.owned_since(&unit)).is_some_and(|since| since <= epoch)
+            })
         };
-        let mut partitions = call.topics.iter().flat_map(|topic| {
-            let indexes = topic.partitions.iter().map(|offset| offset.partition);
-            indexes.map(|partition| TopicPartition { topic_id: topic.topic_id, partition })
-        });
-        let is_valid =
-            epoch == current.epoch || (epoch < current.epoch && partitions.all(is_owned_since));
+        let is_valid = epoch == current.epoch
+            || (epoch < current.epoch && call.topics.iter().all(is_owned_since));
         if is_valid { Ok(()) } else { Err(wrong_epoch(member)) }
     }
 
@@ -50,9 +49,6 @@ impl ConsumerGroup {
     }
 }
 
-fn wrong_epoch(member: &Member) -> GroupError {
-    match member.profile.classic {
-        Some(_) => GroupError::IllegalGeneration,
-        None => GroupError::StaleMemberEpoch,
-    }
+fn wrong_epoch<P: Protocol>(member: &Member<P>) -> GroupError {
+    if member.is_classic() { GroupError::IllegalGeneration } else { GroupError::StaleMemberEpoch }
 }

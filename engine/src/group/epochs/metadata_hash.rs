@@ -12,7 +12,7 @@ use crate::metadata::topics::TopicImage;
 const FORMAT_VERSION: u8 = 0;
 
 /// The hash of those of `topics` that exist, or 0 if none does. The names are in ascending order.
-pub(super) fn metadata_hash<'a>(
+pub(in crate::group) fn metadata_hash<'a>(
     topics: impl Iterator<Item = &'a String>,
     image: &MetadataImage,
 ) -> i64 {

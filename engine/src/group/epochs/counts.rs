@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 #[derive(Debug)]
-pub(super) struct Counts<K>(BTreeMap<K, usize>);
+pub(in crate::group) struct Counts<K>(BTreeMap<K, usize>);
 
 impl<K> Default for Counts<K> {
     fn default() -> Self {
@@ -14,14 +14,18 @@ impl<K> Default for Counts<K> {
 
 /// Whether keys enter or leave the [`Counts`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(in crate::group) enum Step {
     Add,
     Remove,
 }
 
 impl<K: Ord + Clone> Counts<K> {
     /// Adds or removes each of `keys` once. Returns whether a key appeared or disappeared.
-    pub(super) fn step<'k>(&mut self, step: Step, keys: impl IntoIterator<Item = &'k K>) -> bool
+    pub(in crate::group) fn step<'k>(
+        &mut self,
+        step: Step,
+        keys: impl IntoIterator<Item = &'k K>,
+    ) -> bool
     where
         K: 'k,
     {
@@ -37,14 +41,14 @@ impl<K: Ord + Clone> Counts<K> {
         self.0.len() != before
     }
 
-    pub(super) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    pub(in crate::group) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
     {
         self.0.get(key).copied().unwrap_or(0)
     }
 
-    pub(super) fn keys(&self) -> impl ExactSizeIterator<Item = &K> {
+    pub(in crate::group) fn keys(&self) -> impl ExactSizeIterator<Item = &K> {
         self.0.keys()
     }
 }

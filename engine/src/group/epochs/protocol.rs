@@ -1,0 +1,65 @@
+//! What distinguishes the kinds of group with epochs.
+
+use std::fmt::Debug;
+
+use super::counts::Step;
+use super::record::EpochRecord;
+use crate::codec::EncodeError;
+use crate::coordinator::CoordinatorRecord;
+use crate::group::context::Context;
+use crate::group::{GroupConfig, MemberTiming};
+use crate::types::TimestampMs;
+
+/// What the records of a kind of group contain.
+pub trait Stored: Debug + Clone + PartialEq {
+    /// The group epoch, and what it was started for.
+    type Epoch: Debug + Clone + PartialEq + Default;
+    /// What a member has said about itself.
+    type Profile: Debug + Clone + PartialEq + Default;
+    /// A unit of work.
+    type Unit: Debug + Clone + Ord;
+    /// A set of units.
+    type Units: Debug + Clone + PartialEq + Default;
+    /// A record that only this kind has.
+    type Extra: Debug + Clone + PartialEq;
+}
+
+pub(in crate::group) trait Protocol: Stored {
+    /// The state that only this kind has.
+    type State: Debug + Default;
+
+    fn epoch_of(epoch: &Self::Epoch) -> i32;
+
+    fn initial_epoch(epoch: i32) -> Self::Epoch;
+
+    fn instance_id(profile: &Self::Profile) -> Option<&str>;
+
+    fn rebalance_timeout_ms(profile: &Self::Profile) -> i32;
+
+    /// The session timeout of a member that uses the classic protocol.
+    fn classic_session_timeout_ms(_profile: &Self::Profile) -> Option<i32> {
+        None
+    }
+
+    fn iter(units: &Self::Units) -> impl Iterator<Item = Self::Unit>;
+
+    fn contains(units: &Self::Units, unit: &Self::Unit) -> bool;
+
+    fn timing(group_id: &str, ctx: &Context<'_>) -> MemberTiming;
+
+    fn members_max(config: &GroupConfig) -> usize;
+
+    /// Fails if a string is too long for the format.
+    fn encode(
+        record: &EpochRecord<Self>,
+        group_id: &str,
+        timestamp_ms: TimestampMs,
+    ) -> Result<CoordinatorRecord, EncodeError>;
+
+    /// Notes a profile that a member gets or loses.
+    fn count_profile(state: &mut Self::State, step: Step, profile: &Self::Profile);
+
+    fn apply_extra(state: &mut Self::State, record: Self::Extra);
+
+    fn extra_tombstones(state: &Self::State) -> Vec<Self::Extra>;
+}

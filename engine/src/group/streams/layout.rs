@@ -1,0 +1,208 @@
+//! Derives the partitions of internal topics and the tasks from a topology and its source topics.
+//!
+//! The results equal Kafka's, because internal topics that one kind of coordinator has created must suit the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::call::{Status, StatusCode};
+use super::task::{TASKS_MAX, TaskId};
+use super::topology::{InternalTopic, Subtopology, Topology, summary};
+use crate::group::partition_for::java_hash;
+
+/// The most partitions that the tasks of a topology may read.
+const INPUT_PARTITIONS_MAX: usize = 1_000_000;
+/// The most passes over the subtopologies. One is enough if each precedes those that read from it.
+const PASSES_MAX: usize = 64;
+
+/// The tasks of one subtopology.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TaskRange {
+    pub(super) count: i32,
+    pub(super) is_stateful: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    /// Why there are no tasks.
+    pub(super) problem: Option<Status>,
+    pub(super) tasks: BTreeMap<Arc<str>, TaskRange>,
+    /// Internal topics that have to be created, with their partition counts.
+    pub(super) missing: Vec<InternalTopic>,
+}
+
+impl Layout {
+    /// `existing` returns the partition count of a topic.
+    pub(super) fn of(topology: &Topology, existing: &dyn Fn(&str) -> Option<i32>) -> Self {
+        let sources = topology.subtopologies.iter().flat_map(|part| &part.source_topics);
+        let absent: BTreeSet<_> = sources.filter(|name| existing(name).is_none()).collect();
+        let result = if absent.is_empty() {
+            let derived = Counts::derive(topology, existing).and_then(Counts::into_layout);
+            derived.map_err(|detail| (StatusCode::IncorrectlyPartitionedTopics, detail))
+        } else {
+            let names = summary(absent.into_iter().map(|name| name.as_str()));
+            Err((StatusCode::MissingSourceTopics, format!("Source topics {names} are missing.")))
+        };
+        result.unwrap_or_else(|status| Self { problem: Some(status), ..Self::default() })
+    }
+
+    pub(super) fn contains(&self, id: &TaskId) -> bool {
+        self.tasks
+            .get(&id.subtopology)
+            .is_some_and(|tasks| (0..tasks.count).contains(&id.partition))
+    }
+}
+
+/// Why the partition counts of repartition topics cannot be derived from any source topics.
+pub(super) fn find_flaw(topology: &Topology) -> Option<String> {
+    Counts::new(topology, &|_| Some(1)).derive_repartitioned().err()
+}
+
+struct Counts<'a> {
+    parts: Vec<&'a Subtopology>,
+    existing: &'a dyn Fn(&str) -> Option<i32>,
+    /// Repartition topics whose count the application has chosen.
+    fixed: BTreeMap<&'a str, i32>,
+    /// What the counts of all repartition topics should be.
+    wanted: BTreeMap<&'a str, i32>,
+}
+
+impl<'a> Counts<'a> {
+    fn new(topology: &'a Topology, existing: &'a dyn Fn(&str) -> Option<i32>) -> Self {
+        let parts = in_order_of_kafka(topology);
+        let repartitioned = parts.iter().flat_map(|part| &part.repartition_sources);
+        let fixed = repartitioned.filter(|topic| topic.partitions != 0);
+        let fixed: BTreeMap<_, _> = fixed.map(|it| (it.name.as_str(), it.partitions)).collect();
+        Self { parts, existing, wanted: fixed.clone(), fixed }
+    }
+
+    fn derive(
+        topology: &'a Topology,
+        existing: &'a dyn Fn(&str) -> Option<i32>,
+    ) -> Result<Self, String> {
+        let mut counts = Self::new(topology, existing);
+        counts.derive_repartitioned()?;
+        let parts = counts.parts.clone();
+        let repartitioned = parts.iter().flat_map(|part| &part.repartition_sources);
+        let repartitioned: BTreeSet<_> = repartitioned.map(|topic| topic.name.as_str()).collect();
+        let common_fixed = common(counts.fixed.keys().map(|name| counts.count(name)));
+        for part in parts {
+            for group in &part.copartition_groups {
+                let names = part.copartitioned(group).flatten().map(|name| name.as_str());
+                let (internal, external) = names.partition(|name| repartitioned.contains(name));
+                counts.copartition(&internal, &external, common_fixed)?;
+            }
+        }
+        Ok(counts)
+    }
+
+    fn count(&self, topic: &str) -> i32 {
+        (self.existing)(topic).or_else(|| self.wanted.get(topic).copied()).unwrap_or(0)
+    }
+
+    /// A repartition topic gets the largest count that is known among the inputs of the first subtopology that writes to it.
+    fn derive_repartitioned(&mut self) -> Result<(), String> {
+        let mut pending = self.parts.clone();
+        for _ in 0..PASSES_MAX {
+            pending.retain(|part| {
+                let internal = part.repartition_sources.iter();
+                let internal = internal.filter_map(|it| self.wanted.get(it.name.as_str()).copied());
+                let external = part.source_topics.iter().filter_map(|name| (self.existing)(name));
+                let Some(count) = internal.chain(external).max() else { return true };
+                for sink in &part.repartition_sinks {
+                    self.wanted.entry(sink.as_str()).or_insert(count);
+                }
+                false
+            });
+        }
+        let mut read = self.parts.iter().flat_map(|part| &part.repartition_sources);
+        read.find(|topic| !self.wanted.contains_key(topic.name.as_str())).map_or(Ok(()), |topic| {
+            Err(format!(
+                "The partition count of repartition topic {} cannot be derived: no subtopology writes to it, or only a loop does.",
+                topic.name
+            ))
+        })
+    }
+
+    /// Gives the repartition topics of a copartition group the count of its other topics.
+    fn copartition(
+        &mut self,
+        internal: &BTreeSet<&'a str>,
+        external: &BTreeSet<&'a str>,
+        common_fixed: Option<i32>,
+    ) -> Result<(), String> {
+        let fixed = internal.iter().filter(|name| self.fixed.contains_key(**name));
+        let deciding: BTreeSet<&str> = external.iter().chain(fixed).copied().collect();
+        let count = if deciding.is_empty() {
+            // In Kafka, a fixed count anywhere in the topology also decides here.
+            common_fixed.or_else(|| internal.iter().map(|name| self.count(name)).max()).unwrap_or(0)
+        } else {
+            common(deciding.iter().map(|name| self.count(name))).ok_or_else(|| {
+                let counts = deciding.iter().map(|name| format!("{name}={}", self.count(name)));
+                let counts: Vec<_> = counts.collect();
+                let counts = summary(counts.iter().map(String::as_str));
+                format!(
+                    "Following topics do not have the same number of partitions: [{{{counts}}}]"
+                )
+            })?
+        };
+        self.wanted.extend(internal.iter().map(|name| (*name, count)));
+        Ok(())
+    }
+
+    fn into_layout(self) -> Result<Layout, String> {
+        let (mut tasks, mut missing) = (BTreeMap::new(), BTreeMap::new());
+        let (mut task_count, mut input_count) = (0, 0);
+        for part in &self.parts {
+            let count = part.inputs().map(|name| self.count(name)).max().unwrap_or(0);
+            let is_stateful = !part.changelog_topics.is_empty();
+            tasks.insert(part.id.as_str().into(), TaskRange { count, is_stateful });
+            task_count += count.unsigned_abs() as usize;
+            input_count += count.unsigned_abs() as usize * part.inputs().count();
+            for topic in part.internal_topics() {
+                let name = topic.name.as_str();
+                let wanted = self.fixed.get(name).or_else(|| self.wanted.get(name));
+                let partitions = wanted.copied().unwrap_or(count);
+                match (self.existing)(name) {
+                    None => {
+                        drop(missing.insert(name, InternalTopic { partitions, ..topic.clone() }))
+                    }
+                    Some(found) if found == partitions => {}
+                    Some(found) => {
+                        return Err(format!(
+                            "Existing topic {name} has different number of partitions: expected {partitions}, found {found}"
+                        ));
+                    }
+                }
+            }
+        }
+        if task_count > TASKS_MAX || input_count > INPUT_PARTITIONS_MAX {
+            return Err(format!(
+                "The topology has {task_count} tasks, which read {input_count} partitions. The limits are {TASKS_MAX} and \
+                 {INPUT_PARTITIONS_MAX}."
+            ));
+        }
+        if missing.is_empty() {
+            return Ok(Layout { tasks, ..Layout::default() });
+        }
+        let detail = format!("Internal topics are missing: {}", summary(missing.keys().copied()));
+        let problem = Some((StatusCode::MissingInternalTopics, detail));
+        Ok(Layout { problem, missing: missing.into_values().collect(), ..Layout::default() })
+    }
+}
+
+/// Some counts depend on the order of the subtopologies, which Kafka takes from a `HashMap`.
+fn in_order_of_kafka(topology: &Topology) -> Vec<&Subtopology> {
+    let mut parts: Vec<_> = topology.subtopologies.iter().collect();
+    let buckets = (parts.len() * 4).div_ceil(3).next_power_of_two().max(16);
+    parts.sort_by_cached_key(|part| {
+        let hash = java_hash(&part.id).cast_unsigned();
+        (hash ^ (hash >> 16)) as usize % buckets
+    });
+    parts
+}
+
+/// The value that all of `counts` have, if there are any.
+fn common(mut counts: impl Iterator<Item = i32>) -> Option<i32> {
+    counts.next().filter(|first| counts.all(|count| count == *first))
+}

@@ -1,0 +1,115 @@
+//! Topologies and the topics that they need.
+
+use super::host::*;
+use crate::group::call::*;
+use crate::group::streams::call::*;
+use crate::group::streams::task::Role;
+use crate::group::streams::topology::{CopartitionGroup, Subtopology, Topology};
+use crate::metadata::record;
+use crate::types::Uuid;
+
+fn with_topology(member_id: &str, change: impl FnOnce(&mut Topology)) -> Thread {
+    let mut thread = Thread::new(member_id);
+    change(thread.fields.topology.as_mut().unwrap());
+    thread
+}
+
+/// Subtopology 1 also joins with `users`.
+fn join_users(topology: &mut Topology) {
+    let part = &mut topology.subtopologies[1];
+    part.source_topics.push("users".into());
+    let (source_topics, repartition_sources) = (vec![0], vec![0]);
+    part.copartition_groups.push(CopartitionGroup {
+        source_topics,
+        repartition_sources,
+        ..Default::default()
+    });
+}
+
+fn counts(reply: &StreamsHeartbeatReply) -> Vec<i32> {
+    reply.missing_topics.iter().map(|topic| topic.partitions).collect()
+}
+
+#[test]
+fn internal_topics_follow_their_sources_and_joins() {
+    assert_eq!(counts(&Host::new().step(&mut Thread::new("a"))), [6, 6]);
+    let mut fixed =
+        with_topology("a", |it| it.subtopologies[1].repartition_sources[0].partitions = 2);
+    assert_eq!(counts(&Host::new().step(&mut fixed)), [2, 2]);
+    let (mut host, mut joining) = (Host::new(), with_topology("a", join_users));
+    let reply = host.step(&mut joining);
+    assert_eq!(
+        reply.statuses,
+        [(StatusCode::MissingSourceTopics, "Source topics users are missing.".into())]
+    );
+    assert_eq!(host.application().state, GroupState::NotReady);
+    host.grow_topic("users", Uuid(5), 4);
+    assert_eq!(counts(&host.step(&mut joining)), [4, 4]);
+    host.step(&mut joining);
+    assert_eq!(joining.count(Role::Active), 10);
+}
+
+#[test]
+fn tasks_are_withdrawn_while_the_topics_do_not_suit() {
+    let (mut host, mut threads) = (Host::new(), [Thread::new("a")]);
+    host.converge(&mut threads);
+    host.grow_topic("orders", ORDERS, 8);
+    assert_eq!(codes(&host.step(&mut threads[0])), [StatusCode::IncorrectlyPartitionedTopics]);
+    assert_eq!(threads[0].owned.len(), 0);
+    for name in ["by-key", "counts"] {
+        let topic_id = host.image.topics.id_of(name).unwrap();
+        host.publish([record::RemoveTopic { topic_id }.into()]);
+    }
+    host.converge(&mut threads);
+    assert_eq!(threads[0].owned.len(), 16);
+}
+
+#[test]
+fn only_an_empty_group_takes_another_topology() {
+    let (mut host, mut threads) = (Host::new(), [Thread::new("a")]);
+    host.converge(&mut threads);
+    let mut changed = [with_topology("b", |it| it.subtopologies.truncate(1))];
+    assert!(matches!(host.send_streams(changed[0].call()), Err(GroupError::InvalidRequest(_))));
+    host.stop(&threads[0], -1);
+    host.converge(&mut changed);
+    assert_eq!(changed[0].owned.len(), 6);
+}
+
+#[test]
+fn invalid_topologies_create_no_group() {
+    let flaws: [fn(&mut Topology); 7] = [
+        |it| it.epoch = -1,
+        |it| it.subtopologies[1].id = "0".into(),
+        |it| it.subtopologies[0].source_topics.clear(),
+        |it| it.subtopologies[0].repartition_sinks.clear(),
+        |it| it.subtopologies[1].repartition_sources[0].partitions = -2,
+        |it| {
+            it.subtopologies[0]
+                .copartition_groups
+                .push(CopartitionGroup { source_topics: vec![1], ..Default::default() })
+        },
+        |it| {
+            let first = it.subtopologies[0].clone();
+            it.subtopologies.extend(
+                (2..9_000).map(|id| Subtopology { id: id.to_string().into(), ..first.clone() }),
+            );
+        },
+    ];
+    let mut host = Host::new();
+    for flaw in flaws {
+        let result = host.send_streams(with_topology("a", flaw).call());
+        assert!(matches!(result, Err(GroupError::InvalidTopology(_))), "{result:?}");
+    }
+    assert_eq!((host.try_application(), host.log.len()), (Err(GroupError::GroupIdNotFound), 0));
+}
+
+#[test]
+fn a_topology_with_too_many_tasks_gets_no_topics() {
+    let mut huge =
+        with_topology("a", |it| it.subtopologies[1].repartition_sources[0].partitions = i32::MAX);
+    let reply = Host::new().step(&mut huge);
+    assert_eq!(
+        (codes(&reply), counts(&reply)),
+        (vec![StatusCode::IncorrectlyPartitionedTopics], vec![])
+    );
+}

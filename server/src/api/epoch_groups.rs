@@ -1,0 +1,175 @@
+//! What the handlers have in common for the kinds of group whose coordinator computes the assignment.
+
+use std::collections::BTreeSet;
+
+use millrace_engine::codec::Str;
+use millrace_engine::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use millrace_engine::group::{GroupCall, GroupError};
+use millrace_engine::io::Env;
+use millrace_engine::metadata::features::{GROUP_VERSION, STREAMS_VERSION};
+use millrace_engine::typed_call::TypedCall;
+
+use super::api_error::ApiError;
+use super::authorization::{Operation, Resource};
+use super::{Broker, RequestContext};
+use crate::config::BrokerConfig;
+use crate::error_mapping::ToErrorCode;
+use crate::fanout;
+use crate::protocol::ErrorCode;
+
+/// How much of a client's text an error message repeats. Characters.
+const QUOTED_CHARS_MAX: usize = 1_000;
+
+/// The protocol of a kind of group.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct GroupProtocol {
+    name: &'static str,
+    pub(super) feature: &'static str,
+    is_configured: fn(&BrokerConfig) -> bool,
+}
+
+pub(super) const CONSUMER: GroupProtocol = GroupProtocol {
+    name: "consumer",
+    feature: GROUP_VERSION,
+    is_configured: |config| config.consumer_groups.is_enabled,
+};
+
+pub(super) const STREAMS: GroupProtocol = GroupProtocol {
+    name: "streams",
+    feature: STREAMS_VERSION,
+    is_configured: |config| config.streams_groups.is_enabled,
+};
+
+impl GroupProtocol {
+    /// Checks that the cluster and this broker have it enabled.
+    pub(super) fn check_enabled<E: Env>(self, broker: &Broker<E>) -> Result<(), ApiError> {
+        let remedy = if broker.image().features.level(self.feature) < 1 {
+            format!("raise {} to 1 with kafka-features", self.feature)
+        } else if !(self.is_configured)(&broker.config) {
+            "add it to group.coordinator.rebalance.protocols".to_owned()
+        } else {
+            return Ok(());
+        };
+        let message = format!("The {} protocol is disabled: {remedy}.", self.name);
+        Err(ApiError::with_message(ErrorCode::UnsupportedVersion, message))
+    }
+}
+
+/// Calls the coordinator of a group.
+pub(super) async fn call<E: Env, C, T>(
+    broker: &Broker<E>,
+    group_id: &str,
+    call: C,
+) -> Result<T, ApiError>
+where
+    C: TypedCall<GroupCall, Reply = Result<T, GroupError>>,
+{
+    let reply = fanout::call_group(&broker.client, group_id, call).await;
+    reply.map_err(|error| error.error_code())?.map_err(|error| group_error(group_id, &error))
+}
+
+/// Kafka's tools print the messages about missing groups.
+fn group_error(group_id: &str, error: &GroupError) -> ApiError {
+    let group_id = shortened(group_id);
+    let message = match error {
+        GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
+        GroupError::NotConsumerGroup => format!("Group {group_id} is not a consumer group."),
+        GroupError::NotStreamsGroup => format!("Group {group_id} is not a streams group."),
+        GroupError::InvalidTopology(text) | GroupError::InvalidRequest(text) => shortened(text),
+        error => format!("Group {group_id}: {error}."),
+    };
+    ApiError::with_message(error.error_code(), message)
+}
+
+pub(super) fn shortened(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// Whether a request breaks a rule, and the message if it does.
+pub(super) type Rule = (bool, &'static str);
+
+/// Fails with the first rule that is broken.
+pub(super) fn check_rules(rules: impl IntoIterator<Item = Rule>) -> Result<(), ApiError> {
+    let broken = rules.into_iter().find(|(is_broken, _)| *is_broken);
+    broken.map_or(Ok(()), |(_, text)| Err(ApiError::with_message(ErrorCode::InvalidRequest, text)))
+}
+
+/// The fields that all heartbeats have.
+pub(super) struct HeartbeatFields<'a> {
+    pub(super) group_id: &'a Str,
+    /// None if the member may leave it to the coordinator.
+    pub(super) member_id: Option<&'a Str>,
+    pub(super) epoch: i32,
+    pub(super) instance_id: Option<&'a Str>,
+    pub(super) rack_id: Option<&'a Str>,
+    pub(super) lacks_rebalance_timeout: bool,
+}
+
+impl HeartbeatFields<'_> {
+    pub(super) fn rules(&self) -> [Rule; 7] {
+        let is_blank = |text: &Str| text.bytes().all(|byte| byte <= b' ');
+        [
+            (self.member_id.is_some_and(is_blank), "MemberId can't be empty."),
+            (is_blank(self.group_id), "GroupId can't be empty."),
+            (self.instance_id.is_some_and(is_blank), "InstanceId can't be empty."),
+            (self.rack_id.is_some_and(is_blank), "RackId can't be empty."),
+            (
+                self.epoch == JOIN_EPOCH && self.lacks_rebalance_timeout,
+                "RebalanceTimeoutMs must be provided in first request.",
+            ),
+            (
+                self.epoch == STATIC_LEAVE_EPOCH && self.instance_id.is_none(),
+                "InstanceId can't be null.",
+            ),
+            (self.epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
+        ]
+    }
+}
+
+/// One group in the response to a request that describes groups.
+pub(super) struct Described<G> {
+    pub(super) group_id: Str,
+    pub(super) error: ApiError,
+    pub(super) authorized_operations: i32,
+    /// The default after an error.
+    pub(super) group: G,
+}
+
+/// Describes the groups that the client may see. One that is named again is described once, so that a small request cannot cause a huge
+/// response.
+pub(super) async fn describe_each<E: Env, G: Default>(
+    (broker, context): (&Broker<E>, &RequestContext),
+    protocol: GroupProtocol,
+    (group_ids, includes_operations): (Vec<Str>, bool),
+    describe: impl AsyncFn(&str) -> Result<G, ApiError>,
+) -> impl Iterator<Item = Described<G>> {
+    let (mut groups, mut seen) = (Vec::with_capacity(group_ids.len()), BTreeSet::new());
+    for group_id in group_ids {
+        if seen.contains(&group_id) {
+            continue;
+        }
+        let resource = Resource::Group(&group_id);
+        let checked = async {
+            protocol.check_enabled(broker)?;
+            broker.authorize(context, Operation::Describe, resource)?;
+            if group_id.is_empty() {
+                return Err(ErrorCode::InvalidGroupId.into());
+            }
+            describe(&group_id).await
+        };
+        let result = checked.await;
+        let mut authorized_operations = i32::MIN;
+        if result.is_ok() {
+            seen.insert(group_id.clone());
+            if includes_operations {
+                authorized_operations = broker.authorized_operations(context, resource);
+            }
+        }
+        let (group, error) = result.map_or_else(|it| (G::default(), it), |it| (it, ApiError::NONE));
+        groups.push(Described { group_id, error, authorized_operations, group });
+    }
+    groups.into_iter()
+}

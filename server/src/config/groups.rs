@@ -1,0 +1,123 @@
+//! The settings of consumer groups (KIP-848) and streams groups (KIP-1071).
+
+use millrace_engine::group::assignor::Assignor;
+use millrace_engine::group::{
+    ConsumerGroupConfig, MemberTiming, MigrationPolicy, StreamsGroupConfig,
+};
+
+use super::Problem;
+use super::settings::Settings;
+
+const ASSIGNORS: &str = "group.consumer.assignors";
+const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+
+/// The ends of the names of settings that also exist with `min.` and `max.` before that end.
+const HEARTBEAT_INTERVAL: &str = "heartbeat.interval.ms";
+const SESSION_TIMEOUT: &str = "session.timeout.ms";
+const ASSIGNMENT_INTERVAL: &str = "assignment.interval.ms";
+
+/// Settings of streams groups, each with one that must not be larger.
+const STREAMS_ORDER: [(&str, &str); 2] = [
+    ("group.streams.max.standby.replicas", "group.streams.num.standby.replicas"),
+    ("group.streams.task.offset.interval.ms", "group.streams.min.task.offset.interval.ms"),
+];
+
+fn name(kind: &str, bound: &str, end: &str) -> String {
+    format!("group.{kind}.{bound}{end}")
+}
+
+fn small(s: &Settings, key: &str) -> i32 {
+    i32::try_from(s.integer(key)).unwrap_or(i32::MAX)
+}
+
+fn size(s: &Settings, key: &str) -> usize {
+    usize::try_from(s.count(key)).unwrap_or(usize::MAX)
+}
+
+/// The default, the lower bounds and the upper bounds.
+fn timings(s: &Settings, kind: &str) -> [MemberTiming; 3] {
+    ["", "min.", "max."].map(|bound| MemberTiming {
+        heartbeat_interval_ms: small(s, &name(kind, bound, HEARTBEAT_INTERVAL)),
+        session_timeout_ms: small(s, &name(kind, bound, SESSION_TIMEOUT)),
+        assignment_interval_ms: small(s, &name(kind, bound, ASSIGNMENT_INTERVAL)),
+    })
+}
+
+pub(super) fn streams_group_config(s: &Settings) -> StreamsGroupConfig {
+    let [timing, timing_min, timing_max] = timings(s, "streams");
+    let tags = s.list("group.streams.rack.aware.assignment.tags");
+    StreamsGroupConfig {
+        is_enabled: has_protocol(s, "streams"),
+        timing,
+        timing_min,
+        timing_max,
+        members_max: size(s, "group.streams.max.size"),
+        initial_rebalance_delay_ms: s.count("group.streams.initial.rebalance.delay.ms"),
+        standby_replicas: size(s, "group.streams.num.standby.replicas"),
+        standby_replicas_max: size(s, "group.streams.max.standby.replicas"),
+        task_offset_interval_ms: small(s, "group.streams.task.offset.interval.ms"),
+        task_offset_interval_ms_min: small(s, "group.streams.min.task.offset.interval.ms"),
+        acceptable_recovery_lag: s.integer("group.streams.acceptable.recovery.lag"),
+        required_tags: tags.iter().map(ToString::to_string).collect(),
+    }
+}
+
+pub(super) fn consumer_group_config(s: &Settings) -> ConsumerGroupConfig {
+    let [timing, timing_min, timing_max] = timings(s, "consumer");
+    let policy = s.text("group.consumer.migration.policy").unwrap_or_default();
+    ConsumerGroupConfig {
+        is_enabled: has_protocol(s, "consumer"),
+        timing,
+        timing_min,
+        timing_max,
+        members_max: size(s, "group.consumer.max.size"),
+        assignors: s.list(ASSIGNORS).iter().filter_map(|one| Assignor::from_setting(one)).collect(),
+        migration_policy: match policy.to_ascii_lowercase().as_str() {
+            "disabled" => MigrationPolicy::Disabled,
+            "upgrade" => MigrationPolicy::Upgrade,
+            "downgrade" => MigrationPolicy::Downgrade,
+            _ => MigrationPolicy::Bidirectional,
+        },
+        regex_refresh_interval_ms: s.count("group.consumer.regex.refresh.interval.ms"),
+    }
+}
+
+fn has_protocol(s: &Settings, protocol: &str) -> bool {
+    s.list(PROTOCOLS).iter().any(|enabled| enabled.eq_ignore_ascii_case(protocol))
+}
+
+/// Rejects what Kafka rejects, and assignors that are plug-ins.
+pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
+    let mut refuse = |key: &str, message: String| {
+        problems.push(Problem::new(key, s.display_text(key), message));
+    };
+    for kind in ["consumer", "streams"] {
+        for end in [HEARTBEAT_INTERVAL, SESSION_TIMEOUT, ASSIGNMENT_INTERVAL] {
+            let [key, min_key, max_key] = ["", "min.", "max."].map(|bound| name(kind, bound, end));
+            let (min, max) = (s.integer(&min_key), s.integer(&max_key));
+            if !(min..=max).contains(&s.integer(&key)) {
+                refuse(&key, format!("it must be between {min_key}, {min}, and {max_key}, {max}"));
+            }
+        }
+        let [interval_key, timeout_key] =
+            [HEARTBEAT_INTERVAL, SESSION_TIMEOUT].map(|end| name(kind, "", end));
+        let timeout = s.integer(&timeout_key);
+        if s.integer(&interval_key) >= timeout {
+            refuse(&interval_key, format!("it must be less than {timeout_key}, {timeout}"));
+        }
+    }
+    for (key, lower_key) in STREAMS_ORDER {
+        let lower = s.integer(lower_key);
+        if s.integer(key) < lower {
+            refuse(key, format!("it must be at least {lower_key}, {lower}"));
+        }
+    }
+    let assignors = s.list(ASSIGNORS);
+    if assignors.is_empty() || assignors.iter().any(|one| Assignor::from_setting(one).is_none()) {
+        let message = "it must list uniform, range or both, because millrace loads no Java classes";
+        refuse(ASSIGNORS, message.to_owned());
+    }
+    if !has_protocol(s, "classic") {
+        refuse(PROTOCOLS, "it must contain classic".to_owned());
+    }
+}

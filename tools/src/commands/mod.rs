@@ -33,6 +33,7 @@ mod reassignment;
 mod rebalance;
 mod signals;
 mod storage;
+mod streams_groups;
 mod survey;
 mod table;
 mod topics;
@@ -60,6 +61,8 @@ enum KafkaCommand {
     ConsoleConsumer(console_consumer::ConsumerArgs),
     /// Lists, describes and deletes consumer groups, and resets their offsets, like kafka-consumer-groups.sh.
     ConsumerGroups(consumer_groups::GroupsArgs),
+    /// Lists, describes and deletes streams groups, and resets their offsets, like kafka-streams-groups.sh.
+    StreamsGroups(streams_groups::StreamsGroupsArgs),
     /// Prints the log directories of brokers and the sizes of their replicas, like kafka-log-dirs.sh.
     LogDirs(log_dirs::LogDirsArgs),
     /// Describes and changes settings, quotas, SCRAM credentials and log levels, like kafka-configs.sh.
@@ -182,6 +185,7 @@ impl KafkaCommand {
             Self::ConsoleProducer(args) => args.run(out),
             Self::ConsoleConsumer(args) => args.run(out),
             Self::ConsumerGroups(args) => args.run(out),
+            Self::StreamsGroups(args) => args.run(out),
             Self::LogDirs(args) => args.run(out),
             Self::Configs(args) => args.run(out),
             Self::Acls(args) => args.run(out),

@@ -22,49 +22,51 @@ use crate::output::Output;
 
 const SUCCESSFUL: &str = "Successful";
 
-pub(super) fn delete_groups(
+/// Deletes groups of a kind, except those for which `refuse` has a reason. Returns the deleted ones.
+pub(in crate::commands) fn delete_groups<'a>(
     cluster: &mut Cluster,
-    groups: &BTreeSet<String>,
+    (kind, groups): (&str, &'a BTreeSet<String>),
+    refuse: impl Fn(&str) -> Option<String>,
     out: &mut Output<'_>,
-) -> Result<(), CommandError> {
+) -> Result<Vec<&'a str>, CommandError> {
     let (mut deleted, mut failures) = (Vec::new(), Vec::new());
-    out.set("deleted", json!([]));
     for group in groups {
-        let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
-        let result = cluster.retry(|cluster| {
-            cluster.with_coordinator(group, |client| {
-                let results = client.request(&request)?.results;
-                results.iter().try_for_each(|result| {
-                    check_error_code("deleting the group", result.error_code, None)
-                })
-            })
-        });
-        out.extend("deleted", result.is_ok().then_some(group));
-        let group = escape(group);
-        match result {
-            Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => failures.push(format!(
-                "* Group '{group}' could not be deleted due to: {}",
-                exception(&error)
-            )),
+        match refuse(group).or_else(|| delete_group(cluster, group).err().map(|it| exception(&it)))
+        {
+            None => deleted.push(group.as_str()),
+            Some(why) => {
+                failures.push(format!("* Group '{group}' could not be deleted due to: {why}"))
+            }
         }
     }
-    let deleted = deleted.join(", ");
+    out.set("deleted", &deleted);
+    let names = deleted.iter().map(|group| format!("'{}'", escape(group)));
+    let names = names.collect::<Vec<_>>().join(", ");
     if failures.is_empty() {
-        return Ok(writeln!(
-            out,
-            "Deletion of requested consumer groups ({deleted}) was successful."
-        )?);
+        writeln!(out, "Deletion of requested {kind} groups ({names}) was successful.")?;
+        return Ok(deleted);
     }
-    print_failure("Deletion of some consumer groups failed:", out)?;
+    print_failure(&format!("Deletion of some {kind} groups failed:"), out)?;
     failures.iter().try_for_each(|failure| out.error(failure))?;
     if !deleted.is_empty() {
-        writeln!(out, "\nThese consumer groups were deleted successfully: {deleted}")?;
+        writeln!(out, "\nThese {kind} groups were deleted successfully: {names}")?;
     }
-    Ok(())
+    Ok(deleted)
 }
 
-pub(super) fn delete_offsets(
+fn delete_group(cluster: &mut Cluster, group: &str) -> Result<(), RequestError> {
+    let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
+    cluster.retry(|cluster| {
+        cluster.with_coordinator(group, |client| {
+            let results = client.request(&request)?.results;
+            results.iter().try_for_each(|result| {
+                check_error_code("deleting the group", result.error_code, None)
+            })
+        })
+    })
+}
+
+pub(in crate::commands) fn delete_offsets(
     cluster: &mut Cluster,
     group: &str,
     (topics, mut partitions): (Vec<String>, Vec<NamedPartition>),

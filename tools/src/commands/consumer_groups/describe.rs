@@ -57,7 +57,7 @@ pub(super) fn print(
         } else if args.state.is_some() {
             state_columns(cluster, name, group, args.verbose)?
         } else {
-            offset_columns(name, &offset_rows(cluster, name, group)?, args.verbose)
+            offset_columns(name, &offset_rows(cluster, name, &group.members)?, args.verbose)
         };
         if !columns.is_empty() {
             writeln!(out)?;
@@ -98,23 +98,23 @@ fn group_json(
     });
     if has_offsets {
         described["offsets"] =
-            offset_rows(cluster, name, group)?.iter().map(OffsetRow::to_json).collect();
+            offset_rows(cluster, name, &group.members)?.iter().map(OffsetRow::to_json).collect();
     }
     Ok(described)
 }
 
 /// The progress of a group in a partition.
-struct OffsetRow<'a> {
-    partition: NamedPartition,
+pub(in crate::commands) struct OffsetRow<'a> {
+    pub(in crate::commands) partition: NamedPartition,
     member: Option<&'a MemberDescription>,
-    offset: Option<i64>,
-    leader_epoch: Option<i32>,
-    end: Option<i64>,
-    lag: Option<i64>,
+    pub(in crate::commands) offset: Option<i64>,
+    pub(in crate::commands) leader_epoch: Option<i32>,
+    pub(in crate::commands) end: Option<i64>,
+    pub(in crate::commands) lag: Option<i64>,
 }
 
 impl OffsetRow<'_> {
-    fn to_json(&self) -> Value {
+    pub(in crate::commands) fn to_json(&self) -> Value {
         json!({
             "topic": self.partition.topic,
             "partition": self.partition.index,
@@ -128,13 +128,13 @@ impl OffsetRow<'_> {
 }
 
 /// The partitions that are assigned or have an offset.
-fn offset_rows<'a>(
+pub(in crate::commands) fn offset_rows<'a>(
     cluster: &mut Cluster,
     name: &str,
-    group: &'a GroupDescription,
+    members: &'a [MemberDescription],
 ) -> Result<Vec<OffsetRow<'a>>, RequestError> {
     let committed = cluster.retry(|cluster| cluster.committed_offsets(name, None))?;
-    let mut members: Vec<_> = group.members.iter().collect();
+    let mut members: Vec<_> = members.iter().collect();
     members.sort_by_key(|member| Reverse(member.assignment.len()));
     let mut rows: Vec<(&NamedPartition, Option<&MemberDescription>)> = Vec::new();
     for member in members {

@@ -25,16 +25,16 @@ pub(super) struct GroupDescription {
 }
 
 #[derive(Default)]
-pub(super) struct MemberDescription {
-    pub(super) id: Str,
-    pub(super) instance_id: Str,
-    pub(super) host: Str,
-    pub(super) client_id: Str,
-    pub(super) assignment: BTreeSet<NamedPartition>,
-    pub(super) target_assignment: BTreeSet<NamedPartition>,
-    pub(super) epoch: Option<i32>,
+pub(in crate::commands) struct MemberDescription {
+    pub(in crate::commands) id: Str,
+    pub(in crate::commands) instance_id: Str,
+    pub(in crate::commands) host: Str,
+    pub(in crate::commands) client_id: Str,
+    pub(in crate::commands) assignment: BTreeSet<NamedPartition>,
+    pub(in crate::commands) target_assignment: BTreeSet<NamedPartition>,
+    pub(in crate::commands) epoch: Option<i32>,
     /// Whether a member of a group of the new protocol uses that protocol itself.
-    pub(super) is_upgraded: Option<bool>,
+    pub(in crate::commands) is_upgraded: Option<bool>,
 }
 
 pub(super) fn describe_group(

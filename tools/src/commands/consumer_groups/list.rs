@@ -69,7 +69,7 @@ fn find(names: &[&'static str], text: &str) -> Option<&'static str> {
     names.iter().copied().find(|name| name.eq_ignore_ascii_case(text))
 }
 
-fn parse_filter(
+pub(in crate::commands) fn parse_filter(
     flag: &str,
     list: Option<&str>,
     names: &[&'static str],

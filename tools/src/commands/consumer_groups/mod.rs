@@ -1,11 +1,11 @@
 //! `kafka-consumer-groups`.
 
-mod delete;
-mod describe;
-mod group;
-mod list;
+pub(super) mod delete;
+pub(super) mod describe;
+pub(super) mod group;
+pub(super) mod list;
 mod markers;
-mod reset;
+pub(super) mod reset;
 mod reset_file;
 
 use std::collections::BTreeSet;
@@ -15,6 +15,8 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Args};
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
+use millrace_client::request_error::RequestError;
+use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
 
 use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
@@ -55,6 +57,9 @@ pub(super) struct GroupsArgs {
     /// A topic, or some of its partitions as in orders:0,2. Can be repeated.
     #[arg(long, conflicts_with_all = ["list", "describe", "delete"])]
     topic: Vec<String>,
+    /// Reset all topics for which the group has offsets.
+    #[arg(long, conflicts_with_all = ["topic", "list", "describe", "delete", "delete_offsets"])]
+    all_topics: bool,
     /// Describe offsets and lag. This is the default.
     #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
     offsets: bool,
@@ -80,11 +85,7 @@ pub(super) struct GroupsArgs {
 
 impl GroupsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
-        let mut properties = self.connection.properties(&[])?;
-        let timeout = self.timeout.or(properties.take_number("default.api.timeout.ms")?);
-        properties.override_with("default.api.timeout.ms", timeout.or(Some(TIMEOUT_MS)));
-        let cluster = &mut self.connection.cluster(ADMIN_CLIENT_ID, REQUEST_TIMEOUT, properties)?;
-        match self.execute(cluster, out) {
+        match self.execute(&mut connect(&self.connection, self.timeout)?, out) {
             // Kafka's tool exits with 0 unless the command line is wrong.
             Err(CommandError::Request(error)) => print_command_failure(&exception(&error), out)?,
             result => result?,
@@ -104,37 +105,76 @@ impl GroupsArgs {
         if self.describe {
             describe::print(self, cluster, &groups, out)
         } else if self.delete {
-            delete::delete_groups(cluster, &groups, out)
+            delete::delete_groups(cluster, ("consumer", &groups), |_| None, out).map(drop)
         } else if self.reset_offsets {
-            reset::reset_offsets(self, cluster, &groups, out)
+            self.reset.run(self, cluster, (&groups, &self.group), out).map(drop)
         } else if let [group] = self.group.as_slice() {
-            delete::delete_offsets(cluster, group, self.selected_topics()?, out)
+            delete::delete_offsets(cluster, group, parse_topics(&self.topic)?, out)
         } else {
             invalid("--delete-offsets takes one --group")
         }
     }
+}
 
-    /// The values of `--topic`: whole topics, and single partitions.
-    fn selected_topics(&self) -> Result<(Vec<String>, Vec<NamedPartition>), CommandError> {
-        let (mut topics, mut partitions) = (Vec::new(), Vec::new());
-        for flag in &self.topic {
-            let Some((topic, indexes)) = flag.split_once(':') else {
-                topics.push(flag.clone());
-                continue;
-            };
-            for text in indexes.split(',') {
-                let index = text.parse().or_else(|_| {
-                    invalid(format!("--topic {flag} has the invalid partition `{text}`"))
-                })?;
-                partitions.push(NamedPartition::new(topic, index));
-            }
+impl reset::Scope for GroupsArgs {
+    const FLAGS: &str = "--all-topics, --topic";
+    const WIDTHS: [usize; 2] = [15, 0];
+
+    fn is_given(&self) -> bool {
+        self.all_topics || !self.topic.is_empty()
+    }
+
+    fn state(cluster: &mut Cluster, group: &str) -> Result<Str, RequestError> {
+        Ok(group::describe_group(cluster, group)?.state)
+    }
+
+    fn partitions(
+        &self,
+        cluster: &mut Cluster,
+        _: &str,
+        committed: &[NamedPartition],
+    ) -> Result<Vec<NamedPartition>, CommandError> {
+        if self.all_topics {
+            Ok(committed.to_vec())
+        } else {
+            reset::selected_partitions(cluster, &self.topic)
         }
-        Ok((topics, partitions))
     }
 }
 
+/// `timeout_ms` is the value of `--timeout`.
+pub(super) fn connect(
+    connection: &ConnectionArgs,
+    timeout_ms: Option<u64>,
+) -> Result<Cluster, CommandError> {
+    let mut properties = connection.properties(&[])?;
+    let timeout = timeout_ms.or(properties.take_number("default.api.timeout.ms")?);
+    properties.override_with("default.api.timeout.ms", timeout.or(Some(TIMEOUT_MS)));
+    Ok(connection.cluster(ADMIN_CLIENT_ID, REQUEST_TIMEOUT, properties)?)
+}
+
+/// Divides the values of `--topic` into whole topics and single partitions.
+pub(super) fn parse_topics(
+    flags: &[String],
+) -> Result<(Vec<String>, Vec<NamedPartition>), CommandError> {
+    let (mut topics, mut partitions) = (Vec::new(), Vec::new());
+    for flag in flags {
+        let Some((topic, indexes)) = flag.split_once(':') else {
+            topics.push(flag.clone());
+            continue;
+        };
+        for text in indexes.split(',') {
+            let index = text.parse().or_else(|_| {
+                invalid(format!("--topic {flag} has the invalid partition `{text}`"))
+            })?;
+            partitions.push(NamedPartition::new(topic, index));
+        }
+    }
+    Ok((topics, partitions))
+}
+
 /// Kafka's tool prints errors to standard output.
-fn print_failure(text: &str, out: &mut Output<'_>) -> io::Result<()> {
+pub(super) fn print_failure(text: &str, out: &mut Output<'_>) -> io::Result<()> {
     out.record_error(text);
     writeln!(out, "\nError: {}", escape(text))
 }

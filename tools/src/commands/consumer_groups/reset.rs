@@ -1,4 +1,4 @@
-//! `kafka-consumer-groups --reset-offsets`.
+//! `--reset-offsets` of `kafka-consumer-groups` and `kafka-streams-groups`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -16,11 +16,11 @@ use millrace_client::metadata::TopicSelection;
 use millrace_client::offsets::{Offsets, commit_request};
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
+use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
 use serde_json::json;
 
-use super::group::describe_group;
-use super::{GroupsArgs, print_failure, reset_file};
+use super::{parse_topics, print_failure, reset_file};
 use crate::commands::error::{CommandError, invalid, print_error, print_warning};
 use crate::commands::table::{self, Column};
 use crate::output::Output;
@@ -28,10 +28,7 @@ use crate::output::Output;
 #[derive(Args)]
 #[group(conflicts_with_all = ["list", "describe", "delete", "delete_offsets"])]
 #[command(group = ArgGroup::new("target"))]
-pub(super) struct ResetArgs {
-    /// Reset all topics for which the group has offsets.
-    #[arg(long, conflicts_with = "topic")]
-    all_topics: bool,
+pub(in crate::commands) struct ResetArgs {
     /// Reset to the first record.
     #[arg(long, group = "target")]
     to_earliest: bool,
@@ -79,92 +76,135 @@ fn parse_time_ago(text: &str) -> Result<i64, jiff::Error> {
     Ok(unix_ms().saturating_sub(duration.as_millis() as i64))
 }
 
-pub(super) fn reset_offsets(
-    args: &GroupsArgs,
-    cluster: &mut Cluster,
-    groups: &BTreeSet<String>,
-    out: &mut Output<'_>,
-) -> Result<(), CommandError> {
-    let reset = &args.reset;
-    if !reset.all_topics && args.topic.is_empty() && reset.from_file.is_none() {
-        return invalid("One of the reset scopes should be defined: --all-topics, --topic.");
-    }
-    if !reset.execute && !reset.dry_run {
-        print_error("WARN: No action will be performed as the --execute option is missing.");
-    }
-    let only_group = args.group.first().filter(|_| args.group.len() == 1).map(String::as_str);
-    let mut file =
-        reset.from_file.as_ref().map(|path| reset_file::read(path, only_group)).transpose()?;
-    let mut rows = Vec::new();
-    for group in groups {
-        let state = match describe_group(cluster, group) {
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => "Dead".into(),
-            described => described?.state,
-        };
-        if state != "Empty" && state != "Dead" {
-            let text = format!(
-                "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
-            );
-            print_failure(&text, out)?;
-            continue;
-        }
-        let offsets = match file.as_mut().map(|file| file.remove(group)) {
-            None => new_offsets(args, cluster, group, out)?,
-            Some(Some(wanted)) => within_logs(cluster, wanted)?,
-            Some(None) => {
-                print_failure(&format!("No reset plan for group {group} found"), out)?;
-                continue;
-            }
-        };
-        if reset.execute && !offsets.is_empty() {
-            cluster.retry(|cluster| {
-                cluster.commit_offsets(&commit_request(group, (-1, ""), &offsets))
-            })?;
-        }
-        rows.extend(
-            offsets.into_iter().map(|(partition, offset)| (group.as_str(), partition, offset)),
-        );
-    }
-    out.set("executed", reset.execute);
-    let as_json = |(group, partition, offset): &(&str, NamedPartition, i64)| json!({"group": group, "topic": partition.topic, "partition": partition.index, "offset": offset});
-    out.extend("offsets", rows.iter().map(as_json));
-    if reset.export {
-        for (group, partition, offset) in &rows {
-            writeln!(
-                out,
-                "{}",
-                reset_file::format_line(only_group.is_none().then_some(group), partition, *offset)
-            )?;
-        }
-    }
-    writeln!(out)?;
-    if !reset.export && !groups.is_empty() {
-        let columns = [
-            Column::fitted("GROUP", 15, rows.iter().map(|(group, ..)| group)),
-            Column::fitted("TOPIC", 15, rows.iter().map(|(_, partition, _)| &partition.topic)),
-            Column::fixed("PARTITION", 10, rows.iter().map(|(_, partition, _)| partition.index)),
-            Column::fixed("NEW-OFFSET", 0, rows.iter().map(|(.., offset)| offset)),
-        ];
-        table::print(&columns, out)?;
-    }
-    Ok(())
+/// What a command adds to [`ResetArgs`]: its kind of group, and its flags that select partitions.
+pub(in crate::commands) trait Scope {
+    const FLAGS: &str;
+    /// The least widths of the columns with names, and of that with offsets.
+    const WIDTHS: [usize; 2];
+
+    fn is_given(&self) -> bool;
+
+    fn state(cluster: &mut Cluster, group: &str) -> Result<Str, RequestError>;
+
+    /// The selected partitions. The group has offsets for those in `committed`.
+    fn partitions(
+        &self,
+        cluster: &mut Cluster,
+        group: &str,
+        committed: &[NamedPartition],
+    ) -> Result<Vec<NamedPartition>, CommandError>;
 }
 
-fn new_offsets(
-    args: &GroupsArgs,
+impl ResetArgs {
+    /// Returns the groups that were reset, which are none without `--execute`. `named` are the values of `--group`.
+    pub(in crate::commands) fn run<'a, S: Scope>(
+        &self,
+        scope: &S,
+        cluster: &mut Cluster,
+        (groups, named): (&'a BTreeSet<String>, &[String]),
+        out: &mut Output<'_>,
+    ) -> Result<Vec<&'a str>, CommandError> {
+        if !scope.is_given() && self.from_file.is_none() {
+            return invalid(format!("One of the reset scopes should be defined: {}.", S::FLAGS));
+        }
+        if !self.execute && !self.dry_run {
+            print_error("WARN: No action will be performed as the --execute option is missing.");
+        }
+        let only_group = named.first().filter(|_| named.len() == 1).map(String::as_str);
+        let mut file =
+            self.from_file.as_ref().map(|path| reset_file::read(path, only_group)).transpose()?;
+        let (mut rows, mut done) = (Vec::new(), Vec::new());
+        for group in groups {
+            let state = match S::state(cluster, group) {
+                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => "Dead".into(),
+                state => state?,
+            };
+            if state != "Empty" && state != "Dead" {
+                let text = format!(
+                    "Assignments can only be reset if the group '{group}' is inactive, but the current state is {state}."
+                );
+                print_failure(&text, out)?;
+                continue;
+            }
+            let offsets = match file.as_mut().map(|file| file.remove(group)) {
+                None => new_offsets((self, scope), cluster, group, out)?,
+                Some(Some(wanted)) => within_logs(cluster, wanted)?,
+                Some(None) => {
+                    print_failure(&format!("No reset plan for group {group} found"), out)?;
+                    continue;
+                }
+            };
+            if self.execute && !offsets.is_empty() {
+                cluster.retry(|cluster| {
+                    cluster.commit_offsets(&commit_request(group, (-1, ""), &offsets))
+                })?;
+            }
+            done.extend(self.execute.then_some(group.as_str()));
+            rows.extend(
+                offsets.into_iter().map(|(partition, offset)| (group.as_str(), partition, offset)),
+            );
+        }
+        out.set("executed", self.execute);
+        let as_json = |(group, partition, offset): &(&str, NamedPartition, i64)| json!({"group": group, "topic": partition.topic, "partition": partition.index, "offset": offset});
+        out.extend("offsets", rows.iter().map(as_json));
+        if self.export {
+            for (group, partition, offset) in &rows {
+                writeln!(
+                    out,
+                    "{}",
+                    reset_file::format_line(
+                        only_group.is_none().then_some(group),
+                        partition,
+                        *offset
+                    )
+                )?;
+            }
+        }
+        writeln!(out)?;
+        if !self.export && !groups.is_empty() {
+            let columns = [
+                Column::fitted("GROUP", S::WIDTHS[0], rows.iter().map(|(group, ..)| group)),
+                Column::fitted(
+                    "TOPIC",
+                    S::WIDTHS[0],
+                    rows.iter().map(|(_, partition, _)| &partition.topic),
+                ),
+                Column::fixed(
+                    "PARTITION",
+                    10,
+                    rows.iter().map(|(_, partition, _)| partition.index),
+                ),
+                Column::fixed("NEW-OFFSET", S::WIDTHS[1], rows.iter().map(|(.., offset)| offset)),
+            ];
+            table::print(&columns, out)?;
+        }
+        Ok(done)
+    }
+}
+
+/// The partitions that the values of `--topic` name.
+pub(in crate::commands) fn selected_partitions(
     cluster: &mut Cluster,
-    group: &str,
-    out: &mut Output<'_>,
-) -> Result<Offsets, CommandError> {
-    let reset = &args.reset;
-    let committed = cluster.retry(|cluster| cluster.committed_offsets(group, None))?;
-    let (topics, mut partitions) = args.selected_topics()?;
+    flags: &[String],
+) -> Result<Vec<NamedPartition>, CommandError> {
+    let (topics, mut partitions) = parse_topics(flags)?;
     cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::Named(&topics)))?;
     for topic in &topics {
         cluster.last_metadata().topic(topic)?;
         partitions.extend(cluster.last_metadata().partitions(topic));
     }
-    partitions.extend(committed.keys().filter(|_| reset.all_topics).cloned());
+    Ok(partitions)
+}
+
+fn new_offsets(
+    (reset, scope): (&ResetArgs, &impl Scope),
+    cluster: &mut Cluster,
+    group: &str,
+    out: &mut Output<'_>,
+) -> Result<Offsets, CommandError> {
+    let committed = cluster.retry(|cluster| cluster.committed_offsets(group, None))?;
+    let mut partitions =
+        scope.partitions(cluster, group, &Vec::from_iter(committed.keys().cloned()))?;
     partitions.sort();
     partitions.dedup();
     if let Some(offset) = reset.to_offset {
@@ -222,7 +262,7 @@ fn within_logs(cluster: &mut Cluster, mut offsets: Offsets) -> Result<Offsets, R
 }
 
 /// Returns an offset for every partition. Fails at once if one does not exist or has no leader.
-fn look_up(
+pub(in crate::commands) fn look_up(
     cluster: &mut Cluster,
     partitions: &[NamedPartition],
     spec: OffsetSpec,

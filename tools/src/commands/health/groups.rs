@@ -33,7 +33,9 @@ pub(super) fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) 
         );
     }
     let mut listed = survey.groups(GROUPS, report);
-    listed.values_mut().for_each(|groups| groups.retain(is_consumer_group));
+    listed.values_mut().for_each(|groups| {
+        groups.retain(|it| is_consumer_group(it) || it.protocol_type == "streams")
+    });
     let fetched =
         survey.ask_each(|id, client| committed(client, listed.get(&id).map_or(&[], Vec::as_slice)));
     let mut groups = Vec::new();
@@ -62,8 +64,8 @@ pub(super) fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) 
             .add(Severity::Warning, GROUPS, format!("groups lag by more than {lag_max} records"))
             .item(format!("{group} (lag {lag}{members})"))
             .remedy(
-                "start or add consumers; `millrace-tools consumer-groups --describe --group GROUP` shows the partitions, and \
-                 --delete removes a group that is no longer used",
+                "start or add consumers; `millrace-tools consumer-groups --describe --group GROUP` or `streams-groups` shows the \
+                 partitions, and --delete removes a group that is no longer used",
             );
     }
 }

@@ -3,10 +3,11 @@
 import json
 import signal
 import threading
+from pathlib import Path
 
 import kafka_node
 import provision
-from check import expect
+from check import Context, expect
 from client import SMALL_JVM
 
 from . import confluent
@@ -109,13 +110,23 @@ def expect_numbers(context, numbers):
     context.note(f"{count} records")
 
 
+def streams_protocol(context: Context) -> list[Path]:
+    """The options with which `StreamsCounter` forms a streams group."""
+    file = context.work / "streams-protocol.properties"
+    file.write_text("group.protocol=streams\n")
+    return [file]
+
+
 class StreamsCounter:
     """`StreamsCounter.java`, which reads the topic of `numbers`. `options` are its optional arguments."""
 
     def __init__(self, context, numbers, replicas=1, options=()):
-        self.numbers, self.output = numbers, Output(context, "totals", replicas)
-        command = java_application("StreamsCounter", context.bootstrap, numbers.topic, "totals", context.work / "streams-state", *options)
-        self.client = Process(context, "streams", command)
+        self.context, self.numbers, self.options, self.output = context, numbers, options, Output(context, "totals", replicas)
+        self.client = self.start_instance("streams")
+
+    def start_instance(self, name: str) -> Process:
+        arguments = (self.context.bootstrap, self.numbers.topic, "totals", self.context.work / f"{name}-state", *self.options)
+        return Process(self.context, name, java_application("StreamsCounter", *arguments))
 
     def wait_for_progress(self, what):
         """Waits for as many results as there are numbers now."""

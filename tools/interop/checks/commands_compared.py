@@ -20,7 +20,7 @@ CLASSES = {"topics": TOPICS, "console-producer": PRODUCE, "console-consumer": CO
                "delete-records": "DeleteRecordsCommand", "features": "FeatureCommand", "get-offsets": "GetOffsetShell",
                "groups": "GroupsCommand", "leader-election": "LeaderElectionCommand", "log-dirs": "LogDirsCommand",
                "metadata-quorum": "MetadataQuorumCommand", "reassign-partitions": "reassign.ReassignPartitionsCommand",
-               "transactions": "TransactionsCommand"}.items()}}
+               "streams-groups": "streams.StreamsGroupCommand", "transactions": "TransactionsCommand"}.items()}}
 INPUTS = {
     "plain": "one\r\ntwo ü\n\n\x1b[1mfour\rfive",
     "keyed": "".join(f"key{number}:value:{number}\n" for number in range(20)),
@@ -144,7 +144,7 @@ def comparable(result):
     """Kafka's tools are those of 4.3, so they do not know the APIs and versions that 4.4 added."""
     code, text = result
     text = re.sub(r",\n\t\w+\(9[34]\): [^,\n]*", "", text)
-    return code, VARYING.sub("", re.sub(r"(\((?:18|28|42)\): 0 to \d) \[usable: \d\]", r"\1", text))
+    return code, VARYING.sub("", re.sub(r"(\((?:18|28|42|88|89)\): 0 to \d) \[usable: \d\]", r"\1", text))
 
 
 def differences(lines, ours, kafkas):

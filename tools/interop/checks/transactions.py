@@ -9,7 +9,7 @@ from cluster import Cluster
 from target import Kafka
 
 from . import confluent, wire
-from .applications import WAIT_SECONDS, Group, JavaMember, Numbers, RdkafkaMember, StreamsCounter
+from .applications import WAIT_SECONDS, Group, JavaMember, Numbers, RdkafkaMember, StreamsCounter, streams_protocol
 from .cluster import REPLICAS, Load, replace_brokers, wait_in_sync
 from .cluster import SETTINGS as CLUSTER_SETTINGS
 from .consumer_protocol import FAST_HEARTBEATS, expect_outputs
@@ -129,11 +129,12 @@ for first, second in (("kafka", "millrace"), ("millrace", "kafka")):
 
 
 class Applications(Load):
-    """Kafka Streams with exactly-once semantics, and a group with the consumer protocol."""
+    """Kafka Streams with exactly-once semantics in a streams group, and a group with the consumer protocol."""
 
     def __init__(self, context):
         self.context, numbers = context, Numbers(context, "numbers", REPLICAS)
-        self.counter, self.group = StreamsCounter(context, numbers, REPLICAS), Group(context, "readers", numbers)
+        self.counter = StreamsCounter(context, numbers, REPLICAS, streams_protocol(context))
+        self.group = Group(context, "readers", numbers)
         for kind in (RdkafkaMember, JavaMember):
             self.group.join(kind, "consumer")
         self.group.wait_until_stable("consumer")

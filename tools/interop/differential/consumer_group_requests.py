@@ -17,6 +17,8 @@ LEAVE, LEAVE_FOR_A_WHILE = -1, -2
 class Member:
     """Keyword arguments replace fields of its requests. Groups use `range`, whose result does not depend on hash order."""
 
+    HEARTBEAT, DESCRIBE = "ConsumerGroupHeartbeat", "ConsumerGroupDescribe"
+
     def __init__(self, probe: Probe, group: str, name: str, **fields: object) -> None:
         self.probe, self.group, self.name, self.fields, self.epoch = probe, group, name, fields, 0
 
@@ -31,7 +33,7 @@ class Member:
         return {"TopicPartitions": [{"TopicId": self.probe.topic_ids[TOPIC], "Partitions": indexes}]}
 
     def send(self, case: str, request: Message) -> None:
-        response = self.probe.ask("ConsumerGroupHeartbeat", case, request, [1])
+        response = self.probe.ask(self.HEARTBEAT, case, request, [1])
         if not response["ErrorCode"]:
             self.epoch = response["MemberEpoch"]
 
@@ -42,7 +44,7 @@ class Member:
         self.send(case, self.request(**fields))
 
     def describe(self, case: str) -> None:
-        self.probe.ask("ConsumerGroupDescribe", case, {"GroupIds": [self.group], "IncludeAuthorizedOperations": True}, [1])
+        self.probe.ask(self.DESCRIBE, case, {"GroupIds": [self.group], "IncludeAuthorizedOperations": True}, [1])
 
     def commit(self, case: str, epoch: int, partition: int = 0) -> None:
         request = commit(self.probe, self.group, TOPIC, {"PartitionIndex": partition}, MemberId=self.name, GenerationIdOrMemberEpoch=epoch)

@@ -17,7 +17,8 @@ KEYS = ("Name", "Topic", "TopicName", "TopicId", "PartitionIndex", "Partition", 
 # Arrays whose order clients rely on, and arrays of numbers that are sets.
 ORDERED = {"Synonyms", "DescribeTopicPartitions.Topics", "DescribeTopicPartitions.Partitions"}
 SETS = {"IsrNodes", "OfflineReplicas", "SubscribedTopicNames", "UnknownStateFilters", "ConsumerGroupHeartbeat.Partitions",
-        "ConsumerGroupDescribe.Partitions", "DescribeTransactions.Partitions"}
+        "ConsumerGroupDescribe.Partitions", "DescribeTransactions.Partitions", "StreamsGroupHeartbeat.Partitions",
+        "StreamsGroupDescribe.Partitions", "SourceTopics"}
 # Only markers have later timestamps: they have the current time.
 FIXED_TIMES_END = 1_700_000_001_000
 TRANSACTIONAL, CONTROL = 0x10, 0x20

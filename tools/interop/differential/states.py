@@ -16,6 +16,7 @@ from . import admin_requests as admin
 from . import consumer_group_requests as consumers
 from . import group_requests as groups
 from . import partition_requests as partitions
+from . import streams_group_requests as streams
 from . import transaction_requests as transactions
 from .partition_requests import records
 from .probe import WAIT_SECONDS, Probe, is_success
@@ -28,6 +29,8 @@ SETTINGS = {
     "offsets.topic.num.partitions": len(groups.OFFSETS_REPLICAS), "replica.fetch.backoff.ms": 100, "replica.fetch.wait.max.ms": 100,
     "group.consumer.session.timeout.ms": HOUR_MS, "group.consumer.max.session.timeout.ms": HOUR_MS,
     "group.consumer.assignment.interval.ms": 0, "transaction.state.log.num.partitions": len(groups.OFFSETS_REPLICAS),
+    "group.streams.session.timeout.ms": HOUR_MS, "group.streams.max.session.timeout.ms": HOUR_MS,
+    "group.streams.assignment.interval.ms": 0, "group.streams.initial.rebalance.delay.ms": 0,
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 50,
     "millrace.shards": 2, "millrace.wal.bytes": 16 << 20,
 }
@@ -264,6 +267,13 @@ class States:
             self._wait_for_metadata()
             consumers.ask_with_settings(probe)
 
+    def streams_groups(self) -> None:
+        self.probe.state = "streams groups"
+        self._create(streams.CHANGELOG, [[1]] * len(consumers.PARTITIONS))
+        self._create(streams.NARROW, [[1]])
+        for _ in self.probe.ages():
+            streams.ask_life(self.probe)
+
     def features_lowered(self) -> None:
         for level in (1, 0):
             self._lower_feature("transaction.version", level)
@@ -298,6 +308,7 @@ def run(directory: Path, kind: str) -> dict[str, Message]:
         states.transactions_running()
         states.markers_delayed()
         states.consumer_groups()
+        states.streams_groups()
         states.features_lowered()
         states.topics_created_on_demand()
         if kind == "millrace":

@@ -111,7 +111,10 @@ pub fn redo(files: &[WalFile], dir: &LogDirectory) -> RedoByPartition {
         if let Some(records) = partition.id().and_then(|id| redo.get_mut(&id))
             && let Ok(metadata) = partition.metadata()
         {
-            records.retain(|record| metadata.is_redo_valid(record.generation, record.segment));
+            records.retain(|record| {
+                metadata.is_redo_valid(record.generation, record.segment)
+                    && !metadata.removes(&record.bytes)
+            });
         }
     }
     redo.retain(|_, records| !records.is_empty());

@@ -9,6 +9,7 @@ use std::fmt::Write;
 use std::str::FromStr;
 
 use super::text_file::TextFileError;
+use crate::record::batch::BatchHeader;
 use crate::types::{Generation, Offset, Uuid};
 
 /// Name of the file, in the directory of each partition.
@@ -169,6 +170,23 @@ impl PartitionMetadata {
             }
             _ => self.generation,
         }
+    }
+
+    /// The offset at which a pending change ends the log.
+    #[must_use]
+    pub const fn end_offset_max(&self) -> Offset {
+        match self.pending_change {
+            Some(LogChange::Truncate { end_offset }) => end_offset,
+            Some(LogChange::Restart { start_offset }) => start_offset,
+            _ => Offset::MAX,
+        }
+    }
+
+    /// Whether a pending change removes all batches of a redo record. The segment may already lack what is between the cut and them.
+    #[must_use]
+    pub fn removes(&self, batches: &[u8]) -> bool {
+        BatchHeader::parse_stored(batches)
+            .is_ok_and(|first| first.base_offset >= self.end_offset_max())
     }
 
     /// Whether a redo record describes this log: its generation, and the base offset of its segment.

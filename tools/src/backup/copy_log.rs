@@ -86,8 +86,13 @@ impl Backup<'_> {
     ) -> io::Result<CopiedLog> {
         let (mut extents, mut recovery_point, mut rewritten_end) = (Vec::new(), 0, 0);
         if let Some((partition, metadata)) = id.zip(log.metadata) {
-            extents =
-                redo.extents(partition, |it| metadata.is_redo_valid(it.generation, it.segment));
+            for extent in
+                redo.extents(partition, |it| metadata.is_redo_valid(it.generation, it.segment))
+            {
+                if truncation(&metadata).is_none() || !metadata.removes(&redo.load(extent)?.bytes) {
+                    extents.push(extent);
+                }
+            }
             let log_id = LogId { partition, generation: metadata.generation };
             recovery_point = self.source.recovery_points.get(&log_id).copied().unwrap_or_default();
             rewritten_end = metadata.redo_start;

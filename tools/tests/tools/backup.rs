@@ -245,6 +245,17 @@ fn a_log_that_is_truncated_during_the_copy_is_copied_again() {
 }
 
 #[test]
+fn redo_records_behind_an_unfinished_truncation_leave_no_hole() {
+    let broker = Broker::new();
+    // The cut is within the third batch, which only the file had.
+    broker.replace_metadata(METADATA.begin_truncation(0, SECOND + 9));
+    broker.first.write_log(SECOND, &batches(SECOND, 2));
+    broker.first.write_wal_file(batches(SECOND, 3).len() as u64, &segment(SECOND).0[3]);
+    assert_eq!(broker.back_up().problems, [].into());
+    broker.expect_restored(0, &[(0, batches(0, 5)), (SECOND, batches(SECOND, 2))]);
+}
+
+#[test]
 fn a_partition_that_moves_during_the_copy_is_followed() {
     let broker = Broker::new();
     broker.back_up_with(&log_name(0), || {

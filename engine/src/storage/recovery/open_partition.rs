@@ -14,7 +14,6 @@ use crate::partition::RecoveredLog;
 use crate::partition::append::index_rules;
 use crate::partition::epochs::{self, LeaderEpochs};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
-use crate::record::batch::BatchHeader;
 use crate::shard::event::{Open, StorageError, Truncation};
 use crate::storage::Storage;
 use crate::storage::corruption_error;
@@ -34,7 +33,6 @@ use crate::storage::write::replace_segments::swap_segment_files;
 use crate::storage::write::seal::replace_file;
 use crate::storage::write::shared_flush::Flushes;
 use crate::types::{Generation, LeaderEpoch, LogId, Offset, TopicId, Uuid};
-use crate::wal::replay::RedoRecord;
 
 /// The files in a partition's directory.
 #[derive(Debug, Default)]
@@ -152,23 +150,6 @@ async fn open_dir<E: Env>(
     Ok(recovered)
 }
 
-/// The offset at which a pending change ends the log.
-fn end_offset_max(metadata: &PartitionMetadata) -> Offset {
-    match metadata.pending_change {
-        Some(LogChange::Truncate { end_offset }) => end_offset,
-        Some(LogChange::Restart { start_offset }) => start_offset,
-        _ => Offset::MAX,
-    }
-}
-
-/// Whether a redo record belongs to the part of the log that stays.
-fn is_applicable(metadata: &PartitionMetadata, redo: &RedoRecord) -> bool {
-    // If a truncation is repeated, the file may already lack what is between the cut and a later redo record.
-    let is_removed = BatchHeader::parse_stored(&redo.bytes)
-        .is_ok_and(|first| first.base_offset >= end_offset_max(metadata));
-    metadata.is_redo_valid(redo.generation, redo.segment) && !is_removed
-}
-
 /// Recovers the log from the files that belong to it.
 async fn recover<E: Env>(
     storage: &Storage<E>,
@@ -178,10 +159,13 @@ async fn recover<E: Env>(
     open: Open,
     flushes: &Flushes,
 ) -> Result<RecoveredLog, StorageError> {
-    let end_offset_max = end_offset_max(metadata);
+    let end_offset_max = metadata.end_offset_max();
     let recorded = LogId { partition: open.partition, generation: metadata.recorded_generation() };
     let log_start_offset = log_start(metadata, &open);
-    let redo = open.redo.into_iter().filter(|redo| is_applicable(metadata, redo)).collect();
+    let mut redo = open.redo;
+    redo.retain(|it| {
+        metadata.is_redo_valid(it.generation, it.segment) && !metadata.removes(&it.bytes)
+    });
     let recovery_point = storage.settings().recovery_points.get(&recorded).copied();
     // A copy was flushed completely.
     let recovery_point = recovery_point.max(open.copy.as_ref().map(|copy| copy.end_offset));

@@ -3,6 +3,7 @@
 //! A stored batch may have been accepted by Kafka or an earlier release, so it is read leniently. A produced batch is read strictly:
 //! Java, librdkafka and franz-go must all be able to read it, because a consumer stops at a batch that it cannot.
 
+mod deflate_header;
 mod gzip;
 mod lz4_frame;
 mod zstandard;
@@ -133,7 +134,9 @@ impl<'a> Decompressor<'a> {
     ) -> Result<Self, DecompressError> {
         let source = match codec {
             CompressionType::None => Some(Source::Plain(compressed)),
-            CompressionType::Gzip => StrictGzipReader::new(compressed).map(Source::StrictGzip),
+            CompressionType::Gzip => GzipReader::uncontested(compressed)
+                .map(Source::Gzip)
+                .or_else(|| StrictGzipReader::new(compressed).map(Source::StrictGzip)),
             CompressionType::Snappy => {
                 Some(Source::Snappy(SnappyReader::strict(compressed, limit)?))
             }

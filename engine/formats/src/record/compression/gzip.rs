@@ -1,11 +1,15 @@
 //! Decompresses gzip. libdeflate is much faster than a streaming decoder, but needs room for the whole output. It also accepts Huffman
-//! codes that zlib refuses, so produced batches are read with a port of zlib.
+//! codes that zlib refuses, so produced batches that may have those are read with a port of zlib.
 
 use std::io::{self, Cursor, ErrorKind, Read};
 
 use flate2::bufread::GzDecoder;
 use zlib_rs::{Inflate, InflateFlush, Status};
 
+use super::deflate_header::is_one_regular_block;
+
+/// The size of a header without optional fields.
+const HEADER_BYTES: usize = 10;
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The magic and the only compression method, with which every member starts.
 const MEMBER_START: [u8; 3] = [MAGIC[0], MAGIC[1], 8];
@@ -70,6 +74,18 @@ impl<'a> GzipReader<'a> {
             Some(plain) => Self::Whole(Cursor::new(plain)),
             None => Self::Stream(Box::new(GzDecoder::new(compressed))),
         }
+    }
+
+    /// Returns `None` unless [`StrictGzipReader`] would read the same. That can be shown for the small batches of clients that use zlib.
+    pub(super) fn uncontested(compressed: &[u8]) -> Option<Self> {
+        let stream =
+            compressed.get(HEADER_BYTES..).filter(|stream| is_one_regular_block(stream))?;
+        let (before, size) = stream.split_last_chunk::<4>()?;
+        // libdeflate ignores what follows the member. That ends with its size, which therefore must not occur earlier.
+        if memchr::memmem::find(stream, size) != Some(before.len()) {
+            return None;
+        }
+        decompress_single_member(compressed).map(|plain| Self::Whole(Cursor::new(plain)))
     }
 }
 
@@ -141,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn both_decoders_agree_on_truncated_members_and_flipped_bits() {
+    fn all_decoders_agree_on_truncated_members_and_flipped_bits() {
         let text: Vec<u8> =
             (0..600_u32).flat_map(|n| (n * n % 97).to_string().into_bytes()).collect();
         let intact = member(GzBuilder::new(), &text);
@@ -151,7 +167,12 @@ mod tests {
             changed[bit / 8] ^= 1 << (bit % 8);
             changed
         });
-        for bytes in truncated.chain(flipped) {
+        let extended = (1..12).map(|count| [&intact, &intact[intact.len() - count..]].concat());
+        assert_eq!(GzipReader::uncontested(&intact).and_then(read_all), Some(text));
+        for bytes in truncated.chain(flipped).chain(extended) {
+            if let Some(reader) = GzipReader::uncontested(&bytes) {
+                assert_eq!(read_all(reader), StrictGzipReader::new(&bytes).and_then(read_all));
+            }
             assert_eq!(read_all(GzipReader::new(&bytes)), read_all(GzDecoder::new(&bytes[..])));
         }
     }

@@ -56,9 +56,35 @@ fn gzip_with_length_symbol(symbol: u32) -> Vec<u8> {
     let plain = plain_record();
     let (before, after) = (literals(&plain[..20]), literals(&plain[278..]));
     let bits = format!("110{before}{}00000{after}{}", code(symbol), code(256));
+    gzip_of_bits(&bits)
+}
+
+/// A gzip member with one block that declares these numbers of symbols. Only two distances have codewords, or else one.
+fn gzip_with_own_codes(literals: usize, distances: usize, is_complete: bool) -> Vec<u8> {
+    let number =
+        |value: usize, width| format!("{value:0width$b}").chars().rev().collect::<String>();
+    let mut bits =
+        ["101".into(), number(literals - 257, 5), number(distances - 1, 5), number(15, 4)].concat();
+    // In the precode, each length from 0 to 15 is its own codeword.
+    bits += &("000".repeat(3) + &number(4, 3).repeat(16));
+    let literal_lengths = (0..literals).map(|symbol| match symbol {
+        0..256 => 9,
+        256 | 285 => 2,
+        _ => 0,
+    });
+    let distance_lengths =
+        (0..distances).map(|symbol| u8::from(symbol <= usize::from(is_complete)));
+    bits.extend(literal_lengths.chain(distance_lengths).map(|length| format!("{length:04b}")));
+    let coded = |bytes: &[u8]| bytes.iter().map(|byte| format!("1{byte:08b}")).collect::<String>();
+    let plain = plain_record();
+    // The incomplete code lacks the codeword of this distance.
+    gzip_of_bits(&format!("{bits}{}011{}00", coded(&plain[..20]), coded(&plain[278..])))
+}
+
+fn gzip_of_bits(bits: &str) -> Vec<u8> {
     let byte = |bits: &[u8]| bits.iter().rev().fold(0, |byte, bit| (byte << 1) | (bit - b'0'));
     let stream: Vec<u8> = bits.as_bytes().chunks(8).map(byte).collect();
-    let usual = compress(Gzip, None, &plain).unwrap();
+    let usual = compress(Gzip, None, &plain_record()).unwrap();
     [&usual[..10], &stream, &usual[usual.len() - 8..]].concat()
 }
 
@@ -72,10 +98,16 @@ fn gzip_is_one_member_that_zlib_and_go_accept() {
     };
     assert!(is_accepted(Gzip, &gzip_with_length_symbol(285)));
     assert!(is_accepted(Gzip, &named(511)));
+    let regular = gzip_with_own_codes(286, 30, true);
+    assert!(is_accepted(Gzip, &regular));
     assert_only_readable(
         Gzip,
         &[
             ("reserved symbol", gzip_with_length_symbol(286)),
+            ("too many literals", gzip_with_own_codes(287, 30, true)),
+            ("too many distances", gzip_with_own_codes(286, 31, true)),
+            ("unused codeword", gzip_with_own_codes(286, 30, false)),
+            ("two trailers", [&regular, &regular[regular.len() - 8..]].concat()),
             ("two members", in_two_parts(Gzip)),
             ("padding", [named(1), vec![0; 20]].concat()),
             ("long name", named(512)),

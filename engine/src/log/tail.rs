@@ -35,6 +35,8 @@ pub struct Tail {
     chunks_start: u64,
     /// Position after the last byte.
     end: u64,
+    /// Earlier bytes were read from the disk, and may be corrupt.
+    first_appended: u64,
     /// The batches that can be read from memory, in order.
     batches: VecDeque<BatchPosition>,
     /// The bytes of the last, partial block while there is no chunk. The next chunk begins with them.
@@ -58,6 +60,7 @@ impl Tail {
             chunks: VecDeque::new(),
             chunks_start: align_down(end),
             end,
+            first_appended: end,
             batches: VecDeque::new(),
             partial_block,
         }
@@ -76,10 +79,10 @@ impl Tail {
         self.chunks.len().saturating_sub(1) * CHUNK_BYTES + last
     }
 
-    /// Position of the first byte in memory, which may be within a batch.
+    /// Position of the first appended byte in memory, which may be within a batch.
     #[must_use]
     pub fn memory_start(&self) -> u64 {
-        self.chunks_start
+        self.chunks_start.max(self.first_appended)
     }
 
     /// The first batch that can be read from memory.

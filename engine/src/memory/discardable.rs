@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use crossbeam_queue::SegQueue;
 
-use super::ReadTarget;
+use super::{ReadTarget, non_temporal};
 
 /// The smallest page of any kernel. Bytes.
 const PAGE_BYTES: usize = 4096;
@@ -212,7 +212,7 @@ impl EmptyBlock {
         let mut rest = block.bytes();
         for slice in content {
             let (target, later) = rest.split_at_mut(slice.len());
-            target.copy_from_slice(slice);
+            non_temporal::copy(slice, target);
             rest = later;
         }
         assert!(rest.is_empty());

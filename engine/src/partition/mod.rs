@@ -36,6 +36,7 @@ use offsets::LogOffsets;
 use producers::ProducerStates;
 use role::Role;
 
+use crate::limits::UNREAD_MS;
 use crate::log::segment::{OpenSegment, SealedSegment};
 use crate::topic_config::TopicConfig;
 use crate::types::{Generation, LeaderEpoch, LogId, Nanos, Offset, TopicPartition};
@@ -281,6 +282,11 @@ impl<W> Partition<W> {
     #[must_use]
     pub fn is_dirty(&self) -> bool {
         self.open.iter().any(|segment| segment.unscheduled_bytes() > 0)
+    }
+
+    /// Whether a consumer or follower has fetched within [`UNREAD_MS`].
+    pub(crate) fn has_readers(&self, now: Nanos) -> bool {
+        self.last_read.is_some_and(|read| now.ms_since(read) <= UNREAD_MS)
     }
 
     /// Releases memory of records that are in segment files, but keeps the last `keep` bytes for consumers near the

@@ -39,6 +39,8 @@ pub const READ_CACHE_WRITTEN_DIVISOR: usize = 16;
 pub const READ_CACHE_LOSS_PAUSE_MS: u64 = 100;
 /// How long after a read of older records appends fill the read cache at any cost.
 pub const READ_CACHE_WANTED_MS: u64 = 60_000;
+/// How old a block from an append must be before the appends of a partition without readers replace it.
+pub const READ_CACHE_UNREAD_AGE_MS: u64 = 60_000;
 /// Size of a read operation while the shard writes, in bytes.
 pub const QUEUED_READ_BYTES: usize = 256 * 1024;
 /// Time between the starts of cold reads while the shard writes, in nanoseconds per byte. Sending takes about a quarter of that.

@@ -235,7 +235,7 @@ impl<E: Env> Storage<E> {
     /// Copies what has just been written to the read cache, if a processor has time for that.
     pub fn cache_written(&self, range: WrittenRange) {
         let incarnation = self.0.partition_dirs.acquire(&range.dir).incarnation;
-        self.0.read_cache.add_written((incarnation, range.segment), range.position, range.slices);
+        self.0.read_cache.add_written(incarnation, range);
     }
 
     /// Number of files that are kept open.

@@ -26,7 +26,7 @@ fn settings() -> EngineSettings {
 }
 
 #[test]
-fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
+fn first_replay_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
     let sim = Rc::new(Sim::new(1));
     let own = Rc::clone(&sim);
     run_broker(&sim, settings(), move |client| async move {
@@ -35,6 +35,7 @@ fn first_reader_gets_the_last_blocks_from_memory_and_older_ones_from_disk() {
         // A little more than six blocks.
         for offset in 0..6 * 128 + 10 {
             assert_eq!(append_value(&client, "t", &value(offset)).await, Ok(offset));
+            read(&client, "t", offset).await.unwrap();
             sleep(&client, 5).await;
         }
         // Until the tail is released.

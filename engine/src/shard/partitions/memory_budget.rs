@@ -3,9 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::{
-    MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES, UNREAD_MS,
-};
+use crate::limits::{MEMORY_RECLAIM_FLUSHES, MEMORY_RECLAIM_FLUSHES_MAX, TAIL_CACHE_BYTES};
 use crate::partition::Partition;
 use crate::shard::event::Effect;
 use crate::shard::{PartitionState, Shard};
@@ -137,7 +135,7 @@ impl Shard {
         self.memory.cached.insert(id);
         let is_short = self.memory.bytes > self.cache_bytes_max();
         if let Some(PartitionState::Open(partition)) = self.partitions.get_mut(&id)
-            && (is_short || partition.last_read.is_none_or(|read| now.ms_since(read) > UNREAD_MS))
+            && (is_short || !partition.has_readers(now))
         {
             let keep = TAIL_CACHE_BYTES.max(partition.active().uncached_bytes());
             self.memory.release(partition, keep);

@@ -1,4 +1,4 @@
-//! Cold reads: fetches whole batches from a segment file, without copying them. Every batch is verified
+//! Cold reads: fetches whole batches from a segment file, without copying them. Every batch from the disk is verified
 //! before it is returned.
 
 use crate::io::{Env, File};
@@ -20,7 +20,7 @@ use crate::storage::limits::COLD_READ_BYTES_MAX;
 use crate::storage::limits::COLD_READ_STEP_BYTES_MIN;
 use crate::storage::open_files::log_path;
 use crate::storage::open_files::segment_file_path;
-use crate::storage::read::segment_reader::SegmentReader;
+use crate::storage::read::segment_reader::{Preloaded, SegmentReader};
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::types::{LeaderEpoch, Offset};
@@ -160,8 +160,9 @@ async fn read_batches<E: Env>(
     let step =
         (budget + INDEX_INTERVAL_BYTES_MIN as usize).next_multiple_of(COLD_READ_STEP_BYTES_MIN);
     let path = log_path(dir, plan.segment);
-    let mut reader =
-        SegmentReader::new(file.clone(), path, plan.to, step).through(&storage.0.read_queue);
+    let mut reader = SegmentReader::new(file.clone(), path, plan.to, step)
+        .through(&storage.0.read_queue)
+        .trusting_from(cursor);
     let (cache, segment) = (&storage.0.read_cache, (dir.incarnation, plan.segment));
     let cached = cache.get(segment, start.position..start.position + step as u64).await;
     if !cached.is_empty() {
@@ -169,7 +170,7 @@ async fn read_batches<E: Env>(
     } else if let Some((at, bytes)) =
         read_ahead.get_prefetched(dir, plan.segment, start.position).await
     {
-        reader.preload(at, [bytes]);
+        reader.preload(at, [Preloaded { bytes, is_verified: false }]);
     }
     let Some(range) = find_batches(&mut reader, start, &plan, budget as u64).await? else {
         return Ok(DiskRecords { next_offset: plan.limit, ..DiskRecords::default() });
@@ -180,7 +181,7 @@ async fn read_batches<E: Env>(
     if reader.buffered_end() < range.end {
         // The batch is larger than the reader has asked for.
         let cached = cache.get(segment, range.begin..range.end).await;
-        if range.begin + cached.iter().map(|part| part.len() as u64).sum::<u64>()
+        if range.begin + cached.iter().map(|part| part.bytes.len() as u64).sum::<u64>()
             > reader.buffered_end()
         {
             reader.preload(range.begin, cached);

@@ -1,6 +1,6 @@
 //! Keeps what sequential readers have read from segment files, and what was last written to them, in memory that the kernel can take back.
 //!
-//! The cache has aligned blocks of the files as they are on disk, so readers verify them like the result of any other read. It only has blocks
+//! The cache has aligned blocks of the files as they are on disk, and readers verify those that were read from there. It only has blocks
 //! that end within the content of their segment, which appends never change. See `docs/internals/decisions/0031-read-cache.md`.
 
 mod written;
@@ -9,8 +9,6 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
-
-use bytes::Bytes;
 
 use crate::io::Env;
 use crate::limits::BLOCK_BYTES;
@@ -21,6 +19,7 @@ use crate::storage::limits::{
 };
 use crate::storage::lru_cache::LruCache;
 use crate::storage::read::read_queue::ReadQueue;
+use crate::storage::read::segment_reader::Preloaded;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::types::{Nanos, Offset};
@@ -39,12 +38,14 @@ struct Entry {
     block: RefCell<Option<DiscardableBlock>>,
     /// `None` until a reader asks for a block that was written.
     last_used: Cell<Option<Nanos>>,
+    /// When the block was taken from a tail. `None` if it comes from the disk.
+    written_at: Option<Nanos>,
 }
 
 impl Entry {
-    fn empty(last_used: Option<Nanos>) -> Rc<Self> {
+    fn empty(last_used: Option<Nanos>) -> Self {
         let (reading, last_used) = (Semaphore::new(1), Cell::new(last_used));
-        Rc::new(Self { reading, block: RefCell::new(None), last_used })
+        Self { reading, block: RefCell::new(None), last_used, written_at: None }
     }
 
     fn is_recently_used(&self, now: Nanos) -> bool {
@@ -107,7 +108,7 @@ impl<E: Env> ReadCache<E> {
     }
 
     /// Returns a range from its start on, as far as it is cached. Waits for blocks that are being read.
-    pub async fn get(&self, segment: SegmentKey, range: Range<u64>) -> Vec<Bytes> {
+    pub async fn get(&self, segment: SegmentKey, range: Range<u64>) -> Vec<Preloaded> {
         self.written.borrow_mut().note_reader(self.env.now());
         let mut parts = Vec::new();
         for start in self.blocks(&range) {
@@ -120,7 +121,9 @@ impl<E: Env> ReadCache<E> {
             };
             let wanted = within(range.start)..within(range.end);
             match entry.block.borrow_mut().as_mut().and_then(|block| block.get(wanted)) {
-                Some(bytes) => parts.push(bytes),
+                Some(bytes) => {
+                    parts.push(Preloaded { bytes, is_verified: entry.written_at.is_some() })
+                }
                 None => {
                     self.entries.borrow_mut().remove(&(segment, start));
                     break;
@@ -152,7 +155,7 @@ impl<E: Env> ReadCache<E> {
         let empty = self.prefaulted.borrow_mut().pop();
         self.prefault();
         let Some(empty) = empty else { return false };
-        let entry = Entry::empty(Some(self.env.now()));
+        let entry = Rc::new(Entry::empty(Some(self.env.now())));
         let permit = entry.reading.acquire();
         self.entries.borrow_mut().insert((segment, start), Rc::clone(&entry), 1);
         self.loaded_bytes.update(|bytes| bytes + self.block_bytes as u64);
@@ -247,7 +250,8 @@ mod tests {
     use super::*;
     use crate::io::sim::{Sim, SimEnv};
     use crate::io::{File, OpenMode};
-    use crate::storage::limits::READ_CACHE_LOSS_PAUSE_MS;
+    use crate::shard::event::WrittenRange;
+    use crate::storage::limits::{READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_UNREAD_AGE_MS};
 
     const BLOCK: u64 = 64 * 1024;
     const BLOCKS: u64 = READ_CACHE_PREFAULT_BLOCKS as u64;
@@ -266,7 +270,8 @@ mod tests {
             for start in blocks.map(|index| index * BLOCK) {
                 self.cache.load((SEGMENT, &self.file), &(start..start + 1), FILE_BYTES - 1);
                 let parts = self.cache.get(SEGMENT, start..start + BLOCK).await;
-                assert!(parts.iter().flatten().all(|byte| *byte == 7));
+                assert!(parts.iter().flat_map(|part| &part.bytes).all(|byte| *byte == 7));
+                assert!(parts.iter().all(|part| !part.is_verified));
                 cached += parts.len() as u64;
             }
             cached
@@ -274,6 +279,23 @@ mod tests {
 
         async fn pause(&self, ms: u64) {
             self.cache.env.sleep_until(self.cache.env.now().plus_ms(ms)).await;
+        }
+
+        /// Replaces the cache by one that takes eight blocks from appends.
+        fn enlarge(&mut self) {
+            let (env, read_queue) = (self.cache.env.clone(), Rc::clone(&self.cache.read_queue));
+            self.cache = ReadCache::new(env, read_queue, 256 << 20, 1);
+        }
+
+        /// Returns the entry of the block if it is cached.
+        async fn append(&self, index: usize, has_readers: bool) -> Option<Rc<Entry>> {
+            let position = (index * self.cache.block_bytes) as u64;
+            let (dir, slices) =
+                (Path::new("/d").into(), vec![vec![7; self.cache.block_bytes].into()]);
+            let range = WrittenRange { dir, segment: SEGMENT.1, position, slices, has_readers };
+            self.cache.add_written(SEGMENT.0, range);
+            self.pause(READ_CACHE_LOSS_PAUSE_MS / 2).await;
+            self.cache.entries.borrow_mut().get(&(SEGMENT, position))
         }
 
         /// Lets the cache prepare blocks.
@@ -326,15 +348,10 @@ mod tests {
     #[test]
     fn appends_take_back_discarded_memory_slowly_unless_there_are_readers() {
         run(async |mut it| {
-            let (env, read_queue) = (it.cache.env.clone(), Rc::clone(&it.cache.read_queue));
-            it.cache = ReadCache::new(env, read_queue, 256 << 20, 1);
-            let len = it.cache.block_bytes;
+            it.enlarge();
             // Returns whether the block is cached. The kernel discards it at once.
             let append = async |index: usize| {
-                let start = (index * len) as u64;
-                it.cache.add_written(SEGMENT, start, vec![vec![7; len].into()]);
-                it.pause(READ_CACHE_LOSS_PAUSE_MS / 2).await;
-                let entry = it.cache.entries.borrow_mut().get(&(SEGMENT, start));
+                let entry = it.append(index, true).await;
                 entry.map(|entry| entry.block.borrow_mut().as_mut().unwrap().discard(0)).is_some()
             };
             for index in 0..6 {
@@ -348,13 +365,30 @@ mod tests {
     }
 
     #[test]
+    fn partition_without_readers_replaces_only_old_blocks_until_older_records_are_read() {
+        run(async |mut it| {
+            it.enlarge();
+            for index in 0..20 {
+                if index == 10 {
+                    it.pause(READ_CACHE_UNREAD_AGE_MS).await;
+                }
+                assert_eq!(it.append(index, false).await.is_some(), index % 10 < 8);
+            }
+            assert!(it.append(20, true).await.is_some());
+            assert!(it.append(21, false).await.is_none());
+            it.cache.get(SEGMENT, 0..1).await;
+            assert!(it.append(22, false).await.is_some());
+        });
+    }
+
+    #[test]
     fn discarded_block_is_read_again() {
         run(async |it| {
             assert_eq!(it.replay(0..3).await, 3);
             let entry = it.cache.entries.borrow_mut().get(&(SEGMENT, BLOCK)).unwrap();
             entry.block.borrow_mut().as_mut().unwrap().discard(0);
             let parts = it.cache.get(SEGMENT, 10..3 * BLOCK).await;
-            assert_eq!(parts.concat().len() as u64, BLOCK - 10);
+            assert_eq!(parts.iter().map(|part| part.bytes.len() as u64).sum::<u64>(), BLOCK - 10);
             assert_eq!((it.replay(0..3).await, it.cache.loaded_bytes()), (3, 4 * BLOCK));
         });
     }

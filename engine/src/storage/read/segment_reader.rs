@@ -17,6 +17,13 @@ use crate::storage::corruption_error;
 use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::read_error;
 
+/// A part of the file that is in memory already.
+pub struct Preloaded {
+    pub bytes: Bytes,
+    /// Whether its batches were verified when they were appended, and have stayed in memory since.
+    pub is_verified: bool,
+}
+
 /// The result of one read operation.
 struct Chunk {
     start: u64,
@@ -38,6 +45,9 @@ pub struct SegmentReader<F> {
     /// Size of one read operation.
     read_bytes: usize,
     chunks: VecDeque<Chunk>,
+    /// The preloaded positions whose batches need no further check.
+    verified: Range<u64>,
+    known_batch: Option<u64>,
     read_queue: Option<Rc<ReadQueue>>,
 }
 
@@ -46,11 +56,26 @@ impl<F: File> SegmentReader<F> {
     /// `read_bytes`.
     pub fn new(file: F, path: PathBuf, content_end: u64, read_bytes: usize) -> Self {
         let read_bytes = read_bytes.min(READ_BYTES_MAX);
-        Self { file, path, content_end, read_bytes, chunks: VecDeque::new(), read_queue: None }
+        Self {
+            file,
+            path,
+            content_end,
+            read_bytes,
+            chunks: VecDeque::new(),
+            verified: 0..0,
+            known_batch: None,
+            read_queue: None,
+        }
     }
 
     pub fn through(self, read_queue: &Rc<ReadQueue>) -> Self {
         Self { read_queue: Some(Rc::clone(read_queue)), ..self }
+    }
+
+    /// Trusts verified parts that are preloaded from this position, at which a batch is known to begin. Any other position may come from
+    /// a corrupt length or index, and only the checksum shows that it is not within a record.
+    pub fn trusting_from(self, known_batch: Option<u64>) -> Self {
+        Self { known_batch, ..self }
     }
 
     pub fn content_end(&self) -> u64 {
@@ -58,12 +83,17 @@ impl<F: File> SegmentReader<F> {
     }
 
     /// Replaces the buffered range by consecutive parts that have been read already.
-    pub fn preload(&mut self, mut start: u64, parts: impl IntoIterator<Item = Bytes>) {
+    pub fn preload(&mut self, mut start: u64, parts: impl IntoIterator<Item = Preloaded>) {
         self.chunks.clear();
-        for mut bytes in parts {
+        self.verified = start..start;
+        let is_trusted = self.known_batch == Some(start);
+        for Preloaded { mut bytes, is_verified } in parts {
             let content = self.content_end.saturating_sub(start);
             bytes.truncate(usize::try_from(content).unwrap_or(usize::MAX));
             let chunk = Chunk { start, bytes };
+            if is_trusted && is_verified && self.verified.end == start {
+                self.verified.end = chunk.end();
+            }
             start = chunk.end();
             self.chunks.extend((!chunk.bytes.is_empty()).then_some(chunk));
         }
@@ -86,6 +116,7 @@ impl<F: File> SegmentReader<F> {
         let begins_before = self.chunks.front().is_some_and(|chunk| chunk.start <= from);
         if !begins_before || self.buffered_end() < from {
             self.chunks.clear();
+            self.verified = 0..0;
         }
         while self.chunks.is_empty() || self.buffered_end() < to {
             let next = if self.chunks.is_empty() { from } else { self.buffered_end() };
@@ -183,6 +214,9 @@ impl<F: File> SegmentReader<F> {
     /// Whether the checksum of a buffered batch matches its header.
     pub fn is_intact(&self, position: u64, header: &BatchHeader) -> bool {
         let end = position + header.size_bytes() as u64;
+        if self.verified.start <= position && end <= self.verified.end {
+            return true;
+        }
         let mut verifier = header.verifier();
         self.parts(position, end).for_each(|(bytes, range)| verifier.update(&bytes[range]));
         verifier.is_intact()
@@ -197,5 +231,47 @@ impl<F: File> SegmentReader<F> {
         let reason =
             format!("the batch at position {position} has offset {found}, expected {expected}");
         corruption_error("read", &self.path, reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::io::sim::Sim;
+    use crate::io::{Env, OpenMode};
+    use crate::record::builder::{BatchBuilder, BatchOptions};
+
+    #[test]
+    fn checksum_is_skipped_only_for_appended_bytes_from_a_known_batch_on() {
+        let sim = Sim::new(1);
+        let env = sim.env(0);
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(0, None, Some(b"value"), &[]).unwrap();
+        let mut corrupt = builder.finish().to_vec();
+        corrupt[HEADER_BYTES] ^= 1;
+        let header = BatchHeader::parse(&corrupt).unwrap();
+        let test = async move {
+            env.create_dir(Path::new("/d")).await.unwrap();
+            let file = env.open(Path::new("/d/log"), OpenMode::CreateNew).await.unwrap();
+            for (known_batch, verified, is_trusted) in [
+                (Some(100), [true, true], true),
+                (Some(100), [true, false], false),
+                (Some(100), [false, true], false),
+                (Some(0), [true, true], false),
+                (None, [true, true], false),
+            ] {
+                let mut reader = SegmentReader::new(file.clone(), PathBuf::new(), 4096, 4096)
+                    .trusting_from(known_batch);
+                let parts = corrupt.chunks(HEADER_BYTES).map(Bytes::copy_from_slice).zip(verified);
+                reader.preload(
+                    100,
+                    parts.map(|(bytes, is_verified)| Preloaded { bytes, is_verified }),
+                );
+                assert_eq!(reader.is_intact(100, &header), is_trusted);
+            }
+        };
+        sim.run(test).unwrap();
     }
 }

@@ -5,10 +5,13 @@ use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 
-use super::{BlockKey, Entry, ReadCache, SegmentKey, report_lack_of_memory};
+use super::{BlockKey, Entry, ReadCache, report_lack_of_memory};
 use crate::io::Env;
 use crate::memory::discardable::{DiscardableBlock, EmptyBlock};
-use crate::storage::limits::{READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_WANTED_MS};
+use crate::shard::event::WrittenRange;
+use crate::storage::limits::{
+    READ_CACHE_LOSS_PAUSE_MS, READ_CACHE_UNREAD_AGE_MS, READ_CACHE_WANTED_MS,
+};
 use crate::types::Nanos;
 
 /// The blocks that came from appends.
@@ -33,6 +36,14 @@ impl WrittenBlocks {
     pub fn note_reader(&mut self, now: Nanos) {
         (self.paused_until, self.wanted_until) = (now, now.plus_ms(READ_CACHE_WANTED_MS));
     }
+
+    /// Fast producers without readers would pay for copies that last seconds, and evict the records of partitions that have readers.
+    fn takes_unread(&self, now: Nanos) -> bool {
+        let oldest = self.cached.front().and_then(|(_, entry)| entry.upgrade()?.written_at);
+        self.cached.len() < self.cached_max
+            || now < self.wanted_until
+            || oldest.is_none_or(|written| now.ms_since(written) >= READ_CACHE_UNREAD_AGE_MS)
+    }
 }
 
 /// Removes the first `len` bytes, unless there are fewer.
@@ -51,8 +62,9 @@ fn split_off(slices: &mut VecDeque<Bytes>, mut len: usize) -> Option<Vec<Bytes>>
 }
 
 impl<E: Env> ReadCache<E> {
-    /// Caches the whole blocks among bytes that the file has from `position` on, as far as the background thread keeps up.
-    pub fn add_written(self: &Rc<Self>, segment: SegmentKey, position: u64, slices: Vec<Bytes>) {
+    /// Caches the whole blocks of a range, as far as the background thread keeps up.
+    pub fn add_written(self: &Rc<Self>, incarnation: u64, range: WrittenRange) {
+        let WrittenRange { segment, position, slices, has_readers, .. } = range;
         if self.is_paused() {
             return;
         }
@@ -60,10 +72,11 @@ impl<E: Env> ReadCache<E> {
         let mut start = position.next_multiple_of(self.block_bytes as u64);
         drop(split_off(&mut slices, (start - position) as usize));
         while self.written.borrow().free_slots > 0
+            && (has_readers || self.written.borrow().takes_unread(self.env.now()))
             && let Some(content) = split_off(&mut slices, self.block_bytes)
             && let Some(empty) = self.block_for_written()
         {
-            self.copy_in_background((segment, start), content, empty);
+            self.copy_in_background(((incarnation, segment), start), content, empty);
             start += self.block_bytes as u64;
         }
     }
@@ -101,7 +114,7 @@ impl<E: Env> ReadCache<E> {
 
     /// A reader that comes earlier removes the entry and reads from disk: the background thread may get no processor for a long time.
     fn copy_in_background(self: &Rc<Self>, key: BlockKey, content: Vec<Bytes>, empty: EmptyBlock) {
-        let entry = Entry::empty(None);
+        let entry = Rc::new(Entry { written_at: Some(self.env.now()), ..Entry::empty(None) });
         let mut written = self.written.borrow_mut();
         written.free_slots -= 1;
         written.cached.push_back((key, Rc::downgrade(&entry)));

@@ -284,6 +284,70 @@ tests:
           - labels: ALERTS{alertname="KafkaConsumerLagOnOtherBrokers", alertstate="firing", severity="warning", instance="a", consumergroup="slow", topic="t"}
             value: 1
 
+  - name: share groups with a backlog, redeliveries and a stalled partition
+    interval: 1m
+    input_series:
+      - series: kafka_topic_partition_current_offset{instance="b", topic="t", partition="0"}
+        values: 100+100x20
+      - series: kafka_topic_partition_oldest_offset{instance="b", topic="t", partition="0"}
+        values: 0x20
+      - series: kafka_topic_partition_current_offset{instance="b", topic="expired", partition="0"}
+        values: 100x20
+      - series: kafka_topic_partition_oldest_offset{instance="b", topic="expired", partition="0"}
+        values: 100x20
+      - series: millrace_sharegroup_progress_offset{instance="a", sharegroup="absent", topic="t", partition="0"}
+        values: 50x20
+      - series: millrace_sharegroup_progress_offset{instance="a", sharegroup="absent", topic="expired", partition="0"}
+        values: 50x20
+      - series: millrace_sharegroup_progress_offset{instance="a", sharegroup="healthy", topic="t", partition="0"}
+        values: 0+100x20
+      - series: millrace_sharegroup_deliveries_total{instance="a", sharegroup="healthy", topic="t", partition="0"}
+        values: 0+100x20
+      - series: millrace_sharegroup_redeliveries_total{instance="a", sharegroup="healthy", topic="t", partition="0"}
+        values: 0+5x20
+      - series: millrace_sharegroup_deliveries_total{instance="a", sharegroup="failing", topic="t", partition="0"}
+        values: 0+100x20
+      - series: millrace_sharegroup_redeliveries_total{instance="a", sharegroup="failing", topic="t", partition="0"}
+        values: 0+50x20
+      - series: millrace_sharegroup_stalled_seconds{instance="a", sharegroup="healthy", topic="t", partition="0"}
+        values: 30x20
+      - series: millrace_sharegroup_stalled_seconds{instance="a", sharegroup="failing", topic="t", partition="0"}
+        values: 0+60x20
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: ALERTS{alertname="KafkaShareGroupBacklog", alertstate="firing", severity="warning", instance="a", sharegroup="absent", topic="t"}
+            value: 1
+          - labels: ALERTS{alertname="KafkaShareGroupRedeliveries", alertstate="firing", severity="warning", instance="a", sharegroup="failing", topic="t"}
+            value: 1
+          - labels: ALERTS{alertname="KafkaShareGroupStalled", alertstate="firing", severity="warning", instance="a", sharegroup="failing", topic="t", partition="0"}
+            value: 1
+
+  - name: dead letters that are written, and that are not
+    interval: 1m
+    input_series:
+      - series: millrace_sharegroup_dead_letters_total{instance="a", sharegroup="busy", topic="t", partition="0"}
+        values: 0+5x20
+      - series: millrace_sharegroup_pending_dead_letters{instance="a", sharegroup="busy", topic="t", partition="0"}
+        values: 1x20
+      - series: millrace_sharegroup_dead_letters_total{instance="a", sharegroup="new", topic="t", partition="0"}
+        values: _x17 1x3
+      - series: millrace_sharegroup_dead_letters_total{instance="a", sharegroup="blocked", topic="t", partition="0"}
+        values: 7x20
+      - series: millrace_sharegroup_pending_dead_letters{instance="a", sharegroup="blocked", topic="t", partition="0"}
+        values: 1x20
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - labels: ALERTS{alertname="KafkaShareGroupDeadLetters", alertstate="firing", severity="info", instance="a", sharegroup="busy", topic="t"}
+            value: 1
+          - labels: ALERTS{alertname="KafkaShareGroupDeadLetters", alertstate="firing", severity="info", instance="a", sharegroup="new", topic="t"}
+            value: 1
+          - labels: ALERTS{alertname="KafkaShareGroupDeadLettersBlocked", alertstate="firing", severity="critical", instance="a", sharegroup="blocked", topic="t", partition="0"}
+            value: 1
+
   - name: transactions that stay open
     interval: 1m
     input_series:

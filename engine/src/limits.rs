@@ -229,6 +229,18 @@ pub const MARKER_RETRY_MS_MAX: u64 = 500;
 /// Calls that wait for a coordinator to be loaded. Further calls are rejected with a retriable error.
 pub const LOADING_CALLS_MAX: usize = 10_000;
 
+/// The ranges of offsets that a share coordinator stores for one share partition. Their snapshot has 1 MB.
+pub const SHARE_STATE_BATCHES_MAX: usize = 50_000;
+
+/// How many cold snapshots a share coordinator repeats at a time. This takes about a millisecond.
+pub const COLD_SNAPSHOTS_MAX: usize = bound(1_024, 4);
+
+/// The pause before it repeats more of them. Milliseconds.
+pub const COLD_SNAPSHOT_PAUSE_MS: u64 = 100;
+
+/// The size from which the active segment of a coordinator's log is rolled, if its start has been pruned. Bytes.
+pub const PRUNED_SEGMENT_BYTES: usize = bound(1 << 20, 1 << 10);
+
 /// How many partitions are flushed concurrently to free WAL files, as pairs of a fill level of the WAL in
 /// eighths and a number of partitions. Flushing starts early and with few partitions, because commits wait
 /// for the same disk.

@@ -8,6 +8,8 @@ use millrace_engine::partition::producers::ProducerError;
 use millrace_engine::record::validate::{BatchValidationError, RejectedRecord};
 use millrace_engine::shard::call::{CoordinatorError, LogDirOffline, ReadError};
 use millrace_engine::shard::log_dir_moves::MoveError;
+use millrace_engine::share::coordinator::StateError;
+use millrace_engine::share::partition::AcknowledgeError;
 use millrace_engine::transaction::TransactionError;
 
 use crate::protocol::ErrorCode;
@@ -76,6 +78,15 @@ impl ToErrorCode for MoveError {
     }
 }
 
+impl ToErrorCode for AcknowledgeError {
+    fn error_code(&self) -> ErrorCode {
+        match self {
+            Self::Malformed | Self::NotDelivered(_) => ErrorCode::InvalidRequest,
+            Self::NotHeld(_) | Self::RenewalDisabled => ErrorCode::InvalidRecordState,
+        }
+    }
+}
+
 impl ToErrorCode for ReadError {
     fn error_code(&self) -> ErrorCode {
         match self {
@@ -105,6 +116,17 @@ impl ToErrorCode for CoordinatorError {
             // Like in Kafka, the client tries the same coordinator again.
             CoordinatorError::NotReplicated => ErrorCode::CoordinatorNotAvailable,
             CoordinatorError::LoadInProgress => ErrorCode::CoordinatorLoadInProgress,
+        }
+    }
+}
+
+impl ToErrorCode for StateError {
+    fn error_code(&self) -> ErrorCode {
+        match self {
+            StateError::Invalid(_) | StateError::Uninitialized => ErrorCode::InvalidRequest,
+            StateError::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
+            StateError::FencedStateEpoch => ErrorCode::FencedStateEpoch,
+            StateError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
         }
     }
 }
@@ -162,9 +184,11 @@ impl ToErrorCode for GroupError {
             GroupError::GroupIdNotFound
             | GroupError::NotConsumerGroup
             | GroupError::NotStreamsGroup
+            | GroupError::NotShareGroup
             | GroupError::CannotUpgrade(_) => ErrorCode::GroupIdNotFound,
             GroupError::InvalidTopology(_) => ErrorCode::StreamsInvalidTopology,
             GroupError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+            GroupError::ShareStatePending => ErrorCode::CoordinatorLoadInProgress,
             GroupError::NonEmptyGroup => ErrorCode::NonEmptyGroup,
             GroupError::GroupSubscribedToTopic => ErrorCode::GroupSubscribedToTopic,
             GroupError::OffsetMetadataTooLarge => ErrorCode::OffsetMetadataTooLarge,

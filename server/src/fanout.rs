@@ -4,9 +4,10 @@ use millrace_engine::group::call::GroupError;
 use millrace_engine::group::{GroupCall, partition_for};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
-use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
+use millrace_engine::metadata::controller::topic_name::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 use millrace_engine::rpc::{PendingReply, ShardClient};
 use millrace_engine::shard::call::{Call, CoordinatorError};
+use millrace_engine::share::state::ShareKey;
 use millrace_engine::transaction::{TransactionCall, TransactionError};
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{ShardId, TopicId, TopicPartition};
@@ -162,10 +163,27 @@ pub fn coordinator_partition<E: Env>(client: &ShardClient<E>, group_id: &str) ->
 /// The partition of `__transaction_state` that stores a transactional id, if the topic exists. Its leader is the coordinator.
 #[must_use]
 pub fn transaction_partition<E: Env>(client: &ShardClient<E>, id: &str) -> Option<TopicPartition> {
+    partition_of_key(client, TRANSACTION_STATE, id)
+}
+
+/// The partition of `__share_group_state` that stores a share partition, if the topic exists. Its leader is the coordinator.
+#[must_use]
+pub fn share_state_partition<E: Env>(
+    client: &ShardClient<E>,
+    key: &ShareKey,
+) -> Option<TopicPartition> {
+    partition_of_key(client, SHARE_GROUP_STATE, &key.to_string())
+}
+
+/// Kafka spreads the keys of all coordinators like groups.
+fn partition_of_key<E: Env>(
+    client: &ShardClient<E>,
+    topic: &str,
+    key: &str,
+) -> Option<TopicPartition> {
     let image = client.image();
-    let topic = image.topics.by_name(TRANSACTION_STATE)?;
-    // Kafka spreads transactional ids like groups.
-    let partition = partition_for(id, i32::try_from(topic.partitions.len()).ok()?);
+    let topic = image.topics.by_name(topic)?;
+    let partition = partition_for(key, i32::try_from(topic.partitions.len()).ok()?);
     Some(TopicPartition { topic_id: topic.id, partition })
 }
 

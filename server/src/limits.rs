@@ -255,8 +255,18 @@ pub const REPLICA_RETRY_MS_MIN: u64 = 20;
 /// The least time between two fetches that are interrupted because other partitions have to be fetched from the same leader.
 pub const REPLICA_INTERRUPT_INTERVAL_MS: u64 = 100;
 
-/// Maximum number of transactions in one request to another broker.
+/// Maximum number of transactions or partitions in one request to another broker.
 pub const QUEUED_REQUEST_ITEMS_MAX: usize = 1_000;
+
+/// The connections on which a shard writes share state to one other broker, and those on which it reads.
+/// A request has only one group, and waits for its commit.
+pub const SHARE_STATE_CONNECTIONS: usize = 8;
+
+/// How long a share coordinator is tried, unless `share.coordinator.write.timeout.ms` is longer. Milliseconds.
+pub const SHARE_STATE_TIMEOUT_MS: u64 = 5_000;
+
+/// The first and the longest pause between these attempts. Milliseconds.
+pub const SHARE_STATE_RETRY_MS: (u64, u64) = (10, 500);
 
 /// How often to check whether a broker that does not answer still leads the partitions of a marker. Milliseconds.
 pub const MARKER_LEADER_CHECK_INTERVAL_MS: u64 = 250;

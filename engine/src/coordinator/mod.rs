@@ -3,6 +3,7 @@
 //! A [`Coordinator`] does no I/O. It returns [`Action`]s, and the [`CoordinatorRuntime`] that hosts it appends the
 //! records, replays them when the partition is opened, and releases replies when the records are committed.
 
+mod encoding;
 mod markers;
 mod runtime;
 #[cfg(test)]
@@ -12,12 +13,13 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 
+pub(crate) use encoding::{prefixed, split_into_batches, stored_bytes};
 pub use markers::{Markers, NamedPartition, ProducerIdAndEpoch, SendError};
 pub use runtime::{CoordinatorRuntime, LoadId, Operation, SendId};
 
 use crate::record::batches::RecordBatch;
 use crate::record::builder::{BatchBuilder, BatchOptions};
-use crate::types::{Clock, Nanos, ProducerId, TimestampMs};
+use crate::types::{Clock, Nanos, Offset, ProducerId, TimestampMs};
 
 /// Identifies a request. The caller chooses it, and gets it back with the reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +91,8 @@ pub enum Action<R> {
         /// Returned with the result.
         token: Token,
     },
+    /// Delete the coordinator's log before this offset. The records that replace that part must be committed.
+    DeleteBefore(Offset),
 }
 
 /// Why a coordinator cannot handle a call.

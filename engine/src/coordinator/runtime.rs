@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Action, Coordinator, CoordinatorError, Markers, SendError, Token, to_batch_of};
 use crate::limits::{LOADING_CALLS_MAX, STALLED_WRITE_MS};
 use crate::record::batches::RecordBatches;
-use crate::types::{Clock, Nanos, ProducerId, TopicPartition};
+use crate::types::{Clock, Nanos, Offset, ProducerId, TopicPartition};
 
 /// Identifies the markers that a coordinator has sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +46,8 @@ pub enum Operation<R> {
         /// The markers.
         markers: Markers,
     },
+    /// Advance the start of a coordinator's log to this offset.
+    DeleteBefore(TopicPartition, Offset),
 }
 
 /// The coordinators of one type that live on a shard.
@@ -506,6 +508,7 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
                     hosted.appends.push_back(PendingAppend { since: clock.monotonic, replies });
                     Operation::Append { partition, batch: to_batch_of(producer, &records) }
                 }
+                Action::DeleteBefore(offset) => Operation::DeleteBefore(partition, offset),
                 Action::Send { markers, token } => {
                     let id = SendId { sender: partition, load: hosted.load, token };
                     Operation::Send { id, markers }

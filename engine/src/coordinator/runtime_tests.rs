@@ -230,6 +230,7 @@ impl Host {
                     assert_eq!(partition, HOME);
                     self.appends.push_back(batch);
                 }
+                Operation::DeleteBefore(..) => panic!("this coordinator deletes nothing"),
                 Operation::Send { id, markers } => self.sends.push((id, markers)),
             }
         }

@@ -1,6 +1,8 @@
 //! Selects the segments that can be deleted because of their age, their size or a client's request.
 
 use super::Partition;
+use crate::limits::PRUNED_SEGMENT_BYTES;
+use crate::log::file_names::is_internal_topic;
 use crate::log::segment::{OpenSegment, SealedSegment};
 use crate::types::{Offset, TimestampMs};
 
@@ -16,17 +18,26 @@ impl<W> Partition<W> {
         expired
     }
 
-    /// Starts a new segment if retention keeps no record of the log, not even in the active segment. Returns whether an
-    /// expired segment has to be sealed before it can be deleted.
+    /// Starts a new segment if retention keeps no record of the log, not even in the active segment, or if that is partly pruned.
+    /// Returns whether a segment has to be sealed before it can be deleted.
     pub fn roll_if_expired(&mut self, now_ms: TimestampMs) -> bool {
         let expired = self.count_expired(now_ms);
         let is_waiting = expired > self.count_deletable();
         // The file may have corrupt data after a lost end, which must not be sealed.
         let is_known = self.unrecoverable_tail.is_none();
-        if expired == self.sealed.len() + self.open.len() && is_known && self.can_write() {
+        let is_pruned = self.is_active_segment_pruned();
+        let is_due = is_pruned || expired == self.sealed.len() + self.open.len();
+        if is_due && is_known && self.can_write() {
             self.roll();
         }
-        is_waiting
+        is_waiting || is_pruned
+    }
+
+    /// Whether a coordinator has pruned the start of a large active segment. Until that segment is deleted, every load reads all of it.
+    fn is_active_segment_pruned(&self) -> bool {
+        self.offsets.log_start() > self.active().base_offset
+            && self.active().bytes() >= PRUNED_SEGMENT_BYTES as u64
+            && is_internal_topic(&self.topic)
     }
 
     /// The number of segments at the start of the log that retention does not keep.
@@ -100,6 +111,26 @@ mod tests {
         assert!(!partition.roll_if_expired(9_999), "an empty segment does not expire");
         append(&mut partition, 2_000, 2_000);
         assert_eq!(partition.offsets.log_end(), 3);
+    }
+
+    #[test]
+    fn pruned_segment_of_a_coordinator_is_rolled_once_it_is_large() {
+        for (topic, is_rolled) in [("__share_group_state", true), ("orders", false)] {
+            let mut partition = partition(config(-1, -1));
+            partition.topic = topic.into();
+            append(&mut partition, 1_000, 1_000);
+            flush(&mut partition);
+            partition.advance_log_start(1);
+            while partition.active().bytes() < super::PRUNED_SEGMENT_BYTES as u64 {
+                assert!(!partition.roll_if_expired(1_000));
+                append(&mut partition, 1_000, 1_000);
+            }
+            assert_eq!(partition.roll_if_expired(1_000), is_rolled);
+            flush(&mut partition);
+            assert!(partition.take_expired_segments(1_000).is_empty());
+            partition.advance_log_start(partition.offsets.log_end());
+            assert_eq!(partition.take_expired_segments(1_000).len(), usize::from(is_rolled));
+        }
     }
 
     #[test]

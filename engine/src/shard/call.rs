@@ -1,6 +1,7 @@
 //! The calls that a shard takes, and its replies. They cross from one core to another, so what they
 //! share is immutable: [`Bytes`] or an `Arc`.
 
+use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use bytes::Bytes;
 use super::event::Effect;
 use super::in_sync::{AwaitInSyncChanges, FinishInSyncChanges, InSyncChange};
 use super::inventory::{
-    CountMarkers, EstimateTimestamps, GroupCursor, ListGroups, ListPartitions, PartitionStats,
-    Slice,
+    CountMarkers, EstimateTimestamps, GroupCursor, ListGroups, ListPartitions, ListShareStates,
+    PartitionStats, ShareCursor, Slice,
 };
 use super::log_dir_moves::{
     AbandonMove, AnnouncePartition, ContinueMove, FutureReplica, MoveError, MovePartition,
@@ -35,6 +36,8 @@ pub use crate::partition::epochs::EpochEnd;
 pub use crate::partition::producers::TransactionalWrite;
 pub use crate::partition::reading::{Isolation, OffsetAndTimestamp, OffsetSpec, ReadError};
 pub use crate::partition::replication::{ReplicaPosition, ReplicationError};
+use crate::share::coordinator::{StateCall, StateResult};
+use crate::share::state::{ShareKey, StateSummary};
 use crate::transaction::{TransactionCall, TransactionReply};
 use crate::typed_call::{TypedCall, typed_calls};
 use crate::types::{
@@ -140,6 +143,8 @@ typed_calls! {
     ListPartitions(ListPartitions) -> Slice<PartitionStats, TopicPartition>,
     /// Returns the next groups of the shard, for monitoring.
     ListGroups(ListGroups) -> Slice<GroupStats, GroupCursor>,
+    /// Returns the next share partitions that the shard stores, for monitoring.
+    ListShareStates(ListShareStates) -> Slice<(ShareKey, StateSummary), ShareCursor>,
     /// Estimates when records were written, for monitoring.
     EstimateTimestamps(EstimateTimestamps) -> Vec<Option<TimestampMs>>,
     /// Counts transaction markers, for monitoring.
@@ -148,6 +153,10 @@ typed_calls! {
     Group(CallGroup) -> Result<GroupReply, CoordinatorError>,
     /// Goes to a transaction coordinator of this shard.
     Transaction(CallTransaction) -> Result<TransactionReply, CoordinatorError>,
+    /// Goes to a share coordinator of this shard.
+    Share(CallShare) -> Result<StateResult, CoordinatorError>,
+    /// Goes to the server of this shard.
+    Server(CallServer) -> Box<dyn Any + Send>,
     /// Goes to the controller, which is on shard 0.
     Controller(ControllerCall) -> Result<ControllerReply, LogDirOffline>,
     /// Waits until there are changes of in-sync replicas to propose to the controller.
@@ -169,6 +178,10 @@ typed_calls! {
     /// Hands the shard new metadata. The reply comes when the shard has applied them.
     ApplyMetadata(ApplyMetadata) -> (),
 }
+
+/// A call from the server of one shard to that of another. The engine only carries it.
+#[derive(Debug)]
+pub struct CallServer(pub Box<dyn Any + Send>);
 
 /// The reply to [`Append`].
 #[derive(Debug)]
@@ -243,6 +256,15 @@ pub struct CallTransaction {
     pub partition: TopicPartition,
     /// What the coordinator shall do.
     pub call: TransactionCall,
+}
+
+/// A call to the share coordinator behind one partition of `__share_group_state`.
+#[derive(Debug)]
+pub struct CallShare {
+    /// The partition of `__share_group_state`.
+    pub partition: TopicPartition,
+    /// What the coordinator shall do.
+    pub call: StateCall,
 }
 
 /// Waits until every partition of the shard is open or has failed.

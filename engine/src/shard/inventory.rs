@@ -5,10 +5,12 @@
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
+use super::coordinators::Coordinators;
 use super::{PartitionState, Shard};
 use crate::group::stats::GroupStats;
 use crate::limits::INVENTORY_SLICE_ITEMS;
 use crate::shard::controller_host::METADATA_PARTITION;
+use crate::share::state::{ShareKey, StateSummary};
 use crate::types::{Offset, TimestampMs, TopicPartition};
 
 /// A part of a long list.
@@ -65,6 +67,36 @@ pub type GroupCursor = (TopicPartition, Arc<str>);
 pub struct ListGroups {
     /// The last group of the previous slice.
     pub after: Option<GroupCursor>,
+}
+
+/// Identifies a share partition by its coordinator's partition and its key.
+pub type ShareCursor = (TopicPartition, ShareKey);
+
+/// Returns the share partitions after `after`, of all share coordinators that are loaded.
+#[derive(Debug)]
+pub struct ListShareStates {
+    /// The last share partition of the previous slice.
+    pub after: Option<ShareCursor>,
+}
+
+impl ListShareStates {
+    pub(super) fn slice(
+        &self,
+        coordinators: &Coordinators,
+    ) -> Slice<(ShareKey, StateSummary), ShareCursor> {
+        let mut items = Vec::new();
+        for (partition, coordinator) in coordinators.shares_from(self.after.as_ref().map(|it| it.0))
+        {
+            let after = self.after.as_ref().filter(|(of, _)| *of == partition);
+            for (key, summary) in coordinator.summaries_after(after.map(|(_, key)| key)) {
+                items.push((key.clone(), summary));
+                if items.len() >= INVENTORY_SLICE_ITEMS {
+                    return Slice { items, next: Some((partition, key.clone())) };
+                }
+            }
+        }
+        Slice { items, next: None }
+    }
 }
 
 /// Estimates when the first records from these offsets on were written. The result is `None` if the partition is not open here, or its records have no timestamps.

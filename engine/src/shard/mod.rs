@@ -76,7 +76,8 @@ use crate::metadata::publisher::MetadataPublisher;
 use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
-use crate::transaction::TransactionConfig;
+use crate::share::coordinator::{ShareCoordinator, ShareCoordinatorConfig};
+use crate::transaction::{TransactionConfig, TransactionCoordinator};
 use crate::types::{Nanos, NodeId, ShardId, TopicPartition, Uuid};
 use crate::wal::allocator::{Wal, WalFileId};
 use crate::wal::replay::RedoByPartition;
@@ -110,6 +111,8 @@ pub struct ShardSettings {
     pub group: GroupConfig,
     /// Settings of transaction coordinators.
     pub transaction: TransactionConfig,
+    /// Settings of share coordinators.
+    pub share: ShareCoordinatorConfig,
     /// `producer.id.expiration.check.interval.ms`.
     pub producer_expiration_check_ms: u64,
     /// `log.retention.check.interval.ms`.
@@ -378,33 +381,28 @@ impl Shard {
     }
 
     fn on_call(&mut self, now: Clock, caller: Caller, call: Call, effects: &mut Vec<Effect>) {
+        macro_rules! query {
+            ($call:ident, $kind:ident) => {
+                self.on_queries(now, caller.of(&$call), $call.0, &$kind, effects)
+            };
+        }
         match call {
             Call::Append(call) => self.on_append(now, caller.of(&call), call, effects),
-            Call::BeginVerification(call) => {
-                self.on_queries(now, caller.of(&call), call.0, &VERIFICATIONS, effects);
-            }
+            Call::BeginVerification(call) => query!(call, VERIFICATIONS),
             Call::Read(call) => self.on_read(now, caller.of(&call), call, effects),
             Call::DelayedFetch(call) => {
                 self.on_delayed_fetch(now, caller.of(&call), call, effects);
             }
-            Call::ListOffsets(call) => {
-                self.on_queries(now, caller.of(&call), call.0, &OFFSETS, effects);
-            }
-            Call::FindEpochEnds(call) => {
-                self.on_queries(now, caller.of(&call), call.0, &EPOCH_ENDS, effects);
-            }
-            Call::DeleteRecords(call) => {
-                self.on_queries(now, caller.of(&call), call.0, &DELETE_RECORDS, effects);
-            }
+            Call::ListOffsets(call) => query!(call, OFFSETS),
+            Call::FindEpochEnds(call) => query!(call, EPOCH_ENDS),
+            Call::DeleteRecords(call) => query!(call, DELETE_RECORDS),
             Call::TruncateLog(call) => self.on_truncate_log(now, caller.of(&call), call, effects),
             Call::Replicate(call) => {
                 self.commits.note_fetched(now.monotonic, &call);
                 self.on_queries(now, caller.of(&call), call.items, &REPLICATE, effects);
             }
             Call::AwaitFollowed(call) => self.on_await_followed(caller.of(&call)),
-            Call::GetReplicaPositions(call) => {
-                self.on_queries(now, caller.of(&call), call.0, &REPLICA_POSITIONS, effects);
-            }
+            Call::GetReplicaPositions(call) => query!(call, REPLICA_POSITIONS),
             Call::MovePartition(call) => self.on_move_partition(caller.of(&call), call, effects),
             Call::ContinueMove(call) => {
                 let step = self.continue_move(now, call, effects);
@@ -422,15 +420,14 @@ impl Shard {
                 let is_opening = self.open_moved_partition(call.0, effects);
                 effects.push(caller.of(&call).with(is_opening));
             }
-            Call::GetPartitionSizes(call) => {
-                self.on_queries(now, caller.of(&call), call.0, &SIZES, effects);
-            }
-            Call::GetProducers(call) => {
-                self.on_queries(now, caller.of(&call), call.0, &PRODUCERS, effects);
-            }
+            Call::GetPartitionSizes(call) => query!(call, SIZES),
+            Call::GetProducers(call) => query!(call, PRODUCERS),
             Call::GetStats(call) => effects.push(caller.of(&call).with(Box::new(self.stats()))),
             Call::ListPartitions(call) => {
                 effects.push(caller.of(&call).with(self.list_partitions(&call)));
+            }
+            Call::ListShareStates(call) => {
+                effects.push(caller.of(&call).with(call.slice(&self.coordinators)))
             }
             Call::ListGroups(call) => effects.push(caller.of(&call).with(self.list_groups(&call))),
             Call::EstimateTimestamps(call) => {
@@ -438,7 +435,13 @@ impl Shard {
             }
             Call::CountMarkers(call) => effects.push(caller.of(&call).with(self.markers(&call))),
             Call::Group(call) => self.on_group_call(now, caller, call, effects),
-            Call::Transaction(call) => self.on_transaction_call(now, caller, call, effects),
+            Call::Transaction(call::CallTransaction { partition: log, call }) => {
+                self.call_coordinator::<TransactionCoordinator>(now, caller, log, call, effects);
+            }
+            Call::Share(call::CallShare { partition: log, call }) => {
+                self.call_coordinator::<ShareCoordinator>(now, caller, log, call, effects);
+            }
+            Call::Server(call) => effects.push(Effect::Serve(caller.of(&call), call)),
             Call::Controller(call) => self.on_controller(now, caller.of(&call), call, effects),
             Call::AwaitInSyncChanges(call) => {
                 self.on_await_in_sync_changes(caller.of(&call), effects);

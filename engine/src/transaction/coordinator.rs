@@ -13,6 +13,7 @@ use super::state::{Transaction, TransactionState};
 use super::store::{TransactionStats, TransactionStore};
 use crate::coordinator::{
     Action, Coordinator, CoordinatorRecord, Markers, ProducerIdAndEpoch, SendError, Token,
+    split_into_batches, stored_bytes,
 };
 use crate::limits::{
     MARKER_LATE_MS, MARKER_RETRY_MS_MAX, MARKER_RETRY_MS_MIN, TRANSACTION_WAITING_CALLS_MAX,
@@ -334,7 +335,7 @@ impl TransactionCoordinator {
         // Ids do not count here, because the log can have any number of them.
         self.check_memory(self.store.partition_bytes(), "partitions of open transactions")?;
         let encoded = record::encode(id, Some(&next), self.level, now_ms);
-        if HEADER_BYTES + record::stored_bytes(&encoded) > self.batch_bytes_max {
+        if HEADER_BYTES + stored_bytes(&encoded) > self.batch_bytes_max {
             return Err(TransactionError::TooLarge);
         }
         self.store_record(id, next, encoded, actions);
@@ -458,20 +459,13 @@ impl TransactionCoordinator {
         let cutoff_ms = now_ms.saturating_sub(self.config.id_expiration_ms);
         let is_expired = |it: &Transaction| !it.state.is_open() && it.updated_ms <= cutoff_ms;
         let expired = self.store.iter().filter(|(_, transaction)| is_expired(transaction));
-        let (mut tombstones, mut bytes) = (Vec::new(), HEADER_BYTES);
+        let mut tombstones = Vec::new();
         for id in expired.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
-            let tombstone = record::encode(&id, None, self.level, now_ms);
-            let more = record::stored_bytes(&tombstone);
-            if bytes + more > self.batch_bytes_max && !tombstones.is_empty() {
-                self.append(std::mem::take(&mut tombstones), Vec::new(), actions);
-                bytes = HEADER_BYTES;
-            }
-            bytes += more;
-            tombstones.push(tombstone);
+            tombstones.push(record::encode(&id, None, self.level, now_ms));
             self.store.remove(&id);
         }
-        if !tombstones.is_empty() {
-            self.append(tombstones, Vec::new(), actions);
+        for batch in split_into_batches(tombstones, self.batch_bytes_max) {
+            self.append(batch, Vec::new(), actions);
         }
         self.has_reported_full = false;
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::state::{EPOCH_PER_TRANSACTION, LAST_CLIENT_EPOCH, Transaction, TransactionState};
-use crate::codec::{DecodeError, Message, Reader, Str, Writer};
-use crate::coordinator::{CoordinatorRecord, ProducerIdAndEpoch};
+use crate::codec::{DecodeError, Message, Reader, Str};
+use crate::coordinator::{CoordinatorRecord, ProducerIdAndEpoch, prefixed};
 use crate::types::TimestampMs;
 
 const KEY_TYPE: i16 = 0;
@@ -154,18 +154,4 @@ fn to_value(transaction: &Transaction, version: i16) -> TransactionLogValue {
         }
     }
     value
-}
-
-fn prefixed(version: i16, message: &impl Message) -> Bytes {
-    let mut writer = Writer::contiguous();
-    writer.put_i16(version);
-    message.encode(version, &mut writer);
-    writer.finish().expect("ids and topic names fit into their fields").into_bytes()
-}
-
-/// The most that a record adds to the size of a batch whose records have one timestamp. Bytes.
-pub(super) fn stored_bytes(record: &CoordinatorRecord) -> usize {
-    /// Four variable-length numbers of up to four bytes, and three fields of one byte.
-    const FRAMING_BYTES: usize = 19;
-    FRAMING_BYTES + record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>()
 }

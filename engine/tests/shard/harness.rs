@@ -27,6 +27,7 @@ use millrace_engine::shard::event::{
 };
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::{CommitStrategy, RecoveredState, Shard, ShardSettings};
+use millrace_engine::share::coordinator::ShareCoordinatorConfig;
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::transaction::TransactionConfig;
 use millrace_engine::typed_call::TypedCall;
@@ -110,6 +111,7 @@ impl TestShard {
             broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
+            share: ShareCoordinatorConfig { write_timeout_ms: 700, ..Default::default() },
             producer_expiration_check_ms: 600_000,
             retention_check_ms: 300_000,
             checkpoint_interval_ms: 60_000,

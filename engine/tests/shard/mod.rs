@@ -14,5 +14,6 @@ mod leadership;
 mod memory;
 mod opening;
 mod retention;
+mod share_state;
 mod stages;
 mod write_path;

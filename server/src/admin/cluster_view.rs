@@ -11,6 +11,7 @@ use millrace_engine::types::{Offset, ShardId, TimestampMs, TopicId};
 
 use super::group_counts::GroupCounts;
 use super::queue::{ShardReport, UnreadOffsets, UnreadRecords};
+use super::share_metrics::ShareView;
 use crate::metrics::SentRecords;
 use crate::protocol::ApiKey;
 
@@ -50,6 +51,7 @@ pub(super) struct ClusterView<'r> {
     topics: BTreeMap<&'r str, TopicTotals>,
     groups: Vec<&'r GroupStats>,
     pub(super) group_counts: GroupCounts,
+    pub(super) shares: ShareView<'r>,
     offsets: Vec<CommittedOffset<'r>>,
     errors: BTreeMap<(ApiKey, i16), u64>,
     /// For each shard, the indexes of the offsets whose next record it has.
@@ -116,6 +118,7 @@ impl<'r> ClusterView<'r> {
             topics,
             groups,
             group_counts,
+            shares: ShareView::new(reports, max),
             offsets,
             errors,
             unread,
@@ -158,7 +161,7 @@ impl<'r> ClusterView<'r> {
 
     /// Whether there are more partitions, groups or offsets than shown.
     pub(super) fn is_truncated(&self) -> bool {
-        self.is_truncated
+        self.is_truncated || self.shares.is_truncated
     }
 
     pub(super) fn topics(&self) -> impl Iterator<Item = (&'r str, &TopicTotals)> {

@@ -45,6 +45,7 @@ pub(super) fn exposition(
     put_stages(&mut out, reports);
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);
+    view.shares.put(&mut out);
     for (old, new) in deprecated::aliases(Place::Metric) {
         out.copy_family(new, old, &deprecated::warning((old, new)));
     }

@@ -15,6 +15,7 @@ mod process;
 mod prometheus;
 pub mod queue;
 mod quota_metrics;
+mod share_metrics;
 mod stages;
 mod tls_metrics;
 mod transaction_metrics;

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use super::RunningBroker;
 use super::group_counts::GroupCounts;
+use super::share_metrics::ShareInventory;
 use crate::api::Broker;
 use crate::limits::{ADMIN_QUEUE_MAX, ADMIN_SHARD_TIMEOUT_MS};
 use crate::metrics::KeyedCounters;
@@ -94,6 +95,8 @@ pub struct Inventory {
     pub has_more_groups: bool,
     /// All groups, also those that are not listed.
     pub group_counts: GroupCounts,
+    /// The share partitions that the shard stores or leads.
+    pub shares: ShareInventory,
     /// Errors and sent records.
     pub counters: KeyedCounters,
 }
@@ -258,6 +261,7 @@ async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory
         groups,
         has_more_groups,
         group_counts,
+        shares: ShareInventory::take(ctx, groups_max).await,
         counters: ctx.metrics.keyed(|topic| image.topics.by_id(topic).is_some()),
     }
 }

@@ -265,6 +265,69 @@ async fn check_consumer_groups(client: &Client, seen: &mut CheckedPermissions) {
             warmup_tasks: Some(Vec::new())
         }
         StreamsGroupDescribeRequest { group_ids: vec!["streams".into()] }
+        ShareGroupHeartbeatRequest {
+            group_id: "queue".into(),
+            member_id: "a".into(),
+            subscribed_topic_names: Some(vec![TOPIC.into()])
+        }
+        ShareGroupDescribeRequest { group_ids: vec!["queue".into()] }
+        DescribeShareGroupOffsetsRequest {
+            groups: vec![m::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup { group_id: "queue".into(), topics: None }]
+        }
+        AlterShareGroupOffsetsRequest {
+            topics: topics!(alter_share_group_offsets::AlterShareGroupOffsetsRequestTopic { topic_name })
+        }
+        DeleteShareGroupOffsetsRequest {
+            topics: topics!(delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic { topic_name })
+        }
+    }
+}
+
+/// Joins a share group, and waits until its member has a partition.
+async fn check_share_groups(client: &Client, seen: &mut CheckedPermissions) {
+    let (group, member) = (|| Str::from("queue"), || Str::from("a"));
+    for _ in 0..2 {
+        check! {
+            (client, seen)
+            ShareGroupHeartbeatRequest { group_id: group(), member_id: member(), subscribed_topic_names: Some(vec![TOPIC.into()]) }
+        }
+        client.sleep_ms(3_000).await;
+    }
+    let topic_id = client.broker.image().topics.by_name(TOPIC).unwrap().id;
+    let topics = |acknowledgement_batches| {
+        let partition = m::share_fetch::ShareFetchRequestPartition {
+            partition_index: 0,
+            acknowledgement_batches,
+        };
+        vec![m::share_fetch::ShareFetchRequestTopic { topic_id, partitions: vec![partition] }]
+    };
+    let accepted = m::share_fetch::ShareFetchRequestAcknowledgementBatch {
+        acknowledge_types: vec![1],
+        ..Default::default()
+    };
+    let offsets = m::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup {
+        group_id: group(),
+        topics: None,
+    };
+    check! {
+        (client, seen)
+        ShareGroupDescribeRequest { group_ids: vec![group()] }
+        ShareFetchRequest { group_id: Some(group()), member_id: Some(member()), max_records: 1, topics: topics(Vec::new()) }
+        ShareAcknowledgeRequest { group_id: Some(group()), member_id: Some(member()), share_session_epoch: 1, topics: topics(vec![accepted]) }
+        InitializeShareGroupStateRequest {}
+        ReadShareGroupStateRequest {}
+        WriteShareGroupStateRequest {}
+        DeleteShareGroupStateRequest {}
+        ReadShareGroupStateSummaryRequest {}
+        DescribeShareGroupOffsetsRequest { groups: vec![offsets] }
+        AlterShareGroupOffsetsRequest {
+            group_id: group(),
+            topics: topics!(alter_share_group_offsets::AlterShareGroupOffsetsRequestTopic { topic_name })
+        }
+        DeleteShareGroupOffsetsRequest {
+            group_id: group(),
+            topics: topics!(delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic { topic_name })
+        }
     }
 }
 
@@ -319,6 +382,19 @@ async fn check_transaction_coordinator(client: &Client, seen: &mut CheckedPermis
     }
     client.send(&m::AddPartitionsToTxnRequest::default()).await;
     seen.entry(ApiKey::AddPartitionsToTxn).or_default().extend(client.authorizer.checked.take());
+}
+
+/// Sends the requests for share coordinators.
+async fn check_share_coordinator(client: &Client, seen: &mut CheckedPermissions) {
+    check! {
+        (client, seen)
+        FindCoordinatorRequest { key_type: 2, coordinator_keys: vec![GROUP.into()] }
+        InitializeShareGroupStateRequest {}
+        ReadShareGroupStateRequest {}
+        WriteShareGroupStateRequest {}
+        DeleteShareGroupStateRequest {}
+        ReadShareGroupStateSummaryRequest {}
+    }
 }
 
 /// Sends the requests that write to partitions in transactions.
@@ -406,7 +482,9 @@ fn handlers_check_the_permissions_that_their_apis_declare() {
         }
         check_absent_features(&client, &mut seen).await;
         check_consumer_groups(&client, &mut seen).await;
+        check_share_groups(&client, &mut seen).await;
         check_transactional_writes(&client, &mut seen).await;
+        check_share_coordinator(&client, &mut seen).await;
         assert_eq!(seen.keys().copied().collect::<Vec<_>>(), SERVED);
         seen.into_iter().for_each(assert_declared);
     });

@@ -1,6 +1,7 @@
 //! Creates topics on demand: topics that clients use (`auto.create.topics.enable`), and internal topics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::rc::Rc;
 
 use millrace_engine::io::Env;
@@ -8,12 +9,12 @@ use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
 use millrace_engine::metadata::controller::internal_topics::{self, InternalTopicConfig};
 use millrace_engine::metadata::controller::topic_name::{
-    CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal,
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
 use millrace_engine::types::Nanos;
 
+use super::api_error::shortened;
 use super::create_topics::log_created_topic;
-use super::epoch_groups::shortened;
 use super::quotas::Mutations;
 use super::{Broker, RequestContext, forwarding};
 use crate::cluster::forwarding::Controllers;
@@ -25,10 +26,19 @@ use crate::protocol::{ApiKey, ErrorCode};
 
 /// Whose permissions the controllers of a cluster check.
 #[derive(Debug, Clone, Copy)]
-enum Creator {
-    Client,
-    /// A client needs no permission for the topics of coordinators.
-    Broker,
+enum Creator<'a> {
+    Client(&'a RequestContext),
+    /// A client needs no permission for the topics of coordinators. The request is only for the log.
+    Broker(Option<&'a RequestContext>),
+}
+
+impl fmt::Display for Creator<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Client(context) | Self::Broker(Some(context)) => write!(f, "{context}"),
+            Self::Broker(None) => f.write_str("the broker"),
+        }
+    }
 }
 
 /// The names of topics that could not be created, each with the reason.
@@ -49,14 +59,13 @@ pub(super) struct Creations {
 /// Creates topics. The future completes when this shard knows them, or when the creation has failed.
 async fn create<E: Env>(
     broker: &Broker<E>,
-    context: &RequestContext,
-    creator: Creator,
+    creator: Creator<'_>,
     topics: Vec<NewTopic>,
 ) -> Failures {
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
     let result = match &broker.controllers {
-        Some(controllers) => create_in_cluster(broker, controllers, context, creator, topics).await,
-        None => create_in_single_node(broker, context, topics).await,
+        Some(controllers) => create_in_cluster(broker, controllers, creator, topics).await,
+        None => create_in_single_node(broker, creator, topics).await,
     };
     let failures = result
         .unwrap_or_else(|error| names.into_iter().map(|name| (name, error.clone())).collect());
@@ -73,15 +82,23 @@ pub(super) async fn create_if_missing<E: Env>(
     name: &str,
 ) {
     if broker.image().topics.by_name(name).is_none() {
-        create(broker, context, Creator::Broker, Vec::from_iter(new_topic(broker, name))).await;
+        create(broker, Creator::Broker(Some(context)), vec![new_topic(broker, name)]).await;
     }
+}
+
+/// Creates a topic that the broker itself needs, or returns why it cannot. It is no error if the topic exists.
+pub(super) async fn create_for_broker<E: Env>(
+    broker: &Broker<E>,
+    topic: NewTopic,
+) -> Result<(), String> {
+    let failure = create(broker, Creator::Broker(None), vec![topic]).await.pop();
+    failure.map_or(Ok(()), |(_, reason)| Err(reason))
 }
 
 async fn create_in_cluster<E: Env>(
     broker: &Broker<E>,
     controllers: &Controllers<E>,
-    context: &RequestContext,
-    creator: Creator,
+    creator: Creator<'_>,
     topics: Vec<NewTopic>,
 ) -> Result<Failures, String> {
     let topic = |topic: NewTopic| CreateTopicsRequestTopic {
@@ -102,10 +119,10 @@ async fn create_in_cluster<E: Env>(
     let request = CreateTopicsRequest { topics, ..Default::default() };
     let version = ApiKey::CreateTopics.spec().max;
     let response = match creator {
-        Creator::Client => {
+        Creator::Client(context) => {
             controllers.call_for(&request, version, &context.forwarded_client()).await
         }
-        Creator::Broker => controllers.call(&request).await,
+        Creator::Broker(_) => controllers.call(&request).await,
     };
     let response = response.map_err(|error| error.to_string())?;
     let mut failures = Failures::new();
@@ -113,7 +130,7 @@ async fn create_in_cluster<E: Env>(
         let name = topic.name.as_str();
         match ErrorCode::from_code(topic.error_code) {
             Some(ErrorCode::None) => {
-                tracing::info!(topic = name, requested_by = %context, "topic created on demand");
+                tracing::info!(topic = name, requested_by = %creator, "topic created on demand");
             }
             // Another request has created the topic in the meantime.
             Some(ErrorCode::TopicAlreadyExists) => {}
@@ -129,20 +146,25 @@ async fn create_in_cluster<E: Env>(
 
 async fn create_in_single_node<E: Env>(
     broker: &Broker<E>,
-    context: &RequestContext,
+    creator: Creator<'_>,
     mut topics: Vec<NewTopic>,
 ) -> Result<Failures, String> {
-    let mut mutations = Mutations::new(broker, context, false);
+    let mut mutations = match creator {
+        Creator::Client(context) => Some(Mutations::new(broker, context, false)),
+        Creator::Broker(_) => None,
+    };
     // The client asks again for the topics that exceed its quota.
-    topics.retain(|topic| mutations.admit_creation(topic).is_ok());
+    topics.retain(|topic| mutations.as_mut().is_none_or(|it| it.admit_creation(topic).is_ok()));
     let results = broker.client.call_controller(CreateTopics { topics, validate_only: false });
     let results = results.await;
     let created = results.iter().flatten().filter(|it| it.result.is_ok());
-    mutations.finish(created.map(|it| it.name.as_str()));
+    if let Some(mutations) = mutations {
+        mutations.finish(created.map(|it| it.name.as_str()));
+    }
     let mut failures = Failures::new();
     for created in results.map_err(|error| error.to_string())? {
         match created.result {
-            Ok(topic) => log_created_topic(&created.name, &topic, context),
+            Ok(topic) => log_created_topic(&created.name, &topic, &creator),
             // Another request has created the topic in the meantime.
             Err(ControllerError::TopicExists(_)) => {}
             Err(error) => failures.push((created.name, error.to_string())),
@@ -157,11 +179,7 @@ pub(super) fn create_in_background<E: Env>(
     context: &RequestContext,
     names: BTreeSet<String>,
 ) {
-    start_creation(
-        broker,
-        context,
-        names.iter().filter_map(|name| new_topic(broker, name)).collect(),
-    );
+    start_creation(broker, context, names.iter().map(|name| new_topic(broker, name)).collect());
 }
 
 /// Starts to create topics with the permissions of the client, except those that an earlier request to this shard is creating.
@@ -177,7 +195,7 @@ pub(super) fn start_creation<E: Env>(
     let names: BTreeSet<_> = topics.iter().map(|topic| topic.name.clone()).collect();
     let (creator, context) = (Rc::clone(broker), context.clone());
     broker.client.env().spawn(async move {
-        let failures = create(&creator, &context, Creator::Client, topics).await;
+        let failures = create(&creator, Creator::Client(&context), topics).await;
         let (mut creations, now) = (creator.creations.borrow_mut(), creator.client.env().now());
         creations.running.retain(|name| !names.contains(name));
         creations.failed.retain(|_, (_, until)| now < *until);
@@ -194,31 +212,33 @@ pub(super) fn recent_failure<E: Env>(broker: &Broker<E>, name: &str) -> Option<S
     (broker.client.env().now() < *until).then(|| reason.clone())
 }
 
-/// Returns `None` for internal topics that this broker does not use.
-fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> Option<NewTopic> {
-    if name == CONSUMER_OFFSETS {
-        return Some(consumer_offsets(broker));
-    }
-    if name == TRANSACTION_STATE {
-        let topic = broker.config.transactions.topic;
+/// A topic with the settings that the broker has for its name.
+pub(super) fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
+    let fitted = |topic: InternalTopicConfig| {
         let wanted = u32::from(topic.replication_factor.unsigned_abs());
-        let replication_factor = replication_factor(broker, wanted);
-        let topic = InternalTopicConfig { replication_factor, ..topic };
-        return Some(internal_topics::transaction_state(&topic));
+        InternalTopicConfig { replication_factor: replication_factor(broker, wanted), ..topic }
+    };
+    match name {
+        CONSUMER_OFFSETS => consumer_offsets(broker),
+        TRANSACTION_STATE => {
+            internal_topics::transaction_state(&fitted(broker.config.transactions.topic))
+        }
+        SHARE_GROUP_STATE => internal_topics::share_group_state(&fitted(broker.config.share.topic)),
+        _ => ordinary_topic(broker, name),
     }
-    if is_internal(name) {
-        return None;
-    }
+}
+
+fn ordinary_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
     // As in Kafka, the default of the controllers applies (-1) unless a broker of a cluster has its own.
     let is_own = |name| broker.controllers.is_some() && broker.config.settings.is_explicit(name);
     let partitions = i32::try_from(broker.config.topics.partitions).unwrap_or(i32::MAX);
     let replicas = i16::try_from(broker.config.topics.replication_factor).unwrap_or(i16::MAX);
-    Some(NewTopic {
+    NewTopic {
         name: name.to_owned(),
         partitions: if is_own("num.partitions") { partitions } else { -1 },
         replication_factor: if is_own("default.replication.factor") { replicas } else { -1 },
         ..NewTopic::default()
-    })
+    }
 }
 
 /// The replication factor of an internal topic.

@@ -79,11 +79,15 @@ fn new_topic(topic: &CreateTopicsRequestTopic) -> NewTopic {
     }
 }
 
-pub(super) fn log_created_topic(topic: &str, created: &CreatedTopic, context: &RequestContext) {
+pub(super) fn log_created_topic(
+    topic: &str,
+    created: &CreatedTopic,
+    creator: &dyn std::fmt::Display,
+) {
     let configs = created.configs.iter().map(|(name, value)| format!("{name}={value}"));
     let configs = configs.collect::<Vec<_>>().join(",");
     let partitions = created.partitions;
-    tracing::info!(topic, partitions, configs, requested_by = %context, "topic created");
+    tracing::info!(topic, partitions, configs, requested_by = %creator, "topic created");
 }
 
 fn created_topic<E: Env>(

@@ -1,20 +1,20 @@
 //! FindCoordinator, versions 0 to 6.
 //!
-//! Finds the broker that coordinates a group or a transactional id. The first request creates `__consumer_offsets` or
-//! `__transaction_state`. Kafka responds to it with `COORDINATOR_NOT_AVAILABLE`, so that the client has to retry; this broker waits until
-//! the topic has been created.
-//!
-//! Not supported: share groups. Their coordinators have the error `UNSUPPORTED_VERSION`, so that clients fail immediately instead of
-//! retrying until they time out.
+//! Finds the broker that coordinates a group, a transactional id or a share partition. The first request creates the internal topic of that
+//! kind. Kafka responds to it with `COORDINATOR_NOT_AVAILABLE`, so that the client has to retry; this broker waits until the topic has been
+//! created.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
-use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use millrace_engine::metadata::controller::topic_name::{
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
+use millrace_engine::share::state::ShareKey;
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, auto_create};
-use crate::fanout::{coordinator_partition, transaction_partition};
+use crate::fanout::{coordinator_partition, share_state_partition, transaction_partition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::find_coordinator::{
     FindCoordinatorRequest, FindCoordinatorResponse, FindCoordinatorResponseCoordinator,
@@ -53,11 +53,10 @@ async fn find<E: Env>(
     key_type: i8,
     key: &Str,
 ) -> FindCoordinatorResponseCoordinator {
-    let unsupported = |message| Err(ApiError::with_message(ErrorCode::UnsupportedVersion, message));
     let found = match key_type {
         GROUP => find_group_coordinator(broker, context, key).await,
         TRANSACTION => find_transaction_coordinator(broker, context, key).await,
-        SHARE if context.version() >= 6 => unsupported("Share groups are not supported."),
+        SHARE if context.version() >= 6 => find_share_coordinator(broker, context, key).await,
         _ => {
             let message = format!("The coordinator key type {key_type} is not supported.");
             Err(ApiError::with_message(ErrorCode::InvalidRequest, message))
@@ -93,6 +92,18 @@ async fn find_transaction_coordinator<E: Env>(
     auto_create::create_if_missing(broker, context, TRANSACTION_STATE).await;
     let partition = transaction_partition(&broker.client, id).map(|found| found.partition);
     leader(broker, context, id, TRANSACTION_STATE, partition)
+}
+
+async fn find_share_coordinator<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    text: &Str,
+) -> Result<FindCoordinatorResponseCoordinator, ApiError> {
+    broker.authorize(context, Operation::ClusterAction, Resource::Cluster)?;
+    let key = ShareKey::parse(text).ok_or(ErrorCode::InvalidRequest)?;
+    auto_create::create_if_missing(broker, context, SHARE_GROUP_STATE).await;
+    let partition = share_state_partition(&broker.client, &key).map(|found| found.partition);
+    leader(broker, context, text, SHARE_GROUP_STATE, partition)
 }
 
 /// The leader of the partition that stores `key`.

@@ -15,7 +15,9 @@ use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::call::{
     AlterConfigResult, AlterConfigs, ConfigOp, IncrementalAlterConfigs,
 };
-use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_engine::metadata::controller::topic_name::{
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, SHARE_GROUP_STATE_IS_FIXED,
+};
 use millrace_engine::metadata::controller::{
     Controller, ControllerCall, ControllerReply, ControllerSettings,
 };
@@ -287,14 +289,18 @@ impl Forwarded for CreatePartitionsRequest {
         _broker: &Broker<E>,
         _context: &RequestContext,
     ) -> Option<Rejected<Self>> {
-        self.topics.extract_if(.., |topic| topic.name == CONSUMER_OFFSETS).last()?;
-        let error = ApiError::with_message(
-            ErrorCode::InvalidPartitions,
-            "Partitions cannot be added to __consumer_offsets in a cluster: groups would lose their \
-            offsets when a Kafka broker restarts. Reassign its partitions to spread the load.",
-        );
-        let results = vec![create_partitions::response(CONSUMER_OFFSETS, error)];
-        Some(Rejected {
+        let of_offsets = "Partitions cannot be added to __consumer_offsets in a cluster: groups would lose their \
+            offsets when a Kafka broker restarts. Reassign its partitions to spread the load.";
+        let mut results = Vec::new();
+        for (name, reason) in
+            [(CONSUMER_OFFSETS, of_offsets), (SHARE_GROUP_STATE, SHARE_GROUP_STATE_IS_FIXED)]
+        {
+            if self.topics.extract_if(.., |topic| topic.name == name).count() > 0 {
+                let error = ApiError::with_message(ErrorCode::InvalidPartitions, reason);
+                results.push(create_partitions::response(name, error));
+            }
+        }
+        (!results.is_empty()).then(|| Rejected::<Self> {
             response: CreatePartitionsResponse { results, ..Default::default() },
             is_all: self.topics.is_empty(),
             merge: |others, mut rejected| others.results.append(&mut rejected.results),
@@ -409,7 +415,7 @@ macro_rules! config_requests {
                             resource_name: name.into(),
                         });
                     }
-                    (!responses.is_empty()).then(|| Rejected {
+                    (!responses.is_empty()).then(|| Rejected::<Self> {
                         response: $response { responses, ..Default::default() },
                         is_all: self.resources.is_empty(),
                         merge: |others: &mut $response, mut rejected: $response| others.responses.append(&mut rejected.responses),

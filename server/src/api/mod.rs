@@ -14,9 +14,11 @@ mod auto_create;
 pub mod context;
 mod epoch_groups;
 pub(crate) mod on_controller;
+mod other_shards;
 mod peer;
 mod quotas;
 mod sasl;
+mod share;
 #[cfg(test)]
 pub mod simulated_broker;
 mod stage;
@@ -29,6 +31,7 @@ mod alter_client_quotas;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod alter_replica_log_dirs;
+mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod api_versions;
 mod consumer_group_describe;
@@ -40,6 +43,8 @@ mod create_topics;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
+mod delete_share_group_offsets;
+mod delete_share_group_state;
 mod delete_topics;
 mod describe_acls;
 mod describe_client_quotas;
@@ -50,6 +55,7 @@ mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_share_group_offsets;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod describe_user_scram_credentials;
@@ -62,6 +68,7 @@ mod forwarding;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
+mod initialize_share_group_state;
 mod join_group;
 mod leave_group;
 mod list_config_resources;
@@ -76,10 +83,16 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod read_share_group_state;
+mod read_share_group_state_summary;
 mod remove_raft_voter;
 mod renew_delegation_token;
 mod sasl_authenticate;
 mod sasl_handshake;
+mod share_acknowledge;
+mod share_fetch;
+mod share_group_describe;
+mod share_group_heartbeat;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod sync_group;
@@ -87,6 +100,7 @@ mod txn_offset_commit;
 mod unregister_broker;
 mod unregister_controller;
 mod update_features;
+mod write_share_group_state;
 mod write_txn_markers;
 
 use std::future::Future;
@@ -101,6 +115,7 @@ use millrace_engine::types::Nanos;
 use authorization::{Operation, Permission, ResourceType};
 pub use context::{Broker, RequestContext};
 pub use describe_log_dirs::disk_space;
+pub use other_shards::serve_other_shards;
 pub use peer::{Peer, Principal};
 pub use quotas::Rate;
 use quotas::RequestTimer;
@@ -125,10 +140,21 @@ pub enum Outcome {
     Produced(Frame, ProduceTrace),
     /// The response to a Fetch request. The reservation covers its records until they have been sent.
     Fetched(Frame, FetchTrace, Reservation),
+    /// The same for a ShareFetch request.
+    Acquired(Frame, Reservation),
     /// The client does not expect a response: Produce with `acks=0`.
     NoResponse,
     /// The connection must be closed.
     Close(RequestError),
+}
+
+impl Outcome {
+    fn holding(self, memory: Reservation) -> Self {
+        match self {
+            Self::Response(frame) => Self::Acquired(frame, memory),
+            other => other,
+        }
+    }
 }
 
 /// A request in progress. Requests advance only while they are polled, except that the batches of a Produce
@@ -196,7 +222,7 @@ pub enum RequestError {
 macro_rules! served {
     (
         { $($own_dispatch:ident [$($own_operation:ident $own_resource:ident),*],)* }
-        $($module:ident $request:ident [$($operation:ident $resource:ident),*],)*
+        $($module:ident $request:ident [$($operation:ident $resource:ident),*] $($memory:ident)?,)*
     ) => {
         /// The APIs that the broker serves, in the order of their keys.
         pub const SERVED: &[ApiKey] =
@@ -217,8 +243,9 @@ macro_rules! served {
                 if api == messages::$request::API {
                     let request: messages::$request = decode_body(&context.header, reader)?;
                     return Ok(Box::pin(async move {
-                        let response = $module::handle(&broker, &context, request).await;
-                        respond::<E, messages::$request>(&broker, &context, response)
+                        $(let mut $memory = consumer_memory(&broker, &context);)?
+                        let response = $module::handle(&broker, &context, request $(, &mut $memory)?).await;
+                        respond::<E, messages::$request>(&broker, &context, response)$(.holding($memory))?
                     }));
                 }
             )*
@@ -228,7 +255,7 @@ macro_rules! served {
 }
 
 // Handler module, request type, and the permissions that the handler checks. They are those of Kafka. If an
-// operation on the cluster can replace one on every topic or group, both are listed.
+// operation on the cluster can replace one on every topic or group, both are listed. A handler that returns records takes `memory` for them.
 served! {
     {
         Produce [Write Topic, Write TransactionalId],
@@ -238,7 +265,7 @@ served! {
     metadata MetadataRequest [Describe Topic, Create Topic, Create Cluster, Describe Cluster],
     offset_commit OffsetCommitRequest [Read Group, Read Topic],
     offset_fetch OffsetFetchRequest [Describe Group, Describe Topic],
-    find_coordinator FindCoordinatorRequest [Describe Group, Describe TransactionalId],
+    find_coordinator FindCoordinatorRequest [Describe Group, Describe TransactionalId, ClusterAction Cluster],
     join_group JoinGroupRequest [Read Group],
     heartbeat HeartbeatRequest [Read Group],
     leave_group LeaveGroupRequest [Read Group],
@@ -295,11 +322,23 @@ served! {
     consumer_group_describe ConsumerGroupDescribeRequest [Describe Group, Describe Topic],
     list_config_resources ListConfigResourcesRequest [DescribeConfigs Cluster],
     describe_topic_partitions DescribeTopicPartitionsRequest [Describe Topic],
+    share_group_heartbeat ShareGroupHeartbeatRequest [Read Group, Describe Topic],
+    share_group_describe ShareGroupDescribeRequest [Describe Group, Describe Topic],
+    share_fetch ShareFetchRequest [Read Group, Read Topic] memory,
+    share_acknowledge ShareAcknowledgeRequest [Read Group, Read Topic],
     add_raft_voter AddRaftVoterRequest [Alter Cluster],
     remove_raft_voter RemoveRaftVoterRequest [Alter Cluster],
+    initialize_share_group_state InitializeShareGroupStateRequest [ClusterAction Cluster],
+    read_share_group_state ReadShareGroupStateRequest [ClusterAction Cluster],
+    write_share_group_state WriteShareGroupStateRequest [ClusterAction Cluster],
+    delete_share_group_state DeleteShareGroupStateRequest [ClusterAction Cluster],
+    read_share_group_state_summary ReadShareGroupStateSummaryRequest [ClusterAction Cluster],
     streams_group_heartbeat StreamsGroupHeartbeatRequest
         [Read Group, Describe Topic, Create Topic, Create Cluster],
     streams_group_describe StreamsGroupDescribeRequest [Describe Group, Describe Topic],
+    describe_share_group_offsets DescribeShareGroupOffsetsRequest [Describe Group, Describe Topic],
+    alter_share_group_offsets AlterShareGroupOffsetsRequest [Read Group, Read Topic],
+    delete_share_group_offsets DeleteShareGroupOffsetsRequest [Delete Group, Read Topic],
     unregister_controller UnregisterControllerRequest [Alter Cluster],
 }
 
@@ -426,12 +465,10 @@ fn fetch<E: Env>(
     let request: FetchRequest = decode_body(&context.header, reader)?;
     let timer = RequestTimer::start(&broker, &context, is_follower(&request));
     Ok(timer.measure(Box::pin(async move {
-        let budget = match context.peer.is_reading.get() {
-            _ if is_follower(&request) => broker.response_memory.followers(),
-            true => broker.response_memory.active_readers(),
-            false => broker.response_memory.unproven_readers(),
+        let mut memory = match is_follower(&request) {
+            true => broker.response_memory.followers().reservation(),
+            false => consumer_memory(&broker, &context),
         };
-        let mut memory = budget.reservation();
         let (mut response, times) = fetch::handle(&broker, &context, request, &mut memory).await;
         response.throttle_time_ms = context.peer.throttle.take_ms();
         match (encode_response::<FetchRequest>(&broker.metrics, &context.header, &response), times)
@@ -442,6 +479,14 @@ fn fetch<E: Env>(
             (outcome, _) => outcome,
         }
     })))
+}
+
+/// An empty reservation for the records of a consumer.
+fn consumer_memory<E: Env>(broker: &Broker<E>, context: &RequestContext) -> Reservation {
+    match context.peer.is_reading.get() {
+        true => broker.response_memory.active_readers().reservation(),
+        false => broker.response_memory.unproven_readers().reservation(),
+    }
 }
 
 /// Decodes a request body. Like Kafka, it ignores bytes that follow the body.

@@ -31,6 +31,11 @@ pub trait BatchedRequest: Request + Sized + 'static {
     /// The key of an item.
     fn key(item: &Self::Item) -> Self::Key;
 
+    /// Whether an item can be in one request with these.
+    fn can_join(_items: &[Self::Item], _item: &Self::Item) -> bool {
+        true
+    }
+
     /// The request with these items.
     fn with_items(items: Vec<Self::Item>) -> Self;
 
@@ -97,7 +102,7 @@ impl<R: BatchedRequest> Queue<R> {
     fn next_batch(&self) -> (Vec<R::Item>, ResultSlots<R>) {
         let (mut items, mut slots) = (Vec::new(), BTreeMap::new());
         for (item, slot) in self.items.take() {
-            let has_room = items.len() < QUEUED_REQUEST_ITEMS_MAX;
+            let has_room = items.len() < QUEUED_REQUEST_ITEMS_MAX && R::can_join(&items, &item);
             match slots.entry(R::key(&item)) {
                 _ if slot.strong_count() == 0 => {}
                 Entry::Vacant(entry) if has_room => {
@@ -141,7 +146,7 @@ impl<E: Env> Sender<E> {
             };
             if let (Err(error), false) = (&results, has_failed) {
                 tracing::warn!(broker = self.node, api = %R::API, %error,
-                    "a request to another broker failed: transactions wait until it answers");
+                    "a request to another broker failed: transactions and share groups wait until it answers");
             }
             has_failed = results.is_err();
             for (key, result) in results.into_iter().flatten() {

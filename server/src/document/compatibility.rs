@@ -22,7 +22,8 @@ const ACLS: &str =
 const NO_TOKENS: &str =
     "the response is that of a plaintext listener, where tokens are not allowed";
 const QUORUM: &str = "a single node returns `UNSUPPORTED_VERSION`, like a static quorum of Kafka";
-const SHARE: &str = "share groups are not implemented yet";
+const SHARE_STATE: &str =
+    "a repeated partition, and impossible offsets or states, get `INVALID_REQUEST`";
 const TELEMETRY: &str =
     "as in Kafka without a telemetry reporter, which does not announce these APIs either";
 
@@ -43,7 +44,7 @@ kafka_apis! {
     3 Metadata 0 13 "";
     8 OffsetCommit 2 10 "";
     9 OffsetFetch 1 10 "all offsets of a group are returned once, however often they are requested";
-    10 FindCoordinator 0 6 "groups and transactions; if a request creates their internal topic, the response waits for it";
+    10 FindCoordinator 0 6 "if a request creates an internal topic, the response waits for it";
     11 JoinGroup 0 9 "";
     12 Heartbeat 0 4 "";
     13 LeaveGroup 0 5 "";
@@ -70,7 +71,7 @@ kafka_apis! {
     34 AlterReplicaLogDirs 1 2 "";
     35 DescribeLogDirs 1 5 "";
     36 SaslAuthenticate 0 2 "SCRAM answers an unknown user with a made-up salt, and rejects it at the next step";
-    37 CreatePartitions 0 3 "not for `__consumer_offsets` in a cluster";
+    37 CreatePartitions 0 3 "not for `__share_group_state`, nor for `__consumer_offsets` in a cluster";
     38 CreateDelegationToken 1 3 NO_TOKENS;
     39 RenewDelegationToken 1 2 NO_TOKENS;
     40 ExpireDelegationToken 1 2 NO_TOKENS;
@@ -98,22 +99,22 @@ kafka_apis! {
     72 PushTelemetry 0 0 TELEMETRY;
     74 ListConfigResources 0 1 "";
     75 DescribeTopicPartitions 0 0 "";
-    76 ShareGroupHeartbeat 1 1 SHARE;
-    77 ShareGroupDescribe 1 1 SHARE;
-    78 ShareFetch 1 2 SHARE;
-    79 ShareAcknowledge 1 2 SHARE;
+    76 ShareGroupHeartbeat 1 1 "`latest` is resolved when a group first subscribes to a topic, and the response waits up to 2 s for its partitions";
+    77 ShareGroupDescribe 1 1 "a group that is named twice is described once";
+    78 ShareFetch 1 2 "";
+    79 ShareAcknowledge 1 2 "";
     80 AddRaftVoter 0 1 QUORUM;
     81 RemoveRaftVoter 0 0 QUORUM;
-    83 InitializeShareGroupState 0 0 SHARE;
-    84 ReadShareGroupState 0 0 SHARE;
-    85 WriteShareGroupState 0 1 SHARE;
-    86 DeleteShareGroupState 0 0 SHARE;
-    87 ReadShareGroupStateSummary 0 1 SHARE;
+    83 InitializeShareGroupState 0 0 SHARE_STATE;
+    84 ReadShareGroupState 0 0 SHARE_STATE;
+    85 WriteShareGroupState 0 1 SHARE_STATE;
+    86 DeleteShareGroupState 0 0 SHARE_STATE;
+    87 ReadShareGroupStateSummary 0 1 SHARE_STATE;
     88 StreamsGroupHeartbeat 0 1 "a group without members accepts another topology";
     89 StreamsGroupDescribe 0 1 "a group that is named twice is described once";
-    90 DescribeShareGroupOffsets 0 1 SHARE;
-    91 AlterShareGroupOffsets 0 0 SHARE;
-    92 DeleteShareGroupOffsets 0 0 SHARE;
+    90 DescribeShareGroupOffsets 0 1 "lag is never negative; a partition has an error if its share coordinator does not answer";
+    91 AlterShareGroupOffsets 0 0 "an offset beyond the high watermark gets `OFFSET_OUT_OF_RANGE`";
+    92 DeleteShareGroupOffsets 0 0 "";
     93 StreamsGroupTopologyDescriptionUpdate 0 0 "clients use it only if the broker has a plug-in for descriptions of topologies";
     94 UnregisterController 0 0 "in a cluster, only with controllers of Kafka 4.4";
 }
@@ -172,8 +173,8 @@ const TOOLS: &str = "
 | tool | supported |
 |--|--|
 | `kafka-topics` | everything |
-| `kafka-console-producer`, `kafka-console-consumer` | everything |
-| `kafka-consumer-groups`, `kafka-streams-groups` | everything: list, describe (offsets, members, state), reset and delete offsets, delete |
+| `kafka-console-producer`, `kafka-console-consumer`, `kafka-console-share-consumer` | everything |
+| `kafka-consumer-groups`, `kafka-share-groups`, `kafka-streams-groups` | everything: list, describe (offsets, members, state), reset and delete offsets, delete |
 | `kafka-groups` | list |
 | `kafka-configs` | everything for topics, brokers, groups, client metrics, users, clients, IP addresses and [loggers](metrics.md#log) |
 | `kafka-get-offsets`, `kafka-delete-records`, `kafka-log-dirs` | everything |
@@ -185,7 +186,6 @@ const TOOLS: &str = "
 | `kafka-delegation-tokens` | the same error as from a Kafka broker without delegation tokens |
 | `kafka-client-metrics` | everything; subscriptions are stored, but the broker does not ask clients for metrics |
 | `kafka-broker-api-versions`, `kafka-dump-log` and the performance tools | everything |
-| `kafka-share-groups`, `kafka-streams-groups` | nothing yet |
 ";
 
 /// The content of `docs/reference/apis.md`.

@@ -484,6 +484,7 @@ fn fuzz_groups(input: &[u8]) {
     let value = (!value.is_empty()).then_some(&value);
     drop(decode(Some(&key), value));
     // The key of a transactional id is a prefix of that of an offset in its oldest version.
+    drop(millrace_engine::share::coordinator::record::decode(Some(&key), value.map(|it| &it[..])));
     drop(millrace_engine::transaction::record::decode(&key, value.map(|value| &value[..])));
 }
 

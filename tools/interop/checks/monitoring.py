@@ -100,6 +100,21 @@ def create_activity(context, broker):
         expect(future.exception(30) is not None, "deleting a missing topic did not fail")
 
 
+def take_from_queue(context):
+    """Returns a share consumer that holds a record."""
+    from confluent_kafka import ShareConsumer
+    confluent.create(context, "queue")
+    worker = ShareConsumer({"bootstrap.servers": context.bootstrap, "group.id": "workers", **confluent.QUIET})
+    worker.subscribe(["queue"])
+
+    def receive():
+        confluent.produce(context, "queue", [(0, b"job")])
+        return list(worker.poll(0.5))
+
+    confluent.until(receive, "the share consumer gets no record", seconds=60)
+    return worker
+
+
 @check("monitoring: the alerts pass their tests", needs=("prometheus",), **ONLY)
 def alert_tests(_context):
     run([prometheus_command("promtool"), "check", "rules", FILES / "alerts.yml"])
@@ -129,9 +144,11 @@ def real_metrics(context):
     broker.overrides |= {"process.roles": "broker,controller", "node.id": 1, "millrace.controller.quorum.enable": "true",
                          "listeners": f"PLAINTEXT://{broker.bootstrap},CONTROLLER://{controller}",
                          "controller.listener.names": "CONTROLLER", "controller.quorum.voters": f"1@{controller}",
-                         "offsets.topic.replication.factor": 1}
+                         "offsets.topic.replication.factor": 1, "share.coordinator.state.topic.replication.factor": 1,
+                         "share.coordinator.state.topic.num.partitions": 2}
     with broker, Prometheus(context.work, admin_port) as prometheus:
         create_activity(context, broker)
+        worker = take_from_queue(context)
 
         def rules():
             return [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
@@ -157,6 +174,9 @@ def real_metrics(context):
         expect(lag and lag[0]["value"][1] == "6", f"the group has read 4 of 10 records, but its lag is {lag}")
         age = prometheus.query(f"kafka_consumergroup_lag_seconds{labels}")
         expect(age and 0 < float(age[0]["value"][1]) < 600, f"age of the oldest unread record: {age}")
+        worker.close()
+        confluent.produce(context, "queue", [(0, b"job")] * 500)
+        wait_for_results('millrace_sharegroup_backlog{sharegroup="workers",topic="queue",partition="0"} >= 500')
         firing = prometheus.query('ALERTS{alertstate="firing"}')
         expect(not firing, f"alerts of a healthy broker: {firing}")
 

@@ -5,10 +5,12 @@
 //! 1. The checkpoint files come first, so that none of their offsets is beyond the end of a copied log.
 //! 2. `__transaction_state` is the first topic. A transaction is decided after its records and offsets were acknowledged.
 //! 3. `__consumer_offsets` precedes the other partitions. An offset is committed after its records were acknowledged.
-//! 4. The metadata come last, so that they have every topic, leader epoch and producer id that the logs contain.
-//! 5. Transactions that step 2 has not found decided are aborted in the copy.
+//! 4. `__share_group_state` is next. A group counts a share partition as initialized after its state was stored, and a record counts as
+//!    finished after it and its dead letter were acknowledged.
+//! 5. The metadata come last, so that they have every topic, leader epoch and producer id that the logs contain.
+//! 6. Transactions that step 2 has not found decided are aborted in the copy.
 //!
-//! Steps 2 to 4 read the write-ahead log before the segments. A WAL file is recycled only when the segments have its records, so one of
+//! Steps 2 to 5 read the write-ahead log before the segments. A WAL file is recycled only when the segments have its records, so one of
 //! the two reads finds each record.
 
 pub mod command;
@@ -20,6 +22,7 @@ mod open_log;
 mod output;
 mod redo;
 mod restore;
+mod share_state;
 mod source;
 mod target;
 mod transactions;
@@ -31,7 +34,9 @@ use std::time::Duration;
 
 use millrace_engine::log::file_names::{METADATA_TOPIC, PartitionDirectoryName};
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
-use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use millrace_engine::metadata::controller::topic_name::{
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 use millrace_engine::types::{TimestampMs, TopicPartition};
 use rustix::process::{Resource, getrlimit};
 
@@ -145,9 +150,9 @@ impl Backup<'_> {
             }
         }
         let time_ms = self.copy_decisions()?;
-        self.copy_topics(|topic| topic == CONSUMER_OFFSETS)?;
+        self.copy_groups()?;
         self.copy_topics(|it| {
-            ![TRANSACTION_STATE, CONSUMER_OFFSETS, METADATA_TOPIC].contains(&it)
+            ![TRANSACTION_STATE, CONSUMER_OFFSETS, SHARE_GROUP_STATE, METADATA_TOPIC].contains(&it)
         })?;
         self.copy_metadata()?;
         // The cut would abort transactions that were committed before the backup.
@@ -183,9 +188,7 @@ impl Backup<'_> {
     fn copy_decisions(&mut self) -> io::Result<TimestampMs> {
         self.copy_topics(|topic| topic == TRANSACTION_STATE)?;
         let time_ms = self.latest_ms;
-        for dir in manifest::partition_dirs(self.output.written().1).into_keys() {
-            self.remove(&dir)?;
-        }
+        self.remove_partitions(|name| name.topic == TRANSACTION_STATE)?;
         output::sleep(TIMESTAMP_STEP);
         self.copy_topics(|topic| topic == TRANSACTION_STATE)?;
         self.lacks_decisions = !self.problems.is_empty();
@@ -194,10 +197,19 @@ impl Backup<'_> {
 
     /// Copies the partitions of some topics with at least the records that are acknowledged by now.
     fn copy_topics(&mut self, is_wanted: impl Fn(&str) -> bool) -> io::Result<()> {
+        self.copy_partitions(self.partitions_of(is_wanted)?)
+    }
+
+    /// The names of the broker's partitions of some topics.
+    fn partitions_of(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<BTreeSet<String>> {
         let mut names = self.source.partition_names()?;
         names.retain(|name| {
             PartitionDirectoryName::parse(name).is_some_and(|it| is_wanted(&it.topic))
         });
+        Ok(names)
+    }
+
+    fn copy_partitions(&mut self, mut names: BTreeSet<String>) -> io::Result<()> {
         let mut ids = BTreeSet::new();
         for name in &names {
             ids.extend(self.source.ids_of(name)?);
@@ -268,6 +280,15 @@ impl Backup<'_> {
             return Ok(());
         }
         Err(changes_too_fast(name))
+    }
+
+    /// Removes partitions from the backup, so that they can be copied again.
+    fn remove_partitions(
+        &mut self,
+        is_removed: impl Fn(&PartitionDirectoryName) -> bool,
+    ) -> io::Result<()> {
+        let dirs = manifest::partition_dirs(self.output.written().1);
+        dirs.iter().filter(|(_, name)| is_removed(name)).try_for_each(|(dir, _)| self.remove(dir))
     }
 
     /// Removes a partition's directory from the backup.

@@ -139,7 +139,10 @@ fn is_at(file: Option<&File>, path: &Path) -> io::Result<bool> {
 }
 
 /// The segments that remain when a pending change is complete. None if the directory is gone.
-fn list_segments(dir: &Path, change: Option<LogChange>) -> io::Result<Option<BTreeSet<Offset>>> {
+pub(super) fn list_segments(
+    dir: &Path,
+    change: Option<LogChange>,
+) -> io::Result<Option<BTreeSet<Offset>>> {
     let names = match list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         listed => listed?,

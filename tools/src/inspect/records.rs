@@ -12,6 +12,7 @@ use millrace_engine::metadata::record::MetadataRecord;
 use millrace_engine::record::batches::RecordBatch;
 use millrace_engine::record::control::ControlRecord;
 use millrace_engine::record::records::Record;
+use millrace_engine::share::coordinator::record as share_record;
 use millrace_engine::transaction::record as transaction_record;
 
 use crate::quantity::quantity;
@@ -43,6 +44,7 @@ pub(super) fn print(batch: &ScannedBatch<'_>, topic: &str, out: &mut dyn Write) 
                 METADATA_TOPIC => format_metadata_record(&record),
                 "__consumer_offsets" => format_group_record(&record),
                 "__transaction_state" => format_transaction_record(&record),
+                "__share_group_state" => format_share_record(&record),
                 _ => format_copied_secret(&record).unwrap_or_else(|| format_record(&record)),
             }
         };
@@ -101,6 +103,13 @@ fn format_transaction_record(record: &Record<'_>) -> String {
     match transaction_record::decode(record.key.unwrap_or_default(), record.value) {
         Ok(record) => format!("{record:?}"),
         Err(error) => error.to_string(),
+    }
+}
+
+fn format_share_record(record: &Record<'_>) -> String {
+    match share_record::decode(record.key, record.value) {
+        Some(record) => format!("{record:?}"),
+        None => format!("a malformed record: {}", format_record(record)),
     }
 }
 

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod backup;
+mod backup_share_state;
 mod backup_transactions;
 mod compare;
 mod formats;

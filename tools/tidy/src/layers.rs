@@ -72,6 +72,7 @@ pub const ENGINE: &[Layer] = &[
         &["codec", "coordinator", "limits", "metadata", "record", "text", "typed_call", "types"],
         &[],
     ),
+    layer("share", &["codec", "coordinator", "limits", "metadata", "record", "types"], &[]),
     layer(
         "transaction",
         &["codec", "coordinator", "limits", "metadata", "record", "typed_call", "types"],
@@ -95,6 +96,7 @@ pub const ENGINE: &[Layer] = &[
             "metadata",
             "partition",
             "record",
+            "share",
             "topic_config",
             "transaction",
             "typed_call",
@@ -192,6 +194,7 @@ pub const ENGINE: &[Layer] = &[
 /// Modules of the engine without `async` and I/O. The table above already excludes imports of `io`
 /// and `job`.
 pub const PURE: &[&str] = &[
+    "share",
     "transaction",
     "typed_call",
     "limits",
@@ -218,7 +221,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "error_mapping",
         &["protocol"],
-        &["group", "metadata", "partition", "record", "shard", "transaction"],
+        &["group", "metadata", "partition", "record", "shard", "share", "transaction"],
     ),
     layer("handshake_memory", &["event", "limits", "memory_budget"], &["io", "types"]),
     layer("tls_stream", &["event", "handshake_memory", "limits", "memory_budget", "tls"], &["io"]),
@@ -266,7 +269,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "fanout",
         &["error_mapping", "protocol"],
-        &["rpc", "group", "io", "metadata", "shard", "transaction", "typed_call", "types"],
+        &["rpc", "group", "io", "metadata", "shard", "share", "transaction", "typed_call", "types"],
     ),
     layer(
         "api",
@@ -301,6 +304,7 @@ pub const SERVER: &[Layer] = &[
             "partition",
             "record",
             "shard",
+            "share",
             "text",
             "topic_config",
             "transaction",
@@ -340,7 +344,7 @@ pub const SERVER: &[Layer] = &[
             "stages",
             "tls",
         ],
-        &["boot", "group", "io", "shard", "text", "metadata", "types"],
+        &["boot", "group", "io", "shard", "share", "text", "metadata", "types"],
     ),
     // Generates documents from tables in the code.
     layer(

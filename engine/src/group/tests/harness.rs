@@ -91,6 +91,7 @@ impl Harness {
                     Some((_, replies)) => replies.push((token, reply)),
                     None => self.deliver(token, reply),
                 },
+                Action::DeleteBefore(_) => panic!("the group coordinator deletes nothing"),
                 Action::Send { .. } => panic!("the group coordinator sends nothing"),
             }
         }

@@ -7,6 +7,7 @@ use super::call::NewPartitions;
 use super::create_topics::no_leader_error;
 use super::error::ControllerError;
 use super::offsets_topic::OffsetsTopic;
+use super::topic_name::{SHARE_GROUP_STATE, SHARE_GROUP_STATE_IS_FIXED};
 use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment};
 use crate::metadata::placement::LogDirLoads;
@@ -60,6 +61,9 @@ impl Controller {
                 "The topic {} currently has {count} partition(s); {} would not be an increase.",
                 requested.name, requested.count
             )));
+        }
+        if requested.name == SHARE_GROUP_STATE {
+            return Err(ControllerError::InvalidPartitions(SHARE_GROUP_STATE_IS_FIXED.to_owned()));
         }
         let additional = requested.count - count;
         if i64::from(additional) > CALL_PARTITIONS_MAX {

@@ -58,6 +58,7 @@ pub fn transaction_state(topic: &InternalTopicConfig) -> NewTopic {
 pub fn share_group_state(topic: &InternalTopicConfig) -> NewTopic {
     let configs = [
         ("cleanup.policy", "delete".to_owned()),
+        ("compression.type", "producer".to_owned()),
         ("min.insync.replicas", topic.min_insync_replicas.to_string()),
         ("retention.ms", "-1".to_owned()),
         ("segment.bytes", topic.segment_bytes.to_string()),

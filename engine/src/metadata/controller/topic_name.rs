@@ -9,6 +9,9 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic of the progress of share groups (KIP-932).
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// Why that topic keeps its size: the number of partitions determines where a state is stored.
+pub const SHARE_GROUP_STATE_IS_FIXED: &str = "Partitions cannot be added to __share_group_state: share groups would lose \
+    their progress. Reassign its partitions to spread the load.";
 /// The name of the metadata log, which no topic can have.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 

@@ -2,10 +2,15 @@
 
 use crate::coordinator::{Coordinator, CoordinatorRuntime, LoadId};
 use crate::group::GroupCoordinator;
-use crate::metadata::controller::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use crate::metadata::controller::topic_name::{
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 use crate::shard::ShardSettings;
-use crate::shard::call::{CallGroup, CallTransaction, Caller, CoordinatorError, ReplyTo};
+use crate::shard::call::{
+    CallGroup, CallShare, CallTransaction, Caller, CoordinatorError, ReplyTo,
+};
 use crate::shard::event::Effect;
+use crate::share::coordinator::ShareCoordinator;
 use crate::transaction::TransactionCoordinator;
 use crate::types::TopicPartition;
 
@@ -14,15 +19,16 @@ pub type GroupCoordinators = CoordinatorRuntime<GroupCoordinator>;
 
 /// One runtime for each kind. A runtime ignores the events of partitions that it does not host.
 #[derive(Debug, Default)]
-pub(super) struct Runtimes {
+pub(in crate::shard) struct Runtimes {
     pub(super) groups: GroupCoordinators,
     pub(super) transactions: CoordinatorRuntime<TransactionCoordinator>,
+    pub(super) shares: CoordinatorRuntime<ShareCoordinator>,
 }
 
 /// Evaluates an expression for the runtime of each kind, and returns an array of the results.
 macro_rules! each_runtime {
     ($runtimes:expr, |$runtime:ident| $body:expr) => {{
-        let Runtimes { groups, transactions } = $runtimes;
+        let Runtimes { groups, transactions, shares } = $runtimes;
         [
             {
                 let $runtime = groups;
@@ -30,6 +36,10 @@ macro_rules! each_runtime {
             },
             {
                 let $runtime = transactions;
+                $body
+            },
+            {
+                let $runtime = shares;
                 $body
             },
         ]
@@ -41,13 +51,16 @@ macro_rules! update_runtimes {
     ($shard:expr, $now:expr, $effects:expr, $update:expr) => {{
         $shard.update_runtime::<GroupCoordinator>($now, $effects, $update);
         $shard.update_runtime::<TransactionCoordinator>($now, $effects, $update);
+        $shard.update_runtime::<ShareCoordinator>($now, $effects, $update);
     }};
 }
 
 pub(super) use {each_runtime, update_runtimes};
 
 /// A coordinator that the shard hosts.
-pub(super) trait Kind: Coordinator<Call: Send> + Sized + 'static {
+pub(in crate::shard) trait Kind:
+    Coordinator<Call: Send> + Sized + 'static
+{
     fn runtime(runtimes: &mut Runtimes) -> &mut CoordinatorRuntime<Self>;
 
     fn reply(caller: Caller, result: Result<Self::Reply, CoordinatorError>) -> Effect;
@@ -73,6 +86,26 @@ impl Kind for TransactionCoordinator {
     }
 }
 
+impl Kind for ShareCoordinator {
+    fn runtime(runtimes: &mut Runtimes) -> &mut CoordinatorRuntime<Self> {
+        &mut runtimes.shares
+    }
+
+    fn reply(caller: Caller, result: Result<Self::Reply, CoordinatorError>) -> Effect {
+        ReplyTo::<CallShare>::new(caller).with(result)
+    }
+}
+
+impl ShardSettings {
+    /// How long the calls to the coordinators of a topic wait for followers.
+    pub(in crate::shard) fn commit_timeout_ms(&self, topic: &str) -> u64 {
+        match topic {
+            SHARE_GROUP_STATE => self.share.write_timeout_ms,
+            _ => self.group.commit_timeout_ms,
+        }
+    }
+}
+
 impl Runtimes {
     /// Hosts a new coordinator, if the partitions of `topic` are the logs of coordinators.
     pub(super) fn load(
@@ -86,6 +119,7 @@ impl Runtimes {
             TRANSACTION_STATE => {
                 self.transactions.load(id, TransactionCoordinator::new(settings.transaction, id))
             }
+            SHARE_GROUP_STATE => self.shares.load(id, ShareCoordinator::new(settings.share)),
             _ => return None,
         })
     }

@@ -23,10 +23,11 @@ use crate::partition::Partition;
 use crate::partition::append::produce_rules;
 use crate::record::batch::BatchHeader;
 use crate::record::control::EndTransactionMarker;
-use crate::shard::call::{CallGroup, CallTransaction, Caller, CoordinatorError};
+use crate::shard::call::{CallGroup, Caller, CoordinatorError};
 use crate::shard::event::{Effect, Job, StorageError};
 use crate::shard::opening::QueuedItem;
 use crate::shard::{PartitionState, PendingAppend, Shard};
+use crate::share::coordinator::ShareCoordinator;
 use crate::transaction::{TransactionCoordinator, TransactionStats};
 use crate::types::{Clock, Nanos, ShardId, TopicPartition};
 
@@ -53,6 +54,14 @@ impl Coordinators {
         first: Option<TopicPartition>,
     ) -> impl Iterator<Item = (TopicPartition, &GroupCoordinator)> {
         self.runtimes.groups.loaded_from(first)
+    }
+
+    /// The share coordinators that are loaded, from that of partition `first` on.
+    pub fn shares_from(
+        &self,
+        first: Option<TopicPartition>,
+    ) -> impl Iterator<Item = (TopicPartition, &ShareCoordinator)> {
+        self.runtimes.shares.loaded_from(first)
     }
 
     /// The transactions of all coordinators that are loaded.
@@ -160,10 +169,14 @@ impl Shard {
         let Some(load) = self.coordinators.runtimes.current_load(id) else { return };
         let Entry::Vacant(read) = self.coordinators.reads.entry(id) else { return };
         read.insert(load);
-        let sealed = partition.sealed().iter().map(|segment| (segment.base_offset, segment.bytes));
+        // Segments that have been pruned may be deleted during the read.
+        let start = partition.offsets.log_start();
+        let kept = || partition.open_segments().filter(move |open| open.next_offset > start);
+        let sealed = partition.sealed().iter().filter(|segment| segment.next_offset > start);
+        let sealed = sealed.map(|segment| (segment.base_offset, segment.bytes));
         // A replica that becomes the leader has batches that are only in memory.
-        let open = partition.open_segments().map(|open| (open.base_offset, open.tail.start()));
-        let recent = partition.open_segments().filter_map(|open| {
+        let open = kept().map(|open| (open.base_offset, open.tail.start()));
+        let recent = kept().filter_map(|open| {
             let slices = open.tail.slices(open.tail.start(), open.tail.end());
             (!slices.is_empty()).then(|| (open.base_offset, slices.concat().into()))
         });
@@ -188,6 +201,7 @@ impl Shard {
             groups.set_assignment_intervals_ms(
                 self.dynamic_settings.assignment_interval_ms,
                 self.dynamic_settings.streams_assignment_interval_ms,
+                self.dynamic_settings.share_assignment_interval_ms,
             );
         }
     }
@@ -270,17 +284,7 @@ impl Shard {
         self.call_coordinator::<GroupCoordinator>(now, caller, partition, call.call, effects);
     }
 
-    pub(super) fn on_transaction_call(
-        &mut self,
-        now: Clock,
-        caller: Caller,
-        CallTransaction { partition, call }: CallTransaction,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.call_coordinator::<TransactionCoordinator>(now, caller, partition, call, effects);
-    }
-
-    fn call_coordinator<C: Kind>(
+    pub(super) fn call_coordinator<C: Kind>(
         &mut self,
         now: Clock,
         caller: Caller,
@@ -350,7 +354,8 @@ impl Shard {
         id: TopicPartition,
         effects: &mut Vec<Effect>,
     ) {
-        let timeout_ms = self.settings.group.commit_timeout_ms;
+        let Some(partition) = self.partition(id) else { return };
+        let timeout_ms = self.settings.commit_timeout_ms(&partition.topic);
         update_runtimes!(self, now, effects, |runtime, operations| {
             runtime.time_out(now, id, timeout_ms, operations);
         });
@@ -404,6 +409,9 @@ impl Shard {
                     self.append_internal(now, partition, &batch, pending);
                 }
                 Operation::Send { id, markers } => effects.push(Effect::Send { id, markers }),
+                Operation::DeleteBefore(id, offset) => {
+                    self.advance_log_start(now, id, offset, effects)
+                }
             }
         }
     }
@@ -421,8 +429,8 @@ impl Shard {
             self.memory.track(partition, |log| log.append_internal(&self.pool, now, batch));
         partition.acks.wait_for_all(admitted.end, pending);
         if partition.followers().is_some() {
-            self.in_sync
-                .expect_timeout(now.monotonic.plus_ms(self.settings.group.commit_timeout_ms));
+            let timeout_ms = self.settings.commit_timeout_ms(&partition.topic);
+            self.in_sync.expect_timeout(now.monotonic.plus_ms(timeout_ms));
         }
         self.commits.note_appends(partition);
     }

@@ -400,11 +400,11 @@ impl Shard {
 
     fn time_out_appends(&mut self, now: Clock, effects: &mut Vec<Effect>) {
         self.in_sync.next_timeout = None;
-        let commit_timeout_ms = self.settings.group.commit_timeout_ms;
         for id in self.partitions_with_followers() {
             self.fail_expired_appends(now, id, effects);
             self.time_out_coordinator_calls(now, id, effects);
             let Some(partition) = self.partition(id) else { continue };
+            let commit_timeout_ms = self.settings.commit_timeout_ms(&partition.topic);
             let deadline = |waiter: &PendingAppend| match waiter {
                 PendingAppend::Produce { deadline, .. } => *deadline,
                 // The next calls of a coordinator may have been made since the last check.

@@ -364,15 +364,26 @@ impl Shard {
     /// Takes over the log start offset of the leader, as far as the log is durable. The leader reports it only when it changes or comes
     /// with records, so this is repeated when those are durable.
     fn follow_log_start(&mut self, now: Clock, id: TopicPartition, effects: &mut Vec<Effect>) {
+        let Some(partition) = self.partition(id) else { return };
+        if partition.leader_log_start > partition.offsets.log_start() {
+            self.advance_log_start(now, id, partition.leader_log_start, effects);
+        }
+    }
+
+    /// Deletes the committed records before an offset.
+    pub(super) fn advance_log_start(
+        &mut self,
+        now: Clock,
+        id: TopicPartition,
+        offset: Offset,
+        effects: &mut Vec<Effect>,
+    ) {
         let Some(partition) = self.partition_mut(id) else { return };
         let start_before = partition.offsets.log_start();
-        if partition.leader_log_start > start_before {
-            let start = partition.advance_log_start(partition.leader_log_start);
-            let log = partition.log_id();
-            if start > start_before {
-                self.log_starts.set(log, start);
-                self.delete_expired_segments(now, id, effects);
-            }
+        let (start, log) = (partition.advance_log_start(offset), partition.log_id());
+        if start > start_before {
+            self.log_starts.set(log, start);
+            self.delete_expired_segments(now, id, effects);
         }
     }
 

@@ -128,6 +128,7 @@ impl Host {
                     self.uncommitted += 1;
                     self.own_appends += 1;
                 }
+                Operation::DeleteBefore(..) => panic!("this coordinator deletes nothing"),
                 Operation::Send { id, markers } => self.sends.push_back((id, markers)),
             }
         }

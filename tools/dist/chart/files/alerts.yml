@@ -161,6 +161,59 @@ groups:
           summary: "{{ $labels.consumergroup }} has been rebalancing for 10 minutes"
           description: Members join and leave all the time, or one of them does not respond. The log of the broker names them.
 
+      - alert: KafkaShareGroupBacklog
+        # The end of the log may come from another broker. Records that retention has deleted are no backlog.
+        expr: >-
+          count by (instance, sharegroup, topic) (
+            millrace_sharegroup_progress_offset
+            < on (cluster, namespace, job, topic, partition) group_left ()
+            max by (cluster, namespace, job, topic, partition) (
+              kafka_topic_partition_current_offset offset 10m > kafka_topic_partition_oldest_offset
+            )
+          )
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.sharegroup }} is behind in {{ $value }} partitions of {{ $labels.topic }}"
+          description: The share group has not finished records that were appended more than 10 minutes ago. It has too few consumers, or none.
+
+      - alert: KafkaShareGroupRedeliveries
+        expr: >-
+          sum by (instance, sharegroup, topic) (rate(millrace_sharegroup_redeliveries_total[5m]))
+          / sum by (instance, sharegroup, topic) (rate(millrace_sharegroup_deliveries_total[5m])) > 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the deliveries of {{ $labels.topic }} to {{ $labels.sharegroup }} are repeated"
+          description: Consumers release records or crash. If millrace_sharegroup_expired_locks_total rises, raise share.record.lock.duration.ms.
+
+      - alert: KafkaShareGroupDeadLetters
+        # The first sample of a new series is no increase.
+        expr: >-
+          sum by (instance, sharegroup, topic) (
+            (millrace_sharegroup_dead_letters_total unless millrace_sharegroup_dead_letters_total offset 10m)
+            or increase(millrace_sharegroup_dead_letters_total[10m])
+          ) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.sharegroup }} has given up records of {{ $labels.topic }}"
+          description: They were rejected or have reached the delivery limit. The dead-letter topic of the group names them.
+
+      - alert: KafkaShareGroupDeadLettersBlocked
+        expr: millrace_sharegroup_pending_dead_letters > 0 and increase(millrace_sharegroup_dead_letters_total[5m]) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the dead letters of {{ $labels.sharegroup }} for {{ $labels.topic }}"
+          description: The records are kept, and will stall their partition. The log of the broker says what is wrong with the dead-letter topic.
+
+      - alert: KafkaShareGroupStalled
+        expr: millrace_sharegroup_stalled_seconds > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "One record keeps {{ $labels.sharegroup }} from reading partition {{ $labels.partition }} of {{ $labels.topic }}"
+          description: The record at the start offset is renewed, delayed, or waits for its dead letter. `kafka-share-groups --describe` shows that offset.
+
       - alert: KafkaTransactionOpenOnCoordinator
         expr: max by (instance) (millrace_coordinator_oldest_transaction_seconds) > 300
         for: 5m

@@ -1,6 +1,6 @@
 //! Describes, lists and deletes groups.
 
-use super::call::{DescribedGroup, GroupError, GroupState, ListCall, ListedGroup};
+use super::call::{DescribedGroup, GroupError, GroupState, ListCall};
 use super::classic::ClassicGroup;
 use super::context::Context;
 use super::expiration::group_tombstones;
@@ -26,23 +26,17 @@ pub(super) fn describe(groups: &Groups, group_id: String, token: Token, ctx: &mu
 }
 
 /// Handles `ListGroups`.
-pub(super) fn list(
-    groups: &Groups,
-    foreign: Vec<ListedGroup>,
-    call: &ListCall,
-    token: Token,
-    ctx: &mut Context<'_>,
-) {
+pub(super) fn list(groups: &Groups, call: &ListCall, token: Token, ctx: &mut Context<'_>) {
     let listed = groups.values().filter(|group| {
         matches_filter(&call.types, group.group_type().name())
             && matches_filter(&call.states, group.state().name())
     });
-    let listed = listed.map(Group::list).chain(foreign).collect();
+    let listed = listed.map(Group::list).collect();
     ctx.reply(token, GroupReply::List(listed));
 }
 
 /// Whether `name` passes a filter. An empty filter matches everything.
-pub(super) fn matches_filter(filter: &[String], name: &str) -> bool {
+fn matches_filter(filter: &[String], name: &str) -> bool {
     filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
 }
 
@@ -75,6 +69,9 @@ pub(super) fn delete(
 /// Returns the group if it may be deleted.
 fn validate_group_delete<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a Group, GroupError> {
     let group = groups.get(group_id).ok_or(GroupError::GroupIdNotFound)?;
-    let is_empty = group.state() == GroupState::Empty;
-    if is_empty { Ok(group) } else { Err(GroupError::NonEmptyGroup) }
+    match group {
+        _ if group.state() != GroupState::Empty => Err(GroupError::NonEmptyGroup),
+        Group::Share(share) if share.has_state() => Err(GroupError::ShareStatePending),
+        _ => Ok(group),
+    }
 }

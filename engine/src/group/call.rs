@@ -2,11 +2,16 @@
 
 use bytes::Bytes;
 
+use super::assignor::Assignment;
 use super::consumer::call::{
     ConsumerDescribeCall, ConsumerHeartbeatCall, ConsumerHeartbeatReply, DescribedConsumerGroup,
     ResolvePatternsCall,
 };
-use super::foreign::ForeignGroupType;
+pub use super::error::GroupError;
+use super::share::call::{
+    DescribedShareGroup, ShareAlterOffsetsCall, ShareDeleteOffsetsCall, ShareDescribeCall,
+    ShareHeartbeatCall, ShareHeartbeatReply, SharePartitionsCall, ShareReportCall, StateChange,
+};
 use super::streams::call::{
     DescribedStreamsGroup, StreamsDescribeCall, StreamsHeartbeatCall, StreamsHeartbeatReply,
 };
@@ -44,7 +49,7 @@ typed_calls! {
     Describe(DescribeCall) -> DescribedGroup,
     /// Lists the coordinator's groups that pass the filters.
     List(ListCall) -> Vec<ListedGroup>,
-    /// Deletes empty groups with their offsets. The results have the order of the call.
+    /// Deletes empty groups with their offsets, but share groups only once they have none. The results have the order of the call.
     Delete(DeleteCall) -> Vec<(String, Result<(), GroupError>)>,
     /// Joins a consumer group, stays in it or leaves it. The reply comes when what it says is committed.
     ConsumerHeartbeat(ConsumerHeartbeatCall) -> Result<ConsumerHeartbeatReply, GroupError>,
@@ -56,6 +61,18 @@ typed_calls! {
     StreamsHeartbeat(Box<StreamsHeartbeatCall>) -> Result<StreamsHeartbeatReply, GroupError>,
     /// Describes one streams group.
     StreamsDescribe(StreamsDescribeCall) -> Result<DescribedStreamsGroup, GroupError>,
+    /// Joins a share group, stays in it or leaves it. The reply comes when what it says is committed.
+    ShareHeartbeat(ShareHeartbeatCall) -> Result<ShareHeartbeatReply, GroupError>,
+    /// Describes one share group.
+    ShareDescribe(ShareDescribeCall) -> Result<DescribedShareGroup, GroupError>,
+    /// Lists the initialized partitions of one share group.
+    SharePartitions(SharePartitionsCall) -> Assignment,
+    /// Begins to set start offsets of an empty share group.
+    ShareAlterOffsets(ShareAlterOffsetsCall) -> Result<Option<StateChange>, GroupError>,
+    /// Begins to delete offsets of an empty share group.
+    ShareDeleteOffsets(ShareDeleteOffsetsCall) -> Result<Option<StateChange>, GroupError>,
+    /// Ends a change of the state of a share group.
+    ShareReport(ShareReportCall) -> Result<(), GroupError>,
 }
 
 impl GroupCall {
@@ -66,6 +83,8 @@ impl GroupCall {
             Self::OffsetCommit(_)
             | Self::TxnOffsetCommit(_)
             | Self::OffsetDelete(_)
+            | Self::ShareAlterOffsets(_)
+            | Self::ShareDeleteOffsets(_)
             | Self::Delete(_) => true,
             Self::Join(_)
             | Self::Sync(_)
@@ -77,95 +96,14 @@ impl GroupCall {
             | Self::ConsumerHeartbeat(_)
             | Self::ResolvePatterns(_)
             | Self::ConsumerDescribe(_)
+            | Self::ShareHeartbeat(_)
+            | Self::ShareDescribe(_)
+            | Self::SharePartitions(_)
+            | Self::ShareReport(_)
             | Self::StreamsHeartbeat(_)
             | Self::StreamsDescribe(_) => false,
         }
     }
-}
-
-/// Why a group coordinator rejects a call. The names are those of Kafka's error codes.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum GroupError {
-    /// The coordinator was unloaded while the call was pending.
-    #[error("this broker no longer coordinates the group")]
-    NotCoordinator,
-    /// The group id is empty or too long.
-    #[error("the group id is invalid")]
-    InvalidGroupId,
-    /// The session timeout is not between `group.min.session.timeout.ms` and `group.max.session.timeout.ms`.
-    #[error("the session timeout is outside the configured range")]
-    InvalidSessionTimeout,
-    /// The protocol type differs from that of the group, or no assignment protocol is supported by all members.
-    #[error("the protocols of the member are incompatible with the group")]
-    InconsistentGroupProtocol,
-    /// The member must join again with the id that the coordinator has assigned (KIP-394).
-    #[error("join again with member id {member_id}")]
-    MemberIdRequired {
-        /// The assigned id.
-        member_id: String,
-    },
-    /// The group does not have this member.
-    #[error("unknown member")]
-    UnknownMemberId,
-    /// Another client has taken over the `group.instance.id` (KIP-345).
-    #[error("another member uses the group instance id")]
-    FencedInstanceId,
-    /// The generation in the call is not the current one.
-    #[error("the generation is not current")]
-    IllegalGeneration,
-    /// The group is rebalancing, so the member must rejoin.
-    #[error("the group is rebalancing")]
-    RebalanceInProgress,
-    /// The group has as many members as `group.max.size` or its counterpart for this kind of group allows.
-    #[error("the group has reached its maximum size")]
-    GroupMaxSizeReached,
-    /// The record of the group would exceed the maximum batch size. Kafka has no specific code for this.
-    #[error("the group metadata exceeds the maximum batch size")]
-    GroupTooLarge,
-    /// The group does not exist. Below version 9, `OffsetCommit` returns `ILLEGAL_GENERATION` instead.
-    #[error("the group does not exist")]
-    GroupIdNotFound,
-    /// The operation requires an empty group.
-    #[error("the group is not empty")]
-    NonEmptyGroup,
-    /// The offsets of a topic cannot be deleted while a member is subscribed to it.
-    #[error("the group is subscribed to the topic")]
-    GroupSubscribedToTopic,
-    /// The metadata of an offset exceeds `offset.metadata.max.bytes`.
-    #[error("the offset metadata is too large")]
-    OffsetMetadataTooLarge,
-    /// The records of the commit would exceed the maximum batch size.
-    #[error("the commit exceeds the maximum batch size")]
-    InvalidCommitOffsetSize,
-    /// The epoch in a heartbeat is not the member's.
-    #[error(
-        "the member epoch is not current, so the member must give up its partitions and rejoin"
-    )]
-    FencedMemberEpoch,
-    /// The epoch in a commit or a fetch is not the member's. The member can try again after its next heartbeat.
-    #[error("the member epoch is stale")]
-    StaleMemberEpoch,
-    /// The member with this `group.instance.id` has not left.
-    #[error("another member still uses the group instance id")]
-    UnreleasedInstanceId,
-    /// A member of the consumer protocol has used a version of `OffsetCommit` below 9.
-    #[error("members of the consumer protocol must commit with version 9 or later")]
-    UnsupportedVersion,
-    /// The group exists, but is of another kind. Kafka's code is `GROUP_ID_NOT_FOUND`.
-    #[error("the group is not a consumer group")]
-    NotConsumerGroup,
-    /// A classic group cannot become a consumer group, for this reason. Kafka's code is `GROUP_ID_NOT_FOUND`.
-    #[error("cannot convert the classic group to the consumer protocol, because {0}")]
-    CannotUpgrade(&'static str),
-    /// The group exists, but is of another kind. Kafka's code is `GROUP_ID_NOT_FOUND`.
-    #[error("the group is not a streams group")]
-    NotStreamsGroup,
-    /// A topology cannot work, as this sentence explains.
-    #[error("{0}")]
-    InvalidTopology(String),
-    /// A heartbeat contradicts the topology of its group, as this sentence explains.
-    #[error("{0}")]
-    InvalidRequest(String),
 }
 
 /// `JoinGroup`.
@@ -533,8 +471,6 @@ pub enum GroupState {
     Reconciling,
     /// The topics of a streams group do not suit its topology.
     NotReady,
-    /// The group is one that only Apache Kafka serves.
-    Unknown,
 }
 
 impl GroupState {
@@ -550,7 +486,6 @@ impl GroupState {
             Self::Assigning => "Assigning",
             Self::Reconciling => "Reconciling",
             Self::NotReady => "NotReady",
-            Self::Unknown => "Unknown",
         }
     }
 }
@@ -564,8 +499,8 @@ pub enum GroupType {
     Consumer,
     /// `StreamsGroupHeartbeat` (KIP-1071).
     Streams,
-    /// A share group, which only Apache Kafka serves.
-    Foreign(ForeignGroupType),
+    /// `ShareGroupHeartbeat` (KIP-932).
+    Share,
 }
 
 impl GroupType {
@@ -576,7 +511,7 @@ impl GroupType {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Streams => "streams",
-            Self::Foreign(group_type) => group_type.name(),
+            Self::Share => "share",
         }
     }
 }

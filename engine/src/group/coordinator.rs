@@ -8,16 +8,16 @@ use bytes::Bytes;
 use super::classic::ClassicGroup;
 use super::consumer::record::Consumer;
 use super::context::{Context, KnownMetadata};
-use super::foreign::ForeignGroups;
 use super::in_flight::InFlightAppends;
-use super::kind::{Group, find, replay_epoch_record};
+use super::kind::{Group, Kind, find, replay_epoch_record};
 use super::offsets::OffsetStore;
 use super::record::{self, GroupRecord};
+use super::share::record::Share;
 use super::streams::record::Streams;
 use super::timers::{TimerKey, Timers};
 use super::{
     GroupCall, GroupConfig, GroupError, GroupId, GroupRecordError, GroupReply, Groups, admin,
-    expiration, membership,
+    expiration, membership, share_calls,
 };
 use crate::coordinator::{Action, Coordinator, Token};
 use crate::metadata::MetadataImage;
@@ -48,7 +48,6 @@ pub struct GroupCoordinator {
     config: GroupConfig,
     metadata: KnownMetadata,
     pub(super) groups: Groups,
-    foreign: ForeignGroups,
     pub(super) offsets: OffsetStore,
     pub(super) timers: Timers,
     appends: InFlightAppends,
@@ -97,6 +96,8 @@ impl Coordinator for GroupCoordinator {
         let topics_created_at = metadata.provenance.offset;
         self.metadata = KnownMetadata { image: Arc::clone(metadata), topics_created_at };
         self.resume(clock, actions);
+        let (groups, _, mut ctx) = self.split_context(clock, actions);
+        groups.values_mut().filter_map(Share::select).for_each(|group| group.on_loaded(&mut ctx));
         // Topics may have been deleted while this coordinator was not loaded anywhere.
         let is_deleted = |(name, id): &(String, TopicId)| {
             let current = metadata.topics.id_of(name);
@@ -120,11 +121,13 @@ impl Coordinator for GroupCoordinator {
         let changed = delta.topics.values().flat_map(|change| [&change.before, &change.after]);
         let changed: BTreeSet<_> = changed.flatten().map(|topic| &*topic.name).collect();
         if !changed.is_empty() {
-            for group in self.groups.values_mut() {
+            let (groups, _, mut ctx) = self.split_context(clock, actions);
+            for group in groups.values_mut() {
                 match group {
                     Group::Classic(_) => {}
                     Group::Consumer(group) => group.on_topics_changed(&changed),
                     Group::Streams(group) => group.on_topics_changed(&changed),
+                    Group::Share(group) => group.on_topics_changed(&changed, &mut ctx),
                 }
             }
         }
@@ -146,13 +149,8 @@ impl Coordinator for GroupCoordinator {
         call: GroupCall,
         actions: &mut Vec<Action<GroupReply>>,
     ) {
-        let reply = self.foreign.reject(&call);
-        let foreign = self.foreign.list(&call);
         let (groups, offsets, mut ctx) = self.split_context(clock, actions);
         let ctx = &mut ctx;
-        if let Some(reply) = reply {
-            return ctx.reply(token, reply);
-        }
         match call {
             GroupCall::Join(call) => membership::join(groups, offsets, &call, token, ctx),
             GroupCall::Sync(call) => membership::sync(groups, &call, token, ctx),
@@ -184,6 +182,14 @@ impl Coordinator for GroupCoordinator {
                 let described = find::<Streams>(groups, &call.group_id).map(|it| it.describe(ctx));
                 ctx.reply(token, GroupReply::StreamsDescribe(described));
             }
+            GroupCall::ShareHeartbeat(call) => share_calls::heartbeat(groups, &call, token, ctx),
+            GroupCall::ShareDescribe(it) => ctx.reply(token, share_calls::describe(groups, &it)),
+            GroupCall::SharePartitions(it) => {
+                ctx.reply(token, share_calls::partitions(groups, &it))
+            }
+            GroupCall::ShareAlterOffsets(call) => share_calls::alter(groups, call, token, ctx),
+            GroupCall::ShareDeleteOffsets(call) => share_calls::delete(groups, &call, token, ctx),
+            GroupCall::ShareReport(call) => share_calls::report(groups, &call, token, ctx),
             GroupCall::OffsetCommit(call) => offsets.commit(groups, &call, token, ctx),
             GroupCall::TxnOffsetCommit(call) => {
                 offsets.commit_in_transaction(groups, &call, token, ctx)
@@ -191,7 +197,7 @@ impl Coordinator for GroupCoordinator {
             GroupCall::OffsetFetch(call) => offsets.fetch(groups, &call, token, ctx),
             GroupCall::OffsetDelete(call) => offsets.delete(groups, call, token, ctx),
             GroupCall::Describe(call) => admin::describe(groups, call.group_id, token, ctx),
-            GroupCall::List(call) => admin::list(groups, foreign, &call, token, ctx),
+            GroupCall::List(call) => admin::list(groups, &call, token, ctx),
             GroupCall::Delete(call) => admin::delete(groups, offsets, call.group_ids, token, ctx),
         }
         self.schedule_expiration(clock.monotonic);
@@ -267,7 +273,6 @@ impl Coordinator for GroupCoordinator {
         }
         ctx.timers.clear();
         *offsets = OffsetStore::default();
-        self.foreign = ForeignGroups::default();
     }
 }
 
@@ -279,7 +284,6 @@ impl GroupCoordinator {
             config,
             metadata: KnownMetadata::default(),
             groups: Groups::new(),
-            foreign: ForeignGroups::default(),
             offsets: OffsetStore::default(),
             timers: Timers::default(),
             appends: InFlightAppends::default(),
@@ -291,10 +295,11 @@ impl GroupCoordinator {
         self.config.batch_bytes_max = bytes;
     }
 
-    /// Sets `group.consumer.assignment.interval.ms` and `group.streams.assignment.interval.ms`, which can change at any time.
-    pub const fn set_assignment_intervals_ms(&mut self, consumer: i32, streams: i32) {
+    /// Sets `group.*.assignment.interval.ms` of each kind of group, which can change at any time.
+    pub const fn set_assignment_intervals_ms(&mut self, consumer: i32, streams: i32, share: i32) {
         self.config.consumer.timing.assignment_interval_ms = consumer;
         self.config.streams.timing.assignment_interval_ms = streams;
+        self.config.share.timing.assignment_interval_ms = share;
     }
 
     /// Applies one record of the log that is not part of a transaction.
@@ -343,8 +348,10 @@ impl GroupCoordinator {
             GroupRecord::Streams { group_id, record } => {
                 replay_epoch_record(&mut self.groups, &group_id, record, value.is_none());
             }
+            GroupRecord::Share { group_id, record } => {
+                replay_epoch_record(&mut self.groups, &group_id, record, value.is_none());
+            }
             GroupRecord::Unknown(key_type) => {
-                self.foreign.replay(key.map_or(&[], |key| key), value.is_some());
                 return Ok(ReplayOutcome::Skipped { key_type });
             }
         }
@@ -357,7 +364,6 @@ impl GroupCoordinator {
             let new = || Group::simple(group_id.clone(), clock.wall_ms);
             self.groups.entry(group_id.clone()).or_insert_with(new);
         }
-        self.foreign.protect(&mut self.groups);
         let (groups, _, mut ctx) = self.split_context(clock, actions);
         for group in groups.values_mut() {
             group.renew_sessions(&mut ctx);

@@ -29,7 +29,7 @@ pub(super) fn remove_expired(
         });
         let has_offsets = expired.len() < offsets.held(group_id).count();
         changes.extend(expired);
-        if !has_offsets && group.is_idle() {
+        if !has_offsets && group.may_expire() {
             changes.extend(group_tombstones(group, wall_ms));
             unused.push(group_id.clone());
         }

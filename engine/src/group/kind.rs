@@ -8,6 +8,8 @@ use super::consumer::record::Consumer;
 use super::context::Context;
 use super::epochs::{EpochGroup, EpochRecord, Protocol};
 use super::record::group_record;
+use super::share::ShareGroup;
+use super::share::record::Share;
 use super::streams::StreamsGroup;
 use super::streams::record::Streams;
 use super::{GroupError, GroupId, GroupState, Groups};
@@ -19,6 +21,7 @@ pub(super) enum Group {
     Classic(Box<ClassicGroup>),
     Consumer(Box<ConsumerGroup>),
     Streams(Box<StreamsGroup>),
+    Share(Box<ShareGroup>),
 }
 
 impl Group {
@@ -32,6 +35,7 @@ impl Group {
             Self::Classic(group) => &group.id,
             Self::Consumer(group) => &group.id,
             Self::Streams(group) => &group.id,
+            Self::Share(group) => &group.id,
         }
     }
 
@@ -40,6 +44,7 @@ impl Group {
             Self::Classic(_) => GroupType::Classic,
             Self::Consumer(_) => GroupType::Consumer,
             Self::Streams(_) => GroupType::Streams,
+            Self::Share(_) => GroupType::Share,
         }
     }
 
@@ -52,6 +57,7 @@ impl Group {
             Self::Classic(group) => group.state(),
             Self::Consumer(group) => group.state(),
             Self::Streams(group) => group.state_with_topology(),
+            Self::Share(group) => group.empty_or_stable(),
         }
     }
 
@@ -60,12 +66,17 @@ impl Group {
             Self::Classic(group) => group.size(),
             Self::Consumer(group) => group.size(),
             Self::Streams(group) => group.size(),
+            Self::Share(group) => group.size(),
         }
     }
 
-    /// Whether the group has no members, not even pending ones.
-    pub(super) fn is_idle(&self) -> bool {
-        self.as_classic().map_or(self.size() == 0, ClassicGroup::is_idle)
+    /// Whether the group has no members, not even pending ones. As in Kafka, share groups never expire.
+    pub(super) fn may_expire(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.is_idle(),
+            Self::Consumer(_) | Self::Streams(_) => self.size() == 0,
+            Self::Share(_) => false,
+        }
     }
 
     pub(super) fn is_subscribed(&self, topic: &str) -> bool {
@@ -73,6 +84,7 @@ impl Group {
             Self::Classic(group) => group.is_subscribed(topic),
             Self::Consumer(group) => group.is_subscribed(topic),
             Self::Streams(group) => group.is_subscribed(topic),
+            Self::Share(group) => group.is_subscribed(topic),
         }
     }
 
@@ -80,14 +92,14 @@ impl Group {
     pub(super) fn retention_base(&self, committed_ms: TimestampMs) -> Option<TimestampMs> {
         match self {
             Self::Classic(group) => group.retention_base(committed_ms),
-            Self::Consumer(_) | Self::Streams(_) => Some(committed_ms),
+            Self::Consumer(_) | Self::Streams(_) | Self::Share(_) => Some(committed_ms),
         }
     }
 
     pub(super) fn list(&self) -> ListedGroup {
         match self {
             Self::Classic(group) => group.list(),
-            Self::Consumer(_) | Self::Streams(_) => ListedGroup {
+            Self::Consumer(_) | Self::Streams(_) | Self::Share(_) => ListedGroup {
                 group_id: self.id().to_string(),
                 protocol_type: self.group_type().name().to_owned(),
                 state: self.state(),
@@ -103,6 +115,7 @@ impl Group {
             Self::Classic(group) => group_record(wall_ms, &group.id, None).into_iter().collect(),
             Self::Consumer(group) => group.tombstones(wall_ms),
             Self::Streams(group) => group.tombstones(wall_ms),
+            Self::Share(group) => group.tombstones(wall_ms),
         }
     }
 
@@ -114,6 +127,7 @@ impl Group {
             }
             Self::Consumer(group) => group.restart_timers(ctx),
             Self::Streams(group) => group.restart_timers(ctx),
+            Self::Share(group) => group.restart_timers(ctx),
         }
     }
 
@@ -123,6 +137,7 @@ impl Group {
             Self::Classic(group) => group.fail_all(error, ctx),
             Self::Consumer(group) => group.cancel_timers(ctx),
             Self::Streams(group) => group.cancel_timers(ctx),
+            Self::Share(group) => group.cancel_timers(ctx),
         }
     }
 }
@@ -158,6 +173,18 @@ impl Kind for Streams {
 
     fn select(group: &mut Group) -> Option<&mut StreamsGroup> {
         if let Group::Streams(group) = group { Some(group) } else { None }
+    }
+}
+
+impl Kind for Share {
+    const MISMATCH: GroupError = GroupError::NotShareGroup;
+
+    fn wrap(group: ShareGroup) -> Group {
+        Group::Share(Box::new(group))
+    }
+
+    fn select(group: &mut Group) -> Option<&mut ShareGroup> {
+        if let Group::Share(group) = group { Some(group) } else { None }
     }
 }
 

@@ -32,14 +32,14 @@ pub(super) fn join(
     }
     let (group_id, wall_ms) = (GroupId::from(call.group_id.as_str()), ctx.clock.wall_ms);
     let new = || Group::simple(group_id.clone(), wall_ms);
-    let is_new = groups.get(&group_id).is_none_or(is_empty_group_with_epochs);
+    let is_new = groups.get(&group_id).is_none_or(is_replaceable);
     let group = groups.entry(group_id.clone()).or_insert_with(new);
-    if is_empty_group_with_epochs(group) {
+    if is_replaceable(group) {
         ctx.append(std::mem::replace(group, new()).tombstones(wall_ms), OnCommit::default());
     }
     match group {
         Group::Classic(classic) => classic.join(call, token, ctx),
-        Group::Streams(_) => {
+        Group::Streams(_) | Group::Share(_) => {
             ctx.reply(token, GroupReply::Join(Err(GroupError::InconsistentGroupProtocol)))
         }
         Group::Consumer(consumer) => match consumer.classic_join(call, ctx) {
@@ -65,8 +65,9 @@ pub(super) fn join(
     }
 }
 
-fn is_empty_group_with_epochs(group: &Group) -> bool {
-    group.as_classic().is_none() && group.size() == 0
+/// Whether a classic group may take the place of this one.
+fn is_replaceable(group: &Group) -> bool {
+    matches!(group, Group::Consumer(_) | Group::Streams(_)) && group.size() == 0
 }
 
 fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Result<(), GroupError> {
@@ -75,7 +76,7 @@ fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Resu
     if !timeouts.contains(&call.session_timeout_ms) {
         return Err(GroupError::InvalidSessionTimeout);
     }
-    let is_new_group = groups.get(call.group_id.as_str()).is_none_or(is_empty_group_with_epochs);
+    let is_new_group = groups.get(call.group_id.as_str()).is_none_or(is_replaceable);
     if !call.member_id.is_empty() && is_new_group {
         return Err(GroupError::UnknownMemberId);
     }
@@ -89,7 +90,7 @@ fn validate_join(groups: &Groups, call: &JoinCall, config: &GroupConfig) -> Resu
     Ok(())
 }
 
-fn validate_new_group_id(group_id: &str) -> Result<(), GroupError> {
+pub(super) fn validate_new_group_id(group_id: &str) -> Result<(), GroupError> {
     let is_valid = (1..=NAME_BYTES_MAX).contains(&group_id.len());
     if is_valid { Ok(()) } else { Err(GroupError::InvalidGroupId) }
 }
@@ -102,7 +103,7 @@ pub(super) fn sync(groups: &mut Groups, call: &SyncCall, token: Token, ctx: &mut
             let result = group.classic_sync(call, ctx);
             group.reply(&call.member_id, token, GroupReply::Sync(result), ctx);
         }
-        Ok(Group::Streams(_)) => {
+        Ok(Group::Streams(_) | Group::Share(_)) => {
             ctx.reply(token, GroupReply::Sync(Err(GroupError::UnknownMemberId)))
         }
         Err(error) => ctx.reply(token, GroupReply::Sync(Err(error))),
@@ -118,7 +119,7 @@ pub(super) fn heartbeat(
     match find_group(groups, &call.group_id)? {
         Group::Classic(group) => group.heartbeat(call, ctx),
         Group::Consumer(group) => group.classic_heartbeat(call, ctx),
-        Group::Streams(_) => Err(GroupError::UnknownMemberId),
+        Group::Streams(_) | Group::Share(_) => Err(GroupError::UnknownMemberId),
     }
 }
 
@@ -140,7 +141,7 @@ pub(super) fn leave(
             return;
         }
         Ok(Group::Consumer(group)) => Some(&*group),
-        Ok(Group::Streams(_)) | Err(GroupError::UnknownMemberId) => None,
+        Ok(Group::Streams(_) | Group::Share(_)) | Err(GroupError::UnknownMemberId) => None,
         Err(error) => return ctx.reply(token, GroupReply::Leave(Err(error))),
     };
     let mut leaving = Vec::new();
@@ -261,9 +262,10 @@ pub(super) fn expel(
     ctx: &mut Context<'_>,
 ) {
     let reason = format!("member {member_id} {failure}");
-    match find::<Streams>(groups, group_id) {
-        Ok(group) => group.remove_member(&member_id, &reason, ctx),
-        Err(_) => remove_consumers(groups, group_id, &[member_id], &reason, ctx),
+    match groups.get_mut(group_id) {
+        Some(Group::Streams(group)) => group.remove_member(&member_id, &reason, ctx),
+        Some(Group::Share(group)) => group.remove_member(&member_id, &reason, ctx),
+        _ => remove_consumers(groups, group_id, &[member_id], &reason, ctx),
     }
 }
 

@@ -13,14 +13,16 @@ mod context;
 mod coordinator;
 mod embedded_protocol;
 pub mod epochs;
+mod error;
 mod expiration;
-pub mod foreign;
 mod in_flight;
 mod kind;
 mod membership;
 mod offsets;
 mod partition_for;
 pub mod record;
+pub mod share;
+mod share_calls;
 pub mod stats;
 pub mod streams;
 mod subscription;
@@ -35,7 +37,8 @@ use std::sync::Arc;
 
 pub use call::{DescribedGroup, DescribedMember, GroupCall, GroupError, GroupReply, GroupState};
 pub use config::{
-    ConsumerGroupConfig, GroupConfig, MemberTiming, MigrationPolicy, StreamsGroupConfig,
+    ConsumerGroupConfig, GroupConfig, MemberTiming, MigrationPolicy, ShareGroupConfig,
+    StreamsGroupConfig,
 };
 pub use coordinator::{GroupCoordinator, ReplayOutcome};
 pub use partition_for::partition_for;

@@ -519,6 +519,7 @@ fn validate_commit(
         Group::Classic(group) => group,
         Group::Consumer(group) => return group.validate_commit(call, is_transactional),
         Group::Streams(group) => return group.validate_commit(call, is_transactional),
+        Group::Share(_) => return Err(GroupError::NotConsumerGroup),
     };
     let is_empty = group.state() == GroupState::Empty;
     if call.generation < 0 && is_empty {
@@ -551,6 +552,9 @@ fn validate_offset_delete<'a>(groups: &'a Groups, group_id: &str) -> Result<&'a 
         return Err(GroupError::InvalidGroupId);
     }
     let group = groups.get(group_id).ok_or(GroupError::GroupIdNotFound)?;
+    if matches!(group, Group::Share(_)) {
+        return Err(GroupError::NotConsumerGroup);
+    }
     let has_consumers = group.as_classic().is_none_or(ClassicGroup::uses_consumer_protocol);
     if group.state() != GroupState::Empty && !has_consumers {
         return Err(GroupError::NonEmptyGroup);

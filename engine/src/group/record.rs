@@ -1,5 +1,5 @@
 //! The records of `__consumer_offsets` that store committed offsets and classic groups. Those of other groups are in
-//! [`super::consumer::record`] and [`super::streams::record`].
+//! [`super::consumer::record`], [`super::share::record`] and [`super::streams::record`].
 //!
 //! A key starts with its type, a value with its version, both as i16. Keys never use the flexible encoding.
 //!
@@ -12,6 +12,7 @@
 use bytes::Bytes;
 
 use super::consumer::record::ConsumerRecord;
+use super::share::record::{self as share_record, ShareGroupRecord};
 use super::streams::record::{self as streams_record, StreamsRecord};
 use crate::codec::{DecodeError, EncodeError, Message, Reader, Str, Writer};
 use crate::coordinator::CoordinatorRecord;
@@ -123,6 +124,13 @@ pub enum GroupRecord {
         /// The part.
         record: StreamsRecord,
     },
+    /// A part of a share group.
+    Share {
+        /// The group id.
+        group_id: String,
+        /// The part.
+        record: ShareGroupRecord,
+    },
     /// A record with an unknown key type.
     Unknown(i16),
 }
@@ -167,6 +175,9 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRecord,
         ConsumerRecord::decode(key_type, reader.clone(), value)?
     {
         Ok(GroupRecord::Consumer { group_id, record })
+    } else if let Some((group_id, record)) = share_record::decode(key_type, reader.clone(), value)?
+    {
+        Ok(GroupRecord::Share { group_id, record })
     } else if let Some((group_id, record)) = streams_record::decode(key_type, reader, value)? {
         Ok(GroupRecord::Streams { group_id, record })
     } else {

@@ -12,7 +12,7 @@ use millrace_engine::group::stats::GroupStats;
 use super::prometheus::{Exposition, MetricType};
 
 /// For each protocol, the metric of its states, its help, and the states.
-const PROTOCOLS: [(GroupType, &str, &str, &[GroupState]); 3] = [
+const PROTOCOLS: [(GroupType, &str, &str, &[GroupState]); 4] = [
     (
         GroupType::Classic,
         "kafka_server_group_coordinator_metrics_classic_group_count",
@@ -24,6 +24,12 @@ const PROTOCOLS: [(GroupType, &str, &str, &[GroupState]); 3] = [
         "kafka_server_group_coordinator_metrics_consumer_group_count",
         "Groups with the consumer protocol, by state.",
         &[Empty, Assigning, Reconciling, Stable, Dead],
+    ),
+    (
+        GroupType::Share,
+        "kafka_server_group_coordinator_metrics_share_group_count",
+        "Share groups, by state.",
+        &[Empty, Stable, Dead],
     ),
     (
         GroupType::Streams,

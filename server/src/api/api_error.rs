@@ -7,6 +7,9 @@ use millrace_engine::shard::call::LogDirOffline;
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
 
+/// How much of a client's text an error message repeats. Characters.
+const QUOTED_CHARS_MAX: usize = 1_000;
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct ApiError {
     /// The number of the [`ErrorCode`]; 0 is success.
@@ -44,6 +47,14 @@ impl From<&Result<(), ControllerError>> for ApiError {
 impl From<&ControllerError> for ApiError {
     fn from(error: &ControllerError) -> Self {
         Self::with_message(error.error_code(), error.to_string())
+    }
+}
+
+/// Limits a client's text for an error message.
+pub(super) fn shortened(text: &str) -> String {
+    match text.char_indices().nth(QUOTED_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
     }
 }
 

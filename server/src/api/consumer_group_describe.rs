@@ -3,21 +3,16 @@
 //! Describes the epochs, members and assignments of consumer groups (KIP-848). A classic group has the error `GROUP_ID_NOT_FOUND`,
 //! after which clients try DescribeGroups. A group with partitions of a topic that the client may not describe is not shown.
 
-use std::collections::BTreeSet;
-
 use millrace_engine::codec::Str;
-use millrace_engine::group::assignor::Assignment;
 use millrace_engine::group::consumer::call::{ConsumerDescribeCall, DescribedConsumer};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 
 use super::api_error::ApiError;
-use super::authorization::{Operation, Resource};
-use super::epoch_groups::{self, CONSUMER};
+use super::epoch_groups::{self, CONSUMER, authorize_assignments, described_assignment};
 use super::{Broker, RequestContext};
 use crate::protocol::messages::consumer_group_describe::{
-    ConsumerGroupDescribeResponseAssignment, ConsumerGroupDescribeResponseGroup,
-    ConsumerGroupDescribeResponseMember, ConsumerGroupDescribeResponseTopic,
+    ConsumerGroupDescribeResponseGroup, ConsumerGroupDescribeResponseMember,
 };
 use crate::protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
@@ -48,10 +43,7 @@ async fn describe<E: Env>(
     let group = epoch_groups::call(broker, group_id, call).await?;
     let image = broker.image();
     let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target]);
-    let ids: BTreeSet<_> = assignments.flat_map(Assignment::keys).collect();
-    for topic in ids.into_iter().filter_map(|id| image.topics.by_id(*id)) {
-        broker.authorize(context, Operation::Describe, Resource::Topic(&topic.name))?;
-    }
+    authorize_assignments(broker, context, assignments)?;
     Ok(ConsumerGroupDescribeResponseGroup {
         group_state: Str::from_static(group.state.name()),
         group_epoch: group.epoch,
@@ -66,15 +58,6 @@ fn response_member(
     member: DescribedConsumer,
     image: &MetadataImage,
 ) -> ConsumerGroupDescribeResponseMember {
-    // Topics that have been deleted are left out.
-    let named = |assignment: Assignment| {
-        let topics = assignment.into_iter().filter_map(|(topic_id, partitions)| {
-            let topic_name = (*image.topics.by_id(topic_id)?.name).into();
-            let partitions = partitions.into_iter().collect();
-            Some(ConsumerGroupDescribeResponseTopic { topic_id, topic_name, partitions })
-        });
-        ConsumerGroupDescribeResponseAssignment { topic_partitions: topics.collect() }
-    };
     ConsumerGroupDescribeResponseMember {
         member_id: member.member_id.into(),
         instance_id: member.instance_id.map(Into::into),
@@ -84,8 +67,8 @@ fn response_member(
         client_host: member.client_host.into(),
         subscribed_topic_names: member.topics.into_iter().map(Into::into).collect(),
         subscribed_topic_regex: Some(member.pattern.into()),
-        assignment: named(member.assignment),
-        target_assignment: named(member.target),
+        assignment: described_assignment(member.assignment, image),
+        target_assignment: described_assignment(member.target, image),
         member_type: i8::from(!member.is_classic),
     }
 }

@@ -16,15 +16,12 @@ use millrace_engine::metadata::topics::Topics;
 use millrace_engine::text::pattern::NamePattern;
 use millrace_engine::types::Uuid;
 
-use super::api_error::ApiError;
+use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
-use super::epoch_groups::{self, CONSUMER, HeartbeatFields, check_rules, shortened};
+use super::epoch_groups::{self, CONSUMER, HeartbeatFields, check_rules};
 use super::{Broker, RequestContext};
 use crate::fanout;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::consumer_group_heartbeat::{
-    ConsumerGroupHeartbeatResponseAssignment, ConsumerGroupHeartbeatResponseTopic,
-};
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 /// How much matching one job does, in the unit of [`NamePattern::cost`]. Other jobs of the helper thread run in between.
@@ -75,16 +72,11 @@ async fn heartbeat<E: Env>(
     if !reply.patterns_to_resolve.is_empty() {
         resolve_patterns(broker, context, group_id, reply.patterns_to_resolve).await;
     }
-    let topic = |(topic_id, partitions): (Uuid, BTreeSet<i32>)| {
-        ConsumerGroupHeartbeatResponseTopic { topic_id, partitions: Vec::from_iter(partitions) }
-    };
     Ok(ConsumerGroupHeartbeatResponse {
         member_id: Some(member_id.into()),
         member_epoch: reply.member_epoch,
         heartbeat_interval_ms: reply.heartbeat_interval_ms,
-        assignment: reply.assignment.map(|assignment| ConsumerGroupHeartbeatResponseAssignment {
-            topic_partitions: assignment.into_iter().map(topic).collect(),
-        }),
+        assignment: reply.assignment.map(epoch_groups::heartbeat_assignment),
         ..ConsumerGroupHeartbeatResponse::default()
     })
 }

@@ -3,22 +3,30 @@
 use std::collections::BTreeSet;
 
 use millrace_engine::codec::Str;
+use millrace_engine::group::assignor::Assignment;
 use millrace_engine::group::epochs::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 use millrace_engine::group::{GroupCall, GroupError};
 use millrace_engine::io::Env;
-use millrace_engine::metadata::features::{GROUP_VERSION, STREAMS_VERSION};
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
 use millrace_engine::typed_call::TypedCall;
 
-use super::api_error::ApiError;
+use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::config::BrokerConfig;
 use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::consumer_group_describe::{
+    ConsumerGroupDescribeResponseAssignment, ConsumerGroupDescribeResponseTopic,
+};
+use crate::protocol::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatResponseAssignment, ConsumerGroupHeartbeatResponseTopic,
+};
 
-/// How much of a client's text an error message repeats. Characters.
-const QUOTED_CHARS_MAX: usize = 1_000;
+/// Kafka's limit for the id of a member of a share group, which is the length of a UUID. UTF-16 code units.
+const SHARE_MEMBER_ID_UNITS_MAX: usize = 36;
 
 /// The protocol of a kind of group.
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +48,10 @@ pub(super) const STREAMS: GroupProtocol = GroupProtocol {
     is_configured: |config| config.streams_groups.is_enabled,
 };
 
+/// As in Kafka, only the feature enables it.
+pub(super) const SHARE: GroupProtocol =
+    GroupProtocol { name: "share", feature: SHARE_VERSION, is_configured: |_| true };
+
 impl GroupProtocol {
     /// Checks that the cluster and this broker have it enabled.
     pub(super) fn check_enabled<E: Env>(self, broker: &Broker<E>) -> Result<(), ApiError> {
@@ -55,7 +67,7 @@ impl GroupProtocol {
     }
 }
 
-/// Calls the coordinator of a group.
+/// Like [`fanout::try_call_group`], for responses that have an error message.
 pub(super) async fn call<E: Env, C, T>(
     broker: &Broker<E>,
     group_id: &str,
@@ -75,17 +87,12 @@ fn group_error(group_id: &str, error: &GroupError) -> ApiError {
         GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
         GroupError::NotConsumerGroup => format!("Group {group_id} is not a consumer group."),
         GroupError::NotStreamsGroup => format!("Group {group_id} is not a streams group."),
+        GroupError::NotShareGroup => format!("Group {group_id} is not a share group."),
+        GroupError::NonEmptyGroup => return ErrorCode::NonEmptyGroup.into(),
         GroupError::InvalidTopology(text) | GroupError::InvalidRequest(text) => shortened(text),
         error => format!("Group {group_id}: {error}."),
     };
     ApiError::with_message(error.error_code(), message)
-}
-
-pub(super) fn shortened(text: &str) -> String {
-    match text.char_indices().nth(QUOTED_CHARS_MAX) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
-    }
 }
 
 /// Whether a request breaks a rule, and the message if it does.
@@ -127,6 +134,46 @@ impl HeartbeatFields<'_> {
             (self.epoch < STATIC_LEAVE_EPOCH, "MemberEpoch is invalid."),
         ]
     }
+}
+
+pub(super) fn is_share_member_id(id: &str) -> bool {
+    !id.is_empty() && id.encode_utf16().nth(SHARE_MEMBER_ID_UNITS_MAX).is_none()
+}
+
+pub(super) fn heartbeat_assignment(
+    assignment: Assignment,
+) -> ConsumerGroupHeartbeatResponseAssignment {
+    let topics = assignment.into_iter().map(|(topic_id, partitions)| {
+        ConsumerGroupHeartbeatResponseTopic { topic_id, partitions: Vec::from_iter(partitions) }
+    });
+    ConsumerGroupHeartbeatResponseAssignment { topic_partitions: topics.collect() }
+}
+
+/// Topics that have been deleted are left out.
+pub(super) fn described_assignment(
+    assignment: Assignment,
+    image: &MetadataImage,
+) -> ConsumerGroupDescribeResponseAssignment {
+    let topics = assignment.into_iter().filter_map(|(topic_id, partitions)| {
+        let topic_name = (*image.topics.by_id(topic_id)?.name).into();
+        let partitions = partitions.into_iter().collect();
+        Some(ConsumerGroupDescribeResponseTopic { topic_id, topic_name, partitions })
+    });
+    ConsumerGroupDescribeResponseAssignment { topic_partitions: topics.collect() }
+}
+
+/// Checks that the client may describe all assigned topics.
+pub(super) fn authorize_assignments<'a, E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    assignments: impl Iterator<Item = &'a Assignment>,
+) -> Result<(), ErrorCode> {
+    let image = broker.image();
+    let ids: BTreeSet<_> = assignments.flat_map(Assignment::keys).collect();
+    for topic in ids.into_iter().filter_map(|id| image.topics.by_id(*id)) {
+        broker.authorize(context, Operation::Describe, Resource::Topic(&topic.name))?;
+    }
+    Ok(())
 }
 
 /// One group in the response to a request that describes groups.

@@ -1,7 +1,7 @@
 //! ListGroups, versions 0 to 5.
 //!
 //! Lists the groups of all coordinators on this broker, optionally filtered by state (from version 4) and type
-//! (from version 5). All groups have the type `classic`.
+//! (from version 5).
 
 use millrace_engine::codec::Str;
 use millrace_engine::group::call::{ListCall, ListedGroup};

@@ -25,11 +25,11 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsResponsePartition, ListOffsetsResponseTopic,
 };
 
-const CONSUMER: NodeId = -1;
+pub(super) const CONSUMER: NodeId = -1;
 /// The replica id of tools that inspect any replica.
 const DEBUGGER: NodeId = -2;
 
-const LATEST: i64 = -1;
+pub(super) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;

@@ -18,12 +18,15 @@ use millrace_engine::group::streams::task::{
 };
 use millrace_engine::group::streams::topology::{InternalTopic, KeyValue, Topology, summary};
 use millrace_engine::io::Env;
+use millrace_engine::metadata::configs::Configs;
 use millrace_engine::metadata::controller::call::NewTopic;
 use millrace_engine::metadata::controller::{CALL_PARTITIONS_MAX, topic_name};
+use millrace_engine::metadata::group_config::GroupOverrides;
+use millrace_engine::metadata::support::assignor_refusal;
 
-use super::api_error::ApiError;
+use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
-use super::epoch_groups::{self, HeartbeatFields, STREAMS, check_rules, shortened};
+use super::epoch_groups::{self, HeartbeatFields, STREAMS, check_rules};
 use super::{Broker, RequestContext, auto_create};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::streams_group_heartbeat::{
@@ -65,6 +68,9 @@ async fn heartbeat<E: Env>(
         broker.authorize(context, Operation::Describe, Resource::Topic(topic))?;
     }
     check_request(request)?;
+    if request.member_epoch >= JOIN_EPOCH {
+        check_assignor(&broker.image().configs, &request.group_id)?;
+    }
     super::update_features::store_if_implied(broker, STREAMS.feature).await;
     let call = Box::new(heartbeat_call(context, request, topology));
     let mut reply = epoch_groups::call(broker, &request.group_id, call).await?;
@@ -78,6 +84,15 @@ async fn heartbeat<E: Env>(
     // Clients of version 0 fail at a status that they do not know.
     reply.statuses.retain(|it| context.version() > 0 || it.0 != StatusCode::MissingClientTags);
     Ok(reply)
+}
+
+/// Kafka's controllers accept the name of any plug-in that they have.
+fn check_assignor(configs: &Configs, group_id: &str) -> Result<(), ApiError> {
+    let assignor = GroupOverrides::of(configs, "streams", group_id).text("assignor.name");
+    assignor.and_then(assignor_refusal).map_or(Ok(()), |refusal| {
+        let message = shortened(&format!("Group {group_id}: {refusal}."));
+        Err(ApiError::with_message(ErrorCode::UnsupportedAssignor, message))
+    })
 }
 
 /// Both have the same encoding. The result does not keep the request in memory.

@@ -95,11 +95,13 @@ async fn commit<E: Env>(
 }
 
 fn error_code(version: i16, error: &GroupError) -> ErrorCode {
-    match error.error_code() {
-        ErrorCode::GroupIdNotFound | ErrorCode::StaleMemberEpoch if version < TOPIC_ID_VERSION => {
+    match error {
+        GroupError::GroupIdNotFound | GroupError::StaleMemberEpoch
+            if version < TOPIC_ID_VERSION =>
+        {
             ErrorCode::IllegalGeneration
         }
-        error => error,
+        error => error.error_code(),
     }
 }
 

@@ -1,19 +1,40 @@
-//! The assignors of consumer groups (KIP-848), which compute the target assignment.
+//! The assignors of consumer groups (KIP-848) and share groups, which compute the target assignment.
 //!
-//! They are pure functions, and their result does not depend on the order of the members.
+//! They are pure functions, and the result for a consumer group does not depend on the order of the members.
 
 mod balance;
 mod range;
+pub(super) mod simple;
 #[cfg(test)]
 mod tests;
 mod uniform;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::types::TopicId;
+use crate::types::{TopicId, TopicPartition};
 
 /// The partitions of one member by topic. No set is empty.
 pub type Assignment = BTreeMap<TopicId, BTreeSet<i32>>;
+
+pub(super) fn partitions_of(assignment: &Assignment) -> impl Iterator<Item = TopicPartition> {
+    assignment.iter().flat_map(|(&topic_id, indexes)| {
+        indexes.iter().map(move |&partition| TopicPartition { topic_id, partition })
+    })
+}
+
+pub(super) fn to_assignment<'a>(
+    partitions: impl Iterator<Item = &'a TopicPartition>,
+) -> Assignment {
+    let mut assignment = Assignment::new();
+    for id in partitions {
+        assignment.entry(id.topic_id).or_default().insert(id.partition);
+    }
+    assignment
+}
+
+pub(super) fn contains(assignment: &Assignment, id: &TopicPartition) -> bool {
+    assignment.get(&id.topic_id).is_some_and(|indexes| indexes.contains(&id.partition))
+}
 
 /// A member of a group, as an assignor sees it.
 #[derive(Debug, Clone, Copy)]

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use super::group::ConsumerGroup;
-use super::member::{ClassicProfile, Member, Profile, partitions_of, to_assignment};
+use super::member::{ClassicProfile, Member, Profile};
+use crate::group::assignor::{partitions_of, to_assignment};
 use crate::group::call::{HeartbeatCall, JoinCall, JoinReply, MemberIdentity, SyncCall, SyncReply};
 use crate::group::classic::dedup_protocols;
 use crate::group::config::MigrationPolicy;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::member::{Profile, contains, partitions_of};
+use super::member::Profile;
 use super::record::{Consumer, ConsumerExtra, ConsumerRecord, GroupEpoch, ResolvedPattern};
 use crate::codec::EncodeError;
 use crate::coordinator::CoordinatorRecord;
-use crate::group::assignor::Assignment;
+use crate::group::assignor::{Assignment, contains, partitions_of};
 use crate::group::call::OffsetCommitCall;
 use crate::group::context::Context;
 use crate::group::epochs::counts::{Counts, Step};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::call::{ConsumerHeartbeatCall, ConsumerHeartbeatReply, JOIN_EPOCH};
 use super::group::ConsumerGroup;
-use super::member::{Profile, to_assignment};
+use super::member::Profile;
 use super::reconcile::Report;
 use super::record::{Consumer, ConsumerRecord};
 use crate::coordinator::Token;
-use crate::group::assignor::Assignment;
+use crate::group::assignor::{Assignment, to_assignment};
 use crate::group::context::Context;
 use crate::group::epochs::{Admission, Protocol};
 use crate::group::{GroupError, GroupReply, MemberId, NAME_BYTES_MAX};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::record::Consumer;
-use crate::group::assignor::Assignment;
+use crate::group::assignor::{Assignment, partitions_of, to_assignment};
 use crate::group::epochs;
 use crate::types::TopicPartition;
 
@@ -54,24 +54,4 @@ impl CurrentAssignment {
         let assigned = partitions_of(assignment).map(|partition| (partition, epoch)).collect();
         Self { epoch, previous_epoch: epoch, assigned, ..Self::default() }
     }
-}
-
-pub(super) fn partitions_of(assignment: &Assignment) -> impl Iterator<Item = TopicPartition> {
-    assignment.iter().flat_map(|(&topic_id, indexes)| {
-        indexes.iter().map(move |&partition| TopicPartition { topic_id, partition })
-    })
-}
-
-pub(super) fn to_assignment<'a>(
-    partitions: impl Iterator<Item = &'a TopicPartition>,
-) -> Assignment {
-    let mut assignment = Assignment::new();
-    for id in partitions {
-        assignment.entry(id.topic_id).or_default().insert(id.partition);
-    }
-    assignment
-}
-
-pub(super) fn contains(assignment: &Assignment, id: &TopicPartition) -> bool {
-    assignment.get(&id.topic_id).is_some_and(|indexes| indexes.contains(&id.partition))
 }

@@ -1,9 +1,9 @@
 //! Moves one member towards its target, as far as it still subscribes to that.
 
 use super::group::ConsumerGroup;
-use super::member::{CurrentAssignment, Member, PartitionEpochs, contains};
+use super::member::{CurrentAssignment, Member, PartitionEpochs};
 use crate::group::MemberId;
-use crate::group::assignor::Assignment;
+use crate::group::assignor::{Assignment, contains};
 use crate::group::context::Context;
 use crate::group::epochs::MemberState;
 use crate::types::TopicPartition;

@@ -212,12 +212,14 @@ fn write_profile(profile: &Profile) -> ConsumerGroupMemberMetadataValue {
     }
 }
 
-fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Assignment {
+pub(in crate::group) fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Assignment {
     let topics = value.topics.into_iter().filter(|topic| !topic.partitions.is_empty());
     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
 }
 
-fn write_target(target: &Assignment) -> ConsumerGroupTargetAssignmentMemberValue {
+pub(in crate::group) fn write_target(
+    target: &Assignment,
+) -> ConsumerGroupTargetAssignmentMemberValue {
     let topics = target.iter().map(|(&topic_id, indexes)| AssignedTopic {
         topic_id,
         partitions: indexes.iter().copied().collect(),

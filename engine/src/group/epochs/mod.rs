@@ -1,9 +1,9 @@
-//! What groups have in common whose coordinator computes the assignment: consumer groups and streams groups. They divide *units* of
+//! What groups have in common whose coordinator computes the assignment: consumer, share and streams groups. They divide *units* of
 //! work, which are partitions or tasks, and each member approaches its share with its own heartbeats, without a pause for the whole group.
 //!
 //! A change of members or topics raises the *group epoch*. The coordinator then computes the *target assignment* of that epoch. A member
 //! first gives up the units that its target lacks. Then it moves to the new epoch, and receives the other units of its target as their
-//! owners release them.
+//! owners release them. Share groups skip both waits, because their units are not exclusive.
 
 mod admission;
 pub(super) mod counts;

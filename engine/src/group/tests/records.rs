@@ -132,7 +132,7 @@ fn encoding_equals_kafka() {
 #[test]
 fn unknown_records_are_skipped_and_malformed_ones_rejected() {
     let mut coordinator = GroupCoordinator::new(GroupConfig::default());
-    for key_type in [9_i16, 10, 15, 18, 99, -1] {
+    for key_type in [9_i16, 18, 24, 99, -1] {
         let mut key = key_type.to_be_bytes().to_vec();
         key.extend(b"\0\x01g");
         let result = coordinator.replay_record(Some(&key.into()), Some(&bytes("00000000000100")));

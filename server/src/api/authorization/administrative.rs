@@ -57,6 +57,7 @@ administrative! {
         r.resources.iter().map(|r| settings(r.resource_type, &r.resource_name, r.configs.iter().map(|c| &c.name)));
     AlterPartitionReassignmentsRequest r => r.topics.iter().map(|topic| quoted(&topic.name));
     AlterReplicaLogDirsRequest r => r.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| quoted(&topic.name));
+    AlterShareGroupOffsetsRequest r => [quoted(&r.group_id)].into_iter();
     AlterUserScramCredentialsRequest r => r.deletions.iter().map(|one| format!("delete {}", quoted(&one.name)))
         .chain(r.upsertions.iter().map(|one| format!("set {}", quoted(&one.name))));
     CreateAclsRequest r => r.creations.iter().map(|c| {
@@ -71,6 +72,7 @@ administrative! {
     });
     DeleteGroupsRequest r => r.groups_names.iter().map(quoted);
     DeleteRecordsRequest r => r.topics.iter().map(|topic| quoted(&topic.name));
+    DeleteShareGroupOffsetsRequest r => [quoted(&r.group_id)].into_iter();
     DeleteTopicsRequest r => r.topic_names.iter().map(quoted)
         .chain(r.topics.iter().map(|topic| topic.name.as_ref().map_or_else(|| topic.topic_id.to_string(), quoted)));
     ElectLeadersRequest r => r.topic_partitions.iter().flatten().map(|topic| quoted(&topic.topic));

@@ -77,7 +77,10 @@ with_error_code! {
     ListTransactionsRequest,
     ConsumerGroupHeartbeatRequest,
     ListConfigResourcesRequest,
+    ShareGroupHeartbeatRequest,
     AddRaftVoterRequest,
     RemoveRaftVoterRequest,
+    AlterShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsRequest,
     UnregisterControllerRequest,
 }

@@ -19,7 +19,7 @@ use crate::metadata::record::{self, MetadataRecord};
 use crate::types::{TopicId, Uuid};
 
 pub(in crate::group::tests) const ORDERS: TopicId = Uuid(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
-pub(super) const AUDIT: TopicId = Uuid(77);
+pub(in crate::group::tests) const AUDIT: TopicId = Uuid(77);
 
 pub(in crate::group::tests) struct Host {
     harness: Harness,
@@ -53,6 +53,7 @@ impl Host {
     pub(in crate::group::tests) fn with_any(configure: impl FnOnce(&mut GroupConfig)) -> Self {
         let mut config = GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
         config.consumer.timing.assignment_interval_ms = 0;
+        config.share.timing.assignment_interval_ms = 0;
         config.streams.timing.assignment_interval_ms = 0;
         config.streams.initial_rebalance_delay_ms = 0;
         configure(&mut config);
@@ -224,12 +225,12 @@ impl Consumer {
     }
 }
 
-pub(super) fn names(names: &[&str]) -> BTreeSet<String> {
+pub(in crate::group::tests) fn names(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
 /// The partitions of `orders`.
-pub(super) fn indexes(assignment: &Assignment) -> Vec<i32> {
+pub(in crate::group::tests) fn indexes(assignment: &Assignment) -> Vec<i32> {
     assignment.get(&ORDERS).into_iter().flatten().copied().collect()
 }
 

@@ -1,0 +1,6 @@
+//! Tests of share groups.
+
+mod host;
+mod membership;
+mod records;
+mod state_changes;

@@ -1,0 +1,144 @@
+//! DescribeShareGroupOffsets, versions 0 and 1.
+//!
+//! Returns the start offsets of share groups, and from version 1 their lag (KIP-1226). As in Kafka, a missing group, topic or partition is
+//! no error, but has no offsets. Unlike in Kafka, a partition has an error if its share coordinator does not answer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use millrace_engine::group::share::call::SharePartitionsCall;
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::Isolation;
+use millrace_engine::share::state::{ShareKey, StateSummary, UNSET_START};
+use millrace_engine::types::{Offset, TopicId, TopicPartition};
+
+use super::api_error::ApiError;
+use super::authorization::{Operation, Resource};
+use super::epoch_groups::SHARE;
+use super::share::concurrent::for_each;
+use super::share::{log_ends, state_store};
+use super::{Broker, RequestContext};
+use crate::error_mapping::ToErrorCode;
+use crate::fanout;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequestGroup as RequestGroup,
+    DescribeShareGroupOffsetsResponseGroup as ResponseGroup,
+    DescribeShareGroupOffsetsResponsePartition as ResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic as ResponseTopic,
+};
+use crate::protocol::messages::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+};
+
+/// How long a request waits for share coordinators.
+const WAIT_MS: u64 = 15_000;
+
+pub(super) async fn handle<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    mut request: DescribeShareGroupOffsetsRequest,
+) -> DescribeShareGroupOffsetsResponse {
+    // All offsets of a group are listed once, so that a small request cannot cause a huge response.
+    let mut seen = BTreeSet::new();
+    request.groups.retain(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
+    let mut groups = Vec::with_capacity(request.groups.len());
+    for group in request.groups {
+        let (topics, error) = match list_topics(broker, context, &group).await {
+            Ok(topics) => (topics, ApiError::NONE),
+            Err(error) => (Vec::new(), error),
+        };
+        let ApiError { code: error_code, message: error_message } = error;
+        groups.push(ResponseGroup { group_id: group.group_id, topics, error_code, error_message });
+    }
+    set_offsets(broker, &mut groups, context.version() >= 1).await;
+    DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
+}
+
+/// The topics of a group's response, without offsets. Only those that exist and that the client may describe have an id.
+async fn list_topics<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    group: &RequestGroup,
+) -> Result<Vec<ResponseTopic>, ApiError> {
+    SHARE.check_enabled(broker)?;
+    broker.authorize(context, Operation::Describe, Resource::Group(&group.group_id))?;
+    let image = broker.image();
+    if let Some(requested) = &group.topics {
+        let topics = requested.iter().map(|topic| {
+            let name = &topic.topic_name;
+            let access = broker.authorize(context, Operation::Describe, Resource::Topic(name));
+            let topic_id = access.ok().and(image.topics.id_of(name)).unwrap_or(TopicId::ZERO);
+            let partitions = topic.partitions.iter().map(|it| without_offset(*it, access.err()));
+            ResponseTopic { topic_name: name.clone(), topic_id, partitions: partitions.collect() }
+        });
+        return Ok(topics.collect());
+    }
+    let call = SharePartitionsCall { group_id: group.group_id.to_string() };
+    let all = fanout::call_group(&broker.client, &group.group_id, call).await;
+    let all = all.map_err(|error| error.error_code())?;
+    let topics = all.into_iter().filter_map(|(topic_id, indexes)| {
+        let name = &*image.topics.by_id(topic_id)?.name;
+        let partitions = indexes.into_iter().map(|index| without_offset(index, None)).collect();
+        let is_visible = broker.is_authorized(context, Operation::Describe, Resource::Topic(name));
+        is_visible.then(|| ResponseTopic { topic_name: name.into(), topic_id, partitions })
+    });
+    Ok(topics.collect())
+}
+
+fn without_offset(partition_index: i32, error: Option<ErrorCode>) -> ResponsePartition {
+    let error = error.map_or(ApiError::NONE, ApiError::from);
+    ResponsePartition {
+        partition_index,
+        start_offset: UNSET_START,
+        error_code: error.code,
+        error_message: error.message,
+        ..ResponsePartition::default()
+    }
+}
+
+/// Fills in the partitions that exist. All groups share one look at the end of each log.
+async fn set_offsets<E: Env>(broker: &Broker<E>, groups: &mut [ResponseGroup], includes_lag: bool) {
+    let (env, image, mut wanted) = (broker.client.env(), broker.image(), Vec::new());
+    for group in groups.iter_mut().filter(|group| !group.group_id.is_empty()) {
+        let group_id = Arc::<str>::from(group.group_id.as_str());
+        for ResponseTopic { topic_id, partitions, .. } in &mut group.topics {
+            for response in partitions {
+                let id =
+                    TopicPartition { topic_id: *topic_id, partition: response.partition_index };
+                if image.topics.partition(id).is_some() {
+                    wanted
+                        .push((ShareKey { group: Arc::clone(&group_id), partition: id }, response));
+                }
+            }
+        }
+    }
+    let keys = wanted.iter().map(|(key, _)| key.clone());
+    let read = async |key: &ShareKey| state_store::summary(broker, key).await;
+    let summaries = for_each(env, env.now().plus_ms(WAIT_MS), keys, read).await;
+    let has_lag =
+        |it: StateSummary| includes_lag && it.start_offset >= 0 && it.delivery_complete_count >= 0;
+    let with_lag = summaries.iter().filter(|(_, summary)| summary.is_ok_and(has_lag));
+    let partitions = with_lag.map(|(key, _)| key.partition).collect();
+    let deadline = env.now().plus_ms(log_ends::WAIT_MS);
+    let ends = log_ends::find(broker, partitions, Isolation::Uncommitted, deadline).await;
+    for (key, response) in wanted {
+        let partition_index = response.partition_index;
+        let described = summaries[&key].and_then(|summary| {
+            Ok(ResponsePartition {
+                partition_index,
+                start_offset: summary.start_offset,
+                leader_epoch: summary.leader_epoch,
+                lag: if has_lag(summary) { lag(summary, ends[&key.partition]?) } else { -1 },
+                ..ResponsePartition::default()
+            })
+        });
+        *response = described.unwrap_or_else(|error| without_offset(partition_index, Some(error)));
+    }
+}
+
+/// The start offset can be beyond the end if Kafka has stored it, or after an unclean election.
+fn lag(summary: StateSummary, end: Offset) -> i64 {
+    let finished = summary.start_offset.saturating_add(summary.delivery_complete_count.into());
+    end.saturating_sub(finished).max(0)
+}

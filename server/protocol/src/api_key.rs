@@ -168,10 +168,22 @@ apis! {
     AssignReplicasToDirs = 73, (0, 0), Some(0);
     ListConfigResources = 74, (0, 1), Some(0);
     DescribeTopicPartitions = 75, (0, 0), Some(0);
+    ShareGroupHeartbeat = 76, (1, 1), Some(0);
+    ShareGroupDescribe = 77, (1, 1), Some(0);
+    ShareFetch = 78, (1, 2), Some(0);
+    ShareAcknowledge = 79, (1, 2), Some(0);
     AddRaftVoter = 80, (0, 1), Some(0);
     RemoveRaftVoter = 81, (0, 0), Some(0);
+    InitializeShareGroupState = 83, (0, 0), Some(0);
+    ReadShareGroupState = 84, (0, 0), Some(0);
+    WriteShareGroupState = 85, (0, 1), Some(0);
+    DeleteShareGroupState = 86, (0, 0), Some(0);
+    ReadShareGroupStateSummary = 87, (0, 1), Some(0);
     StreamsGroupHeartbeat = 88, (0, 1), Some(0);
     StreamsGroupDescribe = 89, (0, 1), Some(0);
+    DescribeShareGroupOffsets = 90, (0, 1), Some(0);
+    AlterShareGroupOffsets = 91, (0, 0), Some(0);
+    DeleteShareGroupOffsets = 92, (0, 0), Some(0);
     UnregisterController = 94, (0, 0), Some(0);
     MillraceQuorum = 19000, (0, 0), Some(0);
 }
@@ -180,7 +192,7 @@ impl ApiKey {
     /// The memory that a decoded request may take beyond the usual limit for its size. Bytes.
     ///
     /// A controller accepts 10,000 changes in one request. One with a short name or a single replica takes ten bytes on the wire,
-    /// and about a hundred in memory. Subtopologies are similar.
+    /// and about a hundred in memory. Subtopologies, and the partitions of a share session, are similar.
     #[must_use]
     pub const fn extra_budget(self) -> usize {
         match self {
@@ -194,6 +206,8 @@ impl ApiKey {
             | Self::AlterUserScramCredentials
             | Self::AlterConfigs
             | Self::IncrementalAlterConfigs
+            | Self::ShareFetch
+            | Self::ShareAcknowledge
             | Self::StreamsGroupHeartbeat => 10_000 * 128,
             _ => 0,
         }

@@ -9,6 +9,7 @@ pub mod alter_configs;
 pub mod alter_partition;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub mod alter_share_group_offsets;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod assign_replicas_to_dirs;
@@ -24,6 +25,8 @@ pub mod create_topics;
 pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
+pub mod delete_share_group_offsets;
+pub mod delete_share_group_state;
 pub mod delete_topics;
 pub mod describe_acls;
 pub mod describe_client_quotas;
@@ -34,6 +37,7 @@ pub mod describe_groups;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
+pub mod describe_share_group_offsets;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
@@ -48,6 +52,7 @@ pub mod find_coordinator;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
+pub mod initialize_share_group_state;
 pub mod join_group;
 pub mod leave_group;
 pub mod list_config_resources;
@@ -62,10 +67,16 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+pub mod read_share_group_state;
+pub mod read_share_group_state_summary;
 pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod share_acknowledge;
+pub mod share_fetch;
+pub mod share_group_describe;
+pub mod share_group_heartbeat;
 pub mod streams_group_describe;
 pub mod streams_group_heartbeat;
 pub mod sync_group;
@@ -74,6 +85,7 @@ pub mod unregister_broker;
 pub mod unregister_controller;
 pub mod update_features;
 pub mod vote;
+pub mod write_share_group_state;
 pub mod write_txn_markers;
 
 use super::ApiKey;
@@ -94,13 +106,18 @@ pub trait Request: Message {
 
 macro_rules! throttle_time {
     (BeginQuorumEpoch) => {};
+    (DeleteShareGroupState) => {};
     (DescribeQuorum) => {};
     (EndQuorumEpoch) => {};
     (Envelope) => {};
+    (InitializeShareGroupState) => {};
     (MillraceQuorum) => {};
+    (ReadShareGroupState) => {};
+    (ReadShareGroupStateSummary) => {};
     (SaslAuthenticate) => {};
     (SaslHandshake) => {};
     (Vote) => {};
+    (WriteShareGroupState) => {};
     (WriteTxnMarkers) => {};
     ($api:ident) => {
         fn throttle_time_ms(response: &mut Self::Response) -> Option<&mut i32> {
@@ -201,10 +218,22 @@ requests! {
     AssignReplicasToDirs assign_replicas_to_dirs AssignReplicasToDirsRequest AssignReplicasToDirsResponse,
     ListConfigResources list_config_resources ListConfigResourcesRequest ListConfigResourcesResponse,
     DescribeTopicPartitions describe_topic_partitions DescribeTopicPartitionsRequest DescribeTopicPartitionsResponse,
+    ShareGroupHeartbeat share_group_heartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse,
+    ShareGroupDescribe share_group_describe ShareGroupDescribeRequest ShareGroupDescribeResponse,
+    ShareFetch share_fetch ShareFetchRequest ShareFetchResponse,
+    ShareAcknowledge share_acknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse,
     AddRaftVoter add_raft_voter AddRaftVoterRequest AddRaftVoterResponse,
     RemoveRaftVoter remove_raft_voter RemoveRaftVoterRequest RemoveRaftVoterResponse,
+    InitializeShareGroupState initialize_share_group_state InitializeShareGroupStateRequest InitializeShareGroupStateResponse,
+    ReadShareGroupState read_share_group_state ReadShareGroupStateRequest ReadShareGroupStateResponse,
+    WriteShareGroupState write_share_group_state WriteShareGroupStateRequest WriteShareGroupStateResponse,
+    DeleteShareGroupState delete_share_group_state DeleteShareGroupStateRequest DeleteShareGroupStateResponse,
+    ReadShareGroupStateSummary read_share_group_state_summary ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse,
     StreamsGroupHeartbeat streams_group_heartbeat StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse,
     StreamsGroupDescribe streams_group_describe StreamsGroupDescribeRequest StreamsGroupDescribeResponse,
+    DescribeShareGroupOffsets describe_share_group_offsets DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse,
+    AlterShareGroupOffsets alter_share_group_offsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse,
+    DeleteShareGroupOffsets delete_share_group_offsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
     UnregisterController unregister_controller UnregisterControllerRequest UnregisterControllerResponse,
     MillraceQuorum millrace_quorum MillraceQuorumRequest MillraceQuorumResponse,
 }

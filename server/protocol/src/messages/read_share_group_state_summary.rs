@@ -1,0 +1,50 @@
+//! ReadShareGroupStateSummary, API key 87. Versions 0 to 1, flexible.
+//!
+//! - 1: the number of finished records (KIP-1226).
+
+use millrace_formats::codec::Str;
+use millrace_formats::message;
+use millrace_formats::types::Uuid;
+
+message! {
+    /// Reads the progress of share partitions.
+    pub struct ReadShareGroupStateSummaryRequest(0..=1, flexible 0..) {
+        group_id: Str,
+        topics: Vec<ReadShareGroupStateSummaryRequestTopic>,
+    }
+
+    /// An element of [`ReadShareGroupStateSummaryRequest::topics`].
+    pub struct ReadShareGroupStateSummaryRequestTopic {
+        topic_id: Uuid,
+        partitions: Vec<ReadShareGroupStateSummaryRequestPartition>,
+    }
+
+    /// An element of [`ReadShareGroupStateSummaryRequestTopic::partitions`].
+    pub struct ReadShareGroupStateSummaryRequestPartition {
+        partition: i32,
+        leader_epoch: i32,
+    }
+
+    /// The epochs and the start offset of each partition.
+    pub struct ReadShareGroupStateSummaryResponse(0..=1, flexible 0..) {
+        results: Vec<ReadShareGroupStateSummaryResponseTopic>,
+    }
+
+    /// An element of [`ReadShareGroupStateSummaryResponse::results`].
+    pub struct ReadShareGroupStateSummaryResponseTopic {
+        topic_id: Uuid,
+        partitions: Vec<ReadShareGroupStateSummaryResponsePartition>,
+    }
+
+    /// An element of [`ReadShareGroupStateSummaryResponseTopic::partitions`].
+    pub struct ReadShareGroupStateSummaryResponsePartition {
+        partition: i32,
+        error_code: i16,
+        error_message: Option<Str> [.., null ..],
+        state_epoch: i32,
+        leader_epoch: i32,
+        start_offset: i64,
+        /// The number of finished records from the start offset on; -1 if unknown.
+        delivery_complete_count: i32 [1..] = -1,
+    }
+}

@@ -51,6 +51,7 @@ use crate::metadata::controller::ControllerSettings;
 use crate::metadata::record::{Endpoint, UserScramCredential};
 use crate::metadata::snapshot_schedule::SnapshotSettings;
 use crate::shard::{CommitStrategy, ShardSettings};
+use crate::share::coordinator::ShareCoordinatorConfig;
 use crate::storage::write::wal_file::wal_file_name;
 use crate::topic_config::TopicConfig;
 use crate::transaction::TransactionConfig;
@@ -109,6 +110,8 @@ pub struct EngineSettings {
     pub group: GroupConfig,
     /// Settings of transaction coordinators.
     pub transaction: TransactionConfig,
+    /// Settings of share coordinators.
+    pub share: ShareCoordinatorConfig,
     /// `producer.id.expiration.check.interval.ms`.
     pub producer_expiration_check_ms: u64,
     /// `log.retention.check.interval.ms`.
@@ -166,6 +169,7 @@ impl EngineSettings {
             validate_records: false,
             group: GroupConfig::default(),
             transaction: TransactionConfig::default(),
+            share: ShareCoordinatorConfig::default(),
             producer_expiration_check_ms: 600_000,
             retention_check_ms: 300_000,
             checkpoint_interval_ms: 60_000,
@@ -206,6 +210,7 @@ impl EngineSettings {
             broker_config: Arc::clone(&self.broker_config),
             group: self.group.clone(),
             transaction: self.transaction,
+            share: self.share,
             producer_expiration_check_ms: self.producer_expiration_check_ms,
             retention_check_ms: self.retention_check_ms,
             checkpoint_interval_ms: self.checkpoint_interval_ms,

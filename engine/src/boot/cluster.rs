@@ -10,12 +10,10 @@ use futures_lite::future::BoxedLocal;
 use super::load_metadata::load_snapshot;
 use super::lost_replicas::{mark_lost_replicas, record_unplaced_replicas};
 use super::recovery::LogDirContents;
-use super::refusals::{check_first_metadata, check_foreign_groups, check_update};
+use super::refusals::{check_first_metadata, check_update};
 use super::{BootError, EngineSettings};
-use crate::group::foreign::ForeignGroupType;
 use crate::io::Env;
 use crate::metadata::broker_config::BrokerOverrides;
-use crate::metadata::cluster::BrokerImage;
 use crate::metadata::dir_assignments::DirAssignments;
 use crate::metadata::loader::MetadataLoader;
 use crate::metadata::observer::{CommittedMetadata, Observer, ObserverFetch, ObserverReply};
@@ -71,11 +69,6 @@ pub trait Quorum {
         observer: &ObserverIdentity,
         request: ObserverFetch,
     ) -> BoxedLocal<Result<ObserverReply, QuorumError>>;
-
-    /// Asks another broker for the ids of its share groups. There are none if it does not respond.
-    fn list_foreign_groups(&self, _: &BrokerImage) -> BoxedLocal<Vec<(String, ForeignGroupType)>> {
-        Box::pin(async { Vec::new() })
-    }
 }
 
 /// A request to the quorum failed.
@@ -220,9 +213,6 @@ impl ClusterMetadata {
                     return Err(BootError::UnsupportedClusterFeatures { features });
                 }
                 check_first_metadata(env, settings, &first.update.image).await?;
-                if !seen.iter().any(LogDirContents::has_own_files) {
-                    check_foreign_groups(env, settings, &first.update.image, Some(quorum)).await?;
-                }
                 record_unplaced_replicas(env, settings, seen, &first.update.image).await?;
                 return Ok((
                     cluster_id,

@@ -210,17 +210,14 @@ impl Replica<'_> {
     }
 }
 
-pub(super) fn is_segment(entry: &DirEntry) -> bool {
+fn is_segment(entry: &DirEntry) -> bool {
     // Opening the partition completes Kafka's swap of segments.
     LogFileName::parse(&entry.name).is_some_and(|file| {
         file.kind == FileKind::Log && matches!(file.state, FileState::Live | FileState::Swap)
     })
 }
 
-pub(super) async fn list_if_present<E: Env>(
-    env: &E,
-    dir: &Path,
-) -> Result<Vec<DirEntry>, BootError> {
+async fn list_if_present<E: Env>(env: &E, dir: &Path) -> Result<Vec<DirEntry>, BootError> {
     match env.list_dir(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed.map_err(|source| BootError::Io { path: dir.to_owned(), source }),

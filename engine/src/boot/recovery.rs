@@ -106,7 +106,7 @@ impl LogDirContents {
     }
 
     /// Whether any release of this broker has used the directory.
-    pub(super) fn has_own_files(&self) -> bool {
+    fn has_own_files(&self) -> bool {
         // A start that is refused leaves the markers too.
         let is_own = |name: &str| {
             name.starts_with("millrace-")

@@ -1,9 +1,5 @@
 //! Refuses to start, or to continue, with metadata that the broker cannot honour. [`crate::metadata::support`] has the rules.
 
-mod foreign_groups;
-
-pub(super) use foreign_groups::check_foreign_groups;
-
 use super::partition_dirs::read_topic_id;
 use super::{BootError, EngineSettings};
 use crate::io::Env;

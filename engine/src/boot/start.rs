@@ -22,7 +22,7 @@ use super::partition_dirs::locate_partitions;
 use super::recovery::{
     LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
 };
-use super::refusals::{check_first_metadata, check_foreign_groups};
+use super::refusals::check_first_metadata;
 use super::unfinished_moves::{complete_moves, restart_moves};
 use super::wal_dirs::link_wal_dirs;
 use super::{BootError, EngineSettings};
@@ -491,9 +491,6 @@ async fn open_metadata_log<E: Env>(
         return Err(BootError::UnsupportedFeatures { features: unsupported.join(", ") });
     }
     check_first_metadata(env, settings, &loaded.image).await?;
-    if broker.common.is_from_kafka {
-        check_foreign_groups(env, settings, &loaded.image, None).await?;
-    }
     let now_ms = env.wall_ms();
     let state = read_quorum_state(env, &dir).await?;
     let is_new = state.is_none() && !loaded.has_records;

@@ -29,6 +29,8 @@ pub struct GroupConfig {
     pub consumer: ConsumerGroupConfig,
     /// `group.streams.*`.
     pub streams: StreamsGroupConfig,
+    /// `group.share.*`.
+    pub share: ShareGroupConfig,
 }
 
 impl Default for GroupConfig {
@@ -46,6 +48,7 @@ impl Default for GroupConfig {
             batch_bytes_max: 1_048_588,
             consumer: ConsumerGroupConfig::default(),
             streams: StreamsGroupConfig::default(),
+            share: ShareGroupConfig::default(),
         }
     }
 }
@@ -139,7 +142,30 @@ impl Default for StreamsGroupConfig {
     }
 }
 
-/// The times that a consumer group or a streams group can override.
+/// Settings of the membership of share groups (KIP-932). Those of their records are in [`crate::share::config`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShareGroupConfig {
+    /// The timing of groups without settings of their own.
+    pub timing: MemberTiming,
+    /// `group.share.min.*`: the lower bounds for a group's own settings.
+    pub timing_min: MemberTiming,
+    /// `group.share.max.*`: the upper bounds for a group's own settings.
+    pub timing_max: MemberTiming,
+    /// `group.share.max.size`. Members.
+    pub members_max: usize,
+    /// `group.share.initialize.retry.interval.ms`, but at least `offsets.commit.timeout.ms`.
+    pub initialize_retry_ms: u64,
+}
+
+impl Default for ShareGroupConfig {
+    fn default() -> Self {
+        let ConsumerGroupConfig { timing, timing_min, timing_max, .. } =
+            ConsumerGroupConfig::default();
+        Self { timing, timing_min, timing_max, members_max: 200, initialize_retry_ms: 30_000 }
+    }
+}
+
+/// The times that a consumer, share or streams group can override.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberTiming {
     /// `group.*.session.timeout.ms`.

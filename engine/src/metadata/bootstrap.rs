@@ -32,12 +32,14 @@ const KAFKA_4_0_METADATA_VERSION: i16 = 25;
 pub const INITIAL_FEATURES: &[(&str, i16)] = &[
     (METADATA_VERSION, INITIAL_METADATA_VERSION),
     (GROUP_VERSION, 1),
+    // Apache Kafka 4.3 lacks level 2.
+    (SHARE_VERSION, 1),
     (STREAMS_VERSION, 1),
     (TRANSACTION_VERSION, 2),
 ];
 
 /// The features that this release supports: name, lowest and highest level. Brokers report them
-/// when they register. Share groups may be enabled, but are not served.
+/// when they register.
 pub const SUPPORTED_FEATURES: &[(&str, i16, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
     (ELR_VERSION, 0, 1),

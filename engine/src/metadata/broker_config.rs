@@ -49,6 +49,8 @@ pub struct DynamicSettings {
     pub assignment_interval_ms: i32,
     /// `group.streams.assignment.interval.ms`.
     pub streams_assignment_interval_ms: i32,
+    /// `group.share.assignment.interval.ms`.
+    pub share_assignment_interval_ms: i32,
 }
 
 /// Why the values of a group or of a subscription to client metrics are refused, with a message for the client.
@@ -125,6 +127,7 @@ impl FixedBrokerConfig {
             cordoned_log_dirs: Vec::new(),
             assignment_interval_ms: 1_000,
             streams_assignment_interval_ms: 1_000,
+            share_assignment_interval_ms: 1_000,
         })
     }
 }

@@ -14,7 +14,7 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const GROUP_VERSION: &str = "group.version";
 /// The feature of eligible leader replicas (KIP-966).
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
-/// The feature of share groups (KIP-932).
+/// The feature of share groups (KIP-932). Level 2 adds dead letters.
 pub const SHARE_VERSION: &str = "share.version";
 /// The feature of streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
@@ -55,6 +55,12 @@ impl Features {
     #[must_use]
     pub fn has_eligible_leader_replicas(&self) -> bool {
         self.level(ELR_VERSION) > 0 && self.metadata_version() >= LEVEL_ELR
+    }
+
+    /// Whether share groups write dead letters (KIP-1191).
+    #[must_use]
+    pub fn has_dead_letters(&self) -> bool {
+        self.level(SHARE_VERSION) >= 2
     }
 
     /// The level of `kraft.version`, which the other methods do not know.

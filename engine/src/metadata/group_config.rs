@@ -5,6 +5,13 @@ use std::sync::Arc;
 
 use super::configs::{ConfigMap, ConfigResource, Configs, ResourceKind};
 
+/// The setting that names the dead-letter topic of a share group.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The setting that names the assignor of a streams group.
+pub const STREAMS_ASSIGNOR: &str = "streams.assignor.name";
+/// The only assignor of streams groups.
+pub const STICKY: &str = "sticky";
+
 /// The settings of one group that override the broker's.
 ///
 /// The values were within the broker's bounds when they were set. The bounds may have changed since.
@@ -22,10 +29,19 @@ impl<'a> GroupOverrides<'a> {
         Self { kind, values: configs.get(&resource).map(|values| &**values) }
     }
 
+    /// The overrides of the same group whose names begin with another `kind`.
+    #[must_use]
+    pub const fn with_kind(self, kind: &'a str) -> Self {
+        Self { kind, values: self.values }
+    }
+
     /// The value of a setting. `name` lacks the kind.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&'a str> {
-        let value = self.values?.get(format!("{}.{name}", self.kind).as_str())?;
+        // A group has few settings, and a search needs no allocation for the full name.
+        let (_, value) = self.values?.iter().find(|(key, _)| {
+            key.strip_prefix(self.kind).and_then(|rest| rest.strip_prefix('.')) == Some(name)
+        })?;
         Some(value.trim_matches(|c| c <= ' '))
     }
 
@@ -33,5 +49,11 @@ impl<'a> GroupOverrides<'a> {
     #[must_use]
     pub fn number<T: FromStr>(&self, name: &str) -> Option<T> {
         self.text(name)?.parse().ok()
+    }
+
+    /// The same for a Boolean.
+    #[must_use]
+    pub fn boolean(&self, name: &str) -> Option<bool> {
+        self.text(name).map(|text| text.eq_ignore_ascii_case("true"))
     }
 }

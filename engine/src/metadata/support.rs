@@ -7,11 +7,13 @@
 //! | [`broker_refusal`] | it does not start | it stops |
 //! | [`access_refusal`] | it does not start | it serves no client and is fenced, until the cause is gone |
 //! | [`topic_refusal`] | it does not start on a replica that Kafka may have tiered | the replicas neither lead nor follow, until the cause is gone |
+//! | [`assignor_refusal`] | it starts | the heartbeats of that group fail, until the cause is gone |
 
 pub mod table;
 
 use super::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 use super::configs::Configs;
+use super::group_config::STICKY;
 use super::{MetadataImage, bootstrap};
 use crate::topic_config::value::{ConfigValue, ConfigValueError};
 use crate::topic_config::{self, TopicConfigDef};
@@ -61,18 +63,14 @@ pub enum Refusal {
         /// Names and levels.
         features: String,
     },
-    /// Share groups exist.
+    /// A streams group has selected a plug-in of Kafka.
     #[error(
-        "the cluster has share groups ({count}, such as the {group_type} group {group_id:?}), which millrace cannot \
-         serve: keep using Apache Kafka, or delete them with `kafka-share-groups --delete`, which a running Kafka broker has to process"
+        "the group has streams.assignor.name={assignor}, but millrace loads no Java classes and has only the assignor sticky: \
+         delete the setting with `kafka-configs --alter --entity-type groups`"
     )]
-    ForeignGroups {
-        /// The number of groups.
-        count: usize,
-        /// One of them.
-        group_id: String,
-        /// Its type.
-        group_type: &'static str,
+    StreamsAssignor {
+        /// The name of the plug-in.
+        assignor: String,
     },
     /// The dynamic configuration of the broker cannot be applied.
     #[error("{0}")]
@@ -118,6 +116,12 @@ pub fn tiering_refusal(configs: &Configs, topic: &str) -> Option<Refusal> {
     let value = topic_config::definition(REMOTE_STORAGE_ENABLE)?.parse(text);
     (value == Ok(ConfigValue::Boolean(true)))
         .then(|| Refusal::TieredStorage { topic: topic.to_owned() })
+}
+
+/// Why a streams group with this `streams.assignor.name` must not be served.
+#[must_use]
+pub fn assignor_refusal(assignor: &str) -> Option<Refusal> {
+    (assignor != STICKY).then(|| Refusal::StreamsAssignor { assignor: assignor.to_owned() })
 }
 
 fn needs_valid_value(setting: &TopicConfigDef) -> bool {

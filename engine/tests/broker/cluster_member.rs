@@ -407,7 +407,7 @@ fn previous_epoch_is_reported_only_if_no_replica_is_lost() {
 }
 
 #[test]
-fn broker_does_not_join_with_a_share_group_in_a_log_of_kafka() {
+fn broker_joins_with_a_share_group_in_a_log_of_kafka() {
     let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
     controllers.append(feature("share.version", 1));
     let topic_id = Uuid(701);
@@ -420,20 +420,9 @@ fn broker_does_not_join_with_a_share_group_in_a_log_of_kafka() {
         directories: vec![Uuid(900)],
         ..Default::default()
     });
-    let store = |values: &[Option<&[u8]>]| {
-        let mut batch = BatchBuilder::new(BatchOptions::default());
-        for value in values {
-            batch.push(1_000, Some(b"\0\x0b\0\x05queue"), *value, &[]).unwrap();
-        }
-        let path = Path::new(LOG_DIR).join("__consumer_offsets-0/00000000000000000000.log");
-        write_file(&sim, path, batch.finish());
-    };
-    store(&[Some(b"epoch")]);
-    for _ in 0..2 {
-        let error = controllers.start(&sim, settings(2), |_| true).err().unwrap();
-        assert!(error.contains("1, such as the share group \"queue\""), "{error}");
-        sim.kill();
-    }
-    store(&[Some(b"epoch"), None]);
-    controllers.start(&sim, settings(2), |_| true).expect("the group is deleted");
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.push(1_000, Some(b"\0\x0b\0\x05queue"), Some(&[0; 15]), &[]).unwrap();
+    let path = Path::new(LOG_DIR).join("__consumer_offsets-0/00000000000000000000.log");
+    write_file(&sim, path, batch.finish());
+    controllers.start(&sim, settings(2), |_| true).expect("share groups are served");
 }

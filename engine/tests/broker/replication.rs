@@ -28,6 +28,7 @@ use millrace_engine::shard::event::CheckpointFile;
 use millrace_engine::shard::inventory::ListPartitions;
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::{RecoveredState, Shard, ShardSettings};
+use millrace_engine::share::coordinator::ShareCoordinatorConfig;
 use millrace_engine::storage::write::checkpoint_files::read_offsets;
 use millrace_engine::storage::write::wal_file::{list_wal_files, read_wal_file};
 use millrace_engine::storage::{Storage, StorageSettings};
@@ -125,6 +126,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
         broker_config: Arc::new(FixedBrokerConfig::new(config)),
         group: GroupConfig::default(),
         transaction: TransactionConfig::default(),
+        share: ShareCoordinatorConfig::default(),
         producer_expiration_check_ms: 600_000,
         retention_check_ms: 300_000,
         checkpoint_interval_ms: 500,

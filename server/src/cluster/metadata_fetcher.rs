@@ -11,9 +11,7 @@ use bytes::{Bytes, BytesMut};
 use futures_lite::future::BoxedLocal;
 use millrace_engine::boot::cluster::{ObserverIdentity, Quorum, QuorumError};
 use millrace_engine::codec::Records;
-use millrace_engine::group::foreign::ForeignGroupType;
 use millrace_engine::io::Env;
-use millrace_engine::metadata::cluster::BrokerImage;
 use millrace_engine::metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
@@ -21,7 +19,6 @@ use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::types::{NodeId, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
-use super::foreign_groups;
 use super::lifecycle::JoinError;
 use crate::config::BrokerConfig;
 use crate::config::cluster::{ClusterConfig, NodeSecurity, QuorumConfig};
@@ -60,7 +57,6 @@ struct State<E: Env> {
     /// The addresses from the configuration.
     controllers: Vec<HostPort>,
     config: QuorumConfig,
-    broker_security: NodeSecurity,
     controller_security: NodeSecurity,
     /// Index of the next address to use while the leader is unknown.
     next: Cell<usize>,
@@ -83,7 +79,6 @@ impl<E: Env> MetadataFetcher<E> {
             replica_id: if config.controller.is_some() { -1 } else { config.node_id },
             controllers: cluster.controllers.clone(),
             config: cluster.quorum,
-            broker_security: cluster.broker_security.clone(),
             controller_security: cluster.controller_security.clone(),
             next: Cell::new(0),
             endpoints: RefCell::default(),
@@ -124,33 +119,6 @@ impl<E: Env> Quorum for MetadataFetcher<E> {
                 state.sleep(state.config.retry_backoff_ms).await;
             }
             result
-        })
-    }
-
-    fn list_foreign_groups(
-        &self,
-        broker: &BrokerImage,
-    ) -> BoxedLocal<Vec<(String, ForeignGroupType)>> {
-        let (state, id) = (Rc::clone(&self.0), broker.id);
-        let endpoint = broker.endpoint(&state.broker_security.listener);
-        let address = endpoint.map(|it| HostPort { host: it.host.to_string(), port: it.port });
-        Box::pin(async move {
-            let listed = match address {
-                Some(address) => {
-                    let client_id = state.node_id.to_string();
-                    foreign_groups::list(&state.env, &address, &client_id, &state.broker_security)
-                        .await
-                }
-                None => Err(format!("it has no listener {}", state.broker_security.listener)),
-            };
-            listed.unwrap_or_else(|error| {
-                tracing::warn!(
-                    broker = id,
-                    error,
-                    "cannot ask a broker for its share groups: joining anyway"
-                );
-                Vec::new()
-            })
         })
     }
 }

@@ -14,7 +14,6 @@ pub mod controlled_shutdown;
 pub mod controller_channel;
 pub(crate) mod features;
 mod fetched_partitions;
-mod foreign_groups;
 pub mod forwarding;
 mod full_disk;
 pub mod in_sync_replicas;

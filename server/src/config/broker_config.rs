@@ -19,6 +19,7 @@ use super::listeners::{self, Listener};
 use super::pin_cores::pin_cores;
 use super::sasl::{self, SaslConfig};
 use super::settings::Settings;
+use super::share::{self, ShareSettings};
 use super::tls::{self, TlsConfig};
 use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
@@ -71,6 +72,8 @@ pub struct BrokerConfig {
     pub consumer_groups: ConsumerGroupConfig,
     /// Groups of the streams protocol.
     pub streams_groups: StreamsGroupConfig,
+    /// Share groups.
+    pub share: ShareSettings,
     /// Committed offsets and their topic.
     pub offsets: OffsetsConfig,
     /// Transactions and their topic.
@@ -256,12 +259,14 @@ pub(crate) const SHARDS_MAX: usize = 64;
 /// Minimum of a topic's `segment.bytes`.
 pub(super) const SEGMENT_BYTES_MIN: u32 = 1 << 20;
 /// The settings that need several brokers if they are above 1.
-pub(super) const REPLICA_COUNTS: [&str; 5] = [
+pub(super) const REPLICA_COUNTS: [&str; 7] = [
     "default.replication.factor",
     "offsets.topic.replication.factor",
     "min.insync.replicas",
     "transaction.state.log.replication.factor",
     "transaction.state.log.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
 ];
 
 fn topics_config(s: &Settings) -> TopicsConfig {
@@ -364,6 +369,7 @@ impl BrokerConfig {
             groups: groups_config(s),
             consumer_groups: groups::consumer_group_config(s),
             streams_groups: groups::streams_group_config(s),
+            share: share::read(s),
             offsets: OffsetsConfig {
                 topic_partitions: s.count_u32("offsets.topic.num.partitions"),
                 topic_replication_factor: s.count_u32("offsets.topic.replication.factor"),
@@ -437,7 +443,11 @@ fn check_limits(s: &Settings, notices: &mut Vec<Notice>, problems: &mut Vec<Prob
         }
     }
     // Kafka starts with a lower value too, but then fails to create the topic, so that no group or transaction works.
-    for key in ["offsets.topic.segment.bytes", "transaction.state.log.segment.bytes"] {
+    for key in [
+        "offsets.topic.segment.bytes",
+        "transaction.state.log.segment.bytes",
+        "share.coordinator.state.topic.segment.bytes",
+    ] {
         if s.count_u32(key) < SEGMENT_BYTES_MIN {
             let message =
                 format!("using {SEGMENT_BYTES_MIN}, the least segment.bytes of any topic");

@@ -160,7 +160,7 @@ macro_rules! definitions {
     (@status controller $why:ident $($internal:ident)?) => { Status::Controller($why) };
     (@status ignored $why:ident $($internal:ident)?) => { Status::Ignored($why) };
     (@status unsupported $why:ident $($internal:ident)?) => { Status::Unsupported($why) };
-    (@status refused $why:ident) => { Status::Refused($why) };
+    (@status refused $why:ident $($internal:ident)?) => { Status::Refused($why) };
     (@internal) => { false };
     (@internal internal) => { true };
     (@internal $why:ident) => { false };
@@ -207,7 +207,7 @@ const REPLICA_MOVES: &str = "each shard moves one partition at a time";
 const PREALLOCATION: &str = "segment files are always allocated in large steps";
 const PURGATORY: &str = "completed requests leave the purgatory immediately";
 const QUORUM: &str = "the embedded controller needs no quorum protocol";
-const SHARE: &str = "share groups (KIP-932) are not implemented yet";
+const SHARE_STATE_CODEC: &str = "the state of share groups is stored uncompressed";
 const PLUG_IN: &str = "millrace loads no Java classes";
 const WARM_UP: &str = "as in Kafka, no warm-up tasks are assigned";
 const TELEMETRY: &str = "client metrics (KIP-714) are not implemented";
@@ -291,6 +291,11 @@ pub const DIFFERENCES: &[Difference] = &[
     },
     Difference {
         name: "transaction.state.log.replication.factor",
+        kafka_default: None,
+        why: "A single node creates the topic with one replica if the value is higher. Kafka does not create it.",
+    },
+    Difference {
+        name: "share.coordinator.state.topic.replication.factor",
         kafka_default: None,
         why: "A single node creates the topic with one replica if the value is higher. Kafka does not create it.",
     },

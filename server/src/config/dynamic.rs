@@ -328,6 +328,7 @@ impl DynamicBrokerConfig for ServerProperties {
             cordoned_log_dirs: config.cordoned_log_dirs.clone(),
             assignment_interval_ms: config.consumer_groups.timing.assignment_interval_ms,
             streams_assignment_interval_ms: config.streams_groups.timing.assignment_interval_ms,
+            share_assignment_interval_ms: config.share.groups.timing.assignment_interval_ms,
         }
     }
 

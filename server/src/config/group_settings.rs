@@ -1,9 +1,8 @@
-//! The settings of single groups (`kafka-configs --entity-type groups`), as Kafka 4.4 defines them.
-//!
-//! Those of share groups have no effect. They are validated and stored, so that Kafka finds them.
+//! The settings of single groups (`kafka-configs --entity-type groups`), as Kafka 4.4 defines them, and millrace's own.
 
 use millrace_engine::metadata::configs::ConfigMap;
-use millrace_engine::text::pattern::NamePattern;
+use millrace_engine::metadata::group_config::{DEAD_LETTER_TOPIC, STICKY, STREAMS_ASSIGNOR};
+use millrace_engine::share::config::OffsetReset;
 use millrace_engine::topic_config::value::{self, ConfigType, ConfigValue, Validator};
 
 use super::definitions;
@@ -40,15 +39,12 @@ impl ResourceSetting {
 
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const RACK_TAGS: &str = "streams.rack.aware.assignment.tags";
-const STREAMS_ASSIGNOR: &str = "streams.assignor.name";
-const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
 const ASSIGNMENT: &str = "Minimum time between two assignments of the group.";
 const HEARTBEAT: &str = "How often the members of the group send heartbeats.";
 const SESSION: &str =
     "How long the coordinator waits for a heartbeat before it removes a member from the group.";
 const OFFLOAD: &str = "Whether Kafka computes assignments on background threads. It has no effect.";
-const SHARE: &str = "A setting of share groups. It is stored, and has no effect.";
 
 /// The settings that are always described, sorted by name.
 #[rustfmt::skip]
@@ -56,19 +52,27 @@ pub(super) const PUBLIC: &[ResourceSetting] = &[
     ResourceSetting::new("consumer.assignment.interval.ms", Int, "1000", AtLeast(0), ASSIGNMENT),
     ResourceSetting::new("consumer.heartbeat.interval.ms", Int, "5000", AtLeast(1), HEARTBEAT),
     ResourceSetting::new("consumer.session.timeout.ms", Int, "45000", AtLeast(1), SESSION),
-    ResourceSetting::new("errors.deadletterqueue.copy.record.enable", Boolean, "false", Any, SHARE),
-    ResourceSetting::new(DEAD_LETTER_TOPIC, Text, "", Any, SHARE),
-    ResourceSetting::new("share.assignment.interval.ms", Int, "1000", AtLeast(0), SHARE),
-    ResourceSetting::new(OFFSET_RESET, Text, "latest", Any, SHARE),
-    ResourceSetting::new("share.delivery.count.limit", Int, "5", AtLeast(2), SHARE),
-    ResourceSetting::new("share.heartbeat.interval.ms", Int, "5000", AtLeast(1), SHARE),
-    ResourceSetting::new("share.isolation.level", Text, "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]), SHARE),
-    ResourceSetting::new("share.partition.max.record.locks", Int, "2000", AtLeast(100), SHARE),
-    ResourceSetting::new("share.record.lock.duration.ms", Int, "30000", AtLeast(1000), SHARE),
-    ResourceSetting::new("share.renew.acknowledge.enable", Boolean, "true", Any, SHARE),
-    ResourceSetting::new("share.session.timeout.ms", Int, "45000", AtLeast(1), SHARE),
+    ResourceSetting::new("errors.deadletterqueue.copy.record.enable", Boolean, "false", Any,
+        "Whether a dead letter has the key and the value of its record."),
+    ResourceSetting::new(DEAD_LETTER_TOPIC, Text, "", Any,
+        "The topic for dead letters of rejected records, and of records at the delivery limit."),
+    ResourceSetting::new("share.assignment.interval.ms", Int, "1000", AtLeast(0), ASSIGNMENT),
+    ResourceSetting::new(OFFSET_RESET, Text, "latest", Any,
+        "Where the group starts in a partition: earliest, latest or by_duration:PnDTnHnMn.nS."),
+    ResourceSetting::new("share.delivery.count.limit", Int, "5", AtLeast(2),
+        "Maximum number of times that a record is delivered."),
+    ResourceSetting::new("share.heartbeat.interval.ms", Int, "5000", AtLeast(1), HEARTBEAT),
+    ResourceSetting::new("share.isolation.level", Text, "read_uncommitted", OneOf(&["read_committed", "read_uncommitted"]),
+        "Whether the group gets records of open and aborted transactions."),
+    ResourceSetting::new("share.partition.max.record.locks", Int, "2000", AtLeast(100),
+        "How far beyond its oldest unfinished record the group gets records of a partition."),
+    ResourceSetting::new("share.record.lock.duration.ms", Int, "30000", AtLeast(1000),
+        "How long a fetched record stays locked."),
+    ResourceSetting::new("share.renew.acknowledge.enable", Boolean, "true", Any,
+        "Whether members may renew their locks."),
+    ResourceSetting::new("share.session.timeout.ms", Int, "45000", AtLeast(1), SESSION),
     ResourceSetting::new("streams.assignment.interval.ms", Int, "1000", AtLeast(0), ASSIGNMENT),
-    ResourceSetting::new(STREAMS_ASSIGNOR, Text, "sticky", OneOf(&["sticky"]),
+    ResourceSetting::new(STREAMS_ASSIGNOR, Text, STICKY, OneOf(&[STICKY]),
         "The assignor of the group."),
     ResourceSetting::new("streams.heartbeat.interval.ms", Int, "5000", AtLeast(1), HEARTBEAT),
     ResourceSetting::new("streams.initial.rebalance.delay.ms", Int, "3000", AtLeast(0),
@@ -80,10 +84,14 @@ pub(super) const PUBLIC: &[ResourceSetting] = &[
     ResourceSetting::new("streams.session.timeout.ms", Int, "45000", AtLeast(1), SESSION),
 ];
 
-/// Kafka's internal settings, which are described only if they are set.
+/// Kafka's internal settings and millrace's own, which are described only if they are set.
 #[rustfmt::skip]
 pub(super) const INTERNAL: &[ResourceSetting] = &[
     ResourceSetting::new("consumer.assignor.offload.enable", Boolean, "true", Any, OFFLOAD),
+    ResourceSetting::new("millrace.share.retry.backoff.max.ms", Int, "300000", AtLeast(1),
+        "Maximum delay before a record is delivered again."),
+    ResourceSetting::new("millrace.share.retry.backoff.ms", Int, "0", AtLeast(0),
+        "Delay before a released or expired record is delivered again. It doubles with each delivery, and 0 turns it off."),
     ResourceSetting::new("share.assignor.offload.enable", Boolean, "true", Any, OFFLOAD),
     ResourceSetting::new("streams.acceptable.recovery.lag", Long, "10000", AtLeast(0),
         "The lag up to which a task counts as caught up."),
@@ -93,9 +101,6 @@ pub(super) const INTERNAL: &[ResourceSetting] = &[
     ResourceSetting::new("streams.task.offset.interval.ms", Int, "60000", AtLeast(15_000),
         "How often members report the offsets of their tasks."),
 ];
-
-/// Kafka's strategies. The last one has a duration of ISO 8601 that is not negative and fits in 64 bits.
-const OFFSET_RESETS: &str = r"earliest|latest|by_duration:(?i)\+?P(\d{1,14}D|(\d{1,14}D)?T(\d{1,14}H)?(\d{1,14}M)?(\d{1,14}([.,]\d{0,9})?S)?)";
 
 pub(super) fn find(name: &str) -> Option<&'static ResourceSetting> {
     PUBLIC.iter().chain(INTERNAL).find(|setting| setting.name == name)
@@ -150,16 +155,13 @@ fn check_bounds(name: &str, number: i64, broker: &Settings) -> Result<(), String
 }
 
 fn check_text(name: &str, text: &str, value: &ConfigValue) -> Result<(), String> {
-    let is_offset_reset = |text: &str| {
-        // The pattern lets a duration end with the T that must precede a time.
-        !(text.contains(':') && text.ends_with(['T', 't']))
-            && NamePattern::compile(OFFSET_RESETS).is_ok_and(|pattern| pattern.matches(text))
-    };
     match (name, value) {
-        (OFFSET_RESET, ConfigValue::Text(text)) if !is_offset_reset(text) => Err(format!(
-            "Invalid value {text} for configuration {name}: The value must be either 'earliest', 'latest' or of the format \
+        (OFFSET_RESET, ConfigValue::Text(text)) if OffsetReset::parse(text).is_none() => {
+            Err(format!(
+                "Invalid value {text} for configuration {name}: The value must be either 'earliest', 'latest' or of the format \
              'by_duration:<PnDTnHnMn.nS>'."
-        )),
+            ))
+        }
         (DEAD_LETTER_TOPIC, ConfigValue::Text(text)) if text.starts_with("__") => {
             Err(format!("{name}: DLQ topic name must not start with '__'"))
         }

@@ -1,9 +1,10 @@
-//! The settings of consumer groups (KIP-848) and streams groups (KIP-1071).
+//! The settings of consumer groups (KIP-848) and streams groups (KIP-1071), and the checks that also cover those of share groups.
 
 use millrace_engine::group::assignor::Assignor;
 use millrace_engine::group::{
     ConsumerGroupConfig, MemberTiming, MigrationPolicy, StreamsGroupConfig,
 };
+use millrace_engine::metadata::group_config::STICKY;
 
 use super::Problem;
 use super::settings::Settings;
@@ -15,9 +16,20 @@ const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const HEARTBEAT_INTERVAL: &str = "heartbeat.interval.ms";
 const SESSION_TIMEOUT: &str = "session.timeout.ms";
 const ASSIGNMENT_INTERVAL: &str = "assignment.interval.ms";
+pub(super) const LOCK_DURATION: &str = "record.lock.duration.ms";
+pub(super) const DELIVERY_LIMIT: &str = "delivery.count.limit";
+pub(super) const RECORD_LOCKS: &str = "partition.max.record.locks";
 
-/// Settings of streams groups, each with one that must not be larger.
-const STREAMS_ORDER: [(&str, &str); 2] = [
+/// The kinds of groups that have a single assignor, with its name and its class in [`KAFKA_PACKAGE`].
+const SINGLE_ASSIGNORS: [(&str, &str, &str); 2] = [
+    ("share", "simple", "assignor.SimpleAssignor"),
+    ("streams", STICKY, "streams.assignor.StickyTaskAssignor"),
+];
+const KAFKA_PACKAGE: &str = "org.apache.kafka.coordinator.group.";
+
+/// Settings, each with one that must not be larger.
+const ORDER: [(&str, &str); 3] = [
+    ("group.share.max.share.sessions", "group.share.max.size"),
     ("group.streams.max.standby.replicas", "group.streams.num.standby.replicas"),
     ("group.streams.task.offset.interval.ms", "group.streams.min.task.offset.interval.ms"),
 ];
@@ -26,16 +38,21 @@ fn name(kind: &str, bound: &str, end: &str) -> String {
     format!("group.{kind}.{bound}{end}")
 }
 
+/// The name of a setting, and those of its lower and its upper bound.
+pub(super) fn names_with_bounds(kind: &str, end: &str) -> [String; 3] {
+    ["", "min.", "max."].map(|bound| name(kind, bound, end))
+}
+
 fn small(s: &Settings, key: &str) -> i32 {
     i32::try_from(s.integer(key)).unwrap_or(i32::MAX)
 }
 
-fn size(s: &Settings, key: &str) -> usize {
+pub(super) fn size(s: &Settings, key: &str) -> usize {
     usize::try_from(s.count(key)).unwrap_or(usize::MAX)
 }
 
 /// The default, the lower bounds and the upper bounds.
-fn timings(s: &Settings, kind: &str) -> [MemberTiming; 3] {
+pub(super) fn timings(s: &Settings, kind: &str) -> [MemberTiming; 3] {
     ["", "min.", "max."].map(|bound| MemberTiming {
         heartbeat_interval_ms: small(s, &name(kind, bound, HEARTBEAT_INTERVAL)),
         session_timeout_ms: small(s, &name(kind, bound, SESSION_TIMEOUT)),
@@ -91,9 +108,10 @@ pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
     let mut refuse = |key: &str, message: String| {
         problems.push(Problem::new(key, s.display_text(key), message));
     };
-    for kind in ["consumer", "streams"] {
-        for end in [HEARTBEAT_INTERVAL, SESSION_TIMEOUT, ASSIGNMENT_INTERVAL] {
-            let [key, min_key, max_key] = ["", "min.", "max."].map(|bound| name(kind, bound, end));
+    let of_records = &[LOCK_DURATION, DELIVERY_LIMIT, RECORD_LOCKS][..];
+    for (kind, more) in [("consumer", &[][..]), ("share", of_records), ("streams", &[])] {
+        for end in [HEARTBEAT_INTERVAL, SESSION_TIMEOUT, ASSIGNMENT_INTERVAL].iter().chain(more) {
+            let [key, min_key, max_key] = names_with_bounds(kind, end);
             let (min, max) = (s.integer(&min_key), s.integer(&max_key));
             if !(min..=max).contains(&s.integer(&key)) {
                 refuse(&key, format!("it must be between {min_key}, {min}, and {max_key}, {max}"));
@@ -106,7 +124,7 @@ pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
             refuse(&interval_key, format!("it must be less than {timeout_key}, {timeout}"));
         }
     }
-    for (key, lower_key) in STREAMS_ORDER {
+    for (key, lower_key) in ORDER {
         let lower = s.integer(lower_key);
         if s.integer(key) < lower {
             refuse(key, format!("it must be at least {lower_key}, {lower}"));
@@ -116,6 +134,14 @@ pub(super) fn check(s: &Settings, problems: &mut Vec<Problem>) {
     if assignors.is_empty() || assignors.iter().any(|one| Assignor::from_setting(one).is_none()) {
         let message = "it must list uniform, range or both, because millrace loads no Java classes";
         refuse(ASSIGNORS, message.to_owned());
+    }
+    for (kind, assignor, class) in SINGLE_ASSIGNORS {
+        let key = name(kind, "", "assignors");
+        let is_known =
+            |one: &str| one == assignor || one.strip_prefix(KAFKA_PACKAGE) == Some(class);
+        if !matches!(s.list(&key), [one] if is_known(one)) {
+            refuse(&key, format!("it must be {assignor}, because millrace loads no Java classes"));
+        }
     }
     if !has_protocol(s, "classic") {
         refuse(PROTOCOLS, "it must contain classic".to_owned());

@@ -28,6 +28,7 @@ mod group_settings;
 mod groups;
 #[cfg_attr(doc, doc(hidden))]
 pub mod initial_users;
+mod internal_topic;
 mod jaas_source;
 pub mod listeners;
 #[cfg_attr(doc, doc(hidden))]
@@ -42,6 +43,7 @@ mod released;
 pub mod resource_limits;
 pub mod sasl;
 pub mod settings;
+pub mod share;
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;
 mod suggest;

@@ -3,7 +3,7 @@
 use millrace_engine::metadata::controller::internal_topics::InternalTopicConfig;
 use millrace_engine::transaction::TransactionConfig;
 
-use super::broker_config::SEGMENT_BYTES_MIN;
+use super::internal_topic;
 use super::settings::Settings;
 
 /// A coordinator may use this fraction of `millrace.memory.bytes` for transactional ids, in addition to that memory.
@@ -20,7 +20,6 @@ pub struct TransactionsConfig {
 
 pub(super) fn read(s: &Settings) -> TransactionsConfig {
     let int = |name| i32::try_from(s.integer(name)).unwrap_or(i32::MAX);
-    let replication_factor = s.integer("transaction.state.log.replication.factor");
     let id_bytes = usize::try_from(s.integer("millrace.memory.bytes") / ID_MEMORY_DIVISOR);
     TransactionsConfig {
         coordinator: TransactionConfig {
@@ -35,12 +34,6 @@ pub(super) fn read(s: &Settings) -> TransactionsConfig {
                 .unwrap_or(usize::MAX)
                 .max(TransactionConfig::default().memory_bytes_max),
         },
-        topic: InternalTopicConfig {
-            partitions: int("transaction.state.log.num.partitions"),
-            replication_factor: i16::try_from(replication_factor).unwrap_or(i16::MAX),
-            segment_bytes: int("transaction.state.log.segment.bytes")
-                .max(SEGMENT_BYTES_MIN.cast_signed()),
-            min_insync_replicas: int("transaction.state.log.min.isr"),
-        },
+        topic: internal_topic::read(s, "transaction.state.log"),
     }
 }

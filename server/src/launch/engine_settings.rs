@@ -53,6 +53,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         validate_records: millrace.validation == RecordValidation::Deep,
         group: group_config(config),
         transaction: config.transactions.coordinator,
+        share: config.share.coordinator,
         producer_expiration_check_ms: config.producer_id_expiration_check_interval_ms,
         retention_check_ms: config.retention_check_interval_ms,
         checkpoint_interval_ms: config.checkpoint_interval_ms,
@@ -145,6 +146,7 @@ fn group_config(config: &BrokerConfig) -> GroupConfig {
         commit_timeout_ms: offsets.commit_timeout_ms,
         consumer: config.consumer_groups.clone(),
         streams: config.streams_groups.clone(),
+        share: config.share.groups,
         ..GroupConfig::default()
     }
 }
@@ -225,6 +227,11 @@ mod tests {
         assert_eq!(wal_dirs, [std::env::current_dir().unwrap().join("wal")]);
         assert_eq!((engine.retention_check_ms, engine.checkpoint_interval_ms), (5, 6));
         assert_eq!((engine.scrub.interval_ms, engine.scrub.bytes_per_second), (7, 65_537));
+        assert_eq!(settings("share.coordinator.write.timeout.ms=8").share.write_timeout_ms, 8);
+        for (wanted, used) in [(6_000, 6_000), (1, 5_000)] {
+            let engine = settings(&format!("group.share.initialize.retry.interval.ms={wanted}"));
+            assert_eq!(engine.group.share.initialize_retry_ms, used);
+        }
         assert_eq!(settings("millrace.cluster.id=a ").cluster_id.as_deref(), Some("a"));
         assert_eq!(settings("log.dir=/c").log_dirs, [std::path::PathBuf::from("/c")]);
     }

@@ -1,12 +1,15 @@
 //! The effects of broker settings, from `server.properties` and the dynamic configuration to the response of a simulated broker.
 
 mod consumer_groups;
+mod dead_letters;
 mod log_cleaner;
 mod metadata_snapshots;
 mod offsets_topic;
 mod quotas;
 mod resources;
 mod sasl;
+mod share_member;
+mod share_settings;
 mod streams_groups;
 mod tls;
 mod transaction_coordinator;

@@ -7,6 +7,7 @@ mod container;
 mod controller;
 mod effects;
 mod files;
+mod group_effects;
 mod host;
 mod sasl;
 mod token_effects;
@@ -174,14 +175,7 @@ fn sample_configuration_of_kafka_is_accepted() {
         .filter(|notice| notice.level == Level::Warning)
         .map(|notice| notice.key.as_str())
         .collect();
-    assert_eq!(
-        warned,
-        [
-            "listeners",
-            "share.coordinator.state.topic.min.isr",
-            "share.coordinator.state.topic.replication.factor",
-        ]
-    );
+    assert_eq!(warned, ["listeners"]);
     assert!(loaded.notices[0].message.starts_with("ANYONE who can connect to PLAINTEXT://:9092"));
     let silenced = format!("{SAMPLE}millrace.allow.plaintext.non.loopback=true\n");
     assert!(!notices(&silenced, Level::Warning).iter().any(|n| n.starts_with("listeners")));

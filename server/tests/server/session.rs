@@ -176,6 +176,7 @@ fn unsupported_version_of_api_versions_has_a_response_in_version_0() {
         [
             ("group.version", 1),
             ("metadata.version", 30),
+            ("share.version", 1),
             ("streams.version", 1),
             ("transaction.version", 2)
         ]

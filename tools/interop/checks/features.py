@@ -11,7 +11,6 @@ from target import TEST_SETTINGS
 
 from . import confluent
 from .cluster import FEATURES, NEEDS, SETTINGS, partitions, wait_in_sync
-from .cluster_members import Candidate
 
 TOPIC, GROUP, RECORDS = "queued", "workers", 100
 TOPICS = "org.apache.kafka.tools.TopicCommand"
@@ -75,15 +74,13 @@ def default_cluster(context):
         wait_in_sync(context, "start")
         ours.stop()
         share_consumer(kafka)
-        newcomer = Candidate(cluster, "newcomer", 11, {})
-        newcomer.launch()
-        newcomer.expect_refusal(f'share group "{GROUP}"', "kafka-share-groups")
 
         # The controller elects a replica of __consumer_offsets only if it has caught up.
         ours.start()
         wait_in_sync(context, "restart beside a share group")
         kafka.stop()
-        expect("does not support the share group protocol" in share_consumer(ours), "the share consumer does not report an error")
+        consumed = share_consumer(ours)
+        expect("Processed a total of" in consumed and "Unsupported" not in consumed, f"the share consumer fails: {consumed}")
         expect_classic_member_to_fail(context)
         kafka.start()
         wait_in_sync(context, "return of Kafka", 90)

@@ -12,7 +12,7 @@ from target import TEST_SETTINGS, Kafka, Millrace
 
 from . import confluent
 from .controllers import OPTIONS
-from .features import GROUP, TOPIC, share_consumer
+from .features import TOPIC, share_consumer
 from .health_command import TOPIC_RESOURCE, findings, report
 from .release_client import BROKER_RESOURCE, Client
 from .secured import AUTHORIZER, jaas
@@ -85,14 +85,16 @@ def files(context: Context) -> None:
         expect(error.count("\n") == 1 and "cannot read" in error, f"a directory instead of a file: {error}")
 
 
-@check("migrate check: a default Kafka is ready, and millrace starts in its place", **WITH_KAFKA)
+@check("migrate check: a default Kafka with a share group is ready, and millrace starts in its place", **WITH_KAFKA)
 def default_kafka(context: Context) -> None:
     file = context.work / "kafka.properties"
     with Kafka(context.work, "kafka") as kafka:
         with Client(kafka) as client:
             client.create("orders", configs=[("flush.ms", "5")])
+            client.create(TOPIC)
+        share_consumer(kafka)
         for found in migrate(kafka.bootstrap), migrate(kafka.bootstrap, file):
-            expect_findings(found, "ready", "flush.ms", "share.version")
+            expect_findings(found, "ready", "flush.ms")
         expect("their files lack" not in findings(found), f"the file of the broker differs from its settings:\n{findings(found)}")
         context.note(f"{len(found['findings'])} remarks")
     successor = Millrace(context.work, "successor")
@@ -112,17 +114,12 @@ def refused_metadata(context: Context) -> None:
         admin = confluent.admin(context)
         confluent.wait_for_all(admin.create_acls([AclBinding("TOPIC", "a", "LITERAL", "User:a", "*", "ALL", "ALLOW")]))
         run([storage_tool(), "configs", "--bootstrap-server", kafka.bootstrap, "--alter", "--user", "a", "--add-config", "producer_byte_rate=9"])
-        confluent.create(context, TOPIC)
-        share_consumer(kafka)
         open_file = context.work / "open.properties"
         open_file.write_text("".join(line for line in file.read_text().splitlines(keepends=True) if "authorizer" not in line))
-        with_groups = migrate(kafka.bootstrap, open_file)
-        expect_findings(with_groups, "refused", "quotas allow shorter bursts: user a")
-    expect_same_refusal(with_groups, open_file, "no authorizer")
-    expect_same_refusal(with_groups, file, "share groups")
+        with_acls = migrate(kafka.bootstrap, open_file)
+        expect_findings(with_acls, "refused", "quotas allow shorter bursts: user a")
+    expect_same_refusal(with_acls, open_file, "no authorizer")
     with kafka, Client(kafka) as client:
-        delete = [storage_tool(), "consumer-groups", "--bootstrap-server", kafka.bootstrap, "--delete", "--group", GROUP]
-        confluent.until(lambda: "was successful" in run(delete, code=None, seconds=90)[0], "the share group cannot be deleted", 120)
         expect_findings(migrate(kafka.bootstrap), "ready")
         expect(client.alter(BROKER_RESOURCE, "1", "listener.security.protocol.map", protocols) == 0, "Kafka refuses the dynamic setting")
         found = confluent.until(lambda: "dynamic configuration" in findings(found := migrate(kafka.bootstrap)) and found, "no refusal")

@@ -34,21 +34,9 @@ const CONTROLLER_APIS: [ApiKey; 11] = [
 ];
 
 /// Key, name and versions of the APIs of Kafka's brokers that [`ApiKey`] lacks.
-const OTHER_APIS: [(i16, &str, (i16, i16)); 15] = [
+const OTHER_APIS: [(i16, &str, (i16, i16)); 3] = [
     (71, "GetTelemetrySubscriptions", (0, 0)),
     (72, "PushTelemetry", (0, 0)),
-    (76, "ShareGroupHeartbeat", (1, 1)),
-    (77, "ShareGroupDescribe", (1, 1)),
-    (78, "ShareFetch", (1, 2)),
-    (79, "ShareAcknowledge", (1, 2)),
-    (83, "InitializeShareGroupState", (0, 0)),
-    (84, "ReadShareGroupState", (0, 0)),
-    (85, "WriteShareGroupState", (0, 1)),
-    (86, "DeleteShareGroupState", (0, 0)),
-    (87, "ReadShareGroupStateSummary", (0, 1)),
-    (90, "DescribeShareGroupOffsets", (0, 1)),
-    (91, "AlterShareGroupOffsets", (0, 0)),
-    (92, "DeleteShareGroupOffsets", (0, 0)),
     (93, "StreamsGroupTopologyDescriptionUpdate", (0, 0)),
 ];
 

@@ -227,7 +227,7 @@ pub(super) fn config_value<'a>(entries: &'a ConfigEntries, name: &str) -> Option
 }
 
 /// Omits topics that have been deleted meanwhile.
-fn configs(
+pub(super) fn configs(
     client: &mut BlockingClient,
     kind: ResourceKind,
     names: &[String],

@@ -13,6 +13,7 @@ use super::topic_name;
 use super::write_batch::WriteBatch;
 use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError};
 use crate::metadata::configs::{ConfigMap, ConfigResource, ResourceKind};
+use crate::metadata::group_config::DEAD_LETTER_TOPIC;
 use crate::metadata::record;
 use crate::topic_config::value::ConfigType;
 use crate::topic_config::{self, TopicConfig, TopicConfigError};
@@ -110,6 +111,7 @@ impl Controller {
             kind => self.check_other_values(batch, kind, &values)?,
         }
         check_exists(batch, &resource)?;
+        check_dead_letters(batch, &resource, &changes)?;
         // Writing a value of a broker again makes it reload files such as key stores (KAFKA-14136).
         let always = resource.kind == ResourceKind::BROKER;
         let needs_record =
@@ -309,4 +311,22 @@ fn check_exists(batch: &WriteBatch, resource: &ConfigResource) -> Result<(), Con
         return Err(ControllerError::UnknownTopicOrPartition(message));
     }
     Ok(())
+}
+
+/// Kafka accepts a dead-letter topic at any `share.version`, and below level 2 discards the records that were meant for it.
+fn check_dead_letters(
+    batch: &WriteBatch,
+    resource: &ConfigResource,
+    changes: &ConfigUpdates,
+) -> Result<(), ControllerError> {
+    let topic = changes.get(DEAD_LETTER_TOPIC).and_then(Option::as_deref);
+    if resource.kind != ResourceKind::GROUP
+        || topic.is_none_or(|name| name.trim_ascii().is_empty())
+        || batch.image().features.has_dead_letters()
+    {
+        return Ok(());
+    }
+    Err(ControllerError::InvalidConfig(format!(
+        "{DEAD_LETTER_TOPIC} needs share.version 2. Run `kafka-features upgrade --feature share.version=2` first."
+    )))
 }

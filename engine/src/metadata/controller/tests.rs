@@ -64,6 +64,7 @@ impl DynamicBrokerConfig for TestBrokerConfig {
             cordoned_log_dirs: Vec::new(),
             assignment_interval_ms: 0,
             streams_assignment_interval_ms: 0,
+            share_assignment_interval_ms: 0,
         }
     }
 }

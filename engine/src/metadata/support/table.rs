@@ -73,7 +73,7 @@ const RECORDS: &[Row] = &[
 #[rustfmt::skip]
 const CONFIG_RESOURCES: &[Row] = &[
     (&["topic", "broker"], HonouredOrRefused("See the settings below.")),
-    (&["group"], Honoured("The settings of consumer and streams groups apply. Those of share groups are stored and described.")),
+    (&["group"], HonouredOrRefused("With another `streams.assignor.name` than `sticky`, the heartbeats of that group fail.")),
     (&["client-metrics"], NoEffect("Subscriptions are stored and described. Clients send metrics only to brokers that offer the APIs of KIP-714.")),
 ];
 
@@ -82,10 +82,8 @@ const FEATURES: &[Row] = &[
     (&["metadata.version"],
         HonouredOrRefused("At a level that is too old or too new, the broker stops, and does not start.")),
     (&["kraft.version"], Honoured("")),
-    (&["transaction.version", "group.version", "streams.version", "eligible.leader.replicas.version"],
+    (&["transaction.version", "group.version", "share.version", "streams.version", "eligible.leader.replicas.version"],
         HonouredOrRefused("At a level that Kafka 4.4 lacks, the broker stops, and does not start.")),
-    (&["share.version"],
-        HonouredOrRefused("It may be enabled, but the broker does not serve [share groups](../operate/cluster.md#share-groups).")),
     (&[ANY_OTHER],
         Refused("Above level 0, the broker stops, and does not start. Controllers do not raise a level that a registered broker lacks.")),
 ];
@@ -124,7 +122,7 @@ const TOPIC_SETTINGS: &[Row] = &[
        "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"],
         Honoured("A value that is invalid in Kafka 4.3 is logged, and the default of the broker applies.")),
     (&["max.decompressed.message.bytes"], Honoured("It applies to what producers send, but not to compaction and lookups by time.")),
-    (&["errors.deadletterqueue.group.enable"], NoEffect("Only share groups use it.")),
+    (&["errors.deadletterqueue.group.enable"], Honoured("")),
     (&["flush.messages", "flush.ms"],
         NoEffect("Records are flushed before they are acknowledged, unless the operator chooses `millrace.durability=written`.")),
     (&["preallocate"], NoEffect("Segment files are always allocated in large steps.")),
@@ -164,15 +162,16 @@ const BROKER_SETTINGS: &[Row] = &[
                            PKCS12 or JKS, or without a version and a cipher suite that it has. The same holds for dynamic values.")),
     (&["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
         NoEffect("They apply only to tiered topics, which are refused.")),
-    (&["group.share.*", "share.coordinator.*", "errors.deadletterqueue.*"],
-        NoEffect("They apply only to share groups, which the broker does not serve.")),
-    (&["group.streams.assignors", "group.streams.topology.description.plugin.class"],
-        Reported("The broker uses the assignor `sticky`, and stores no descriptions of topologies.")),
+    (&["group.*.assignors"], HonouredOrRefused("The broker does not start with an assignor that is not Kafka's.")),
+    (&["group.share.persister.class.name", "group.share.dlq.manager.class.name"],
+        Refused("The broker does not start with another class than Kafka's default.")),
+    (&["group.streams.topology.description.plugin.class"], Reported("The broker stores no descriptions of topologies.")),
     (&["create.topic.policy.class.name", "alter.config.policy.class.name"],
         Refused("A single node or a controller does not start. Kafka's controllers apply the policies for millrace's brokers too.")),
     (&["client.quota.callback.class"], Refused("The broker does not start.")),
     (&["metric.reporters", "kafka.metrics.reporters"], Reported("Metrics are available at the admin port.")),
-    (&["offsets.topic.compression.codec"], Reported("The broker reads compressed offsets, and writes them uncompressed.")),
+    (&["offsets.topic.compression.codec", "share.coordinator.state.topic.compression.codec"],
+        Reported("The broker reads compressed records of these topics, and writes them uncompressed.")),
     (&["listener.name.*"], Reported("Only settings of TLS and SASL and the limits of connections apply to a single listener.")),
     (&[ANY_OTHER], NoEffect("An unknown setting, and a dynamic value that is invalid or read-only, are logged. Kafka 4.4 ignores them too. \
                              The same holds for a dynamic value that contradicts another setting.")),

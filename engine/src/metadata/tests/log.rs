@@ -80,7 +80,7 @@ fn each_start_begins_an_epoch_after_the_last() {
     assert_eq!((loaded.next_offset, loaded.epoch, loaded.has_records), (0, 0, false));
 
     let first = bootstrap::begin_epoch(&loaded, None, 4, 10).unwrap();
-    assert_eq!((first.epoch, first.next_offset), (1, 5));
+    assert_eq!((first.epoch, first.next_offset), (1, 6));
     assert_eq!(first.batches.len(), 2, "the log also starts with the features");
     let mut log = first.batches.concat();
 
@@ -88,11 +88,11 @@ fn each_start_begins_an_epoch_after_the_last() {
     assert_eq!(loader.feed(&log), Ok(log.len()));
     let loaded = loader.finish();
     assert_eq!(loaded.image, first.image);
-    assert_eq!((loaded.next_offset, loaded.epoch, loaded.has_records), (5, 1, true));
+    assert_eq!((loaded.next_offset, loaded.epoch, loaded.has_records), (6, 1, true));
 
     let state = Some(QuorumState::parse(first.quorum_state.as_bytes()).unwrap());
     let second = bootstrap::begin_epoch(&loaded, state, 4, 20).unwrap();
-    assert_eq!((second.epoch, second.next_offset, second.batches.len()), (2, 6, 1));
+    assert_eq!((second.epoch, second.next_offset, second.batches.len()), (2, 7, 1));
     log.extend(second.batches.concat());
     // Without the snapshot, and in pieces that are not whole batches.
     let mut loader = MetadataLoader::new();
@@ -134,7 +134,7 @@ fn the_log_of_another_quorum_is_rejected() {
     let own = begin(vec![voter(1)]).unwrap();
     assert_eq!(own.image.features.kraft_version(), 1);
     assert!(own.quorum_state.contains("\"data_version\":1"), "{}", own.quorum_state);
-    assert_eq!((own.epoch, own.next_offset), (2, 7));
+    assert_eq!((own.epoch, own.next_offset), (2, 8));
 }
 
 #[test]

@@ -48,10 +48,12 @@ const ALIASES: [(&str, &str); 6] = [
     ("KAFKA_SEGMENT_BYTES", "KAFKA_CFG_LOG_SEGMENT_BYTES"),
 ];
 /// The image begins with Kafka's sample file, which has these settings.
-const SAMPLE_SETTINGS: [&str; 3] = [
+const SAMPLE_SETTINGS: [&str; 5] = [
     "offsets.topic.replication.factor",
     "transaction.state.log.replication.factor",
     "transaction.state.log.min.isr",
+    "share.coordinator.state.topic.replication.factor",
+    "share.coordinator.state.topic.min.isr",
 ];
 
 /// The variables and files of a container that was written for Bitnami's image.

@@ -36,7 +36,7 @@ definitions! {
     "group.coordinator.cached.buffer.max.bytes" Int "1048588" [AtLeast(524_288)] Medium ignored BUFFERS
         "Maximum size of the append buffers that Kafka's group coordinator reuses.";
     "group.coordinator.rebalance.protocols" List "classic,consumer,streams" [ListOf(&["consumer", "classic", "share", "streams"])] Medium supported
-        "Enabled group protocols. It must contain `classic`; `share` has no effect.";
+        "Enabled group protocols. It must contain `classic`. As in Kafka, `share` has no effect: the feature `share.version` enables share groups.";
     "group.coordinator.threads" Int "4" [AtLeast(1)] High ignored THREADS
         "Number of threads of Kafka's group coordinator.";
     "group.consumer.assignment.interval.ms" Int "1000" [AtLeast(0)] Medium supported
@@ -97,8 +97,8 @@ definitions! {
         "The lag up to which a task counts as caught up.";
     "group.streams.assignor.offload.enable" Boolean "true" [Any] Medium ignored THREADS internal
         "Whether background threads compute the assignments of streams groups.";
-    "group.streams.assignors" List "sticky" [Any] Medium unsupported PLUG_IN internal
-        "The assignors of streams groups.";
+    "group.streams.assignors" List "sticky" [Any] Medium supported internal
+        "The assignor of streams groups. It must be `sticky`.";
     "group.streams.max.warmup.replicas" Int "20" [AtLeast(0)] Medium ignored WARM_UP internal
         "Maximum number of warm-up tasks that a group can be configured with.";
     "group.streams.min.task.offset.interval.ms" Int "15000" [AtLeast(1)] Medium supported internal

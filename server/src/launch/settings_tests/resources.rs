@@ -109,6 +109,8 @@ fn group_settings_are_validated_against_those_of_the_broker() {
             ("streams.num.standby.replicas=3", "less than or equal to 2"),
             ("streams.rack.aware.assignment.tags=a, a", "duplicate"),
             ("errors.deadletterqueue.topic.name=__dead", "must not start with"),
+            ("errors.deadletterqueue.topic.name=dlq.a", "upgrade --feature share.version=2"),
+            ("millrace.share.retry.backoff.ms=-1", "at least 0"),
             ("session.timeout.ms=50000", "Unknown group config name"),
         ] {
             let (error, message) = client.change(GROUPS, GROUP, SET, setting).await;

@@ -1,6 +1,10 @@
 //! The streams protocol (KIP-1071), from the settings and the requests to the responses.
 
+use std::sync::Arc;
+
 use millrace_engine::io::sim::Sim;
+use millrace_engine::metadata::image_builder::ImageBuilder;
+use millrace_engine::metadata::record::Config;
 
 use super::consumer_groups::expect_refusal;
 use super::{Client, GROUP, TOPIC, code, run_with_authorizer, with_broker};
@@ -98,6 +102,29 @@ fn streams_group_settings_outside_their_bounds_are_refused() {
     ] {
         expect_refusal(&format!("streams.{setting}"), &setting.replace('=', ", "));
     }
+}
+
+#[test]
+fn assignors_that_are_plug_ins_are_refused() {
+    expect_refusal("streams.assignors=sticky,com.example.Assignor", "no Java classes");
+    let own = "group.streams.assignors=org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor";
+    with_broker(own, |client| async move {
+        client.prepare_groups().await;
+        assert_eq!(client.send(&join("a")).await.error_code, 0);
+        // Only Kafka's controllers store such a name.
+        let stored = Config {
+            resource_type: 32,
+            resource_name: GROUP.into(),
+            name: "streams.assignor.name".into(),
+            value: Some("custom".into()),
+        };
+        let mut builder = ImageBuilder::new(&client.broker.image());
+        builder.apply(stored.into()).unwrap();
+        client.broker.client.set_image(Arc::new(builder.image().clone()));
+        let refused = client.send(&join("b")).await;
+        assert_eq!(code(refused.error_code), ErrorCode::UnsupportedAssignor);
+        assert!(refused.error_message.unwrap().contains("streams.assignor.name=custom"));
+    });
 }
 
 #[test]

@@ -7,6 +7,7 @@ use millrace::config::definitions::{self, Status};
 use millrace_engine::topic_config;
 
 use super::cluster_effects::CLUSTER;
+use super::group_effects::GROUPS;
 use super::token_effects::{TOKENS, Test};
 
 /// The broker settings that set the defaults of topics. The effect of a default is that of the topic setting.
@@ -19,7 +20,6 @@ const CONFIGURATION: &str = "server/tests/server/configuration.rs";
 const SIMULATED: &str = "server/src/launch/settings_tests.rs";
 const METADATA_SNAPSHOTS: &str = "server/src/launch/settings_tests/metadata_snapshots.rs";
 const CONSUMER_GROUPS: &str = "server/src/launch/settings_tests/consumer_groups.rs";
-const STREAMS_GROUPS: &str = "server/src/launch/settings_tests/streams_groups.rs";
 const LOG_CLEANER: &str = "server/src/launch/settings_tests/log_cleaner.rs";
 const TRANSACTION_COORDINATOR: &str = "server/src/launch/settings_tests/transaction_coordinator.rs";
 const ENGINE_SETTINGS: &str = "server/src/launch/engine_settings.rs";
@@ -400,33 +400,6 @@ const BROKER: &[(&[&str], &[Test])] = &[
         &[(CONSUMER_GROUPS, "consumer_group_settings_outside_their_bounds_are_refused")],
     ),
     (
-        &[
-            "group.streams.acceptable.recovery.lag",
-            "group.streams.assignment.interval.ms",
-            "group.streams.heartbeat.interval.ms",
-            "group.streams.initial.rebalance.delay.ms",
-            "group.streams.max.size",
-            "group.streams.num.standby.replicas",
-            "group.streams.rack.aware.assignment.tags",
-            "group.streams.session.timeout.ms",
-            "group.streams.task.offset.interval.ms",
-        ],
-        &[(STREAMS_GROUPS, "streams_groups_follow_the_broker_settings")],
-    ),
-    (
-        &[
-            "group.streams.max.assignment.interval.ms",
-            "group.streams.max.heartbeat.interval.ms",
-            "group.streams.max.session.timeout.ms",
-            "group.streams.max.standby.replicas",
-            "group.streams.min.assignment.interval.ms",
-            "group.streams.min.heartbeat.interval.ms",
-            "group.streams.min.session.timeout.ms",
-            "group.streams.min.task.offset.interval.ms",
-        ],
-        &[(STREAMS_GROUPS, "streams_group_settings_outside_their_bounds_are_refused")],
-    ),
-    (
         &["group.consumer.regex.refresh.interval.ms"],
         &[(CONSUMER_GROUPS, "hidden_topics_are_matched_only_when_a_refresh_finds_them_allowed")],
     ),
@@ -589,7 +562,7 @@ fn every_supported_setting_has_a_test_of_its_effect() {
         topic_config::DEFINITIONS.iter().filter(|def| !def.internal && def.no_effect.is_none());
     let mut problems = check(
         &of_brokers.map(|definition| definition.name).collect(),
-        &[BROKER, TOKENS, CLUSTER].concat(),
+        &[BROKER, GROUPS, TOKENS, CLUSTER].concat(),
     );
     problems.extend(check(&of_topics.map(|def| def.name).collect(), TOPIC));
     assert!(

@@ -96,6 +96,8 @@ millrace.admin.remote.access: {{ ternary "all" "probes" .Values.metrics.enabled 
 {{- if .Values.controller.replicas -}}
   {{- $replication := include "millrace.replication" . | fromYaml -}}
   {{- $defaults = merge $defaults $replication (dict
+    "share.coordinator.state.topic.replication.factor" (get $replication "default.replication.factor")
+    "share.coordinator.state.topic.min.isr" (get $replication "min.insync.replicas")
     "transaction.state.log.replication.factor" (get $replication "default.replication.factor")
     "transaction.state.log.min.isr" (get $replication "min.insync.replicas")) -}}
   {{- $fixed = merge $fixed (dict

@@ -2,25 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use millrace::config::describe::ConfigSource;
 use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::{
     DescribeAclsRequest, DescribeClientQuotasRequest, ListConfigResourcesRequest,
 };
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::group::foreign::ForeignGroupType;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::unsupported_features;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::features::METADATA_VERSION;
+use millrace_engine::metadata::group_config::STREAMS_ASSIGNOR;
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::{FeatureLevel, MetadataRecord};
-use millrace_engine::metadata::support::Refusal;
+use millrace_engine::metadata::support::{Refusal, assignor_refusal};
 use millrace_engine::types::NodeId;
 
 use super::CLUSTER;
 use crate::commands::features;
 use crate::commands::findings::{Report, Severity};
-use crate::commands::survey::Survey;
+use crate::commands::survey::{Survey, configs};
 
 const FEATURES: &str = "features";
 const GROUPS: &str = "groups";
@@ -64,7 +65,7 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
                     )
                     .remedy("upgrade them first (docs/operate/migration.md#a-cluster)");
             }
-            check_groups(survey, &image, report);
+            check_groups(survey, report);
         }
     }
     check_clients(survey, report);
@@ -95,31 +96,18 @@ fn check_features(levels: Vec<FeatureLevel>, report: &mut Report) -> Option<Meta
     Some(builder.image().clone())
 }
 
-fn check_groups(survey: &mut Survey<'_>, image: &MetadataImage, report: &mut Report) {
-    let mut enabled = ForeignGroupType::ALL.to_vec();
-    enabled.retain(|it| image.features.level(it.feature()) > 0);
-    let mut found = Vec::new();
-    for group in survey.groups(GROUPS, report).into_values().flatten() {
-        let kind = enabled.iter().find(|it| it.name().eq_ignore_ascii_case(&group.group_type));
-        found.extend(kind.map(|it| (group.group_id.to_string(), it.name())));
-    }
-    found.sort();
-    if let Some((group_id, group_type)) = found.first().cloned() {
-        let refusal = Refusal::ForeignGroups { count: found.len(), group_id, group_type };
-        let finding = report.add(Severity::Refused, GROUPS, refusal);
-        for (id, kind) in found {
-            finding.item(format!("{id} ({kind})"));
+fn check_groups(survey: &mut Survey<'_>, report: &mut Report) {
+    let groups = survey.groups(GROUPS, report).into_values().flatten();
+    let streams = groups.filter(|it| it.group_type.eq_ignore_ascii_case("streams"));
+    let ids: Vec<String> = streams.map(|it| it.group_id.into()).collect();
+    let described =
+        survey.ask(|client| configs(client, ResourceKind::GROUP, &ids, Some(&[STREAMS_ASSIGNOR])));
+    for (id, entries) in report.or_fail(GROUPS, described).into_iter().flatten() {
+        // A default from `group.streams.assignors` is checked with the settings of the brokers.
+        let own = entries.iter().find(|it| it.config_source == ConfigSource::Group as i8);
+        if let Some(refusal) = own.and_then(|it| assignor_refusal(it.value.as_deref()?)) {
+            report.add(Severity::Refused, GROUPS, refusal).item(id);
         }
-    }
-    for kind in enabled {
-        report
-            .add(
-                Severity::Differs,
-                FEATURES,
-                "kinds of groups are enabled that millrace does not serve",
-            )
-            .item(kind.feature())
-            .remedy("keep clients from creating them (docs/operate/cluster.md#share-groups)");
     }
 }
 

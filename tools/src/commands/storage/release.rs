@@ -32,8 +32,6 @@ const DEFAULTS: [(&str, &[(i16, i16)]); 6] = [
     (SHARE_VERSION, &[(1, 28), (2, 31)]),
     (STREAMS_VERSION, &[(1, 29)]),
 ];
-/// `format` gives these no default: the quorum decides the first, and share groups are not served.
-const WITHOUT_DEFAULT: [&str; 2] = [KRAFT_VERSION, SHARE_VERSION];
 /// The features that need a `metadata.version` above level 0.
 const DEPENDENCIES: [(&str, i16); 2] =
     [(KRAFT_VERSION, DYNAMIC_QUORUM_LEVEL), (ELR_VERSION, ELR_LEVEL)];
@@ -134,7 +132,8 @@ impl Release {
             (None, level) => level.unwrap_or(INITIAL_METADATA_VERSION),
         };
         for (name, level) in default_levels(metadata_version) {
-            if level > 0 && !WITHOUT_DEFAULT.contains(&name) {
+            // The kind of quorum decides `kraft.version`.
+            if level > 0 && name != KRAFT_VERSION {
                 levels.entry(name.to_owned()).or_insert(level);
             }
         }

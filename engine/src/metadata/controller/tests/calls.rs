@@ -333,7 +333,7 @@ fn a_registering_broker_leads_leaderless_partitions() {
     let fenced = host.create(topic("early", 1, 1)).unwrap_err();
     assert!(fenced.contains("All brokers are currently fenced."), "{fenced}");
     let epoch = host.call(Box::new(registration(1))).unwrap();
-    assert_eq!(epoch, 5, "the offset of the registration");
+    assert_eq!(epoch, 6, "the offset of the registration");
     assert!(host.image.cluster.is_active(1));
     host.create(topic("a", 4, 1)).unwrap();
 

@@ -33,7 +33,10 @@ def acl_answers(context):
     answers = acl_matrix.run(context.fresh(acl_matrix.SETTINGS))
     if os.environ.get("INTEROP_RECORD") and context.target.name == "kafka":
         compare.save(answers, acl_matrix.RECORDED)
-    expect_none(compare.describe(compare.differences(compare.load(acl_matrix.RECORDED), answers)), context, answers)
+    wanted = compare.load(acl_matrix.RECORDED)
+    if context.target.name == "millrace":
+        acl_matrix.hide_denied_topic_ids(wanted)
+    expect_none(compare.describe(compare.differences(wanted, answers)), context, answers)
 
 
 # Controllers of other versions answer forwarded requests differently.

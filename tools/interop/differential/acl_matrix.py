@@ -1,5 +1,6 @@
 """A single node with an authorizer, and principals with different ACLs that all send the same requests."""
 
+import itertools
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -15,8 +16,8 @@ from .acl_requests import ANY_ACL, MEMBERS, OFFSETS, PREFIX, TOPICS, TRANSACTION
 from .admin_requests import delete_topic, new_topic
 from .compare import Answers
 from .normalize import Normalizer
-from .probe import CLOSED, RESPONSE_SECONDS, WAIT_SECONDS, exchange, is_success
-from .schemas import Message, stable_versions
+from .probe import CLOSED, RESPONSE_SECONDS, WAIT_SECONDS, error_codes, exchange, is_success
+from .schemas import NO_ID, Message, stable_versions
 
 RECORDED = Path(__file__).with_name("kafka-4.3.1-acls.json.xz")
 TYPES = {"topic": 2, "group": 3, "cluster": 4, "transaction": 5}
@@ -27,6 +28,7 @@ USED = {"topic": "All Read Write Create Delete Alter Describe DescribeConfigs Al
         "cluster": "All Create Delete Alter Describe ClusterAction DescribeConfigs AlterConfigs IdempotentWrite"}
 ANY, MATCH, LITERAL, PREFIXED = 1, 2, 3, 4
 DENY, ALLOW = 2, 3
+TOPIC_AUTHORIZATION_FAILED = 29
 # The fields that authorization can change. Error messages are left out, because Kafka quotes whole requests in them.
 COMPARED = ("ErrorCode", "AuthorizedOperations", "Name", "Topic", "TopicId", "GroupId", "TransactionalId", "Key", "Index", "Partition",
             "CommittedOffset", "MemberId", "ResourceType", "PatternType", "Principal", "Host", "Operation", "PermissionType")
@@ -69,6 +71,8 @@ SETTINGS = {
         f'org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="secret" {USERS};',
     "offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1", "transaction.max.timeout.ms": "3600000",
     "group.consumer.max.session.timeout.ms": "3600000", "group.consumer.session.timeout.ms": "3600000",
+    "group.share.max.session.timeout.ms": "3600000", "group.share.session.timeout.ms": "3600000",
+    "share.coordinator.state.topic.num.partitions": "1",
 }
 
 
@@ -82,6 +86,15 @@ def compared(value: Any) -> Any:
         value = {**value, "Acls": sorted(value["Acls"], key=repr)}
     return {field: bool(member) if field in SUMMARIZED else compared(member) for field, member in value.items()
             if isinstance(member, list) or field.endswith(COMPARED)}
+
+
+def hide_denied_topic_ids(answers: Answers) -> None:
+    """Applies the only difference of millrace: Kafka's AlterShareGroupOffsets reveals the id, and so the existence, of a denied topic."""
+    for name, answer in answers.items():
+        if name.startswith("AlterShareGroupOffsets"):
+            for topic in (answer["Responses"] or {}).values():
+                if TOPIC_AUTHORIZATION_FAILED in error_codes(topic):
+                    topic["TopicId"] = NO_ID
 
 
 class Matrix:
@@ -141,13 +154,22 @@ class Matrix:
         for group in (OFFSETS, "secret"):
             commit = requests.commit(self.ids, group)
             self.wait("OffsetCommit", {**commit, "Topics": commit["Topics"][:2]})
-        self.wait("ConsumerGroupHeartbeat", requests.heartbeat(MEMBERS, TOPICS, 0),
-                  lambda response: len((response["Assignment"] or {}).get("TopicPartitions", ())) == len(TOPICS))
+        for api, join in {"ConsumerGroupHeartbeat": requests.heartbeat(MEMBERS, TOPICS, 0),
+                          "ShareGroupHeartbeat": requests.share_heartbeat(requests.WORKERS, TOPICS, 0)}.items():
+            self.wait(api, join, lambda response: len((response["Assignment"] or {}).get("TopicPartitions", ())) == len(TOPICS))
+        for epoch in (0, -1):
+            self.wait("ShareGroupHeartbeat", requests.share_heartbeat(requests.IDLE, ["app.missing"], epoch))
         self.wait("InitProducerId", {"TransactionalId": "secret", "TransactionTimeoutMs": 3_600_000})
         producer = self.call("admin", "InitProducerId", {"TransactionalId": TRANSACTION, "TransactionTimeoutMs": 3_600_000})
         transaction = {"TransactionalId": TRANSACTION, "ProducerId": producer["ProducerId"], "ProducerEpoch": producer["ProducerEpoch"],
                        "Topics": requests.named(Partitions=[0])[:2]}
         self.wait("AddPartitionsToTxn", {"Transactions": [transaction]})
+
+    def ask_share_sessions(self) -> None:
+        """Responses have only the ids of topics, so each topic gets a session of its own."""
+        for user, version, name in itertools.product(principals(), stable_versions("ShareFetch"), TOPICS):
+            for api, case, request in requests.share_session(self.ids[name]):
+                self.ask(user, api, f"{name}, {case}", request, version)
 
     def ask_deletions_and_creations(self) -> None:
         """These requests change something if they are allowed. A deleted topic is replaced by one with another name."""
@@ -194,6 +216,7 @@ def run(broker: Broker) -> Answers:
         matrix.wait("CreateAcls", {"Creations": acls})
         matrix.await_acls(len(acls))
         matrix.ask_everyone(requests.all_requests(matrix.ids))
+        matrix.ask_share_sessions()
         matrix.ask_invalid_acls()
         matrix.ask_filters()
         matrix.ask_deletions_and_creations()

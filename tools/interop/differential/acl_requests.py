@@ -4,8 +4,9 @@ from collections.abc import Iterator
 
 from checks import wire
 
+from . import share_state_requests as share_state
 from .admin_requests import BROKER, CLIENT_METRICS, GROUP, TOPIC, alter_setting, describe_settings, elect, new_topic, reassign
-from .probe import UNKNOWN_ID
+from .probe import UNKNOWN_ID, base64_id
 from .schemas import Message
 
 # Most ACLs cover the names that begin with this prefix.
@@ -15,6 +16,8 @@ NAMES = [*TOPICS, "app.missing", "secret-missing"]
 # The first group has offsets, and the second a member of the consumer protocol.
 OFFSETS, MEMBERS, TRANSACTION = "app.offsets", "app.members", "app.transaction"
 GROUPS = [OFFSETS, MEMBERS, "secret"]
+# Share groups: one with a member, and one without members and offsets.
+WORKERS, IDLE = "app.workers", "app.idle"
 ANY_ACL = {"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": None, "HostFilter": None,
            "Operation": 1, "PermissionType": 1}
 OPERATIONS = {"IncludeClusterAuthorizedOperations": True, "IncludeTopicAuthorizedOperations": True}
@@ -40,6 +43,18 @@ def commit(ids: dict[str, str], group: str) -> Message:
 def heartbeat(group: str, subscribed: list[str], epoch: int) -> Message:
     return {"GroupId": group, "MemberId": "member", "MemberEpoch": epoch, "RebalanceTimeoutMs": 3_600_000,
             "SubscribedTopicNames": subscribed, "TopicPartitions": []}
+
+
+def share_heartbeat(group: str, subscribed: list[str], epoch: int) -> Message:
+    return {"GroupId": group, "MemberId": "member", "MemberEpoch": epoch, "SubscribedTopicNames": subscribed}
+
+
+def share_session(topic_id: str) -> Iterator[tuple[str, str, Message]]:
+    """The requests of a session, in order. The topic must exist, or Kafka fails the whole request."""
+    accepted = [{"AcknowledgeTypes": [1]}]
+    for api, epoch, batches in (("ShareFetch", 0, []), ("ShareFetch", 1, accepted), ("ShareAcknowledge", -1, accepted)):
+        asked = [{"TopicId": topic_id, "Partitions": [{"PartitionIndex": 7, "AcknowledgementBatches": batches}]}]
+        yield api, f"epoch {epoch}", {"GroupId": WORKERS, "MemberId": "member", "ShareSessionEpoch": epoch, "Topics": asked}
 
 
 def basic_requests(ids: dict[str, str]) -> Iterator[Request]:
@@ -97,6 +112,19 @@ def group_requests(ids: dict[str, str]) -> Iterator[Request]:
         yield "ConsumerGroupHeartbeat", name, heartbeat("app.missing", [name], 5), 0
 
 
+def share_requests(ids: dict[str, str]) -> Iterator[Request]:
+    for name in TOPICS:
+        yield "ShareGroupHeartbeat", name, share_heartbeat("app.missing", [name], 5), 0
+    yield "ShareGroupDescribe", "groups", {"GroupIds": [WORKERS, IDLE, "secret"], "IncludeAuthorizedOperations": True}, 0
+    for case, asked in {"topics": named("TopicName", Partitions=[0]), "all": None}.items():
+        yield "DescribeShareGroupOffsets", case, {"Groups": [{"GroupId": WORKERS, "Topics": asked}]}, 0
+    yield "AlterShareGroupOffsets", "topics", {"GroupId": IDLE, "Topics": named("TopicName", Partitions=[{"PartitionIndex": 7}])}, 0
+    yield "DeleteShareGroupOffsets", "topics", {"GroupId": IDLE, "Topics": named("TopicName")}, 0
+    yield "FindCoordinator", "share partition", share_state.find_coordinator(f"{WORKERS}:{base64_id(UNKNOWN_ID)}:0"), 1
+    for api in share_state.APIS:
+        yield api, "cluster", share_state.request(WORKERS, ids[TOPICS[0]], Partition=7), 0
+
+
 def transaction_requests(ids: dict[str, str]) -> Iterator[Request]:
     yield "InitProducerId", "transactional", {"TransactionalId": TRANSACTION, "TransactionTimeoutMs": -1}, 0
     partitions = named(Partitions=[0])
@@ -135,4 +163,5 @@ def cluster_requests() -> Iterator[Request]:
 
 
 def all_requests(ids: dict[str, str]) -> list[Request]:
-    return [*basic_requests(ids), *topic_requests(ids), *group_requests(ids), *transaction_requests(ids), *cluster_requests()]
+    return [*basic_requests(ids), *topic_requests(ids), *group_requests(ids), *share_requests(ids), *transaction_requests(ids),
+            *cluster_requests()]

@@ -179,6 +179,9 @@ class Administrator:
         """The levels that elections depend on change only between histories, and are only validated here."""
         name = self.dice.choice([*FEATURES, "unknown.version"])
         level = self.dice.choice([20, 21, 22, 23, 29, 30, 99] if name == "metadata.version" else [-1, 0, 0, 1, 1, 2, 9])
+        if (name, level) == ("share.version", 2):
+            # Controllers of millrace support this level of Kafka 4.4.
+            level += 1
         update = {"Feature": name, "MaxVersionLevel": level, "UpgradeType": self.dice.choice([UPGRADE, UPGRADE, SAFE_DOWNGRADE, 3, 0])}
         self.pair.call("UpdateFeatures", {"FeatureUpdates": [update], "ValidateOnly": name in ("metadata.version", ELR) or self.is_rare()})
         return True

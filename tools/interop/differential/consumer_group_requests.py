@@ -32,10 +32,11 @@ class Member:
     def owning(self, indexes: list[int]) -> Message:
         return {"TopicPartitions": [{"TopicId": self.probe.topic_ids[TOPIC], "Partitions": indexes}]}
 
-    def send(self, case: str, request: Message) -> None:
+    def send(self, case: str, request: Message) -> Message:
         response = self.probe.ask(self.HEARTBEAT, case, request, [1])
         if not response["ErrorCode"]:
             self.epoch = response["MemberEpoch"]
+        return response
 
     def join(self, case: str, **fields: object) -> None:
         self.send(case, self.join_request(**fields))

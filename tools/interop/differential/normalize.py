@@ -52,6 +52,11 @@ def batches(records: bytes) -> list[str]:
     return found
 
 
+def delivery_counts(acquired: list[Message]) -> dict[int, int]:
+    """The delivery count by offset. Clients do not care how the offsets are divided into ranges."""
+    return {offset: each["DeliveryCount"] for each in acquired for offset in range(each["FirstOffset"], each["LastOffset"] + 1)}
+
+
 class Normalizer:
     """`aliases` has a stable name for each text that is particular to a cluster, such as a port or a topic id, and
     `producers` for the ids of transactional producers."""
@@ -73,6 +78,8 @@ class Normalizer:
         names = {name, f"{api}.{name}"}
         if isinstance(value, dict):
             return {field: self.value(api, field, member) for field, member in value.items()}
+        if name == "AcquiredRecords":
+            return [f"offset {offset}, delivery {count}" for offset, count in delivery_counts(value).items()]
         if isinstance(value, list):
             items = [self.value(api, name, item) for item in value]
             if names & SETS:

@@ -20,6 +20,10 @@ CLOSED = {"connection": "closed"}
 UNKNOWN_ID = "0" * 30 + "ff"
 
 
+def base64_id(topic_id: str) -> str:
+    return base64.urlsafe_b64encode(bytes.fromhex(topic_id)).decode().rstrip("=")
+
+
 def error_codes(value: object) -> list[int]:
     if isinstance(value, list):
         return [code for item in value for code in error_codes(item)]
@@ -75,7 +79,7 @@ class Probe:
     def name_topic(self, name: str, topic_id: str) -> None:
         self.topic_ids[name] = topic_id
         # Error messages have ids in Base64.
-        for text in (topic_id, base64.urlsafe_b64encode(bytes.fromhex(topic_id)).decode().rstrip("=")):
+        for text in (topic_id, base64_id(topic_id)):
             self.normalizer.aliases[text] = f"id of {name}"
 
     def topic(self, name: str, field: str = "Name") -> Message:
@@ -113,6 +117,16 @@ class Probe:
             expect(name not in self.answers, f"asked twice: {name}")
             self.answers[name] = response if response is CLOSED else self.normalizer.response(api, response)
         return response
+
+    def repeat(self, what: str, attempt: Callable[[], bool]) -> None:
+        """Repeats an attempt, which asks one question, until it succeeds. Keeps only the last answer."""
+        def succeeds() -> bool:
+            if not (has_succeeded := attempt()):
+                discarded.append(self.answers.popitem())
+            return has_succeeded
+
+        discarded: list[tuple[str, Message]] = []
+        until(succeeds, lambda: f"{self.state}: {what} is not reached: {discarded[-1]}", WAIT_SECONDS)
 
     def unasked(self) -> list[str]:
         """The oldest and newest versions that the brokers announce, but that no request has used."""

@@ -16,6 +16,9 @@ from . import admin_requests as admin
 from . import consumer_group_requests as consumers
 from . import group_requests as groups
 from . import partition_requests as partitions
+from . import share_fetch_requests as share_fetches
+from . import share_group_requests as shares
+from . import share_state_requests as share_state
 from . import streams_group_requests as streams
 from . import transaction_requests as transactions
 from .partition_requests import records
@@ -31,6 +34,9 @@ SETTINGS = {
     "group.consumer.assignment.interval.ms": 0, "transaction.state.log.num.partitions": len(groups.OFFSETS_REPLICAS),
     "group.streams.session.timeout.ms": HOUR_MS, "group.streams.max.session.timeout.ms": HOUR_MS,
     "group.streams.assignment.interval.ms": 0, "group.streams.initial.rebalance.delay.ms": 0,
+    "group.share.session.timeout.ms": HOUR_MS, "group.share.max.session.timeout.ms": HOUR_MS, "group.share.assignment.interval.ms": 0,
+    "group.share.record.lock.duration.ms": HOUR_MS, "group.share.max.record.lock.duration.ms": HOUR_MS,
+    "share.coordinator.state.topic.num.partitions": 1,
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 50,
     "millrace.shards": 2, "millrace.wal.bytes": 16 << 20,
 }
@@ -274,6 +280,29 @@ class States:
         for _ in self.probe.ages():
             streams.ask_life(self.probe)
 
+    def share_groups(self) -> None:
+        probe = self.probe
+        probe.state = "share groups"
+        self._create(share_state.STATE_TOPIC, [[share_state.COORDINATOR]])
+        self._fill(shares.TOPIC, [1, 2])
+        probe.wait("a share coordinator", share_state.SUMMARY, share_state.request("unknown", probe.topic_ids[shares.TOPIC]), is_success,
+                   [share_state.COORDINATOR])
+        for _ in probe.ages():
+            share_state.ask_life(probe)
+            shares.ask_life(probe)
+            share_fetches.ask_life(probe)
+            probe.ask("Metadata", "state topic", {"Topics": [{"Name": share_state.STATE_TOPIC}]})
+            probe.ask("Produce", "state topic", partitions.produce(probe, share_state.STATE_TOPIC, records(0)))
+
+    def share_groups_disabled(self) -> None:
+        self._lower_feature("share.version", 0)
+        self.probe.state = "share version 0"
+        member = shares.Member(self.probe, groups.group_at(1, "disabled"), "a")
+        member.join("new group")
+        member.describe("new group")
+        shares.ask_offset_apis(self.probe, "new group", member.group)
+        share_fetches.Session(self.probe, member.group).ask_both("new group")
+
     def features_lowered(self) -> None:
         for level in (1, 0):
             self._lower_feature("transaction.version", level)
@@ -289,8 +318,7 @@ class States:
         self.probe.state = "topics on demand"
         for age in self.probe.ages():
             self.probe.ask("Metadata", "new topic", {"Topics": [{"Name": f"on-demand-{age}"}]}, [1])
-            for case, kind in {"transaction": 1, "share group": 2}.items():
-                self.probe.ask("FindCoordinator", case, {"Key": "a", "KeyType": kind, "CoordinatorKeys": ["a"]}, [1], since=1)
+            self.probe.ask("FindCoordinator", "transaction", {"Key": "a", "KeyType": 1, "CoordinatorKeys": ["a"]}, [1], since=1)
 
     def _partition(self, topic: str) -> Message:
         return self.probe.call(1, "Metadata", {"Topics": [{"Name": topic}]})["Topics"][0]["Partitions"][0]
@@ -309,6 +337,8 @@ def run(directory: Path, kind: str) -> dict[str, Message]:
         states.markers_delayed()
         states.consumer_groups()
         states.streams_groups()
+        states.share_groups()
+        states.share_groups_disabled()
         states.features_lowered()
         states.topics_created_on_demand()
         if kind == "millrace":

@@ -29,7 +29,7 @@ def install() -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("example", choices=["orders", "logs", "analytics", "notifications"])
+    parser.add_argument("example", choices=["orders", "logs", "analytics", "notifications", "jobs"])
     example = parser.parse_args().example
     try:
         install()

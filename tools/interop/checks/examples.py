@@ -94,3 +94,14 @@ def notifications(context):
     same(Counter(by for by, number, _ in deliveries if number == "14"), {"1": 2, "2": 2}, output)
     alone, shared = ([int(lag) for lag in re.findall(r"^lag +(\d+)", part, re.MULTILINE)] for part in output.split("consumer 2 has joined"))
     expect(max(alone) > 0 and shared[-1] == 0, f"the lag was {alone} with one consumer, and {shared} with two")
+
+
+@check("examples: workers share a queue, retry a job and reject another", targets=("millrace",), **OPTIONS)
+def jobs(context):
+    output, events = example(context, "jobs", "example-jobs", [])
+    failing = {"notes.txt": ["rejected"], "remote.jpg": ["released", "released", "done"]}
+    wanted = [(event["file"], str(attempt), outcome) for event in events
+              for attempt, outcome in enumerate(failing.get(event["file"], ["done"]), start=1)]
+    same(len(wanted), 10, output)
+    same(sorted(re.findall(r"^worker \d +(\S+) +attempt (\d) +(\w+)", output, re.MULTILINE)), sorted(wanted), output)
+    same(output.splitlines()[-1], "all jobs are finished", output)

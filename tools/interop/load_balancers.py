@@ -1,9 +1,6 @@
 """Stands for kube-proxy and the load balancers of a cloud: forwards the ports of Services to the pods that they select."""
 
-import contextlib
-import socket
-import threading
-
+import relay
 from check import expect
 from control_plane import Object
 from kubelet import NODES, Kubelet
@@ -26,7 +23,7 @@ def expose(kubelet: Kubelet, namespace: str) -> list[tuple[str, int]]:
             addresses = [(host, port["port"])]
         target = target_of(kubelet, service)
         for address in addresses:
-            threading.Thread(target=forward, args=(socket.create_server(address), target), daemon=True).start()
+            relay.start(address, target)
         exposed.append(addresses[-1])
     return exposed
 
@@ -41,23 +38,3 @@ def target_of(kubelet: Kubelet, service: Object) -> tuple[str, int]:
     kubelet.until(selected, f"the Service {name} selects no pod")
     expect(len(selected()) == 1 and spec["publishNotReadyAddresses"], f"the Service {name} must always lead to one broker")
     return selected()[0]
-
-
-def forward(listener: socket.socket, target: tuple[str, int]) -> None:
-    while True:
-        client, _ = listener.accept()
-        try:
-            server = socket.create_connection(target)
-        except OSError:
-            client.close()
-            continue
-        for ends in ((client, server), (server, client)):
-            threading.Thread(target=copy, args=ends, daemon=True).start()
-
-
-def copy(source: socket.socket, sink: socket.socket) -> None:
-    with contextlib.suppress(OSError):
-        while data := source.recv(1 << 16):
-            sink.sendall(data)
-    with contextlib.suppress(OSError):
-        sink.shutdown(socket.SHUT_RDWR)

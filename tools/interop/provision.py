@@ -25,8 +25,8 @@ APPLICATIONS = CACHE / "applications"
 VENV = CACHE / "venv"
 QUICKSTART = ROOT / "docs" / "quickstart"
 NODE_MODULES = CACHE / "quickstart"
-GO_SOURCES = HERE / "logins" / "go"
-GO_LOGINS = CACHE / "go" / "logins"
+GO_SOURCES = HERE / "franz-go"
+GO_PROGRAMS = CACHE / "franz-go"
 PROMETHEUS = CACHE / "prometheus"
 SECCOMP_PROFILE = Path("/usr/share/containers/seccomp.json")
 HELM = CACHE / "helm" / "bin" / "helm"
@@ -214,13 +214,14 @@ def go_compiler():
 
 
 def go():
-    """The program that logs in with franz-go. Go fetches the version of itself that `go.mod` asks for."""
+    """The programs that use franz-go. Go fetches the version of itself that `go.mod` asks for."""
 
     def build():
-        run([go_compiler(), "build", "-buildvcs=false", "-o", GO_LOGINS], cwd=GO_SOURCES,
-            env=dict(os.environ, CGO_ENABLED="0", GOTOOLCHAIN="auto"))
+        # Optimization and debug information would take more time than the programs run.
+        run([go_compiler(), "build", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w", "-o", GO_PROGRAMS, "./..."],
+            cwd=GO_SOURCES, env=dict(os.environ, CGO_ENABLED="0", GOTOOLCHAIN="auto", GOGC="400"))
 
-    once(GO_LOGINS.parent, digest(*sorted(GO_SOURCES.iterdir())), build)
+    once(GO_PROGRAMS, digest(*sorted(GO_SOURCES.rglob("*.*"))), build)
 
 
 def prometheus():

@@ -34,10 +34,12 @@ def expect_running(client):
 class Numbers(threading.Thread):
     """Creates a topic and writes 0, 1, 2 and so on to its partitions in turn, each exactly once."""
 
+    partitions, pause_seconds, value = PARTITIONS, 0.005, str
+
     def __init__(self, context, topic, replicas=1):
         super().__init__(daemon=True)
         from confluent_kafka import Producer
-        confluent.create(context, topic, PARTITIONS, replicas=replicas)
+        confluent.create(context, topic, self.partitions, replicas=replicas)
         self.topic, self.count, self.failed, self.done = topic, 0, [], threading.Event()
         # A broker that becomes the leader between two pipelined batches rejects the second one as out of order. librdkafka then sends
         # the first one again with a new epoch, which duplicates it if the previous leader has replicated it.
@@ -47,12 +49,12 @@ class Numbers(threading.Thread):
         self.start()
 
     def send(self):
-        self.client.produce(self.topic, str(self.count), key="number", partition=self.count % PARTITIONS,
+        self.client.produce(self.topic, self.value(self.count), key="number", partition=self.count % self.partitions,
                             callback=lambda error, _: self.failed.append(str(error)) if error else None)
         self.count += 1
 
     def run(self):
-        while not self.done.wait(0.005):
+        while not self.done.wait(self.pause_seconds):
             self.send()
             self.client.poll(0)
 

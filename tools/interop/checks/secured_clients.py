@@ -70,7 +70,7 @@ def librdkafka(site, logins, refused):
 
 
 def program(*command):
-    """A client in `logins/`."""
+    """A client in `logins/` or `franz-go/`."""
 
     def exchange(_, logins, refused):
         out, _ = run(command, stdin=json.dumps([asdict(login) for login in (*logins, refused)]), seconds=220,
@@ -101,4 +101,4 @@ def declare(name, exchange, needs=(), store="PKCS12", long=False):
 declare("Java", java, ("jars",), "JKS")
 declare("librdkafka", librdkafka)
 declare("kafkajs", program("node", provision.HERE / "logins" / "kafkajs.js"), ("kafkajs",))
-declare("franz-go", program(provision.GO_LOGINS), ("go",), long=True)
+declare("franz-go", program(provision.GO_PROGRAMS / "logins"), ("go",), long=True)

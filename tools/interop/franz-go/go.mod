@@ -1,4 +1,4 @@
-module logins
+module interop
 
 go 1.26.0
 

@@ -6,6 +6,7 @@ use millrace_protocol::messages::create_topics::{
     CreateTopicsRequest, CreateTopicsRequestAssignment, CreateTopicsRequestConfig,
     CreateTopicsRequestTopic,
 };
+use millrace_protocol::messages::delete_groups::DeleteGroupsRequest;
 use millrace_protocol::messages::delete_topics::DeleteTopicsRequest;
 use millrace_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsRequestResource, DescribeConfigsResponseConfig,
@@ -119,6 +120,15 @@ impl BlockingClient {
         response.responses.iter().try_for_each(|outcome| {
             check_error_code(&what, outcome.error_code, outcome.error_message.as_ref())
         })
+    }
+
+    /// Deletes a group without members, of which this broker is the coordinator.
+    pub fn delete_group(&mut self, group: &str) -> Result<(), RequestError> {
+        let response = self.request(&DeleteGroupsRequest { groups_names: vec![group.into()] })?;
+        response
+            .results
+            .iter()
+            .try_for_each(|result| check_error_code("deleting the group", result.error_code, None))
     }
 
     /// The coordinator of a group, without its rack.

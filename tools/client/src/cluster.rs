@@ -12,6 +12,7 @@ use crate::error_code;
 use crate::metadata::{ClusterMetadata, Node, TopicSelection};
 use crate::properties::{ClientProperties, SettingError};
 use crate::request_error::RequestError;
+use crate::security::Security;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
@@ -51,6 +52,11 @@ impl ClusterSettings {
             metadata_age_max: millis("metadata.max.age.ms", Duration::from_secs(300))?,
             warn,
         })
+    }
+
+    /// Replaces TLS and SASL, which [`new`](Self::new) takes from its properties.
+    pub fn set_security(&mut self, security: Security) {
+        self.connection.security = security;
     }
 
     /// How each connection is made.
@@ -309,6 +315,21 @@ impl Cluster {
             RequestError::ErrorResponse { code, .. } => error_code::is_retriable(*code),
             _ => error.is_connection_error() && !self.is_unresolvable,
         }
+    }
+
+    /// Sets the time of the next attempt unless one is pending. Returns the error if it does not pass.
+    pub(crate) fn postpone(
+        &mut self,
+        retry_at: &mut Instant,
+        error: RequestError,
+    ) -> Result<(), RequestError> {
+        if !self.can_retry(&error) {
+            return Err(error);
+        }
+        if now() >= *retry_at {
+            *retry_at = now() + self.backoff_after(&error);
+        }
+        Ok(())
     }
 
     /// Returns how long to wait before the next attempt, and warns if the user should know of the error.

@@ -38,6 +38,9 @@ pub fn is_retriable(code: i16) -> bool {
                 | ErrorCode::NetworkException
                 | ErrorCode::OffsetNotAvailable
                 | ErrorCode::UnstableOffsetCommit
+                | ErrorCode::ShareSessionNotFound
+                | ErrorCode::InvalidShareSessionEpoch
+                | ErrorCode::ShareSessionLimitReached
         )
     )
 }

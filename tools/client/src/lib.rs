@@ -1,7 +1,7 @@
 //! The Kafka client of `millrace-bench` and `millrace-tools`. It uses blocking sockets, and the message types of the broker.
 //!
 //! A [`BlockingClient`](blocking_client::BlockingClient) is a connection to one broker. A [`Cluster`](cluster::Cluster) finds
-//! the right broker for a request and retries it. The [`producer`] and the [`consumer`] are built on that.
+//! the right broker for a request and retries it. The [`producer`], the [`consumer`] and the [`share`] consumer are built on that.
 //! The [`workload`] runs [`transactions`] and records their [`history`], which is then checked.
 //!
 //! All modules are for users. Later releases keep their paths and signatures (`docs/reference/rust-api.md`).
@@ -23,6 +23,7 @@ pub mod properties;
 pub mod request_error;
 pub mod sasl_session;
 pub mod security;
+pub mod share;
 pub mod stream;
 pub mod transaction_requests;
 pub mod transactions;

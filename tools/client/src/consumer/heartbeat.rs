@@ -19,15 +19,19 @@ pub fn join_request(
     topics: &[String],
     rebalance_timeout_ms: i32,
 ) -> ConsumerGroupHeartbeatRequest {
-    let random = || RandomState::new().hash_one(group);
     ConsumerGroupHeartbeatRequest {
         group_id: group.into(),
-        member_id: format!("{:016x}{:016x}", random(), random()).into(),
+        member_id: format!("{:032x}", random_id()).into(),
         rebalance_timeout_ms,
         subscribed_topic_names: Some(topics.iter().map(Into::into).collect()),
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     }
+}
+
+pub(crate) fn random_id() -> u128 {
+    let random = || u128::from(RandomState::new().hash_one(()));
+    (random() << 64) | random()
 }
 
 /// The assignment in a response, if it has one.

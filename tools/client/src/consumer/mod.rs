@@ -173,12 +173,7 @@ impl Consumer {
     }
 
     fn retry_later(&mut self, error: RequestError) -> Result<(), RequestError> {
-        if !self.cluster.can_retry(&error) {
-            return Err(error);
-        }
-        if now() >= self.retry_at {
-            self.retry_at = now() + self.cluster.backoff_after(&error);
-        }
+        self.cluster.postpone(&mut self.retry_at, error)?;
         self.refresh_at = now();
         Ok(())
     }

@@ -20,6 +20,7 @@ CLASSES = {"topics": TOPICS, "console-producer": PRODUCE, "console-consumer": CO
                "delete-records": "DeleteRecordsCommand", "features": "FeatureCommand", "get-offsets": "GetOffsetShell",
                "groups": "GroupsCommand", "leader-election": "LeaderElectionCommand", "log-dirs": "LogDirsCommand",
                "metadata-quorum": "MetadataQuorumCommand", "reassign-partitions": "reassign.ReassignPartitionsCommand",
+               "console-share-consumer": "consumer.ConsoleShareConsumer", "share-groups": "consumer.group.ShareGroupCommand",
                "streams-groups": "streams.StreamsGroupCommand", "transactions": "TransactionsCommand"}.items()}}
 INPUTS = {
     "plain": "one\r\ntwo ü\n\n\x1b[1mfour\rfive",

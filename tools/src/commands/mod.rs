@@ -31,6 +31,7 @@ mod quorum;
 mod reassign_partitions;
 mod reassignment;
 mod rebalance;
+mod share_groups;
 mod signals;
 mod storage;
 mod streams_groups;
@@ -59,8 +60,12 @@ enum KafkaCommand {
     ConsoleProducer(console_producer::ProducerArgs),
     /// Prints the records of topics, like kafka-console-consumer.sh.
     ConsoleConsumer(console_consumer::ConsumerArgs),
+    /// Prints and acknowledges records as a member of a share group, like kafka-console-share-consumer.sh.
+    ConsoleShareConsumer(console_consumer::share::ShareConsumerArgs),
     /// Lists, describes and deletes consumer groups, and resets their offsets, like kafka-consumer-groups.sh.
     ConsumerGroups(consumer_groups::GroupsArgs),
+    /// Lists, describes and deletes share groups, and resets their offsets, like kafka-share-groups.sh.
+    ShareGroups(share_groups::ShareGroupsArgs),
     /// Lists, describes and deletes streams groups, and resets their offsets, like kafka-streams-groups.sh.
     StreamsGroups(streams_groups::StreamsGroupsArgs),
     /// Prints the log directories of brokers and the sizes of their replicas, like kafka-log-dirs.sh.
@@ -175,7 +180,10 @@ fn report_usage(error: &clap::Error, shown: &str) -> ExitCode {
 impl KafkaCommand {
     /// Whether the command notices a signal, and ends by itself.
     const fn ends_cleanly(&self) -> bool {
-        matches!(self, Self::ConsoleProducer(_) | Self::ConsoleConsumer(_))
+        matches!(
+            self,
+            Self::ConsoleProducer(_) | Self::ConsoleConsumer(_) | Self::ConsoleShareConsumer(_)
+        )
     }
 
     fn run(self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
@@ -184,7 +192,9 @@ impl KafkaCommand {
             Self::Topics(args) => args.run(out),
             Self::ConsoleProducer(args) => args.run(out),
             Self::ConsoleConsumer(args) => args.run(out),
+            Self::ConsoleShareConsumer(args) => args.run(out),
             Self::ConsumerGroups(args) => args.run(out),
+            Self::ShareGroups(args) => args.run(out),
             Self::StreamsGroups(args) => args.run(out),
             Self::LogDirs(args) => args.run(out),
             Self::Configs(args) => args.run(out),

@@ -20,16 +20,18 @@ enum Column {
     Timestamp,
     Partition,
     Offset,
+    Delivery,
     Headers,
     Key,
     Value,
 }
 
 /// In the order of the output, with their settings and whether they are printed by default.
-const COLUMNS: [(Column, &str, bool); 6] = [
+const COLUMNS: [(Column, &str, bool); 7] = [
     (Column::Timestamp, "print.timestamp", false),
     (Column::Partition, "print.partition", false),
     (Column::Offset, "print.offset", false),
+    (Column::Delivery, "print.delivery", false),
     (Column::Headers, "print.headers", false),
     (Column::Key, "print.key", false),
     (Column::Value, "print.value", true),
@@ -115,6 +117,7 @@ impl Formatter {
     pub(super) fn format(
         &self,
         record: &ConsumerRecord<'_>,
+        delivery_count: Option<i16>,
         line: &mut Vec<u8>,
     ) -> Result<(), UndecodableRecord> {
         for (rank, column) in self.columns.iter().enumerate() {
@@ -130,6 +133,10 @@ impl Formatter {
                 }),
                 Column::Partition => line.extend(format!("Partition:{}", record.partition).bytes()),
                 Column::Offset => line.extend(format!("Offset:{}", record.offset).bytes()),
+                Column::Delivery => match delivery_count {
+                    Some(count) => line.extend(format!("Delivery:{count}").bytes()),
+                    None => line.extend(b"Delivery:NOT_PRESENT"),
+                },
                 Column::Headers if record.content.headers.is_empty() => line.extend(b"NO_HEADERS"),
                 Column::Headers => {
                     for (rank, (key, value)) in record.content.headers.iter().enumerate() {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::delete_groups::DeleteGroupsRequest;
 use millrace::protocol::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -20,7 +19,7 @@ use crate::commands::error::{CommandError, exception, message};
 use crate::commands::table::{self, Column, or_missing};
 use crate::output::Output;
 
-const SUCCESSFUL: &str = "Successful";
+pub(in crate::commands) const SUCCESSFUL: &str = "Successful";
 
 /// Deletes groups of a kind, except those for which `refuse` has a reason. Returns the deleted ones.
 pub(in crate::commands) fn delete_groups<'a>(
@@ -55,15 +54,7 @@ pub(in crate::commands) fn delete_groups<'a>(
 }
 
 fn delete_group(cluster: &mut Cluster, group: &str) -> Result<(), RequestError> {
-    let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
-    cluster.retry(|cluster| {
-        cluster.with_coordinator(group, |client| {
-            let results = client.request(&request)?.results;
-            results.iter().try_for_each(|result| {
-                check_error_code("deleting the group", result.error_code, None)
-            })
-        })
-    })
+    cluster.retry(|cluster| cluster.with_coordinator(group, |client| client.delete_group(group)))
 }
 
 pub(in crate::commands) fn delete_offsets(

@@ -67,7 +67,7 @@ pub(super) fn print(
     Ok(())
 }
 
-fn group_json(
+pub(in crate::commands) fn group_json(
     cluster: &mut Cluster,
     name: &str,
     group: &GroupDescription,
@@ -243,13 +243,13 @@ fn member_columns(name: &str, group: &GroupDescription, is_verbose: bool) -> Vec
         Column::fitted(
             "CURRENT-ASSIGNMENT",
             20,
-            members().map(|member| assignment_text(&member.assignment)),
+            members().map(|member| or_missing(assignment_text(&member.assignment))),
         ),
         Column::fixed("TARGET-EPOCH", 15, repeat_n(or_missing(group.assignment_epoch), count)),
         Column::fitted(
             "TARGET-ASSIGNMENT",
             20,
-            members().map(|member| assignment_text(&member.target_assignment)),
+            members().map(|member| or_missing(assignment_text(&member.target_assignment))),
         ),
     ]);
     if [true, false].iter().all(|kind| members().any(|member| member.is_upgraded == Some(*kind))) {
@@ -263,10 +263,20 @@ fn member_columns(name: &str, group: &GroupDescription, is_verbose: bool) -> Vec
 }
 
 /// For example `a:0,1;b:2`.
-fn assignment_text(partitions: &BTreeSet<NamedPartition>) -> String {
+pub(in crate::commands) fn assignment_text(
+    partitions: &BTreeSet<NamedPartition>,
+) -> Option<String> {
     let indexes = partitions.iter().map(|partition| (partition, partition.index.to_string()));
     let topics = by_topic(indexes, |name, indexes| format!("{name}:{}", indexes.join(",")));
-    if topics.is_empty() { MISSING.into() } else { topics.join(";") }
+    (!topics.is_empty()).then(|| topics.join(";"))
+}
+
+pub(in crate::commands) fn coordinator_column(
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<Column, RequestError> {
+    let node = cluster.retry(|cluster| cluster.coordinator(name))?;
+    Ok(Column::fitted("COORDINATOR (ID)", 25, once(format!("{}  ({})", node.address, node.id))))
 }
 
 fn state_columns(
@@ -275,15 +285,10 @@ fn state_columns(
     group: &GroupDescription,
     is_verbose: bool,
 ) -> Result<Vec<Column>, RequestError> {
-    let coordinator = cluster.retry(|cluster| cluster.coordinator(name))?;
     let assignor = Some(&group.assignor).filter(|assignor| !assignor.is_empty());
     let mut columns = vec![
         Column::fitted("GROUP", 15, once(name)),
-        Column::fitted(
-            "COORDINATOR (ID)",
-            25,
-            once(format!("{}  ({})", coordinator.address, coordinator.id)),
-        ),
+        coordinator_column(cluster, name)?,
         Column::fixed("ASSIGNMENT-STRATEGY", 20, once(or_missing(assignor))),
         Column::fixed("STATE", 20, once(&group.state)),
     ];

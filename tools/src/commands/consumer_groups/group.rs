@@ -16,12 +16,12 @@ use millrace_engine::codec::Str;
 
 /// The epochs are `None` in the classic protocol.
 #[derive(Default)]
-pub(super) struct GroupDescription {
-    pub(super) state: Str,
-    pub(super) assignor: Str,
-    pub(super) epoch: Option<i32>,
-    pub(super) assignment_epoch: Option<i32>,
-    pub(super) members: Vec<MemberDescription>,
+pub(in crate::commands) struct GroupDescription {
+    pub(in crate::commands) state: Str,
+    pub(in crate::commands) assignor: Str,
+    pub(in crate::commands) epoch: Option<i32>,
+    pub(in crate::commands) assignment_epoch: Option<i32>,
+    pub(in crate::commands) members: Vec<MemberDescription>,
 }
 
 #[derive(Default)]
@@ -59,6 +59,17 @@ fn what(group: &str) -> String {
     format!("describing group `{group}`")
 }
 
+pub(in crate::commands) fn partitions(
+    assignment: &ConsumerGroupDescribeResponseAssignment,
+) -> BTreeSet<NamedPartition> {
+    let topics = assignment.topic_partitions.iter();
+    topics
+        .flat_map(|topic| {
+            topic.partitions.iter().map(|index| NamedPartition::new(&topic.topic_name, *index))
+        })
+        .collect()
+}
+
 fn describe_consumer_group(
     client: &mut BlockingClient,
     group: &str,
@@ -67,14 +78,6 @@ fn describe_consumer_group(
         ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
     let found = client.request(&request)?.groups.pop().unwrap_or_default();
     check_error_code(&what(group), found.error_code, found.error_message.as_ref())?;
-    let partitions = |assignment: &ConsumerGroupDescribeResponseAssignment| {
-        let topics = assignment.topic_partitions.iter();
-        topics
-            .flat_map(|topic| {
-                topic.partitions.iter().map(|index| NamedPartition::new(&topic.topic_name, *index))
-            })
-            .collect()
-    };
     let members = found.members.into_iter().map(|member| MemberDescription {
         assignment: partitions(&member.assignment),
         target_assignment: partitions(&member.target_assignment),

@@ -1,10 +1,11 @@
-//! `kafka-consumer-groups --list`.
+//! `--list` of `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups`.
 
 use std::collections::BTreeMap;
 
 use millrace::protocol::messages::list_groups::ListGroupsResponseGroup;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
+use millrace_engine::codec::Str;
 use serde_json::json;
 
 use super::GroupsArgs;
@@ -65,11 +66,41 @@ pub(super) fn print(
     Ok(table::print(&columns, out)?)
 }
 
+/// The states of all groups of a type, by name.
+pub(in crate::commands) fn states_of_type(
+    cluster: &mut Cluster,
+    kind: &str,
+) -> Result<BTreeMap<String, Str>, RequestError> {
+    let all = list_all(cluster)?.into_iter();
+    let own = all.filter(|(_, group)| group.group_type.eq_ignore_ascii_case(kind));
+    Ok(own.map(|(name, group)| (name, group.group_state)).collect())
+}
+
+/// Lists the groups of a type that has the states `known`. `filter` is the value of `--state`.
+pub(in crate::commands) fn print_type(
+    cluster: &mut Cluster,
+    (kind, known): (&str, &[&'static str]),
+    filter: Option<&str>,
+    out: &mut Output<'_>,
+) -> Result<(), CommandError> {
+    let states = parse_filter("--state", filter, known)?;
+    let mut groups = states_of_type(cluster, kind)?;
+    groups.retain(|_, state| states.is_empty() || states.contains(&state.as_str()));
+    let rows = groups.iter().map(|(name, state)| json!({"group": name, "state": state.as_str()}));
+    out.extend("groups", rows);
+    if filter.is_none() {
+        return Ok(groups.keys().try_for_each(|name| out.line(name))?);
+    }
+    let columns =
+        [Column::fitted("GROUP", 15, groups.keys()), Column::fixed("STATE", 0, groups.values())];
+    Ok(table::print(&columns, out)?)
+}
+
 fn find(names: &[&'static str], text: &str) -> Option<&'static str> {
     names.iter().copied().find(|name| name.eq_ignore_ascii_case(text))
 }
 
-pub(in crate::commands) fn parse_filter(
+fn parse_filter(
     flag: &str,
     list: Option<&str>,
     names: &[&'static str],

@@ -1,4 +1,4 @@
-//! `--reset-offsets` of `kafka-consumer-groups` and `kafka-streams-groups`.
+//! `--reset-offsets` of `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -86,6 +86,15 @@ pub(in crate::commands) trait Scope {
 
     fn state(cluster: &mut Cluster, group: &str) -> Result<Str, RequestError>;
 
+    fn committed(cluster: &mut Cluster, group: &str) -> Result<Offsets, RequestError> {
+        let committed = cluster.retry(|cluster| cluster.committed_offsets(group, None))?;
+        Ok(committed.into_iter().map(|(partition, it)| (partition, it.offset)).collect())
+    }
+
+    fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), RequestError> {
+        cluster.retry(|cluster| cluster.commit_offsets(&commit_request(group, (-1, ""), offsets)))
+    }
+
     /// The selected partitions. The group has offsets for those in `committed`.
     fn partitions(
         &self,
@@ -135,9 +144,7 @@ impl ResetArgs {
                 }
             };
             if self.execute && !offsets.is_empty() {
-                cluster.retry(|cluster| {
-                    cluster.commit_offsets(&commit_request(group, (-1, ""), &offsets))
-                })?;
+                S::commit(cluster, group, &offsets)?;
             }
             done.extend(self.execute.then_some(group.as_str()));
             rows.extend(
@@ -196,13 +203,13 @@ pub(in crate::commands) fn selected_partitions(
     Ok(partitions)
 }
 
-fn new_offsets(
-    (reset, scope): (&ResetArgs, &impl Scope),
+fn new_offsets<S: Scope>(
+    (reset, scope): (&ResetArgs, &S),
     cluster: &mut Cluster,
     group: &str,
     out: &mut Output<'_>,
 ) -> Result<Offsets, CommandError> {
-    let committed = cluster.retry(|cluster| cluster.committed_offsets(group, None))?;
+    let committed = S::committed(cluster, group)?;
     let mut partitions =
         scope.partitions(cluster, group, &Vec::from_iter(committed.keys().cloned()))?;
     partitions.sort();
@@ -215,7 +222,7 @@ fn new_offsets(
     }
     if let Some(shift) = reset.shift_by {
         let shifted = partitions.into_iter().map(|partition| match committed.get(&partition) {
-            Some(committed) => Ok((partition, committed.offset.saturating_add(shift))),
+            Some(committed) => Ok((partition, committed.saturating_add(shift))),
             None => invalid(format!("Cannot shift offset for partition {partition} since there is no current committed offset")),
         });
         return Ok(within_logs(cluster, shifted.collect::<Result<_, _>>()?)?);
@@ -227,7 +234,7 @@ fn new_offsets(
     )?;
     if reset.to_current {
         for (partition, offset) in &mut offsets {
-            *offset = committed.get(partition).map_or(*offset, |committed| committed.offset);
+            *offset = committed.get(partition).copied().unwrap_or(*offset);
         }
     }
     if let Some(time) = reset.to_datetime.or(reset.by_duration) {

@@ -1,4 +1,4 @@
-//! The lag of consumer groups.
+//! The lag of consumer, streams and share groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,10 +32,7 @@ pub(super) fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) 
             format!("groups in offline partitions of {CONSUMER_OFFSETS} are unknown"),
         );
     }
-    let mut listed = survey.groups(GROUPS, report);
-    listed.values_mut().for_each(|groups| {
-        groups.retain(|it| is_consumer_group(it) || it.protocol_type == "streams")
-    });
+    let listed = survey.groups(GROUPS, report);
     let fetched =
         survey.ask_each(|id, client| committed(client, listed.get(&id).map_or(&[], Vec::as_slice)));
     let mut groups = Vec::new();
@@ -54,7 +51,8 @@ pub(super) fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) 
         });
         (lags.fold(0, u64::saturating_add), group.group_id.as_str())
     });
-    let mut lagging: Vec<_> = lags.filter(|(lag, _)| *lag > lag_max).collect();
+    let mut lagging: Vec<_> =
+        lags.chain(backlogs(survey, &listed, report)).filter(|(lag, _)| *lag > lag_max).collect();
     lagging.sort_by(|one, other| other.cmp(one));
     let empty = listed.values().flatten().filter(|it| it.group_state == "Empty");
     let empty: BTreeSet<_> = empty.map(|it| it.group_id.as_str()).collect();
@@ -64,16 +62,48 @@ pub(super) fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) 
             .add(Severity::Warning, GROUPS, format!("groups lag by more than {lag_max} records"))
             .item(format!("{group} (lag {lag}{members})"))
             .remedy(
-                "start or add consumers; `millrace-tools consumer-groups --describe --group GROUP` or `streams-groups` shows the \
-                 partitions, and --delete removes a group that is no longer used",
+                "start or add consumers; `millrace-tools consumer-groups --describe --group GROUP`, `share-groups` or \
+                 `streams-groups` shows the partitions, and --delete removes a group that is no longer used",
             );
     }
+}
+
+/// The unfinished records of each share group. Coordinators count them, because records are finished in any order.
+fn backlogs<'a>(
+    survey: &mut Survey<'_>,
+    listed: &'a BTreeMap<NodeId, Vec<ListGroupsResponseGroup>>,
+    report: &mut Report,
+) -> Vec<(u64, &'a str)> {
+    let names = |id: NodeId| {
+        let groups = listed.get(&id).into_iter().flatten();
+        groups
+            .filter(|it| it.group_type.eq_ignore_ascii_case("share"))
+            .map(|it| it.group_id.as_str())
+    };
+    let responses = survey.ask_each(|id, client| {
+        let described = names(id).map(|name| match client.share_offsets(name) {
+            Err(error) if error.is_connection_error() => Err(error),
+            offsets => Ok((name, offsets)),
+        });
+        described.collect::<Result<Vec<_>, _>>()
+    });
+    let mut backlogs = Vec::new();
+    for (_, response) in responses.into_iter().filter(|(id, _)| names(*id).next().is_some()) {
+        for (name, offsets) in report.or_fail(GROUPS, response).into_iter().flatten() {
+            let offsets = report.or_fail(GROUPS, offsets).unwrap_or_default().into_values();
+            let lags = offsets.filter_map(|offset| report.or_fail(GROUPS, offset)?.lag);
+            backlogs.push((lags.fold(0, u64::saturating_add_signed), name));
+        }
+    }
+    backlogs
 }
 
 fn committed(
     client: &mut BlockingClient,
     groups: &[ListGroupsResponseGroup],
 ) -> Result<Vec<OffsetFetchResponseGroup>, RequestError> {
+    let groups: Vec<_> =
+        groups.iter().filter(|it| is_consumer_group(it) || it.protocol_type == "streams").collect();
     let mut found = Vec::new();
     for batch in groups.chunks(NAMES_PER_REQUEST_MAX) {
         require_version(client, ApiKey::OffsetFetch, OFFSET_FETCH_VERSION, "several groups")?;

@@ -4,7 +4,7 @@ mod describe;
 mod group;
 mod internal_topics;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -14,17 +14,15 @@ use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
-use serde_json::json;
 
 use self::group::{describe_group, source_topics};
 use super::connection::ConnectionArgs;
 use super::consumer_groups::reset::{ResetArgs, Scope, selected_partitions};
 use super::consumer_groups::{connect, delete, list, parse_topics, print_failure};
 use super::error::{CommandError, exception, invalid};
-use super::groups::list_all;
-use super::table::{self, Column};
 use crate::output::Output;
 
+const TYPE: &str = "streams";
 const STATES: [&str; 6] = ["Empty", "NotReady", "Stable", "Assigning", "Reconciling", "Dead"];
 
 #[derive(Args)]
@@ -89,13 +87,6 @@ pub(super) struct StreamsGroupsArgs {
     reset: ResetArgs,
 }
 
-/// The states of all streams groups, by name.
-fn streams_groups(cluster: &mut Cluster) -> Result<BTreeMap<String, Str>, RequestError> {
-    let all = list_all(cluster)?.into_iter();
-    let own = all.filter(|(_, group)| group.group_type.eq_ignore_ascii_case("streams"));
-    Ok(own.map(|(name, group)| (name, group.group_state)).collect())
-}
-
 impl StreamsGroupsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
         match self.execute(&mut connect(&self.connection, self.timeout)?, out) {
@@ -113,10 +104,10 @@ impl StreamsGroupsArgs {
 
     fn execute(&self, cluster: &mut Cluster, out: &mut Output<'_>) -> Result<(), CommandError> {
         if self.list {
-            return self.print_list(cluster, out);
+            return list::print_type(cluster, (TYPE, &STATES), self.state.as_deref(), out);
         }
         let groups: BTreeSet<String> = if self.all_groups {
-            streams_groups(cluster)?.into_keys().collect()
+            list::states_of_type(cluster, TYPE)?.into_keys().collect()
         } else {
             self.group.iter().cloned().collect()
         };
@@ -137,30 +128,13 @@ impl StreamsGroupsArgs {
         }
     }
 
-    fn print_list(&self, cluster: &mut Cluster, out: &mut Output<'_>) -> Result<(), CommandError> {
-        let states = list::parse_filter("--state", self.state.as_deref(), &STATES)?;
-        let mut groups = streams_groups(cluster)?;
-        groups.retain(|_, state| states.is_empty() || states.contains(&state.as_str()));
-        let rows =
-            groups.iter().map(|(name, state)| json!({"group": name, "state": state.as_str()}));
-        out.extend("groups", rows);
-        if self.state.is_none() {
-            return Ok(groups.keys().try_for_each(|name| out.line(name))?);
-        }
-        let columns = [
-            Column::fitted("GROUP", 15, groups.keys()),
-            Column::fixed("STATE", 0, groups.values()),
-        ];
-        Ok(table::print(&columns, out)?)
-    }
-
     fn delete_groups(
         &self,
         cluster: &mut Cluster,
         groups: &BTreeSet<String>,
         out: &mut Output<'_>,
     ) -> Result<(), CommandError> {
-        let existing = streams_groups(cluster)?;
+        let existing = list::states_of_type(cluster, TYPE)?;
         let found = groups.iter().filter(|group| existing.contains_key(*group));
         let mut topics = internal_topics::select(self, cluster, found, out)?;
         let refuse = |group: &str| {
@@ -177,7 +151,7 @@ impl StreamsGroupsArgs {
             };
             Some(format!("{kind}: {text}"))
         };
-        let deleted = delete::delete_groups(cluster, ("streams", groups), refuse, out)?;
+        let deleted = delete::delete_groups(cluster, (TYPE, groups), refuse, out)?;
         topics.retain(|group, _| deleted.contains(group));
         if internal_topics::delete(cluster, &topics, out)? && !topics.is_empty() {
             let names = topics.keys().map(|name| escape(name)).collect::<Vec<_>>().join("', '");

@@ -21,6 +21,7 @@ scenarios! {
     "app", "app-5-groups", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "app-moderate", "java",
     "transactions-1", "transactions-64", "replay-recent",
     "cloud-zstd", "cloud-zstd-200", "cloud-zstd-wal", "ten-times",
+    "queue", "queue-workers", "queue-latency", "queue-groups",
     "replay", "replay-large", "tls-produce", "tls-consume",
     "cluster", "cluster-app", "cluster-app-lz4", "cluster-app-moderate", "follower-reads",
     "ext4", "xfs", "replay-producers",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_client::share::ShareFetchLimits;
 use millrace_client::transaction_requests::TransactionProtocol;
 use millrace_protocol::ApiKey;
 use serde::{Deserialize, Serialize};
@@ -69,6 +70,40 @@ pub struct TransactionSpec {
     pub protocol: TransactionProtocol,
 }
 
+/// `share.acquire.mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[value(rename_all = "snake_case")]
+pub enum AcquireMode {
+    /// The broker rounds up to the end of a batch
+    BatchOptimized,
+    /// The limit is exact, and several members may get the same batch
+    RecordLimit,
+}
+
+/// How the members of share groups consume.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ShareSpec {
+    pub max_records: i32,
+    pub acquire_mode: AcquireMode,
+    /// Simulated work for each record.
+    pub work_ns: u64,
+    pub group_configs: BTreeMap<String, String>,
+}
+
+impl ShareSpec {
+    pub fn limits(&self, wait_ms: i32, bytes_min: i32, bytes_max: i32) -> ShareFetchLimits {
+        let is_record_limit = self.acquire_mode == AcquireMode::RecordLimit;
+        ShareFetchLimits {
+            wait_ms,
+            bytes_min,
+            bytes_max,
+            records_max: self.max_records,
+            is_record_limit,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct Workload {
     pub topic: String,
@@ -94,6 +129,8 @@ pub struct Workload {
     /// Number of consumer groups. With 0, consumers divide the partitions without the group protocol.
     pub groups: usize,
     pub group_protocol: GroupProtocol,
+    /// Set with [`GroupProtocol::Share`].
+    pub share: Option<ShareSpec>,
     /// Maximum rate of each consumer, bytes per second.
     pub consume_rate: Option<f64>,
     pub read_from: ReadFrom,
@@ -158,6 +195,8 @@ pub struct WorkloadSummary {
     pub groups: usize,
     #[serde(default)]
     pub group_protocol: GroupProtocol,
+    /// Null without share groups.
+    pub share: Option<ShareSpec>,
     pub consume_rate: Option<f64>,
     /// `latest`, `earliest`, `window` or `prefill`. Null in results that do not state it.
     pub read_from: Option<String>,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use millrace_client::transaction_requests::TransactionProtocol;
 
+use super::share::ShareArgs;
 use crate::batch::compression::CompressionType;
 use crate::batch::key::KeyDistribution;
 use crate::batch::payload::Payload;
@@ -20,7 +21,9 @@ use crate::client::transaction;
 use crate::clock::Clock;
 use crate::units::parse::{self, Rate};
 use crate::wire::TOPIC_PREFIX;
-use crate::workload::{FetchFrom, LoadModel, ReadFrom, TransactionSpec, Workload, WorkloadSummary};
+use crate::workload::{
+    FetchFrom, LoadModel, ReadFrom, ShareSpec, TransactionSpec, Workload, WorkloadSummary,
+};
 
 const RAMP_STEPS: u32 = 20;
 
@@ -128,9 +131,11 @@ pub struct LoadArgs {
     /// and reads all records. 0 means consumers without a group.
     #[arg(long, default_value_t = 0)]
     pub groups: usize,
-    /// Protocol of the consumer groups.
+    /// Protocol of the groups.
     #[arg(long, value_enum, default_value = "classic")]
     pub group_protocol: GroupProtocol,
+    #[command(flatten)]
+    pub share: ShareArgs,
     /// Maximum rate of each consumer (10MiB/s), to simulate slow consumers.
     #[arg(long, value_parser = parse::byte_rate)]
     pub consume_rate: Option<f64>,
@@ -255,6 +260,28 @@ impl LoadArgs {
         unmet.map_or(Ok(()), |(_, text)| Err(format!("--client java {text}")))
     }
 
+    fn check_share_groups(&self) -> Result<(), String> {
+        let is_share = self.group_protocol == GroupProtocol::Share;
+        self.share.check(is_share)?;
+        let needs = [
+            (self.client == ClientKind::Builtin, "needs --client builtin"),
+            (self.fetch_from == FetchFrom::Leader, "reads only from leaders"),
+            (!matches!(self.read_from, ReadFrom::Window(_)), "cannot read a window repeatedly"),
+        ];
+        let unmet = needs.iter().find(|(is_met, _)| !is_met && is_share);
+        unmet.map_or(Ok(()), |(_, text)| Err(format!("--group-protocol share {text}")))
+    }
+
+    fn share_spec(&self) -> Option<ShareSpec> {
+        let mut spec = self.share.to_spec();
+        if self.transaction_records.is_some() {
+            spec.group_configs
+                .entry("share.isolation.level".into())
+                .or_insert("read_committed".into());
+        }
+        (self.group_protocol == GroupProtocol::Share).then_some(spec)
+    }
+
     fn check_transactions(&self) -> Result<(), String> {
         if self.transaction_records.is_none() {
             let error = |_| Err("--transaction-version needs --transaction-records".into());
@@ -330,6 +357,7 @@ impl LoadArgs {
             return error("--batch-size must not exceed 1 GiB");
         }
         self.check_transactions()?;
+        self.check_share_groups()?;
         self.check_java()?;
         self.check_client()
     }
@@ -417,6 +445,7 @@ impl LoadArgs {
             consumers: self.consumers,
             groups: self.groups,
             group_protocol: self.group_protocol,
+            share: self.share_spec(),
             consume_rate: self.consume_rate,
             read_from: self.read_from,
             prefilled: None,
@@ -490,6 +519,7 @@ impl LoadArgs {
             consumers: workload.consumers,
             groups: workload.groups,
             group_protocol: workload.group_protocol,
+            share: workload.share.clone(),
             consume_rate: workload.consume_rate,
             read_from: Some(workload.read_from.name().into()),
             fetch_from: workload.fetch_from,

@@ -1,5 +1,6 @@
 //! `millrace-bench verify`: verifies that a broker keeps what it acknowledges.
 
+mod share;
 mod transactions;
 
 use std::path::PathBuf;
@@ -9,11 +10,14 @@ use std::time::Duration;
 use clap::Args;
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
+use millrace_client::consumer::ConsumerError;
 use millrace_client::properties::SettingError;
 use millrace_client::request_error::RequestError;
 use millrace_client::workload::WorkloadError;
 use millrace_formats::deprecated::json::{Document, WithDeprecated};
 
+use self::share::{VerifiedGroup, WithShareGroup};
+use super::share::ShareArgs;
 use super::target::{RunningTarget, TargetArgs};
 use crate::batch::compression::CompressionType;
 use crate::batch::payload::Prng;
@@ -28,6 +32,8 @@ use crate::verify::cluster::ClusterClient;
 use crate::verify::expected_state::ExpectedState;
 use crate::verify::produce::WriteStats;
 use crate::verify::report::VerifyReport;
+use crate::verify::share_history::ShareReport;
+use crate::verify::share_members::ShareMembers;
 use crate::verify::verify_error::VerifyError;
 use crate::verify::write_plan::WritePlan;
 use crate::wire;
@@ -41,6 +47,8 @@ const EXAMPLES: &str = "Examples:
     millrace-bench verify --bootstrap localhost:9092 --state-file state.json --check
   Verify transactions while the broker is killed every five seconds:
     millrace-bench verify --millrace --transactions --kill-every 5s --duration 30s
+  Verify a share group in the same way:
+    millrace-bench verify --millrace --group-protocol share --rate 20k --kill-every 5s --duration 30s
 Exit status: 0 no violations, 5 violations found, 1 failure, 2 wrong usage, 4 interrupted or ended early, without
 violations in the records written until then.";
 
@@ -75,6 +83,11 @@ pub struct VerifyArgs {
         ]
     )]
     transactions: Option<ProtocolChoice>,
+    /// Also consume the records in a group, and verify that it skips none and gets none again that it has accepted.
+    #[arg(long, value_enum, conflicts_with_all = ["transactions", "check"])]
+    group_protocol: Option<VerifiedGroup>,
+    #[command(flatten)]
+    share: ShareArgs,
     /// Topic that no other client writes to, created if it does not exist [default: a new topic].
     #[arg(long)]
     topic: Option<String>,
@@ -143,6 +156,8 @@ pub enum VerifyCommandError {
     Setting(#[from] SettingError),
     #[error(transparent)]
     Workload(#[from] WorkloadError),
+    #[error("share consumer: {0}")]
+    Consumer(#[from] ConsumerError),
     #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: std::io::Error },
 }
@@ -159,6 +174,7 @@ impl CommandError for VerifyCommandError {
 
 impl VerifyArgs {
     pub fn execute(&self) -> Result<ExitCode, VerifyCommandError> {
+        self.share.check(self.group_protocol.is_some()).map_err(VerifyCommandError::Usage)?;
         let mut target = match self.kill_every {
             Some(_) => self.target.with_short_sessions().open()?,
             None => self.target.open()?,
@@ -170,10 +186,20 @@ impl VerifyArgs {
         if let Some(protocol) = self.transactions {
             return self.verify_transactions(&mut target, protocol);
         }
-        let (mut expected, mut cluster, stats) = if self.check {
+        let (mut expected, mut cluster) = if self.check {
             self.load_expected_state(&target.address)?
         } else {
-            self.write_records(&mut target)?
+            self.prepare_topic(&target)?
+        };
+        let mut members = None;
+        if self.group_protocol.is_some() {
+            let settings = wire::cluster_settings(&target.address, setup::REQUEST_TIMEOUT)?;
+            members = Some(ShareMembers::start(&settings, &self.share.to_spec(), &expected)?);
+        }
+        let stats = if self.check {
+            WriteStats::default()
+        } else {
+            self.write_records(&mut target, &mut cluster, &mut expected)?
         };
         terminal::print_line(&format!(
             "reading back {} acknowledged records",
@@ -185,12 +211,17 @@ impl VerifyArgs {
             expected.save(path).map_err(save_error)?;
         }
         print_report(&expected, &cluster, &report, &stats);
-        self.write_json(&WithDeprecated(Document::VerifyReport, &report))?;
-        if self.topic.is_none() && self.state_file.is_none() && report.is_clean() {
+        let group = members.map(|it| it.finish(&expected, self.retry_timeout)).transpose()?;
+        group.iter().for_each(share::print_report);
+        let is_clean = report.is_clean() && group.as_ref().is_none_or(ShareReport::is_clean);
+        print_verdict(is_clean);
+        let records = WithDeprecated(Document::VerifyReport, &report);
+        self.write_json(&WithShareGroup { records, share_group: group.as_ref() })?;
+        if self.topic.is_none() && self.state_file.is_none() && is_clean {
             BlockingClient::connect_any(&target.address, &wire::settings(setup::REQUEST_TIMEOUT))?
                 .delete_topic(&expected.topic)?;
         }
-        Ok(exit_code(report.is_clean(), stats.stop_reason.is_some()))
+        Ok(exit_code(is_clean, stats.stop_reason.is_some()))
     }
 
     fn write_json(&self, report: &impl serde::Serialize) -> Result<(), VerifyCommandError> {
@@ -246,19 +277,19 @@ impl VerifyArgs {
     fn load_expected_state(
         &self,
         bootstrap: &str,
-    ) -> Result<(ExpectedState, ClusterClient, WriteStats), VerifyCommandError> {
+    ) -> Result<(ExpectedState, ClusterClient), VerifyCommandError> {
         let path = self.state_file.clone().unwrap_or_default();
         let expected =
             ExpectedState::load(&path).map_err(|source| VerifyError::StateFile { path, source })?;
         let mut cluster = ClusterClient::new(bootstrap, &expected.topic, self.retry_timeout);
         cluster.retry(ClusterClient::refresh_metadata)?;
-        Ok((expected, cluster, WriteStats::default()))
+        Ok((expected, cluster))
     }
 
-    fn write_records(
+    fn prepare_topic(
         &self,
-        target: &mut RunningTarget,
-    ) -> Result<(ExpectedState, ClusterClient, WriteStats), VerifyCommandError> {
+        target: &RunningTarget,
+    ) -> Result<(ExpectedState, ClusterClient), VerifyCommandError> {
         let now_ns = Clock::start().start_unix_ns();
         let name = self.topic.clone().unwrap_or_else(new_topic_name);
         let spec = self.topic_spec(&name);
@@ -270,8 +301,16 @@ impl VerifyArgs {
             let client = cluster.connection(address)?;
             starts.extend(client.list_offsets(&name, partitions, OffsetSpec::Latest)?);
         }
-        let mut expected =
-            ExpectedState::new(Prng::new(now_ns ^ self.seed).next_u64(), &name, &starts);
+        let expected = ExpectedState::new(Prng::new(now_ns ^ self.seed).next_u64(), &name, &starts);
+        Ok((expected, cluster))
+    }
+
+    fn write_records(
+        &self,
+        target: &mut RunningTarget,
+        cluster: &mut ClusterClient,
+        expected: &mut ExpectedState,
+    ) -> Result<WriteStats, VerifyError> {
         let plan = WritePlan {
             sizes: self.record_size.clone(),
             batch_bytes: self.batch_size as usize,
@@ -288,10 +327,9 @@ impl VerifyArgs {
             seed: self.seed,
             state_file: self.state_file.clone(),
         };
-        let stats = self.with_kills(target, |kill| {
-            verify::write(&mut cluster, &plan, &mut expected, (kill, terminal::print_line))
-        })?;
-        Ok((expected, cluster, stats))
+        self.with_kills(target, |kill| {
+            verify::write(cluster, &plan, expected, (kill, terminal::print_line))
+        })
     }
 }
 
@@ -353,5 +391,4 @@ fn print_report(
     for example in &report.examples {
         terminal::print_line(&format!("  {example}"));
     }
-    print_verdict(report.is_clean());
 }

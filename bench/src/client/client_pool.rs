@@ -7,18 +7,23 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use millrace_client::blocking_client::BlockingClient;
-use millrace_client::partition::partition_for_key;
+use millrace_client::partition::{NamedPartition, partition_for_key};
+use millrace_client::share::ShareSession;
 
 use super::accumulator::{AccumulatorConfig, RecordAccumulator};
 use super::connection::Connection;
-use super::consumer::Consumer;
+use super::consumer::{Consumer, Fetcher};
 use super::fetch_sources::fetch_sources;
+use super::group_join::JoinedMember;
 use super::group_member::GroupMember;
 use super::group_protocol::GroupProtocol;
+use super::log_fetcher::LogFetcher;
 use super::producer::{IdempotenceState, Producer, ProducerConfig};
-use super::read_position::{ReadPosition, start_positions};
+use super::read_position::start_positions;
 use super::run_error::RunError;
 use super::setup::{REQUEST_TIMEOUT, Target, retry};
+use super::share_fetcher::ShareFetcher;
+use super::share_groups::ShareGroups;
 use super::transaction::Transactions;
 use super::{consumer_group_join, group_join};
 use crate::batch::batch_cache::{BatchCache, BatchCursor};
@@ -28,7 +33,7 @@ use crate::batch::record_spec::RecordSpec;
 use crate::clock::Clock;
 use crate::sys::Poll;
 use crate::wire::{self, fetch, produce};
-use crate::workload::{TransactionSpec, Workload};
+use crate::workload::{ShareSpec, TransactionSpec, Workload};
 
 /// Length of the precomputed sequence of keys, which repeats.
 const KEY_SAMPLES: usize = 1 << 16;
@@ -48,7 +53,12 @@ pub struct ClientPool {
     pub addresses: Vec<String>,
     /// Whether consumers can compute latencies from stamps in the records.
     pub has_stamps: bool,
+    /// The last field, so that the groups are deleted after the connections are closed.
+    share_groups: Option<ShareGroups>,
 }
+
+/// Members with their group and the indexes of their consumers.
+type JoinedMembers = Vec<(String, JoinedMember, Range<usize>)>;
 
 pub struct ClientFactory<'f> {
     pub workload: &'f Workload,
@@ -88,7 +98,11 @@ impl ClientFactory<'_> {
         let mut pool = ClientPool::default();
         self.connect_producers(&mut pool)?;
         if self.workload.groups > 0 {
-            self.connect_groups(&mut pool)?;
+            let joined = match &self.workload.share {
+                Some(spec) => self.connect_share_groups(&mut pool, spec)?,
+                None => self.connect_groups(&mut pool)?,
+            };
+            self.register_members(&mut pool, joined)?;
         } else {
             self.connect_consumers(&mut pool)?;
         }
@@ -248,15 +262,13 @@ impl ClientFactory<'_> {
     fn connect_consumer(
         &self,
         pool: &mut ClientPool,
-        codec: &Rc<fetch::FetchCodec>,
         address: &str,
-        positions: BTreeMap<i32, ReadPosition>,
+        fetcher: impl Fetcher + 'static,
     ) -> Result<(), RunError> {
         let token = self.workload.producers + pool.consumers.len();
         let connection = connect(self.poll, address, token)?;
         let rate = self.workload.consume_rate;
-        let codec = Rc::clone(codec);
-        let consumer = Consumer::new(self.clock, codec, connection, self.run_id, positions, rate);
+        let consumer = Consumer::new(self.clock, Box::new(fetcher), connection, self.run_id, rate);
         pool.consumers.push(consumer);
         pool.addresses.push(address.to_owned());
         Ok(())
@@ -276,13 +288,17 @@ impl ClientFactory<'_> {
             for (address, partitions) in &sources {
                 let assigned = partitions.iter().skip(rank).step_by(consumers);
                 let assigned = assigned.filter_map(|id| Some((*id, *positions.get(id)?))).collect();
-                self.connect_consumer(pool, &codec, address, assigned)?;
+                self.connect_consumer(pool, address, LogFetcher::new(&codec, assigned))?;
             }
         }
         Ok(())
     }
 
-    fn connect_groups(&self, pool: &mut ClientPool) -> Result<(), RunError> {
+    fn group_name(&self, index: usize) -> String {
+        format!("{}-{:08x}-{index}", self.workload.topic, self.run_id)
+    }
+
+    fn connect_groups(&self, pool: &mut ClientPool) -> Result<JoinedMembers, RunError> {
         let (workload, target) = (self.workload, self.target);
         let sources = fetch_sources(workload, target)?;
         let partitions: Vec<i32> = sources.values().flatten().copied().collect();
@@ -290,17 +306,14 @@ impl ClientFactory<'_> {
         let codec = self.fetch_codec();
         let mut joined = Vec::new();
         for index in 0..workload.groups {
-            let group = format!("{}-{:08x}-{index}", workload.topic, self.run_id);
+            let group = self.group_name(index);
             let (bootstrap, topic) = (&target.bootstrap, &workload.topic);
             let count = workload.consumers;
-            let members = match workload.group_protocol {
-                GroupProtocol::Classic => {
-                    let partitions = self.client_share(&partitions, index);
-                    group_join::join_members(bootstrap, &group, topic, &partitions, count)?
-                }
-                GroupProtocol::Consumer => {
-                    consumer_group_join::join_members(bootstrap, &group, topic, count)?
-                }
+            let members = if workload.group_protocol == GroupProtocol::Classic {
+                let partitions = self.client_share(&partitions, index);
+                group_join::join_members(bootstrap, &group, topic, &partitions, count)?
+            } else {
+                consumer_group_join::join_members(bootstrap, &group, topic, count)?
             };
             for (member, assignment) in members {
                 let first = pool.consumers.len();
@@ -308,16 +321,66 @@ impl ClientFactory<'_> {
                     let assigned = assignment.iter().filter(|id| served.binary_search(id).is_ok());
                     let assigned =
                         assigned.filter_map(|id| Some((*id, *positions.get(id)?))).collect();
-                    self.connect_consumer(pool, &codec, address, assigned)?;
+                    self.connect_consumer(pool, address, LogFetcher::new(&codec, assigned))?;
                 }
                 joined.push((group.clone(), member, first..pool.consumers.len()));
             }
         }
-        let first_token = workload.producers + pool.consumers.len();
+        Ok(joined)
+    }
+
+    fn connect_share_groups(
+        &self,
+        pool: &mut ClientPool,
+        spec: &ShareSpec,
+    ) -> Result<JoinedMembers, RunError> {
+        let (workload, target) = (self.workload, self.target);
+        let limits =
+            spec.limits(workload.fetch_wait_ms, workload.fetch_min_bytes, workload.fetch_bytes);
+        let version = limits.version(&mut target.connect()?)?;
+        let starts = start_positions(workload, target)?.into_iter();
+        let starts =
+            starts.map(|(index, it)| (NamedPartition::new(&workload.topic, index), it.offset));
+        let cluster =
+            wire::cluster_settings(&target.bootstrap, Duration::from_nanos(workload.timeout_ns))?;
+        let names = (0..workload.groups).map(|index| self.group_name(index));
+        let mut all = ShareGroups::create(cluster, names, &spec.group_configs, &starts.collect())?;
+        all.join(&workload.topic, target.partitions(), workload.consumers)?;
+        let mut joined = Vec::new();
+        for group in &all.groups {
+            let connected =
+                group_join::connect_members(&target.bootstrap, &group.name, workload.consumers)?;
+            for (member, mut connected) in group.members.iter().zip(connected) {
+                let first = pool.consumers.len();
+                for (address, led) in &target.partitions_by_leader {
+                    let assigned =
+                        member.partitions().iter().filter(|id| led.binary_search(id).is_ok());
+                    let session = ShareSession::new(member, assigned.copied().collect(), limits);
+                    self.connect_consumer(
+                        pool,
+                        address,
+                        ShareFetcher::new(session, version, spec.work_ns),
+                    )?;
+                }
+                (connected.member_id, connected.generation) = (member.id().into(), member.epoch());
+                connected.heartbeat_interval_ms = Some(group.heartbeat_interval.as_millis() as i32);
+                joined.push((group.name.clone(), connected, first..pool.consumers.len()));
+            }
+        }
+        pool.share_groups = Some(all);
+        Ok(joined)
+    }
+
+    fn register_members(
+        &self,
+        pool: &mut ClientPool,
+        joined: JoinedMembers,
+    ) -> Result<(), RunError> {
+        let first_token = self.workload.producers + pool.consumers.len();
         for (index, (group, member, consumers)) in joined.into_iter().enumerate() {
             let token = (first_token + index) as u64;
             let what = "cannot register a group member with epoll";
-            let member = GroupMember::new(member, &group, &workload.topic, token, self.poll)
+            let member = GroupMember::new(member, &group, self.workload, token, self.poll)
                 .map_err(|source| RunError::Io { what, source })?;
             pool.members.push((member, consumers));
         }

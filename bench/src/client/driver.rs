@@ -197,7 +197,7 @@ impl<'w> Driver<'w> {
         // Records that are read only once must be read within the measured window.
         let is_early = self.workload.prefilled.is_some() && now_ns < self.recorder.window.start;
         for index in 0..if is_early { 0 } else { self.clients.consumers.len() } {
-            if let Err(error) = self.clients.consumers[index].send_fetch(&self.poll) {
+            if let Err(error) = self.clients.consumers[index].send_fetch(&self.poll, now_ns) {
                 self.handle_disconnect(
                     self.clients.producers.len() + index,
                     &describe_failure("fetching", &error),
@@ -276,16 +276,14 @@ impl<'w> Driver<'w> {
                 Ok(is_open)
             })
         } else if let Some(consumer) = clients.consumers.get_mut(index - producers) {
-            let schedule_of =
-                |producer: u32| schedules.get(producer as usize).and_then(Option::as_ref);
             let is_open = if event.readable {
-                consumer.receive((recorder, end_to_end), schedule_of)
+                consumer.receive((recorder, end_to_end), schedules)
             } else {
                 Ok(true)
             };
             is_open.and_then(|is_open| {
                 if is_open {
-                    consumer.send_fetch(poll)?;
+                    consumer.send_fetch(poll, self.clock.now_ns())?;
                 }
                 Ok(is_open)
             })

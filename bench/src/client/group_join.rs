@@ -24,9 +24,9 @@ pub const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct JoinedMember {
     pub client: BlockingClient,
     pub member_id: String,
-    /// In the consumer protocol, the epoch of the member.
+    /// In the other protocols, the epoch of the member.
     pub generation: i32,
-    /// Set in the consumer protocol, in which the coordinator chooses it.
+    /// Set in the other protocols, in which the coordinator chooses it.
     pub heartbeat_interval_ms: Option<i32>,
     is_join_in_flight: bool,
     /// All members of the group. Only the leader receives them.

@@ -10,16 +10,19 @@ use millrace_protocol::messages::Request;
 use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use millrace_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use millrace_protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use millrace_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 
 use super::connection::Connection;
 use super::group_join::JoinedMember;
 use super::group_protocol::GroupProtocol;
 use crate::measure::recorder::Recorder;
 use crate::sys::Poll;
+use crate::workload::Workload;
 
 const HEARTBEAT_VERSION: i16 = 1;
 const OFFSET_COMMIT_VERSION: i16 = 5;
 const CONSUMER_HEARTBEAT_VERSION: i16 = 1;
+const SHARE_HEARTBEAT_VERSION: i16 = 1;
 /// The first version that members with the consumer protocol may use.
 const CONSUMER_OFFSET_COMMIT_VERSION: i16 = 9;
 /// Defaults of the Java consumer.
@@ -46,6 +49,7 @@ pub struct GroupMember {
 enum InFlightRequest {
     Heartbeat,
     ConsumerHeartbeat,
+    ShareHeartbeat,
     Commit { version: i16 },
 }
 
@@ -53,21 +57,20 @@ impl GroupMember {
     pub fn new(
         joined: JoinedMember,
         group: &str,
-        topic: &str,
+        workload: &Workload,
         token: u64,
         poll: &Poll,
     ) -> io::Result<Self> {
-        let (protocol, heartbeat_interval_ns) = match joined.heartbeat_interval_ms {
-            Some(ms) => (GroupProtocol::Consumer, u64::from(ms.max(1).unsigned_abs()) * 1_000_000),
-            None => (GroupProtocol::Classic, HEARTBEAT_INTERVAL_NS),
-        };
+        let chosen_ns = |ms: i32| u64::from(ms.max(1).unsigned_abs()) * 1_000_000;
+        let heartbeat_interval_ns =
+            joined.heartbeat_interval_ms.map_or(HEARTBEAT_INTERVAL_NS, chosen_ns);
         Ok(Self {
             group: group.into(),
-            topic: topic.into(),
+            topic: workload.topic.clone(),
             connection: Connection::new(joined.client, token, poll)?,
             member_id: joined.member_id,
             generation: joined.generation,
-            protocol,
+            protocol: workload.group_protocol,
             heartbeat_interval_ns,
             next_heartbeat_ns: heartbeat_interval_ns,
             next_commit_ns: COMMIT_INTERVAL_NS,
@@ -87,16 +90,17 @@ impl GroupMember {
             self.next_heartbeat_ns = now_ns + self.heartbeat_interval_ns;
             self.send_heartbeat(poll)?;
         }
+        let version = match self.protocol {
+            GroupProtocol::Classic => OFFSET_COMMIT_VERSION,
+            GroupProtocol::Consumer => CONSUMER_OFFSET_COMMIT_VERSION,
+            GroupProtocol::Share => return Ok(self.next_heartbeat_ns),
+        };
         if now_ns >= self.next_commit_ns {
             self.next_commit_ns = now_ns + COMMIT_INTERVAL_NS;
             let offsets =
                 offsets.map(|(index, offset)| (NamedPartition::new(&self.topic, index), offset));
             let request =
                 commit_request(&self.group, (self.generation, &self.member_id), &offsets.collect());
-            let version = match self.protocol {
-                GroupProtocol::Classic => OFFSET_COMMIT_VERSION,
-                GroupProtocol::Consumer => CONSUMER_OFFSET_COMMIT_VERSION,
-            };
             self.send(version, &request, InFlightRequest::Commit { version }, poll)?;
         }
         Ok(self.next_heartbeat_ns.min(self.next_commit_ns))
@@ -110,6 +114,16 @@ impl GroupMember {
                 let request =
                     HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
                 self.send(HEARTBEAT_VERSION, &request, InFlightRequest::Heartbeat, poll)
+            }
+            GroupProtocol::Share => {
+                let member_epoch = self.generation;
+                let request = ShareGroupHeartbeatRequest {
+                    group_id,
+                    member_id,
+                    member_epoch,
+                    ..Default::default()
+                };
+                self.send(SHARE_HEARTBEAT_VERSION, &request, InFlightRequest::ShareHeartbeat, poll)
             }
             GroupProtocol::Consumer => {
                 let member_epoch = self.generation;
@@ -159,6 +173,15 @@ impl GroupMember {
                         range,
                         CONSUMER_HEARTBEAT_VERSION,
                     )?;
+                    if response.error_code == 0 {
+                        self.generation = response.member_epoch;
+                    }
+                    vec![response.error_code]
+                }
+                Some(InFlightRequest::ShareHeartbeat) => {
+                    let response = self
+                        .connection
+                        .decode::<ShareGroupHeartbeatRequest>(range, SHARE_HEARTBEAT_VERSION)?;
                     if response.error_code == 0 {
                         self.generation = response.member_epoch;
                     }

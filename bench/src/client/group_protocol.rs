@@ -1,4 +1,4 @@
-//! The choice between the two protocols of consumer groups.
+//! The choice between the protocols of groups.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,4 +10,6 @@ pub enum GroupProtocol {
     Classic,
     /// The coordinator assigns the partitions (KIP-848)
     Consumer,
+    /// The members share the partitions, and acknowledge each record (KIP-932)
+    Share,
 }

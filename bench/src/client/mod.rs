@@ -9,6 +9,7 @@
 //! `librdkafka` generates the same load through librdkafka, and `java` a simple one through the clients of Apache Kafka.
 
 pub mod accumulator;
+mod arrival;
 pub mod client_kind;
 pub mod client_pool;
 pub mod connection;
@@ -23,6 +24,7 @@ pub mod group_protocol;
 pub mod java;
 #[cfg(feature = "librdkafka")]
 pub mod librdkafka;
+mod log_fetcher;
 pub mod outcome;
 pub mod outgoing_request;
 pub mod prepared_run;
@@ -34,4 +36,6 @@ pub mod run_window;
 pub mod schedule;
 pub mod second_timer;
 pub mod setup;
+mod share_fetcher;
+pub mod share_groups;
 pub mod transaction;

@@ -2,12 +2,15 @@
 
 use std::io;
 
+use millrace_client::properties::SettingError;
 use millrace_client::request_error::RequestError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     #[error(transparent)]
     Request(#[from] RequestError),
+    #[error(transparent)]
+    Setting(#[from] SettingError),
     #[error("{what}: {source}")]
     Io { what: &'static str, source: io::Error },
     /// The target does not support the workload.

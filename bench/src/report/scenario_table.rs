@@ -24,6 +24,8 @@ pub struct RowResults {
     pub restarts: Vec<RestartRow>,
     /// Whether the sides have different loads, so that only their latencies are comparable.
     pub is_latency_only: bool,
+    /// Whether the brokers are idle, so that only their memory and CPU time are of interest.
+    pub is_footprint_only: bool,
     /// Whether the second side is a variant of the first one.
     pub has_variant: bool,
     pub shows_overhead: bool,
@@ -72,8 +74,10 @@ fn counted_bytes_per_s(run: &RunResult, traffic: &TrafficStats) -> f64 {
     if has_constant_rate(run) { traffic.bytes_per_s } else { batch_bytes_per_s(traffic) }
 }
 
+/// The rate of a queue is that of its consumers.
 fn throughput(run: &RunResult) -> Option<f64> {
     let produced = run.produce.as_ref().map(|produce| &produce.traffic);
+    let produced = produced.filter(|_| run.workload.share.is_none());
     produced.or(run.consume.as_ref()).map(|traffic| counted_bytes_per_s(run, traffic))
 }
 
@@ -84,10 +88,12 @@ fn cpu_s_per_gb(run: &RunResult) -> Option<f64> {
     Some(run.broker.cores? / (bytes_per_s / 1e9))
 }
 
-/// Of a commit if there are transactions, otherwise of an acknowledgement.
+/// Of the delivery to a share group, or of a commit if there are transactions, or else of an acknowledgement.
 fn p99_ms(run: &RunResult) -> Option<f64> {
     let commits = run.transactions.as_ref().map(|transactions| &transactions.commit_latency_us);
-    let latency = commits.or(run.produce.as_ref().map(|produce| &produce.latency_us))?;
+    let deliveries = run.workload.share.as_ref().map(|_| &run.end_to_end.latency_us);
+    let latency =
+        deliveries.or(commits).or(run.produce.as_ref().map(|produce| &produce.latency_us))?;
     (latency.count > 0).then_some(latency.p99 / 1e3)
 }
 
@@ -137,7 +143,7 @@ pub fn format_run(run: &RunResult) -> String {
 }
 
 fn cell(column: &Column, results: &RowResults) -> String {
-    if results.is_latency_only && column.title != LATENCY_TITLE {
+    if results.is_footprint_only || (results.is_latency_only && column.title != LATENCY_TITLE) {
         return String::new();
     }
     let is_constant = column.more_is_better && results.runs[0].iter().all(has_constant_rate);
@@ -188,7 +194,8 @@ fn median_note(results: &RowResults) -> Option<String> {
 
 /// The acknowledgements do not show where consumers read.
 fn end_to_end_note(results: &RowResults) -> Option<String> {
-    results.runs[0].first().filter(|run| run.workload.fetch_from == FetchFrom::Follower)?;
+    let workload = results.runs[0].first().map(|run| &run.workload);
+    workload.filter(|it| it.fetch_from == FetchFrom::Follower || it.share.is_some())?;
     let against = |read: fn(&LatencySummary) -> f64| {
         results.against(" ms", |run| {
             let latency = &run.end_to_end.latency_us;
@@ -196,6 +203,21 @@ fn end_to_end_note(results: &RowResults) -> Option<String> {
         })
     };
     Some(format!("end to end, p50 {}, p99 {}", against(|it| it.p50)?, against(|it| it.p99)?))
+}
+
+fn queue_note(results: &RowResults) -> Option<String> {
+    results.runs[0]
+        .first()
+        .filter(|run| run.workload.share.is_some() && !has_constant_rate(run))?;
+    results.against(" records/s", |run| Some(run.consume.as_ref()?.records_per_s))
+}
+
+fn footprint_note(results: &RowResults) -> Option<String> {
+    Some(format!(
+        "memory {}, CPU time {}",
+        results.against(" MiB", |run| Some((run.broker.rss_bytes? >> 20) as f64))?,
+        results.against(" % of a core", |run| Some(run.broker.cores? * 100.0))?
+    ))
 }
 
 fn overhead_note(results: &RowResults) -> Option<String> {
@@ -217,6 +239,8 @@ fn notes(results: &RowResults) -> String {
     };
     let mut notes = Vec::from_iter(median_note(results));
     notes.extend(end_to_end_note(results));
+    notes.extend(footprint_note(results).filter(|_| results.is_footprint_only));
+    notes.extend(queue_note(results));
     notes.extend(overhead_note(results).filter(|_| results.shows_overhead));
     if let Some(rate) = median(|run| Some(run.transactions.as_ref()?.committed_per_s)) {
         notes.push(format!("{rate:.0} commits/s"));

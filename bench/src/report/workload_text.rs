@@ -4,7 +4,7 @@ use crate::batch::compression::CompressionType;
 use crate::client::group_protocol::GroupProtocol;
 use crate::result::RunResult;
 use crate::units::format;
-use crate::workload::{FetchFrom, WorkloadSummary};
+use crate::workload::{AcquireMode, FetchFrom, ShareSpec, WorkloadSummary};
 
 /// One line each for the producers, their settings, the consumers, and the time.
 pub fn describe(result: &RunResult) -> Vec<String> {
@@ -15,6 +15,7 @@ pub fn describe(result: &RunResult) -> Vec<String> {
         lines.push(producer_settings(workload));
     }
     lines.push(consumers(workload));
+    lines.extend(workload.share.as_ref().map(share_settings));
     let warmup = if workload.warmup_s > 0.0 {
         format!("after {} s of warm-up", workload.warmup_s)
     } else {
@@ -79,7 +80,8 @@ fn consumers(workload: &WorkloadSummary) -> String {
     if workload.consumers == 0 {
         return "no consumers".to_owned();
     }
-    let mut text = format::count(workload.consumers as u64, "consumer");
+    let kind = if workload.share.is_some() { "share consumer" } else { "consumer" };
+    let mut text = format::count(workload.consumers as u64, kind);
     match workload.groups {
         0 => {}
         1 => text += " in a group",
@@ -106,6 +108,19 @@ fn consumers(workload: &WorkloadSummary) -> String {
         text += &format!(", at up to {} each", format::byte_rate(rate));
     }
     text
+}
+
+fn share_settings(spec: &ShareSpec) -> String {
+    let records = format::count(spec.max_records.unsigned_abs().into(), "record");
+    let mut parts = vec![match spec.acquire_mode {
+        AcquireMode::BatchOptimized => format!("fetches of {records} in whole batches"),
+        AcquireMode::RecordLimit => format!("fetches of at most {records}"),
+    }];
+    if spec.work_ns > 0 {
+        parts.push(format!("{} of work per record", format::micros(spec.work_ns as f64 / 1e3)));
+    }
+    parts.extend(spec.group_configs.iter().map(|(name, value)| format!("{name}={value}")));
+    parts.join(", ")
 }
 
 #[cfg(test)]

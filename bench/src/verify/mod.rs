@@ -12,6 +12,8 @@ pub mod ranges;
 pub mod read;
 pub mod record;
 pub mod report;
+pub mod share_history;
+pub mod share_members;
 pub mod transactions;
 pub mod verify_error;
 pub mod write_plan;

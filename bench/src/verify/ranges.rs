@@ -29,6 +29,10 @@ impl RangeSet {
         self.0.splice(first..end, [merged]);
     }
 
+    pub fn insert_all(&mut self, other: &Self) {
+        other.iter().for_each(|(from, to)| self.insert(from, to));
+    }
+
     /// Whether `number` is in it.
     pub fn contains(&self, number: u64) -> bool {
         let at = self.0.partition_point(|range| range.1 <= number);

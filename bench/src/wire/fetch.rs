@@ -43,7 +43,6 @@ pub struct FetchedPartition<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub struct FetchResponseSummary {
-    pub correlation_id: i32,
     pub error: i16,
     /// 0 for no session.
     pub session_id: i32,
@@ -115,10 +114,9 @@ impl FetchCodec {
         frame: &'a [u8],
         mut on_partition: impl FnMut(FetchedPartition<'a>),
     ) -> Result<FetchResponseSummary, Malformed> {
-        let (correlation_id, mut reader) =
-            Reader::response(frame, self.is_flexible(), self.is_flexible())?;
+        let (_, mut reader) = Reader::response(frame, self.is_flexible(), self.is_flexible())?;
         reader.i32()?; // throttle time
-        let mut summary = FetchResponseSummary { correlation_id, error: 0, session_id: 0 };
+        let mut summary = FetchResponseSummary { error: 0, session_id: 0 };
         if self.supports_sessions() {
             summary.error = reader.i16()?;
             summary.session_id = reader.i32()?;

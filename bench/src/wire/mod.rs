@@ -9,12 +9,15 @@ pub mod end_offsets;
 pub mod fetch;
 pub mod produce;
 pub mod reader;
+pub mod share_fetch;
 pub mod writer;
 
 use std::sync::{OnceLock, PoisonError};
 use std::time::Duration;
 
+use millrace_client::cluster::ClusterSettings;
 use millrace_client::connection_settings::ConnectionSettings;
+use millrace_client::properties::{ClientProperties, SettingError};
 use millrace_client::security::Security;
 
 use crate::sys::is_interrupted;
@@ -66,4 +69,20 @@ pub fn is_secured() -> bool {
 pub fn settings(timeout: Duration) -> ConnectionSettings {
     let (client_id, security) = (client_id().into(), security());
     ConnectionSettings { client_id, timeout, is_interrupted, security }
+}
+
+/// The same for a client that finds brokers and retries requests by itself.
+pub fn cluster_settings(
+    bootstrap: &str,
+    timeout: Duration,
+) -> Result<ClusterSettings, SettingError> {
+    let mut cluster = ClusterSettings::new(
+        bootstrap,
+        settings(timeout),
+        |_| {},
+        &mut ClientProperties::default(),
+    )?;
+    cluster.set_security(security());
+    cluster.api_timeout = cluster.api_timeout.max(timeout);
+    Ok(cluster)
 }

@@ -51,3 +51,31 @@ pub fn run_with_broker(name: &str, flags: &[&str]) -> (Value, String) {
     assert!(output.status.success(), "{}", combined_output(&output));
     (read_result(&directory.0), combined_output(&output))
 }
+
+/// Runs `verify` against a new broker that is killed meanwhile. Returns its report, which has no violations.
+pub fn verify_with_kills(name: &str, flags: &[&str]) -> Value {
+    build_broker();
+    // On the disk of the build directory, because the broker needs direct I/O.
+    let data = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
+        .join(format!("verify-{name}-{}", std::process::id()));
+    let directory = TempDir::new(name);
+    let json = directory.0.join("report.json");
+    let mut args = vec!["verify", "--millrace", "--partitions", "2"];
+    args.extend(["--duration", "2s", "--kill-every", "1100ms"]);
+    for (flag, path) in [("--data-dir", &data), ("--json", &json)] {
+        args.extend([flag, path.to_str().expect("a UTF-8 path")]);
+    }
+    for setting in [
+        "millrace.wal.bytes=16777216",
+        "offsets.topic.num.partitions=2",
+        "transaction.state.log.num.partitions=2",
+    ] {
+        args.extend(["--millrace-override", setting]);
+    }
+    args.extend(flags);
+    let output = run_to_completion(&args);
+    std::fs::remove_dir_all(&data).ok();
+    assert!(output.status.success(), "{}", combined_output(&output));
+
+    serde_json::from_slice(&std::fs::read(json).expect("a report")).expect("JSON")
+}

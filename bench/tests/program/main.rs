@@ -13,6 +13,7 @@ mod output;
 mod report;
 mod running;
 mod security;
+mod share_groups;
 mod signal;
 mod stages;
 mod stalls;

@@ -89,6 +89,7 @@ fn measure_sides(
     }
     let mut results = RowResults {
         is_latency_only: plans[0].section.latency_only,
+        is_footprint_only: plans[0].section.footprint_only,
         has_variant: variant_title.is_some(),
         shows_overhead: plans[0].section.overhead,
         ..RowResults::default()

@@ -36,6 +36,7 @@ pub struct RowSection {
     wal_volume: bool,
     pub small_disk: bool,
     pub latency_only: bool,
+    pub footprint_only: bool,
     pub overhead: bool,
     pub kafka_warmup_s: u16,
     flags: toml::Table,

@@ -93,6 +93,10 @@ impl Side {
         let runs = time.as_millis().div_ceil(WARMUP_RUN_MAX.as_millis()).max(1) as u32;
         load.set_warmup_only((time / runs).max(WARMUP_MIN));
         (load.prefill, load.await_writes) = (plan.args.load.prefill, false);
+        if plan.section.footprint_only {
+            // Only the topic is needed, and forming many groups takes longer than a run.
+            load.groups = load.groups.min(1);
+        }
         self.row_topic_bytes = 0.0;
         let deletes_slowly =
             matches!(plan.target, TargetSpec::Millrace(_)) && !plan.section.small_disk;

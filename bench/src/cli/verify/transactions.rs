@@ -5,10 +5,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use millrace_client::blocking_client::BlockingClient;
-use millrace_client::cluster::{Cluster, ClusterSettings};
+use millrace_client::cluster::Cluster;
 use millrace_client::history::anomaly::{Anomaly, AnomalyKind};
 use millrace_client::history::{Completion, History};
-use millrace_client::properties::ClientProperties;
 use millrace_client::request_error::RequestError;
 use millrace_client::transaction_requests::TransactionProtocol;
 use millrace_client::workload::TransactionWorkload;
@@ -85,9 +84,7 @@ impl VerifyArgs {
         for topic in topics {
             setup::prepare(&target.address, &self.topic_spec(topic), setup::REQUEST_TIMEOUT)?;
         }
-        let (connection, mut properties) =
-            (wire::settings(setup::REQUEST_TIMEOUT), ClientProperties::default());
-        let cluster = ClusterSettings::new(&target.address, connection, |_| {}, &mut properties)?;
+        let cluster = wire::cluster_settings(&target.address, setup::REQUEST_TIMEOUT)?;
         let protocol = match choice {
             ProtocolChoice::V1 => TransactionProtocol::V1,
             ProtocolChoice::Auto => Cluster::new(cluster.clone())

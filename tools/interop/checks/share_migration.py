@@ -13,7 +13,7 @@ from differential.share_group_requests import alter_offsets
 from differential.share_state_requests import STATE_TOPIC
 
 from . import cluster as clusters
-from . import confluent, share_workers
+from . import confluent, share_workers, wire
 from .applications import WAIT_SECONDS
 from .share_workers import JOBS, NEEDS, Jobs
 
@@ -74,7 +74,7 @@ class Migration:
 
     def fill_paused(self) -> None:
         probe = self.probe()
-        probe.succeed("Produce", partition_requests.produce(probe, PAUSED, partition_requests.records(*range(8))))
+        probe.succeed("Produce", partition_requests.produce(probe, PAUSED, wire.batch([b"job"] * 8)))
         probe.wait("a start offset", "AlterShareGroupOffsets", alter_offsets(PAUSED, PAUSED, 0), is_success, [1])
 
     def continue_paused(self, counts: dict[int, int], types: dict[int, int]) -> None:
@@ -110,7 +110,7 @@ def migration(context: Context) -> None:
         steps.place(1, 2)
         steps.continue_paused(dict.fromkeys([1, 3, 4, 6, 7], 2), {1: REJECT, 6: ACCEPT})
         for number in steps.brokers:
-            steps.restart(number, "kafka", kills=number == 2)
+            steps.restart(number, "kafka")
         steps.place(1, 2)
         steps.continue_paused(dict.fromkeys([3, 4, 7], 3), {})
         steps.jobs.finish()

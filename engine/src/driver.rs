@@ -266,6 +266,7 @@ impl<E: Env> Driver<E> {
                     storage.run_queued(queued, &|event| client.push(event)).await;
                 });
             }
+            Effect::Serve(reply, call) => self.client.queue_server_call(reply, call),
             Effect::Send { id, markers } => self.client.queue_markers(id, markers),
             Effect::PublishMetadata(update) => {
                 let client = self.client.clone();

@@ -147,6 +147,12 @@ define_faults! {
     AdmitIneligibleReplica = "admit-ineligible-replica",
     /// The controller elects a replica that lacks committed records.
     ElectIncompleteReplica = "elect-incomplete-replica",
+    /// An acknowledgement of a share consumer is answered before it is stored.
+    AnswerAcknowledgementEarly = "answer-acknowledgement-early",
+    /// A share consumer acquires records that another one holds.
+    AcquireHeldRecords = "acquire-held-records",
+    /// A share partition that is loaded treats the offsets between its stored ranges as finished.
+    SkipUnstoredRecords = "skip-unstored-records",
 }
 
 #[cfg(feature = "injected_faults")]

@@ -38,6 +38,8 @@ mod quota_usage;
 pub mod rpc;
 #[cfg_attr(doc, doc(hidden))]
 pub mod shard;
+#[cfg_attr(doc, doc(hidden))]
+pub mod share;
 mod signals;
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;

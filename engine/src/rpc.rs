@@ -5,7 +5,9 @@
 
 mod outbox;
 mod reply_slots;
+mod server_queue;
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -14,7 +16,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
 use crate::coordinator::{Markers, SendError, SendId, Token};
 use crate::group::GroupCall;
@@ -24,7 +26,8 @@ use crate::metadata::MetadataImage;
 use crate::metadata::controller::ControllerCall;
 use crate::metadata::placement::LogDirs;
 use crate::shard::call::{
-    Call, CallGroup, CallTransaction, Caller, CoordinatorError, LogDirOffline, Reply,
+    Call, CallGroup, CallServer, CallTransaction, Caller, CoordinatorError, LogDirOffline, Reply,
+    ReplyTo,
 };
 use crate::shard::event::Event;
 use crate::shard::{CommitMessage, RecoveredState};
@@ -34,6 +37,7 @@ use crate::typed_call::TypedCall;
 use crate::types::{Nanos, ShardId, TopicPartition, Uuid};
 use outbox::Outbox;
 use reply_slots::ReplySlots;
+use server_queue::ServerQueue;
 
 /// The shard that hosts the controller.
 pub const CONTROLLER_SHARD: ShardId = 0;
@@ -106,12 +110,6 @@ pub struct ClientStats {
     pub cross_shard_messages: u64,
 }
 
-#[derive(Debug, Default)]
-struct QueuedMarkers {
-    queue: Vec<(SendId, Markers)>,
-    receiver: Option<Waker>,
-}
-
 struct Inner<E: Env> {
     env: E,
     shard: ShardId,
@@ -128,7 +126,8 @@ struct Inner<E: Env> {
     may_serve: Cell<bool>,
     wake_up: ShardWakeUp,
     /// Markers of this shard's coordinators that the server has not taken yet.
-    markers: RefCell<QueuedMarkers>,
+    markers: ServerQueue<(SendId, Markers)>,
+    server_calls: ServerQueue<(ReplyTo<CallServer>, CallServer)>,
 }
 
 /// A handle for calls from one shard to all shards. Cheap to clone.
@@ -162,7 +161,8 @@ impl<E: Env> ShardClient<E> {
             log_dirs: RefCell::default(),
             stats: Cell::default(),
             may_serve: Cell::new(false),
-            markers: RefCell::default(),
+            markers: ServerQueue::new(),
+            server_calls: ServerQueue::new(),
             wake_up: ShardWakeUp::new(shard, signals.watchdog.clone()),
             signals,
         }))
@@ -356,15 +356,7 @@ impl<E: Env> ShardClient<E> {
     /// Waits until the coordinators of this shard have markers to write. One task per shard calls this, and reports the result
     /// of each item to [`ShardClient::finish_markers`].
     pub async fn next_markers(&self) -> Vec<(SendId, Markers)> {
-        std::future::poll_fn(|cx| {
-            let mut markers = self.0.markers.borrow_mut();
-            if markers.queue.is_empty() {
-                markers.receiver = Some(cx.waker().clone());
-                return Poll::Pending;
-            }
-            Poll::Ready(std::mem::take(&mut markers.queue))
-        })
-        .await
+        self.0.markers.take().await
     }
 
     /// Tells a coordinator the result of one attempt to write its markers.
@@ -373,13 +365,22 @@ impl<E: Env> ShardClient<E> {
     }
 
     pub(crate) fn queue_markers(&self, id: SendId, markers: Markers) {
-        let mut queued = self.0.markers.borrow_mut();
-        queued.queue.push((id, markers));
-        let receiver = queued.receiver.take();
-        drop(queued);
-        if let Some(receiver) = receiver {
-            receiver.wake();
-        }
+        self.0.markers.push((id, markers));
+    }
+
+    /// Waits for calls to the server of this shard. One task per shard calls this, and passes each reply to [`ShardClient::answer`].
+    pub async fn next_server_calls(&self) -> Vec<(ReplyTo<CallServer>, CallServer)> {
+        self.0.server_calls.take().await
+    }
+
+    /// Replies to a call to the server.
+    pub fn answer(&self, to: ReplyTo<CallServer>, reply: Box<dyn Any + Send>) {
+        self.reply(to.caller, Reply::Server(reply));
+        self.0.env.notify();
+    }
+
+    pub(crate) fn queue_server_call(&self, reply: ReplyTo<CallServer>, call: CallServer) {
+        self.0.server_calls.push((reply, call));
     }
 
     fn count(&self, change: impl FnOnce(&mut ClientStats)) {

@@ -32,6 +32,8 @@ pub struct BrokerSignals {
     pub throttled: ThrottledTransfers,
     /// How much of their quotas clients have used.
     pub quota_usage: QuotaUsage,
+    /// The number of share sessions on all shards.
+    pub share_sessions: Arc<AtomicUsize>,
 }
 
 impl BrokerSignals {
@@ -56,6 +58,7 @@ impl BrokerSignals {
             broker_epoch: BrokerEpoch::default(),
             suspension: Suspension::default(),
             throttled: ThrottledTransfers::default(),
+            share_sessions: Arc::default(),
             quota_usage: QuotaUsage::default(),
         }
     }

@@ -156,8 +156,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
 
     async fn read_changed(&self, unchanged: &Unchanged, memory: &mut Reservation) -> ReadResults {
         let wanted = wanted_bytes(self.targets());
-        let part = memory.budget().free() / FETCH_MEMORY_DIVISOR;
-        let bytes_max = self.bounds.bytes_max.min(part.max(FETCH_BYTES_MIN));
+        let bytes_max = self.bounds.bytes_max.min(affordable_bytes(memory));
         memory.reserve(bytes_max.min(wanted)).await;
         loop {
             let results = self.read(unchanged, wanted, bytes_max).await;
@@ -254,6 +253,11 @@ impl<'a, E: Env> FetchReader<'a, E> {
         });
         self.client.call_any(calls.collect())
     }
+}
+
+/// How much memory one fetch may reserve now.
+pub(crate) fn affordable_bytes(memory: &Reservation) -> usize {
+    (memory.budget().free() / FETCH_MEMORY_DIVISOR).max(FETCH_BYTES_MIN)
 }
 
 /// Waits until one of the calls has completed, and abandons the others. Returns for each whether it has.

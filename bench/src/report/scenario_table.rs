@@ -138,7 +138,10 @@ pub fn format_row(title: &str, reference: &str, measured: &Result<RowResults, St
 
 /// The figures of one run, for the progress messages.
 pub fn format_run(run: &RunResult) -> String {
-    let figure = |column: Column| Some(format!("{} {}", column.title, number((column.read)(run)?)));
+    let figure = |column: Column| {
+        let value = (column.read)(run).filter(|value| value.is_finite())?;
+        Some(format!("{} {}", column.title, number(value)))
+    };
     format!("  {}", COLUMNS.into_iter().filter_map(figure).collect::<Vec<_>>().join("; "))
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::call::{Call, Caller, Reply};
+use super::call::{Call, CallServer, Caller, Reply, ReplyTo};
 use super::commit::shared_wal::CommitMessage;
 use super::log_dir_moves::{CompleteCopy, StartedMove};
 use crate::compaction::LastRecord;
@@ -213,6 +213,8 @@ pub enum Effect {
     PrioritizeOpen(Arc<Path>),
     /// Start to move a partition to another log directory.
     MovePartition(Box<StartedMove>),
+    /// Hand a call to the server of this shard.
+    Serve(ReplyTo<CallServer>, CallServer),
     /// Offer the read cache what has just been written.
     Cache(Box<WrittenRange>),
 }

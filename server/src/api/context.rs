@@ -24,6 +24,7 @@ use super::init_producer_id::ProducerIds;
 use super::peer::Peer;
 use super::quotas::ClientQuotas;
 use super::sasl::Authenticator;
+use super::share::ShareGroups;
 use super::transactions::TransactionRequests;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
@@ -66,6 +67,7 @@ pub struct Broker<E: Env> {
     pub(super) quotas: ClientQuotas,
     pub(super) producer_ids: RefCell<ProducerIds>,
     pub(super) creations: RefCell<Creations>,
+    pub(crate) share: ShareGroups,
     pub(super) transaction_requests: TransactionRequests,
     /// The memory for requests of other brokers while clients hold all other memory for requests.
     pub request_reserve: MemoryBudget,
@@ -125,6 +127,7 @@ impl<E: Env> Broker<E> {
             fetch_sessions: RefCell::new(sessions),
             producer_ids: RefCell::default(),
             creations: RefCell::default(),
+            share: ShareGroups::default(),
             transaction_requests: TransactionRequests::default(),
             request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
             response_memory: ResponseMemory::new(

@@ -108,7 +108,11 @@ pub async fn handle<E: Env>(
         Ok(session_id) => {
             let response = response(ctx, meta, session_id, parts);
             if let Some(rate) = &quota {
-                ctx.record_fetched(rate, &response);
+                let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+                ctx.record_fetched(
+                    rate,
+                    partitions.map(|it| it.records.as_ref().map_or(0, Records::len)),
+                );
             }
             (response, Some(times))
         }
@@ -295,17 +299,13 @@ fn response<E: Env>(
     parts: Vec<FetchedPartition>,
 ) -> FetchResponse {
     let mut response = FetchResponse { session_id, ..FetchResponse::default() };
-    let image = ctx.image();
     let mut last: Option<TopicKey> = None;
     for (topic, mut part) in parts {
         if meta.version() >= 16 {
-            add_current_leader(
-                ctx,
-                meta,
-                &image,
-                (&topic, &mut part),
-                &mut response.node_endpoints,
-            );
+            let (partition, endpoints) =
+                ((&topic, part.partition_index), &mut response.node_endpoints);
+            part.current_leader = current_leader(ctx, meta, partition, part.error_code, endpoints)
+                .unwrap_or_default();
         }
         // Adjacent partitions of a topic share one entry, so that the order of partitions is preserved.
         match response.responses.last_mut().filter(|_| last.as_ref() == Some(&topic)) {
@@ -324,27 +324,27 @@ fn response<E: Env>(
     response
 }
 
-/// Adds the current leader and its epoch if the client has outdated metadata (KIP-951).
-fn add_current_leader<E: Env>(
+/// Returns the current leader, and adds its address, if the client has outdated metadata (KIP-951).
+pub(super) fn current_leader<E: Env>(
     ctx: &Broker<E>,
     meta: &RequestContext,
-    image: &Arc<MetadataImage>,
-    (topic, part): (&TopicKey, &mut FetchResponsePartition),
+    (topic, partition): (&TopicKey, i32),
+    error_code: i16,
     endpoints: &mut Vec<FetchResponseNodeEndpoint>,
-) {
+) -> Option<FetchResponseCurrentLeader> {
     let is_moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch]
         .iter()
-        .any(|error| error.code() == part.error_code);
+        .any(|error| error.code() == error_code);
     if !is_moved {
-        return;
+        return None;
     }
+    let image = ctx.image();
     let known = match topic {
         TopicKey::Id(id) => image.topics.by_id(*id),
         TopicKey::Name(name) => image.topics.by_name(name.as_str()),
     };
-    let Some(known) = known.and_then(|topic| topic.partition(part.partition_index)) else { return };
+    let known = known?.partition(partition)?;
     let (leader_id, leader_epoch) = (known.leader, known.leader_epoch);
-    part.current_leader = FetchResponseCurrentLeader { leader_id, leader_epoch };
     if let Some(broker) = image.cluster.broker(leader_id)
         && let Some(endpoint) = ctx.endpoint(broker, &meta.peer)
         && !endpoints.iter().any(|endpoint| endpoint.node_id == leader_id)
@@ -356,4 +356,5 @@ fn add_current_leader<E: Env>(
             rack: broker.rack.clone(),
         });
     }
+    Some(FetchResponseCurrentLeader { leader_id, leader_epoch })
 }

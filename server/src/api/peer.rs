@@ -53,6 +53,8 @@ pub struct Peer {
     pub(super) stage: Cell<Stage>,
     pub(super) sasl: SaslSession,
     pub(super) throttle: Throttle,
+    /// Identifies the connection once it has opened a share session.
+    pub(super) share_connection: OnceCell<u64>,
     paused_until: Cell<Option<Nanos>>,
 }
 
@@ -77,6 +79,7 @@ impl Peer {
             stage: Cell::new(stage),
             sasl: SaslSession::default(),
             throttle: Throttle::default(),
+            share_connection: OnceCell::new(),
             paused_until: Cell::new(None),
         }
     }

@@ -15,7 +15,7 @@ use super::engine_settings::{engine_settings, request_memory_bytes};
 use super::listeners::Addresses;
 use super::{LaunchError, certificates, token_keys};
 use crate::admin::queue::AdminQueue;
-use crate::api::{Broker, deliver_markers};
+use crate::api::{Broker, deliver_markers, serve_other_shards};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
 use crate::cluster::forwarding::Controllers;
@@ -117,6 +117,7 @@ impl ServerTemplate {
         drop(self.startup_result.send(result));
         spawn_cluster_tasks(&acceptor.broker);
         acceptor.broker.client.env().spawn(deliver_markers(Rc::clone(&acceptor.broker)));
+        acceptor.broker.client.env().spawn(serve_other_shards(Rc::clone(&acceptor.broker)));
         let (ctx, admin_queue) = (Rc::clone(&acceptor.broker), self.admin_queue);
         acceptor.broker.client.env().spawn(async move { admin_queue.serve(ctx).await });
         log_metrics(&acceptor.broker).await;

@@ -100,6 +100,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         let watch_idleness = pin!(self.watch_idleness());
         let watch_stalled = pin!(self.watch_stalled());
         let reason = race_woken([receive, send, watch_idleness, watch_stalled]).await;
+        self.broker.close_share_sessions(&self.peer);
         if reason.is_error() && !self.peer.is_authenticated() {
             self.broker.metrics.count_authentication(AuthenticationResult::Failed);
         }
@@ -125,6 +126,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 Ok(()) => {}
                 Err(CloseReason::ClosedByClient) => {
                     let is_truncated = self.session.borrow().has_partial_frame();
+                    self.broker.close_share_sessions(&self.peer);
                     // The client may still read the responses to earlier requests.
                     self.await_responses().await;
                     return if is_truncated {

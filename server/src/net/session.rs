@@ -333,6 +333,10 @@ impl Session {
                     responses.completed.push(CompletedRequest::Fetch(trace));
                     responses.memory = Some(memory).filter(|memory| memory.bytes() > 0);
                 }
+                Outcome::Acquired(frame, memory) => {
+                    responses.push(frame);
+                    responses.memory = Some(memory).filter(|memory| memory.bytes() > 0);
+                }
                 Outcome::NoResponse => {}
                 Outcome::Close(error) => responses.fatal_error = Some(error),
             }

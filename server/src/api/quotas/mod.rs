@@ -8,7 +8,6 @@ mod request_time;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use millrace_engine::codec::Records;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::access::Quotas;
 use millrace_engine::metadata::quota_kind::QuotaKind;
@@ -21,7 +20,6 @@ pub(super) use request_time::RequestTimer;
 use super::{Broker, RequestContext};
 use crate::config::BrokerConfig;
 use crate::config::quotas::QuotaWindows;
-use crate::protocol::messages::FetchResponse;
 
 /// The longest pause. A paused connection does not notice that its client has left.
 const THROTTLE_MS_MAX: u64 = 600_000;
@@ -131,11 +129,8 @@ impl<E: Env> Broker<E> {
     }
 
     /// Counts the response to a consumer. If it exceeds the quota, the next one is throttled.
-    pub(super) fn record_fetched(&self, rate: &Rate, response: &FetchResponse) {
-        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let bytes: usize = partitions
-            .map(|it| FETCHED_PARTITION_BYTES + it.records.as_ref().map_or(0, Records::len))
-            .sum();
+    pub(super) fn record_fetched(&self, rate: &Rate, partition_bytes: impl Iterator<Item = usize>) {
+        let bytes: usize = partition_bytes.map(|bytes| FETCHED_PARTITION_BYTES + bytes).sum();
         let _next_pause = rate.record(&self.client, bytes as f64);
     }
 }

@@ -1,0 +1,58 @@
+//! Runs a part of a request on the shard that owns its state.
+
+use std::any::Any;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::CallServer;
+use millrace_engine::types::ShardId;
+
+use super::Broker;
+
+/// The result of work that has started.
+pub(super) type Started<T> = Pin<Box<dyn Future<Output = T>>>;
+
+type Work<E> = Box<dyn FnOnce(Rc<Broker<E>>) -> Started<Box<dyn Any + Send>> + Send>;
+
+/// Calls `work` on a shard, in the order of these calls, and even if the result is dropped. The future of `work` may then be dropped too.
+pub(super) fn on_shard<E: Env, T: Send + 'static, F: Future<Output = T> + 'static>(
+    broker: &Rc<Broker<E>>,
+    shard: ShardId,
+    work: impl FnOnce(Rc<Broker<E>>) -> F + Send + 'static,
+) -> Started<T> {
+    if shard == broker.client.shard() {
+        return Box::pin(work(Rc::clone(broker)));
+    }
+    let work: Work<E> = Box::new(|broker| {
+        let started = work(broker);
+        Box::pin(async move { Box::new(started.await) as Box<dyn Any + Send> })
+    });
+    let reply = broker.client.call(shard, CallServer(Box::new(work)));
+    Box::pin(
+        async move { *reply.await.downcast::<T>().expect("the reply is the result of the work") },
+    )
+}
+
+/// Like [`on_shard`], for work without a result.
+pub(super) fn tell_shard<E: Env>(
+    broker: &Rc<Broker<E>>,
+    shard: ShardId,
+    work: impl FnOnce(&Rc<Broker<E>>) + Send + 'static,
+) {
+    drop(on_shard(broker, shard, |broker| {
+        work(&broker);
+        std::future::ready(())
+    }));
+}
+
+/// Does the work that other shards send, until the shard stops.
+pub async fn serve_other_shards<E: Env>(broker: Rc<Broker<E>>) {
+    loop {
+        for (caller, CallServer(work)) in broker.client.next_server_calls().await {
+            let work = work.downcast::<Work<E>>().expect("only `on_shard` makes these calls");
+            let (started, client) = (work(Rc::clone(&broker)), broker.client.clone());
+            broker.client.env().spawn(async move { client.answer(caller, started.await) });
+        }
+    }
+}

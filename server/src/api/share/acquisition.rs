@@ -1,0 +1,214 @@
+//! Reads and locks records for a share fetch, on the shard of their partitions.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader};
+use millrace_engine::share::partition::{Acquired, Demand, Spans};
+use millrace_engine::types::{Offset, TopicPartition};
+
+use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
+use super::sessions::Member;
+use super::waiting;
+use crate::api::Broker;
+use crate::error_mapping::ToErrorCode;
+use crate::protocol::ErrorCode;
+
+/// The size of a read while that of the records is unknown, and the smallest one.
+const FIRST_READ_BYTES: usize = 1024 * 1024;
+const READ_BYTES_MIN: usize = 16 * 1024;
+
+/// The results of a fetch so far, and what it still takes.
+#[derive(Debug)]
+pub(super) struct Acquisition {
+    pub demand: Demand,
+    pub bytes_left: usize,
+    pub records: Vec<(TopicPartition, Acquired)>,
+    pub errors: Vec<(TopicPartition, ErrorCode)>,
+    /// The memory that the records keep in use.
+    pub pinned_bytes: usize,
+}
+
+impl Acquisition {
+    pub fn is_complete(&self) -> bool {
+        self.demand.records <= 0 || self.bytes_left == 0
+    }
+
+    fn add(&mut self, id: TopicPartition, acquired: Acquired, part: &ReadPart, has_more: bool) {
+        // A few records from another partition would cost another write of its state.
+        let is_enough =
+            acquired.is_suspect || (has_more && 2 * acquired.count > self.demand.records);
+        self.demand.records = if is_enough { 0 } else { self.demand.records - acquired.count };
+        self.bytes_left = self.bytes_left.saturating_sub(part.bytes);
+        self.pinned_bytes += part.pinned_bytes;
+        self.records.push((id, acquired));
+    }
+}
+
+/// Lets the next fetch read, also if this one is dropped.
+struct Turn<'a>(&'a Hosted);
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.is_reading.set(false);
+        self.0.waiting.end_turn();
+    }
+}
+
+fn read_item(hosted: &Hosted, offset: Offset, bytes_max: usize) -> ReadItem {
+    let (partition, leader_epoch) = (hosted.key.partition, hosted.leader_epoch);
+    ReadItem {
+        partition,
+        offset,
+        bytes_max,
+        leader_epoch,
+        last_fetched_epoch: -1,
+        log_start_offset: -1,
+    }
+}
+
+/// Prepares the partitions that a session has added.
+pub(super) fn attach<E: Env>(
+    broker: &Rc<Broker<E>>,
+    group: &Arc<str>,
+    partitions: &[TopicPartition],
+) {
+    let now = broker.client.env().now();
+    for &id in partitions {
+        // The cause of a failed load may be gone.
+        let has_failed =
+            |it: &Rc<Hosted>| it.pause.get().is_some() && it.records.borrow().is_none();
+        if let Some(failed) = broker.share.partitions.get(group, id).filter(has_failed) {
+            hosted::unload(broker, &failed);
+        }
+        if let Ok(hosted) = hosted::host(broker, group, id, now) {
+            hosted.persistence.confirm();
+            settle(broker, &hosted);
+        }
+    }
+}
+
+/// Where the next reads of the loaded partitions would start.
+pub(super) fn positions<E: Env>(
+    broker: &Broker<E>,
+    group: &str,
+    partitions: &[TopicPartition],
+    bytes_max: usize,
+) -> Vec<ReadItem> {
+    let hosted = partitions.iter().filter_map(|id| broker.share.partitions.get(group, *id));
+    hosted
+        .filter_map(|it| {
+            Some(read_item(&it, it.with(|records| records.next_offset())??, bytes_max))
+        })
+        .collect()
+}
+
+/// Takes what the partitions have now, in their order.
+pub(super) async fn acquire<E: Env>(
+    broker: Rc<Broker<E>>,
+    member: Arc<Member>,
+    partitions: Vec<TopicPartition>,
+    mut result: Acquisition,
+) -> Acquisition {
+    let (env, rules) = (broker.client.env(), rules_of(&broker, member.group()));
+    let (started, isolation) = (env.now(), waiting::isolation(&rules));
+    for id in partitions {
+        if result.is_complete() {
+            break;
+        }
+        let hosted = match hosted::host(&broker, member.group(), id, started) {
+            Ok(hosted) => hosted,
+            Err(error) => {
+                result.errors.push((id, error));
+                continue;
+            }
+        };
+        hosted.with(|records| records.rules.clone_from(&rules));
+        if let Some(offset) = broker.share.waits.readable_offset(&hosted) {
+            let read = read(&broker, &hosted, (offset, isolation), &result).await;
+            let failure = match read {
+                _ if member.is_gone() || !hosted.persistence.allows_delivery() => None,
+                Ok(part) => take(&broker, &hosted, (offset, isolation), part, &mut result),
+                Err(ReadError::OutOfRange { log_start_offset, .. })
+                    if offset < log_start_offset =>
+                {
+                    hosted.with(|records| records.skip_deleted(env.now(), log_start_offset));
+                    None
+                }
+                Err(ReadError::OutOfRange { log_end_offset, .. }) => {
+                    hosted.persistence.rewind(log_end_offset);
+                    None
+                }
+                Err(ReadError::Opening | ReadError::TimedOut) => Some(ErrorCode::None),
+                Err(error) => Some(error.error_code()),
+            };
+            if let Some(error) = failure {
+                hosted.pause.set(Some((env.now().plus_ms(RETRY_MS), error)));
+            }
+            settle(&broker, &hosted);
+        }
+        let error = hosted.pause.get().filter(|(_, error)| *error != ErrorCode::None);
+        result.errors.extend(error.map(|(_, error)| (id, error)));
+    }
+    result
+}
+
+/// Reads about as much as the fetch takes, so that reads from disk continue where the last one has ended.
+async fn read<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    (offset, isolation): (Offset, Isolation),
+    result: &Acquisition,
+) -> Result<ReadPart, ReadError> {
+    let wanted = match hosted.record_bytes.get() {
+        0 => FIRST_READ_BYTES,
+        bytes => bytes.saturating_mul(usize::try_from(result.demand.records).unwrap_or(0)),
+    };
+    let bytes_max = wanted.max(READ_BYTES_MIN).min(result.bytes_left);
+    let read = Read {
+        items: vec![read_item(hosted, offset, bytes_max)],
+        bytes_max,
+        isolation,
+        reader: Reader::default(),
+    };
+    hosted.is_reading.set(true);
+    let _turn = Turn(hosted);
+    broker
+        .client
+        .call(broker.client.shard(), read)
+        .await
+        .pop()
+        .expect("a read has a result for each item")
+}
+
+/// Returns an error code, which may be that of success, if reading again at once would be of no use.
+fn take<E: Env>(
+    broker: &Rc<Broker<E>>,
+    hosted: &Hosted,
+    (offset, isolation): (Offset, Isolation),
+    mut part: ReadPart,
+    result: &mut Acquisition,
+) -> Option<ErrorCode> {
+    let end = part.visible_end(isolation);
+    if part.next_offset == end {
+        waiting::watch_log(broker, read_item(hosted, end, usize::MAX), isolation);
+    }
+    if part.next_offset <= offset {
+        return (offset != end).then_some(ErrorCode::None);
+    }
+    // Only the first batch of a response may exceed its limit.
+    if part.bytes > result.bytes_left && !result.records.is_empty() {
+        result.bytes_left = 0;
+        return None;
+    }
+    let spans =
+        Spans::new(&part.records, offset..part.next_offset, std::mem::take(&mut part.aborted));
+    hosted.record_bytes.set(spans.bytes_per_offset());
+    let now = broker.client.env().now();
+    let acquired = hosted.with(|records| records.acquire(now, result.demand, &spans))?;
+    if acquired.count > 0 {
+        result.add(hosted.key.partition, acquired, &part, part.next_offset < end);
+    }
+    None
+}

@@ -1,0 +1,231 @@
+//! Collects the records of a share fetch from the shards of its partitions, and waits for them if there are none.
+
+use std::collections::BTreeMap;
+use std::future::{poll_fn, ready};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::Reader;
+use millrace_engine::share::partition::{Acquired, Demand};
+use millrace_engine::types::{Nanos, ShardId, TopicPartition};
+
+use super::acquisition::{self, Acquisition};
+use super::hosted::{RETRY_MS, leader_epoch, rules_of};
+use super::sessions::{Member, SessionView};
+use super::waiting;
+use crate::api::authorization::{Operation, Resource};
+use crate::api::other_shards::{on_shard, tell_shard};
+use crate::api::{Broker, RequestContext};
+use crate::fetch_reader::{Bounds, FetchReader, PartitionRead, affordable_bytes};
+use crate::memory_budget::Reservation;
+use crate::protocol::ErrorCode;
+
+/// A waiting fetch checks its partitions at this interval, because one whose locks are all taken does not notice a new leader.
+const WAIT_MS_MAX: u64 = 10_000;
+
+/// The limits of a share fetch.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::api) struct Limits {
+    pub records: i64,
+    /// Whether `records` is not rounded up to the end of a batch.
+    pub is_strict: bool,
+    pub bytes_min: usize,
+    pub bytes_max: usize,
+    pub deadline: Nanos,
+}
+
+/// The records of a fetch, by partition.
+pub(in crate::api) type Delivered = Vec<(TopicPartition, Acquired)>;
+
+/// A share fetch on the shard of its connection.
+pub(in crate::api) struct Delivery<'a, E: Env> {
+    broker: &'a Rc<Broker<E>>,
+    member: &'a Arc<Member>,
+    /// The partitions without an error, in the order in which they are asked.
+    shards: Vec<(ShardId, Vec<TopicPartition>)>,
+    pub errors: BTreeMap<TopicPartition, ErrorCode>,
+}
+
+/// `share.record.lock.duration.ms`.
+pub(in crate::api) fn lock_ms<E: Env>(broker: &Broker<E>, member: &Member) -> i32 {
+    i32::try_from(rules_of(broker, member.group()).lock_ms).unwrap_or(i32::MAX)
+}
+
+/// Returns the shard of a partition that this broker leads and the client may read.
+pub(super) fn locate<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    id: TopicPartition,
+) -> Result<ShardId, ErrorCode> {
+    let image = broker.image();
+    let topic = image.topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+    broker.authorize(context, Operation::Read, Resource::Topic(&topic.name))?;
+    leader_epoch(&image, broker.node_id(), id).map(|_| broker.client.owner(id))
+}
+
+impl<'a, E: Env> Delivery<'a, E> {
+    /// Checks the partitions of a session, and starts to load its new ones.
+    pub fn new(
+        broker: &'a Rc<Broker<E>>,
+        context: &RequestContext,
+        session: &'a SessionView,
+    ) -> Self {
+        let (mut shards, mut errors) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+        for &id in session.partitions.iter() {
+            match locate(broker, context, id) {
+                Ok(shard) => shards.entry(shard).or_default().push(id),
+                Err(error) => errors.extend([(id, error)]),
+            }
+        }
+        for (shard, partitions) in &shards {
+            let added: Vec<_> =
+                partitions.iter().copied().filter(|id| session.added.contains(id)).collect();
+            if !added.is_empty() {
+                let group = Arc::clone(session.member.group());
+                tell_shard(broker, *shard, move |broker| {
+                    acquisition::attach(broker, &group, &added)
+                });
+            }
+        }
+        let mut own =
+            Self { broker, member: &session.member, shards: shards.into_iter().collect(), errors };
+        // Rotating by the epoch would leave partitions out, because acknowledgements take epochs too.
+        let turn = broker.client.env().random() as usize;
+        if let Some(first) = session.partitions.iter().nth(turn % session.partitions.len().max(1)) {
+            own.start_with(*first);
+        }
+        own
+    }
+
+    fn start_with(&mut self, first: TopicPartition) {
+        let mut shards = self.shards.iter().enumerate();
+        let found = shards
+            .find_map(|(shard, (_, ids))| Some((shard, ids.iter().position(|id| *id == first)?)));
+        if let Some((shard, index)) = found {
+            self.shards[shard].1.rotate_left(index);
+            self.shards.rotate_left(shard);
+        }
+    }
+
+    /// Acquires records, for which `memory` is the reservation.
+    pub async fn run(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
+        let env = self.broker.client.env();
+        loop {
+            if limits.bytes_min > 1 {
+                Box::pin(self.await_bytes(limits, memory)).await;
+            }
+            let records = self.acquire(limits, memory).await;
+            let has_moved =
+                self.errors.values().any(|error| *error == ErrorCode::NotLeaderOrFollower);
+            let is_over =
+                self.member.is_gone() || self.broker.client.is_stopping() || self.shards.is_empty();
+            if self.shards.is_empty() && !self.errors.is_empty() && !has_moved {
+                // Clients try again at once.
+                env.sleep_until(limits.deadline.min(env.now().plus_ms(RETRY_MS))).await;
+            }
+            if !records.is_empty() || has_moved || is_over || env.now() >= limits.deadline {
+                return records;
+            }
+            match self.wait(limits.deadline.min(env.now().plus_ms(WAIT_MS_MAX))).await {
+                Some(ready) => self.start_with(ready),
+                None if env.now() >= limits.deadline => return records,
+                None => {}
+            }
+        }
+    }
+
+    /// Asks one shard after the other, because records that exceed the limits could not be given back.
+    async fn acquire(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
+        let bytes_left = limits.bytes_max.min(affordable_bytes(memory)).max(1);
+        memory.reserve(bytes_left).await;
+        let demand = Demand {
+            holder: self.member.holder,
+            records: limits.records,
+            is_strict: limits.is_strict,
+        };
+        let mut result = Acquisition {
+            demand,
+            bytes_left,
+            records: Vec::new(),
+            errors: Vec::new(),
+            pinned_bytes: 0,
+        };
+        for (shard, partitions) in &self.shards {
+            if result.is_complete() {
+                break;
+            }
+            let (member, partitions) = (Arc::clone(self.member), partitions.clone());
+            result = on_shard(self.broker, *shard, move |broker| {
+                acquisition::acquire(broker, member, partitions, result)
+            })
+            .await;
+        }
+        if !memory.try_resize(result.pinned_bytes) {
+            memory.release(usize::MAX);
+            memory.reserve(result.pinned_bytes).await;
+        }
+        self.errors.extend(result.errors);
+        self.shards.retain_mut(|(_, partitions)| {
+            partitions.retain(|id| !self.errors.contains_key(id));
+            !partitions.is_empty()
+        });
+        result.records
+    }
+
+    async fn wait(&self, deadline: Nanos) -> Option<TopicPartition> {
+        let holder = self.member.holder;
+        let mut waits = Vec::from_iter(self.shards.iter().cloned().map(|(shard, partitions)| {
+            let group = Arc::clone(self.member.group());
+            on_shard(self.broker, shard, move |broker| {
+                waiting::wait(broker, (&group, holder), &partitions, deadline)
+            })
+        }));
+        let ready = poll_fn(|cx| {
+            waits
+                .iter_mut()
+                .map(|wait| wait.as_mut().poll(cx))
+                .find(Poll::is_ready)
+                .unwrap_or(Poll::Pending)
+        })
+        .await;
+        for (shard, _) in &self.shards {
+            tell_shard(self.broker, *shard, move |broker| broker.share.waits.cancel(holder));
+        }
+        ready
+    }
+
+    /// Waits for `fetch.min.bytes` like the fetch of an ordinary consumer.
+    async fn await_bytes(
+        &self,
+        Limits { bytes_min, deadline, .. }: Limits,
+        memory: &mut Reservation,
+    ) {
+        let mut items = Vec::new();
+        for (shard, partitions) in self.shards.iter().cloned() {
+            let group = Arc::clone(self.member.group());
+            items.extend(
+                on_shard(self.broker, shard, move |broker| {
+                    ready(acquisition::positions(&broker, &group, &partitions, bytes_min))
+                })
+                .await,
+            );
+        }
+        let targets =
+            items.into_iter().enumerate().map(|(index, item)| PartitionRead { index, item });
+        let isolation = waiting::isolation(&rules_of(self.broker, self.member.group()));
+        let bounds = Bounds {
+            bytes_max: bytes_min,
+            bytes_min,
+            deadline,
+            isolation,
+            reader: Reader::default(),
+        };
+        let client = &self.broker.client;
+        FetchReader::new(client, bounds, client.env().now(), targets.collect())
+            .read_until_enough(memory)
+            .await;
+        memory.release(usize::MAX);
+    }
+}

@@ -1,0 +1,242 @@
+//! The share partitions that a shard leads: loads them on demand, starts the work that their changes cause, and unloads them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use millrace_engine::io::Env;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::share::config::DeliveryRules;
+use millrace_engine::share::partition::{DeliveryStats, Holder, SharePartition};
+use millrace_engine::share::state::ShareKey;
+use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
+
+use super::persistence::{self, Persistence};
+use super::waiting::{self, WaitingFetches};
+use crate::api::Broker;
+use crate::event::{Event, race};
+use crate::protocol::ErrorCode;
+
+/// A share partition that has nothing left to do is unloaded after this time without a fetch.
+const IDLE_MS: u64 = 300_000;
+/// The pause after a failure.
+pub(super) const RETRY_MS: u64 = 200;
+
+/// A share partition during one leader epoch.
+pub(super) struct Hosted {
+    pub key: ShareKey,
+    pub leader_epoch: LeaderEpoch,
+    /// `None` until it is loaded, and after it is unloaded.
+    pub records: RefCell<Option<SharePartition>>,
+    pub persistence: Persistence,
+    pub waiting: WaitingFetches,
+    /// Fetches read one at a time, because they would all read the same records.
+    pub is_reading: Cell<bool>,
+    /// The mean size of the records in the last read, or 0.
+    pub record_bytes: Cell<usize>,
+    /// Until when fetches get nothing but this error code.
+    pub pause: Cell<Option<(Nanos, ErrorCode)>>,
+    pub is_unloaded: Cell<bool>,
+    idle_at: Cell<Nanos>,
+    timer_deadline: Cell<Nanos>,
+    timer_changed: Event,
+}
+
+impl Hosted {
+    /// Uses the state of the records, if it is loaded. [`settle`] must follow any change.
+    pub fn with<T>(&self, access: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
+        self.records.borrow_mut().as_mut().map(access)
+    }
+
+    /// Makes the timer run at `deadline` or earlier.
+    pub fn wake_by(&self, deadline: Nanos) {
+        if deadline < self.timer_deadline.get() {
+            self.timer_deadline.set(deadline);
+            self.timer_changed.raise();
+        }
+    }
+}
+
+type ByGroup = BTreeMap<Arc<str>, Rc<Hosted>>;
+
+#[derive(Default)]
+pub(super) struct HostedPartitions(RefCell<BTreeMap<TopicPartition, ByGroup>>);
+
+impl HostedPartitions {
+    pub fn get(&self, group: &str, id: TopicPartition) -> Option<Rc<Hosted>> {
+        self.0.borrow().get(&id)?.get(group).cloned()
+    }
+
+    pub fn of_log(&self, id: TopicPartition) -> Vec<Rc<Hosted>> {
+        self.0.borrow().get(&id).into_iter().flat_map(ByGroup::values).cloned().collect()
+    }
+
+    pub fn stats(&self, now: Nanos) -> Vec<(ShareKey, DeliveryStats)> {
+        let all = self.0.borrow();
+        all.values()
+            .flat_map(ByGroup::values)
+            .filter_map(|it| it.with(|records| (it.key.clone(), records.stats(now))))
+            .collect()
+    }
+}
+
+/// The current settings of a group.
+pub(super) fn rules_of<E: Env>(broker: &Broker<E>, group: &str) -> DeliveryRules {
+    broker.client.with_image(|image| broker.config.share.delivery.of_group(image, group))
+}
+
+/// The epoch in which `node` leads a partition.
+pub(super) fn leader_epoch(
+    image: &MetadataImage,
+    node: NodeId,
+    id: TopicPartition,
+) -> Result<LeaderEpoch, ErrorCode> {
+    let topic = image.topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+    let partition = topic.partition(id.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    (partition.leader == node)
+        .then_some(partition.leader_epoch)
+        .ok_or(ErrorCode::NotLeaderOrFollower)
+}
+
+fn own_epoch<E: Env>(broker: &Broker<E>, id: TopicPartition) -> Result<LeaderEpoch, ErrorCode> {
+    let epoch = broker.client.with_image(|image| leader_epoch(image, broker.node_id(), id))?;
+    (broker.client.owner(id) == broker.client.shard())
+        .then_some(epoch)
+        .ok_or(ErrorCode::NotLeaderOrFollower)
+}
+
+/// Unloads a share partition whose log has another leader, epoch or shard. Returns whether it is still hosted.
+pub(super) fn check_current<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> bool {
+    if own_epoch(broker, hosted.key.partition) != Ok(hosted.leader_epoch) {
+        unload(broker, hosted);
+    }
+    !hosted.is_unloaded.get()
+}
+
+/// Returns the share partition for a fetch, and starts to load it if necessary.
+pub(super) fn host<E: Env>(
+    broker: &Rc<Broker<E>>,
+    group: &Arc<str>,
+    id: TopicPartition,
+    now: Nanos,
+) -> Result<Rc<Hosted>, ErrorCode> {
+    let idle_at = now.plus_ms(IDLE_MS);
+    if let Some(hosted) =
+        broker.share.partitions.get(group, id).filter(|it| check_current(broker, it))
+    {
+        hosted.idle_at.set(idle_at);
+        return Ok(hosted);
+    }
+    let hosted = Rc::new(Hosted {
+        key: ShareKey { group: Arc::clone(group), partition: id },
+        leader_epoch: own_epoch(broker, id)?,
+        records: RefCell::default(),
+        persistence: Persistence::default(),
+        waiting: WaitingFetches::default(),
+        is_reading: Cell::new(false),
+        record_bytes: Cell::new(0),
+        pause: Cell::new(None),
+        is_unloaded: Cell::new(false),
+        idle_at: Cell::new(idle_at),
+        timer_deadline: Cell::new(idle_at),
+        timer_changed: Event::default(),
+    });
+    broker
+        .share
+        .partitions
+        .0
+        .borrow_mut()
+        .entry(id)
+        .or_default()
+        .insert(Arc::clone(group), Rc::clone(&hosted));
+    broker.client.env().spawn(run_timer(Rc::clone(broker), Rc::clone(&hosted)));
+    settle(broker, &hosted);
+    Ok(hosted)
+}
+
+/// Forgets a share partition with its locks. The next fetch loads it again.
+pub(super) fn unload<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
+    if hosted.is_unloaded.replace(true) {
+        return;
+    }
+    let mut all = broker.share.partitions.0.borrow_mut();
+    if let Some(groups) = all.get_mut(&hosted.key.partition) {
+        groups.remove(&hosted.key.group);
+        if groups.is_empty() {
+            all.remove(&hosted.key.partition);
+        }
+    }
+    hosted.records.take();
+    hosted.persistence.fail_waiters(ErrorCode::NotLeaderOrFollower);
+    waiting::wake_all(hosted);
+    hosted.timer_changed.raise();
+}
+
+/// Starts what the last change requires: a write, dead letters, a waiting fetch, or an earlier timer.
+pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
+    if hosted.is_unloaded.get() {
+        return;
+    }
+    persistence::start_work(broker, hosted);
+    waiting::wake_next(broker, hosted);
+    hosted.wake_by(hosted.with(|records| records.next_deadline()).unwrap_or(Nanos::NEVER));
+    hosted.wake_by(hosted.pause.get().map_or(Nanos::NEVER, |(until, _)| until));
+}
+
+/// Releases the records of a member on this shard, and ends its fetch.
+pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &str, holder: Holder) {
+    broker.share.waits.cancel(holder);
+    let (now, rules) = (broker.client.env().now(), rules_of(broker, group));
+    let own: Vec<_> = broker
+        .share
+        .partitions
+        .0
+        .borrow()
+        .values()
+        .filter_map(|groups| groups.get(group).cloned())
+        .collect();
+    for hosted in own {
+        hosted.with(|records| {
+            records.rules.clone_from(&rules);
+            records.release(now, holder);
+        });
+        settle(broker, &hosted);
+    }
+}
+
+async fn run_timer<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>) {
+    let env = broker.client.env();
+    while check_current(&broker, &hosted) {
+        race(hosted.timer_changed.wait(), env.sleep_until(hosted.timer_deadline.get())).await;
+        if env.now() >= hosted.timer_deadline.get() {
+            on_deadline(&broker, &hosted, env.now());
+        }
+    }
+}
+
+fn on_deadline<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, now: Nanos) {
+    let has_work = hosted.with(|records| {
+        records.rules = rules_of(broker, &hosted.key.group);
+        let was_stored = records.unstored().is_none();
+        records.tick(now);
+        // Locks can outlast their group.
+        if was_stored && records.unstored().is_some() {
+            hosted.persistence.confirm();
+        }
+        records.unstored().is_some()
+            || records.next_deadline() != Nanos::NEVER
+            || records.failed().next().is_some()
+    });
+    let is_pause_over = hosted.pause.get().is_some_and(|(until, _)| until <= now);
+    if is_pause_over {
+        hosted.pause.set(None);
+    }
+    let is_idle = now >= hosted.idle_at.get();
+    // A load that has failed is repeated only if a fetch asks again.
+    if has_work.map_or(is_pause_over, |has_work| is_idle && !has_work) {
+        return unload(broker, hosted);
+    }
+    hosted.timer_deadline.set(if is_idle { now.plus_ms(IDLE_MS) } else { hosted.idle_at.get() });
+    settle(broker, hosted);
+}

@@ -1,0 +1,45 @@
+//! Delivers the records of share groups, and reaches their coordinators (`docs/internals/decisions/0040-share-partitions.md`).
+//!
+//! A request involves up to three kinds of shard: that of its connection, that of its session, and those of its partitions.
+
+pub(super) mod acknowledgements;
+mod acquisition;
+pub(super) mod concurrent;
+mod dead_letters;
+pub(super) mod delivery;
+#[cfg(test)]
+mod group_tests;
+mod hosted;
+pub(super) mod log_ends;
+mod persistence;
+pub(super) mod responses;
+pub(super) mod sessions;
+pub(super) mod state_changes;
+pub(super) mod state_requests;
+pub(super) mod state_store;
+#[cfg(test)]
+mod tests;
+mod waiting;
+
+use millrace_engine::share::partition::DeliveryStats;
+use millrace_engine::share::state::ShareKey;
+use millrace_engine::types::Nanos;
+
+/// What one shard keeps for share groups.
+#[derive(Default)]
+pub(crate) struct ShareGroups {
+    sessions: sessions::Sessions,
+    partitions: hosted::HostedPartitions,
+    waits: waiting::Waits,
+    state_reads: persistence::StateReads,
+    state: state_store::StateRequests,
+    log_ends: log_ends::LogEndRequests,
+    dead_letters: dead_letters::DeadLetterRequests,
+}
+
+impl ShareGroups {
+    /// The statistics of the share partitions that this shard has loaded.
+    pub(crate) fn stats(&self, now: Nanos) -> Vec<(ShareKey, DeliveryStats)> {
+        self.partitions.stats(now)
+    }
+}

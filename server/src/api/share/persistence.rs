@@ -1,0 +1,277 @@
+//! Keeps a share partition and its stored state in step, with one request to the coordinator at a time, and writes its dead letters.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::{ListOffsets, OffsetQuery, OffsetSpec};
+use millrace_engine::share::config::{DeliveryRules, OffsetReset};
+use millrace_engine::share::partition::{Revision, SharePartition};
+use millrace_engine::share::state::{StateUpdate, StoredState};
+use millrace_engine::types::{Nanos, Offset};
+
+use super::hosted::{Hosted, RETRY_MS, check_current, rules_of, settle, unload};
+use super::waiting::{self, isolation};
+use super::{dead_letters, state_store};
+use crate::api::Broker;
+use crate::event::Slot;
+use crate::protocol::ErrorCode;
+
+/// The longest pause between two attempts to write dead letters.
+const DEAD_LETTER_RETRY_MS_MAX: u64 = 5_000;
+/// How many share partitions of a shard read their state at a time. That bounds the memory when many groups start together.
+const READS_MAX: usize = 1_000;
+const WARNING_INTERVAL_MS: u64 = 10_000;
+
+/// Gets the result of the write that an acknowledgement waits for.
+pub(super) type Stored = Rc<Slot<Result<(), ErrorCode>>>;
+
+#[derive(Default)]
+pub(super) struct Persistence {
+    is_running: Cell<bool>,
+    is_writing_dead_letters: Cell<bool>,
+    /// Whether the stored state is known to be the one in memory. Nothing is delivered otherwise.
+    is_confirmed: Cell<bool>,
+    has_failed: Cell<bool>,
+    /// The end of the log, if the state describes later offsets.
+    lost_from: Cell<Option<Offset>>,
+    waiters: RefCell<Vec<(Revision, Stored)>>,
+}
+
+/// The reads of stored states on one shard.
+#[derive(Default)]
+pub(super) struct StateReads {
+    running: Cell<usize>,
+    queued: RefCell<VecDeque<Rc<Hosted>>>,
+    /// Failures are not logged until then.
+    quiet_until: Cell<Nanos>,
+}
+
+impl Persistence {
+    pub fn allows_delivery(&self) -> bool {
+        self.is_confirmed.get()
+    }
+
+    /// Reads the state again before the next delivery or write. Leaders get no notice when the offsets of a group are altered, and no
+    /// epoch fences them after it was deleted and created again.
+    pub fn confirm(&self) {
+        self.is_confirmed.set(false);
+    }
+
+    /// Forgets the offsets from `log_end` on, whose records were lost in an unclean election or a repair. New records would be skipped.
+    pub fn rewind(&self, log_end: Offset) {
+        self.lost_from.set(Some(log_end));
+        self.confirm();
+    }
+
+    pub fn wait_for(&self, revision: Revision) -> Stored {
+        let stored = Stored::default();
+        self.waiters.borrow_mut().push((revision, Rc::clone(&stored)));
+        stored
+    }
+
+    pub fn fail_waiters(&self, error: ErrorCode) {
+        self.waiters.take().into_iter().for_each(|(_, stored)| stored.put(Err(error)));
+    }
+}
+
+pub(super) fn start_work<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
+    let (own, env) = (&hosted.persistence, broker.client.env());
+    if hosted.with(|records| records.failed().next().is_some()) == Some(true)
+        && !own.is_writing_dead_letters.replace(true)
+    {
+        env.spawn(write_dead_letters(Rc::clone(broker), Rc::clone(hosted)));
+    }
+    if own.is_running.get() || (own.has_failed.get() && hosted.pause.get().is_some()) {
+        return;
+    }
+    if own.is_confirmed.get() && hosted.with(|records| records.unstored().is_some()) == Some(true) {
+        own.is_running.set(true);
+        let (broker, hosted) = (Rc::clone(broker), Rc::clone(hosted));
+        env.spawn(async move { finish(&broker, &hosted, write(&broker, &hosted).await) });
+    } else if !own.is_confirmed.get() {
+        own.is_running.set(true);
+        let reads = &broker.share.state_reads;
+        reads.queued.borrow_mut().push_back(Rc::clone(hosted));
+        if reads.running.get() < READS_MAX {
+            reads.running.update(|count| count + 1);
+            env.spawn(read_queued(Rc::clone(broker)));
+        }
+    }
+}
+
+async fn read_queued<E: Env>(broker: Rc<Broker<E>>) {
+    let reads = &broker.share.state_reads;
+    let next = || reads.queued.borrow_mut().pop_front();
+    while let Some(hosted) = next() {
+        if check_current(&broker, &hosted) {
+            finish(&broker, &hosted, read(&broker, &hosted).await);
+        }
+    }
+    reads.running.update(|count| count - 1);
+}
+
+fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<(), ErrorCode>) {
+    let own = &hosted.persistence;
+    own.is_running.set(false);
+    own.has_failed.set(result.is_err());
+    if let Err(error) = result {
+        own.confirm();
+        let reported = match error {
+            ErrorCode::FencedStateEpoch => return unload(broker, hosted),
+            ErrorCode::FencedLeaderEpoch => ErrorCode::NotLeaderOrFollower,
+            // The coordinator has no state: the group has not been assigned the partition, or its offsets were deleted.
+            ErrorCode::InvalidRequest | ErrorCode::GroupIdNotFound => ErrorCode::UnknownServerError,
+            // Fetches wait, because clients do not expect the errors of a coordinator.
+            _ => ErrorCode::None,
+        };
+        let (now, quiet_until) = (broker.client.env().now(), &broker.share.state_reads.quiet_until);
+        if now >= quiet_until.get() {
+            quiet_until.set(now.plus_ms(WARNING_INTERVAL_MS));
+            tracing::warn!(key = ?hosted.key, error = error.name(),
+                "cannot read or write the state of a share partition (if this persists, check __share_group_state, or delete the \
+                 offsets of the group)");
+        }
+        hosted.pause.set(Some((now.plus_ms(RETRY_MS), reported)));
+        if reported == ErrorCode::None {
+            own.fail_waiters(ErrorCode::CoordinatorNotAvailable);
+        } else {
+            own.fail_waiters(reported);
+            hosted.records.take();
+            waiting::wake_all(hosted);
+        }
+    }
+    settle(broker, hosted);
+}
+
+async fn write<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCode> {
+    let Some((revision, update)) = hosted.with(|it| it.next_update(hosted.leader_epoch)).flatten()
+    else {
+        return Ok(());
+    };
+    let start_offset = update.start_offset;
+    state_store::write(broker, &hosted.key, update).await?;
+    // No epoch fences this write if the partition has moved to another shard meanwhile.
+    check_current(broker, hosted);
+    hosted.with(|records| records.on_stored(revision, start_offset));
+    let mut waiters = hosted.persistence.waiters.borrow_mut();
+    waiters
+        .extract_if(.., |(wanted, _)| *wanted <= revision)
+        .for_each(|(_, stored)| stored.put(Ok(())));
+    Ok(())
+}
+
+async fn read<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCode> {
+    let own = &hosted.persistence;
+    let mut state = state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
+    if hosted.with(|records| records.continues(&state)) == Some(true) {
+        let Some(log_end) = own.lost_from.get() else {
+            own.is_confirmed.set(true);
+            return Ok(());
+        };
+        tracing::warn!(key = ?hosted.key, log_end, "a share group was ahead of its partition, and continues at the end of the log");
+        state.start_offset = state.start_offset.min(log_end);
+        state.batches.retain(|batch| batch.first < log_end);
+        state.batches.iter_mut().for_each(|batch| batch.last = batch.last.min(log_end - 1));
+        state_store::initialize(broker, &hosted.key, state.state_epoch, state.start_offset).await?;
+        // That has removed the leader epoch, which only a read stores.
+        state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
+        write_whole(broker, hosted, &state).await?;
+    }
+    let rules = rules_of(broker, &hosted.key.group);
+    if state.start_offset < 0 {
+        state.start_offset =
+            reset_offset(broker, hosted, &rules).await.ok_or(ErrorCode::OffsetNotAvailable)?;
+        write_whole(broker, hosted, &state).await?;
+    }
+    own.fail_waiters(ErrorCode::NotLeaderOrFollower);
+    own.lost_from.set(None);
+    own.is_confirmed.set(true);
+    hosted
+        .records
+        .replace((!hosted.is_unloaded.get()).then(|| SharePartition::load(&state, rules)));
+    Ok(())
+}
+
+async fn write_whole<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    state: &StoredState,
+) -> Result<(), ErrorCode> {
+    let StoredState { state_epoch, start_offset, batches } = state.clone();
+    let update = StateUpdate {
+        state_epoch,
+        leader_epoch: hosted.leader_epoch,
+        start_offset,
+        delivery_complete_count: 0,
+        batches,
+    };
+    state_store::write(broker, &hosted.key, update).await
+}
+
+/// Applies `share.auto.offset.reset`.
+async fn reset_offset<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    rules: &DeliveryRules,
+) -> Option<Offset> {
+    let spec = match rules.reset {
+        OffsetReset::Earliest => OffsetSpec::Earliest,
+        OffsetReset::Latest => OffsetSpec::Latest,
+        OffsetReset::ByDuration(ms) => {
+            OffsetSpec::AtTime(broker.client.env().wall_ms().saturating_sub(ms).max(0))
+        }
+    };
+    let query = |spec| OffsetQuery {
+        partition: hosted.key.partition,
+        spec,
+        leader_epoch: hosted.leader_epoch,
+        isolation: isolation(rules),
+    };
+    let found = broker
+        .client
+        .call(broker.client.shard(), ListOffsets(vec![query(spec), query(OffsetSpec::Latest)]))
+        .await;
+    found.into_iter().map_while(Result::ok).map(|found| found.offset).find(|offset| *offset >= 0)
+}
+
+/// Tries until the records have their dead letters, or the group no longer wants any.
+async fn write_dead_letters<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>) {
+    let (env, key, mut pause_ms) = (broker.client.env(), &hosted.key, RETRY_MS);
+    while check_current(&broker, &hosted)
+        && let Some(failed) =
+            hosted.with(|records| Vec::from_iter(records.failed())).filter(|it| !it.is_empty())
+    {
+        let rules = rules_of(&broker, &key.group);
+        let written = match &rules.dead_letters {
+            Some(target) => dead_letters::write(&broker, key, target, &failed).await,
+            None => Ok(Offset::MAX),
+        };
+        match written {
+            Ok(end) => {
+                hosted.with(|records| {
+                    records.rules = rules;
+                    records.archive(env.now(), &failed, end);
+                });
+                settle(&broker, &hosted);
+                pause_ms = RETRY_MS;
+            }
+            Err(error) => {
+                if pause_ms == RETRY_MS {
+                    tracing::warn!(
+                        group = &*key.group,
+                        partition = key.partition.partition,
+                        error,
+                        "cannot write dead letters: their records stay unfinished until it succeeds"
+                    );
+                }
+                env.sleep_until(env.now().plus_ms(pause_ms)).await;
+                hosted.persistence.confirm();
+                settle(&broker, &hosted);
+                pause_ms = (2 * pause_ms).min(DEAD_LETTER_RETRY_MS_MAX);
+            }
+        }
+    }
+    hosted.persistence.is_writing_dead_letters.set(false);
+}

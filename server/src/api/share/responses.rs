@@ -1,0 +1,49 @@
+//! What the responses to ShareFetch and ShareAcknowledge have in common.
+
+use millrace_engine::io::Env;
+use millrace_engine::types::{TopicId, TopicPartition};
+
+use crate::api::fetch::current_leader;
+use crate::api::{Broker, RequestContext};
+use crate::fetch_sessions::TopicKey;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch::FetchResponseNodeEndpoint;
+use crate::protocol::messages::share_fetch::ShareFetchResponseCurrentLeader;
+
+/// Groups sorted partitions by their topic.
+pub(in crate::api) fn by_topic<P>(
+    partitions: impl IntoIterator<Item = (TopicPartition, P)>,
+) -> impl Iterator<Item = (TopicId, Vec<P>)> {
+    let mut topics: Vec<(TopicId, Vec<P>)> = Vec::new();
+    for (id, partition) in partitions {
+        match topics.last_mut() {
+            Some((topic_id, partitions)) if *topic_id == id.topic_id => partitions.push(partition),
+            _ => topics.push((id.topic_id, vec![partition])),
+        }
+    }
+    topics.into_iter()
+}
+
+/// The leader to name after this error. Its address is added to `endpoints`.
+pub(in crate::api) fn leader_after<E: Env>(
+    broker: &Broker<E>,
+    context: &RequestContext,
+    id: TopicPartition,
+    error_code: i16,
+    endpoints: &mut Vec<FetchResponseNodeEndpoint>,
+) -> Option<ShareFetchResponseCurrentLeader> {
+    let leader = current_leader(
+        broker,
+        context,
+        (&TopicKey::Id(id.topic_id), id.partition),
+        error_code,
+        endpoints,
+    );
+    // Clients would take the default of this field for broker 0.
+    let leader = leader
+        .or_else(|| (error_code == ErrorCode::NotLeaderOrFollower.code()).then(Default::default))?;
+    Some(ShareFetchResponseCurrentLeader {
+        leader_id: leader.leader_id,
+        leader_epoch: leader.leader_epoch,
+    })
+}

@@ -1,0 +1,227 @@
+//! Share sessions. A member may use several connections, so the shard of its session follows from its id.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use millrace_engine::codec::Str;
+use millrace_engine::group::partition_for;
+use millrace_engine::io::Env;
+use millrace_engine::share::partition::Holder;
+use millrace_engine::types::{ShardId, TopicPartition};
+
+use super::hosted;
+use crate::api::api_error::ApiError;
+use crate::api::authorization::{Operation, Resource};
+use crate::api::epoch_groups::{SHARE, check_rules, is_share_member_id};
+use crate::api::other_shards::{on_shard, tell_shard};
+use crate::api::{Broker, Peer, RequestContext};
+use crate::protocol::ErrorCode;
+
+pub(in crate::api) const OPENING_EPOCH: i32 = 0;
+pub(in crate::api) const CLOSING_EPOCH: i32 = -1;
+/// How many partitions of a session may be missing from this broker's metadata.
+const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::api) struct SessionKey {
+    member_id: Arc<str>,
+    group: Arc<str>,
+}
+
+/// The member of a session.
+#[derive(Debug)]
+pub(in crate::api) struct Member {
+    key: SessionKey,
+    pub(super) holder: Holder,
+    /// Set before its records are released, so that a fetch which is still running acquires no more.
+    is_gone: AtomicBool,
+}
+
+impl Member {
+    pub fn group(&self) -> &Arc<str> {
+        &self.key.group
+    }
+
+    pub(super) fn is_gone(&self) -> bool {
+        self.is_gone.load(Ordering::SeqCst)
+    }
+}
+
+struct Session {
+    member: Arc<Member>,
+    /// The connection that has opened it.
+    connection: u64,
+    next_epoch: i32,
+    partitions: Arc<BTreeSet<TopicPartition>>,
+}
+
+/// The sessions of one shard.
+#[derive(Default)]
+pub(super) struct Sessions(RefCell<BTreeMap<SessionKey, Session>>);
+
+/// What a request changes in its session.
+#[derive(Debug, Default)]
+pub(in crate::api) struct SessionChange {
+    pub epoch: i32,
+    pub named: Vec<TopicPartition>,
+    pub forgotten: Vec<TopicPartition>,
+}
+
+/// The session of a request.
+pub(in crate::api) struct SessionView {
+    pub member: Arc<Member>,
+    pub partitions: Arc<BTreeSet<TopicPartition>>,
+    /// Those that the request has added.
+    pub added: BTreeSet<TopicPartition>,
+}
+
+impl SessionKey {
+    /// Checks that the client may use this session.
+    pub fn checked<E: Env>(
+        broker: &Broker<E>,
+        context: &RequestContext,
+        group: Option<&Str>,
+        member_id: Option<&Str>,
+    ) -> Result<Self, ApiError> {
+        SHARE.check_enabled(broker)?;
+        check_rules([(
+            group.is_none_or(|id| i16::try_from(id.len()).is_err()),
+            "The group id is invalid.",
+        )])?;
+        let (group, member_id) = (group.map_or("", Str::as_str), member_id.map_or("", Str::as_str));
+        broker.authorize(context, Operation::Read, Resource::Group(group))?;
+        check_rules([(
+            !is_share_member_id(member_id),
+            "The member id must have 1 to 36 characters.",
+        )])?;
+        Ok(Self { member_id: member_id.into(), group: group.into() })
+    }
+
+    fn shard<E: Env>(&self, broker: &Broker<E>) -> ShardId {
+        ShardId::try_from(partition_for(&self.member_id, broker.client.shards().into()))
+            .unwrap_or(0)
+    }
+}
+
+/// Opens or continues a session. With [`CLOSING_EPOCH`], it stays open until [`close`].
+pub(in crate::api) async fn advance<E: Env>(
+    broker: &Rc<Broker<E>>,
+    context: &RequestContext,
+    key: SessionKey,
+    change: SessionChange,
+) -> Result<SessionView, ApiError> {
+    let connection = (change.epoch == OPENING_EPOCH).then(|| {
+        let env = broker.client.env();
+        *context.peer.share_connection.get_or_init(|| env.random())
+    });
+    on_shard(broker, key.shard(broker), move |broker| {
+        let opened = connection.map_or(Ok(()), |connection| open(&broker, &key, connection));
+        ready(opened.and_then(|()| apply(&broker, &key, change)))
+    })
+    .await
+}
+
+/// As in Kafka, a member that replaces its session keeps its records.
+fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result<(), ApiError> {
+    let mut sessions = broker.share.sessions.0.borrow_mut();
+    let holder = if let Some(Session { member, .. }) = sessions.get(key) {
+        member.is_gone.store(true, Ordering::SeqCst);
+        member.holder
+    } else {
+        let one_more =
+            |count| (count < broker.config.share.delivery.sessions_max).then_some(count + 1);
+        let counted = broker.client.signals().share_sessions.fetch_update(
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+            one_more,
+        );
+        counted.map_err(|_| ErrorCode::ShareSessionLimitReached)?;
+        Holder(broker.client.env().random())
+    };
+    let member = Arc::new(Member { key: key.clone(), holder, is_gone: AtomicBool::new(false) });
+    sessions.insert(
+        key.clone(),
+        Session { member, connection, next_epoch: OPENING_EPOCH, partitions: Arc::default() },
+    );
+    Ok(())
+}
+
+fn apply<E: Env>(
+    broker: &Broker<E>,
+    key: &SessionKey,
+    change: SessionChange,
+) -> Result<SessionView, ApiError> {
+    let mut sessions = broker.share.sessions.0.borrow_mut();
+    let session = sessions.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
+    let member = Arc::clone(&session.member);
+    if change.epoch == CLOSING_EPOCH {
+        return Ok(SessionView { member, partitions: Arc::default(), added: BTreeSet::new() });
+    }
+    if change.epoch != session.next_epoch {
+        return Err(ErrorCode::InvalidShareSessionEpoch.into());
+    }
+    let added: BTreeSet<_> =
+        change.named.into_iter().filter(|id| !session.partitions.contains(id)).collect();
+    if !added.is_empty() || !change.forgotten.is_empty() {
+        let mut partitions = &*session.partitions | &added;
+        for id in &change.forgotten {
+            partitions.remove(id);
+        }
+        let image = broker.image();
+        let is_unknown = |id: &&TopicPartition| {
+            image
+                .topics
+                .by_id(id.topic_id)
+                .and_then(|topic| topic.partition(id.partition))
+                .is_none()
+        };
+        let is_excessive = added.iter().any(|id| is_unknown(&id))
+            && partitions.iter().filter(is_unknown).count() > UNKNOWN_PARTITIONS_MAX;
+        check_rules([(is_excessive, "The session names too many partitions that do not exist.")])?;
+        session.partitions = Arc::new(partitions);
+    }
+    session.next_epoch = change.epoch.checked_add(1).unwrap_or(1);
+    Ok(SessionView { member, partitions: Arc::clone(&session.partitions), added })
+}
+
+/// Ends a session, unless it has been replaced, and releases its records.
+pub(in crate::api) fn close<E: Env>(broker: &Rc<Broker<E>>, member: Arc<Member>) {
+    tell_shard(broker, member.key.shard(broker), move |broker| {
+        remove_where(broker, &|session| Arc::ptr_eq(&session.member, &member));
+    });
+}
+
+impl<E: Env> Broker<E> {
+    /// Ends the share sessions that a connection has opened.
+    pub(crate) fn close_share_sessions(self: &Rc<Self>, peer: &Peer) {
+        let Some(&connection) = peer.share_connection.get() else { return };
+        for shard in 0..self.client.shards() {
+            tell_shard(self, shard, move |broker| {
+                remove_where(broker, &|session| session.connection == connection)
+            });
+        }
+    }
+}
+
+fn remove_where<E: Env>(broker: &Rc<Broker<E>>, is_ended: &dyn Fn(&Session) -> bool) {
+    let ended: Vec<_> = broker
+        .share
+        .sessions
+        .0
+        .borrow_mut()
+        .extract_if(.., |_, session| is_ended(session))
+        .collect();
+    for (SessionKey { group, .. }, Session { member, .. }) in ended {
+        broker.client.signals().share_sessions.fetch_sub(1, Ordering::Relaxed);
+        member.is_gone.store(true, Ordering::SeqCst);
+        // It may hold records of partitions that it has forgotten.
+        for shard in 0..broker.client.shards() {
+            let (group, holder) = (Arc::clone(&group), member.holder);
+            tell_shard(broker, shard, move |broker| hosted::release(broker, &group, holder));
+        }
+    }
+}

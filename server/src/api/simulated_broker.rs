@@ -54,8 +54,10 @@ impl Client {
         let frame = request_frame(request, version, 7, Some("test")).unwrap().into_bytes();
         let frame = frame.slice(SIZE_BYTES..);
         let response = dispatch(&self.broker, &self.peer, frame, Nanos(0)).unwrap();
-        let (Outcome::Response(frame) | Outcome::Produced(frame, _) | Outcome::Fetched(frame, ..) | Outcome::Acquired(frame, _)) =
-            response.await
+        let (Outcome::Response(frame)
+        | Outcome::Produced(frame, _)
+        | Outcome::Fetched(frame, ..)
+        | Outcome::Acquired(frame, _)) = response.await
         else {
             panic!("there is no response to {request:?}")
         };

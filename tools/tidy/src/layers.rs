@@ -47,7 +47,7 @@ pub const ENGINE: &[Layer] = &[
     layer("limits", &[], &[]),
     layer("memory", &["limits"], &[]),
     layer("topic_config", &["record"], &[]),
-    layer("coordinator", &["limits", "record", "types"], &[]),
+    layer("coordinator", &["codec", "limits", "record", "types"], &[]),
     layer("log", &["limits", "memory", "record", "text", "types"], &[]),
     layer("wal", &["limits", "memory", "record", "types"], &[]),
     layer("compaction", &["limits", "log", "record", "types"], &[]),
@@ -170,6 +170,7 @@ pub const ENGINE: &[Layer] = &[
         "boot",
         &[
             "driver",
+            "share",
             "group",
             "io",
             "storage",
@@ -228,7 +229,17 @@ pub const SERVER: &[Layer] = &[
     layer(
         "config",
         &["deprecated", "limits", "sasl", "user_file", "tls"],
-        &["boot", "group", "limits", "metadata", "text", "topic_config", "transaction", "types"],
+        &[
+            "boot",
+            "group",
+            "limits",
+            "metadata",
+            "share",
+            "text",
+            "topic_config",
+            "transaction",
+            "types",
+        ],
     ),
     // Speaks Kafka's protocol to other nodes.
     layer(
@@ -430,6 +441,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "inject_fault",
             "record",
             "shard",
+            "share",
             "text",
             "topic_config",
             "transaction",
@@ -464,6 +476,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "partition",
             "record",
             "shard",
+            "share",
             "topic_config",
             "transaction",
             "types",

@@ -18,7 +18,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use crate::protocol::messages::{ProduceRequest, ProduceResponse};
 
-/// Without this setting, whoever may configure a group could write to any topic.
+/// Without this setting, a user that may configure a group could write to any topic.
 const OPT_IN: &str = "errors.deadletterqueue.group.enable";
 /// How long the leader waits for its followers.
 const COMMIT_TIMEOUT_MS: u16 = 15_000;

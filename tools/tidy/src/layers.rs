@@ -247,19 +247,7 @@ pub const SERVER: &[Layer] = &[
         &["config", "event", "limits", "protocol", "repeated_warnings", "sasl", "tls_stream"],
         // `boot` for the hook that lets the broker join the cluster.
         // `record` and `topic_config` only for tests, which start a follower.
-        // `group` for the types of groups that keep a broker from joining.
-        &[
-            "boot",
-            "codec",
-            "group",
-            "io",
-            "metadata",
-            "record",
-            "rpc",
-            "shard",
-            "topic_config",
-            "types",
-        ],
+        &["boot", "codec", "io", "metadata", "record", "rpc", "shard", "topic_config", "types"],
     ),
     // The controller of a quorum, between its crate and the request handlers.
     layer(

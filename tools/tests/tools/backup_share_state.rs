@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::coordinator::{CoordinatorRecord, to_batch};
 use millrace_engine::log::file_names::FileKind;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
@@ -51,6 +52,7 @@ impl<F: FnOnce(), G: FnOnce()> std::io::Write for Then<F, G> {
 fn copied_segments(during: &str, change: impl FnOnce(&Path)) -> [Vec<i64>; 3] {
     let (data, room) = (TestLogDir::new(), TestLogDir::new());
     data.remove_clean_shutdown_marker();
+    fs::create_dir(data.path.join(METADATA_DIR)).unwrap();
     for (id, log) in (900..).zip([RECORDS, GROUPS, STATE]) {
         fs::create_dir(data.path.join(log)).unwrap();
         let metadata = PartitionMetadata::new(Uuid(id), 0).to_text();

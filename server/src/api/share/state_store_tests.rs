@@ -118,6 +118,7 @@ fn writes_to_another_broker_share_requests_by_group_and_are_retried_for_a_while(
         let topics = &[(SHARE_GROUP_STATE, LEADER), ("jobs", LEADER)];
         let (shard, config) = start_broker(&env, address.await.port, topics, "").await;
         let client = Client::new(Broker::new(shard, config, "cluster", Counters::new(0)));
+        client.sleep_ms(1_000).await;
         // These groups have the same connection.
         let keys = [("a", 0), ("i", 1), ("a", 2)].map(|(group, index)| key(&client, group, index));
         let send = |key| write(&client.broker, key, update(0, 0));

@@ -11,7 +11,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::cluster;
-use super::cluster::coverage::{COMPLETE_CLUSTERS_MIN, Coverage};
+use super::cluster::coverage::{Counted, Coverage};
 use super::incarnation::RunStats;
 use super::io_faults::{self, IoFaultPoint};
 use super::ledger;
@@ -68,6 +68,10 @@ pub struct Args {
     /// the command also fails if a kind of failure never happens.
     #[arg(long, conflicts_with_all = ["runs", "power_cuts", "io_faults", "io_fault"])]
     clusters: Option<u64>,
+    /// Let a share group work in these clusters. With 6 or more, the command also fails if a part
+    /// of its workload never happens.
+    #[arg(long, requires = "clusters")]
+    share_groups: bool,
     /// Disable these parts of the workload.
     #[arg(long, value_delimiter = ',')]
     without: Vec<Feature>,
@@ -188,7 +192,11 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
             )?;
         }
         (None, None, None) if let Some(clusters) = args.clusters => {
-            run_clusters(args, clusters, &mut totals, out)?;
+            if args.share_groups {
+                run_clusters(args, &cluster::share::RUNS, clusters, &mut totals, out)?;
+            } else {
+                run_clusters(args, &cluster::RUNS, clusters, &mut totals, out)?;
+            }
         }
         (None, None, None) => run_crash_tests(args, &mut totals, out)?,
     }
@@ -269,32 +277,33 @@ fn run_crash_tests(args: &Args, totals: &mut Totals, out: &mut dyn Write) -> io:
 }
 
 /// Runs simulations of whole clusters.
-fn run_clusters(
+fn run_clusters<K: Counted>(
     args: &Args,
+    runs: &cluster::Runs<K>,
     clusters: u64,
     totals: &mut Totals,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let first = args.first_seed()?;
     let seeds = first..first.saturating_add(clusters);
-    let mut all = Coverage::default();
+    let mut all = Coverage::<K>::default();
     run_parallel(
         args.threads(),
         seeds,
-        |seed| (seed, cluster::run_and_count(seed, args.verbose)),
+        |seed| (seed, (runs.run)(seed, args.verbose)),
         |(seed, (outcome, coverage))| {
             all.add(&coverage);
             totals.add(&outcome);
             print_run_summary(seed, &outcome, out)?;
-            print_failure(&outcome, &cluster::replay_arguments(seed), out)?;
+            print_failure(&outcome, &(runs.replay_arguments)(seed), out)?;
             Ok::<_, io::Error>(true)
         },
     )?;
-    writeln!(out, "failures: {all}")?;
+    writeln!(out, "{}: {all}", K::PLURAL)?;
     let missing = all.missing();
-    if clusters >= COMPLETE_CLUSTERS_MIN && !missing.is_empty() {
+    if clusters >= K::CLUSTERS_MIN && !missing.is_empty() {
         totals.failed_runs += 1;
-        writeln!(out, "FAILED: these kinds of failures never happened: {missing:?}")?;
+        writeln!(out, "FAILED: these kinds of {} never happened: {missing:?}", K::PLURAL)?;
     }
     Ok(())
 }

@@ -29,6 +29,8 @@ enum Detector {
     Clusters(Scenario),
     /// The same, with the seeds of this scenario of the controllers.
     Controllers(QuorumScenario),
+    /// Clusters with a share group.
+    ShareGroups,
 }
 
 /// Maximum number of runs per detector. There is no time limit, so that the result is the same on a busy machine.
@@ -105,6 +107,9 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::ServeBeforeApplying
         | InjectedFault::SkipMetadataRecord => &[Detector::Controllers(QuorumScenario::SlowVoters)],
         InjectedFault::VoteWithEmptyDisk => &[Detector::Controllers(QuorumScenario::EmptyVoter)],
+        InjectedFault::AnswerAcknowledgementEarly
+        | InjectedFault::AcquireHeldRecords
+        | InjectedFault::SkipUnstoredRecords => &[Detector::ShareGroups],
     }
 }
 
@@ -247,11 +252,12 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
             detect_with_run("crashes", config)
         }
         Detector::Clusters(scenario) => {
-            detect_with_cluster(scenario as u64 + (seed - 1) * SCENARIOS)
+            detect_with_cluster(&cluster::RUNS, scenario as u64 + (seed - 1) * SCENARIOS)
         }
         Detector::Controllers(scenario) => {
-            detect_with_cluster(scenario as u64 + (seed - 1) * QUORUM_SCENARIOS)
+            detect_with_cluster(&cluster::RUNS, scenario as u64 + (seed - 1) * QUORUM_SCENARIOS)
         }
+        Detector::ShareGroups => detect_with_cluster(&cluster::share::RUNS, seed),
         Detector::IoFaults => {
             let points = io_faults::io_fault_points(seed).into_iter().step_by(IO_FAULT_INTERVAL);
             points.into_iter().find_map(|point| {
@@ -262,9 +268,9 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
     }
 }
 
-fn detect_with_cluster(seed: u64) -> Option<FailedRun> {
-    let run = || cluster::run(seed, false);
-    detect("clusters", run, |_| (cluster::replay_arguments(seed), run()))
+fn detect_with_cluster<K>(runs: &cluster::Runs<K>, seed: u64) -> Option<FailedRun> {
+    let run = || (runs.run)(seed, false).0;
+    detect("clusters", run, |_| ((runs.replay_arguments)(seed), run()))
 }
 
 fn detect_with_run(detected_by: &'static str, config: RunConfig) -> Option<FailedRun> {

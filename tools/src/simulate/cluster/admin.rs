@@ -54,6 +54,13 @@ pub fn commit_request(group: &str, id: TopicPartition, offset: Offset) -> Offset
     OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }
 }
 
+/// A request that deletes the records before `offset`.
+pub fn deletion_request(topic: &str, id: TopicPartition, offset: Offset) -> DeleteRecordsRequest {
+    let partitions = vec![DeleteRecordsRequestPartition { partition_index: id.partition, offset }];
+    let topics = vec![DeleteRecordsRequestTopic { name: topic.into(), partitions }];
+    DeleteRecordsRequest { topics, timeout_ms: 1_000 }
+}
+
 impl Clients {
     /// Commits increasing offsets of one group, and checks that they never go back.
     pub async fn commit_offsets(self: Rc<Self>, number: i32, offsets: TopicId, target: Target) {
@@ -164,11 +171,8 @@ impl Clients {
         let leader = self.find_leader(route, target.id).await?;
         let name = self.context.model.borrow().topic(target.key.topic).name.clone();
         self.context.model.borrow_mut().record_log_start_request(target.key, offset);
-        let partitions =
-            vec![DeleteRecordsRequestPartition { partition_index: target.id.partition, offset }];
-        let topics = vec![DeleteRecordsRequestTopic { name: name.as_str().into(), partitions }];
         let response =
-            self.call(route, leader, &DeleteRecordsRequest { topics, timeout_ms: 1_000 }).await?;
+            self.call(route, leader, &deletion_request(&name, target.id, offset)).await?;
         (response.topics[0].partitions[0].error_code == 0).then_some(())
     }
 }

@@ -36,7 +36,7 @@ const RETRIABLE: [ErrorCode; 6] = [
     ErrorCode::RequestTimedOut,
 ];
 /// Values of `acks`.
-const ALL_REPLICAS: i16 = -1;
+pub const ALL_REPLICAS: i16 = -1;
 const LEADER_ONLY: i16 = 1;
 const RETRY_MS: u64 = 10;
 const BATCH_BYTES_MAX: u64 = 6_000;
@@ -239,7 +239,7 @@ impl Clients {
     }
 
     /// Returns the offset of the batch, or `None` if there is no response.
-    async fn append(
+    pub async fn append(
         &self,
         route: &mut Route,
         id: TopicPartition,

@@ -3,8 +3,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// From this number of clusters on, every kind of failure has to happen.
-pub const COMPLETE_CLUSTERS_MIN: u64 = 24;
+/// Kinds of events that are counted.
+pub trait Counted: Copy + Ord + fmt::Debug + Send {
+    /// What they are called.
+    const PLURAL: &str;
+    /// From this number of clusters on, every kind has to happen.
+    const CLUSTERS_MIN: u64;
+
+    fn all() -> impl Iterator<Item = Self>;
+}
 
 macro_rules! failure_kinds {
     ($($(#[$doc:meta])* $kind:ident = $weight:literal,)*) => {
@@ -116,16 +123,31 @@ failure_kinds! {
     Zombie = 0,
 }
 
-/// How often each kind of failure has happened.
-#[derive(Debug, Clone, Default)]
-pub struct Coverage(BTreeMap<FailureKind, u64>);
+impl Counted for FailureKind {
+    const PLURAL: &str = "failures";
+    const CLUSTERS_MIN: u64 = 24;
 
-impl Coverage {
-    pub fn count(&mut self, kind: FailureKind) {
+    fn all() -> impl Iterator<Item = Self> {
+        Self::WEIGHTS.iter().map(|(kind, _)| *kind)
+    }
+}
+
+/// How often each kind has happened.
+#[derive(Debug, Clone)]
+pub struct Coverage<K = FailureKind>(BTreeMap<K, u64>);
+
+impl<K> Default for Coverage<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Counted> Coverage<K> {
+    pub fn count(&mut self, kind: K) {
         *self.0.entry(kind).or_default() += 1;
     }
 
-    pub fn of(&self, kind: FailureKind) -> u64 {
+    pub fn of(&self, kind: K) -> u64 {
         self.0.get(&kind).copied().unwrap_or_default()
     }
 
@@ -134,13 +156,12 @@ impl Coverage {
     }
 
     /// The kinds that have never happened.
-    pub fn missing(&self) -> Vec<FailureKind> {
-        let kinds = FailureKind::WEIGHTS.iter().map(|(kind, _)| *kind);
-        kinds.filter(|kind| self.of(*kind) == 0).collect()
+    pub fn missing(&self) -> Vec<K> {
+        K::all().filter(|kind| self.of(*kind) == 0).collect()
     }
 }
 
-impl fmt::Display for Coverage {
+impl<K: Counted> fmt::Display for Coverage<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts: Vec<_> =
             self.0.iter().map(|(kind, count)| format!("{count} {kind:?}")).collect();

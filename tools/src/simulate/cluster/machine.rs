@@ -32,6 +32,7 @@ use super::network::{PORT, address};
 use super::quorum::history::History;
 use super::quorum::process::{ControllerProcess, small_snapshots};
 use super::quorum::relay::Relay;
+use super::share;
 
 /// One in this many machines has two log directories.
 const TWO_LOG_DIRS_INTERVAL: u64 = 3;
@@ -90,6 +91,10 @@ pub struct Machine {
     is_disk_full: Cell<bool>,
     /// Until when the machine stands still.
     pub suspended_until: Cell<Nanos>,
+    /// How many moves between its log directories have begun.
+    pub moves: Cell<u64>,
+    /// Whether its node gets the settings of [`share`].
+    pub has_share_groups: Cell<bool>,
 }
 
 impl Machine {
@@ -118,13 +123,15 @@ impl Machine {
             has_disk_fault: Cell::default(),
             is_disk_full: Cell::default(),
             suspended_until: Cell::default(),
+            moves: Cell::default(),
+            has_share_groups: Cell::default(),
         };
         machine.create_wal_dirs();
         machine.clock_start.set(machine.sim.now().0);
         machine
     }
 
-    fn local_time(&self, time: Nanos) -> Nanos {
+    pub fn local_time(&self, time: Nanos) -> Nanos {
         Nanos(self.clock_start.get() + time.0)
     }
 
@@ -175,8 +182,8 @@ impl Machine {
     fn start_broker(&self, config: Arc<BrokerConfig>, cluster_id: Option<String>, rng: &Rng) {
         let addresses = vec![("PLAINTEXT".to_owned(), SocketAddr::new(address(self.id), PORT))];
         let (server, _) = ServerTemplate::new(config, addresses, u32::MAX);
-        let settings =
-            shrink_settings(EngineSettings { cluster_id, ..server.engine_settings() }, rng);
+        let settings = EngineSettings { cluster_id, ..server.engine_settings() };
+        let settings = shrink_settings(settings, self.has_share_groups.get(), rng);
         let (shutdown, request) = ControlledShutdown::new();
         let member = server.cluster_member(settings.endpoints.clone(), request);
         let shards = Rc::<RefCell<Vec<SimClient>>>::default();
@@ -209,6 +216,7 @@ impl Machine {
         let fetch_bytes = 1 + rng.log_uniform(30_000);
         // Without a free slot, followers fetch without a session.
         let sessions = if rng.chance_percent(15) { 0 } else { 1_000 };
+        let share = if self.has_share_groups.get() { share::PROPERTIES } else { "" };
         format!(
             "log.dirs={log_dirs}
              millrace.wal.dirs={wal_dirs}
@@ -231,7 +239,8 @@ impl Machine {
              group.consumer.min.session.timeout.ms=900
              group.consumer.session.timeout.ms=900
              group.consumer.assignment.interval.ms=100
-             offsets.commit.timeout.ms=300"
+             offsets.commit.timeout.ms=300
+             {share}"
         )
     }
 
@@ -368,6 +377,7 @@ impl Machine {
         let Some(client) = self.client() else { return };
         let log_dir = usize::try_from(rng.below(self.log_dirs.len() as u64)).unwrap_or_default();
         let path = Arc::from(Path::new(self.log_dirs[log_dir]));
+        self.moves.update(|moves| moves + u64::from(self.log_dirs.len() > 1));
         client.env().clone().spawn(async move {
             let call = MovePartition { partition, log_dir, path };
             // It is refused if the broker has no replica, or is being stopped.
@@ -450,15 +460,19 @@ impl Machine {
 }
 
 /// Sets sizes that are smaller than a configuration can have, so that a run reaches them with little data.
-fn shrink_settings(settings: EngineSettings, rng: &Rng) -> EngineSettings {
+fn shrink_settings(settings: EngineSettings, has_share_groups: bool, rng: &Rng) -> EngineSettings {
     let topic_defaults =
         TopicConfig { segment_bytes: 60_000, retention_ms: -1, ..TopicConfig::default() };
+    let mut broker_config = FixedBrokerConfig::new(topic_defaults);
+    if has_share_groups {
+        broker_config.0.cleaner.backoff_ms = share::CLEANER_BACKOFF_MS;
+    }
     EngineSettings {
         memory_bytes: if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 },
         read_cache_bytes: crate::simulate::broker::READ_CACHE_BYTES,
         wal_bytes: rng.between(2, 5) * WAL_FILE_BYTES,
         metadata_snapshots: small_snapshots(rng),
-        broker_config: Arc::new(FixedBrokerConfig::new(topic_defaults)),
+        broker_config: Arc::new(broker_config),
         ..settings
     }
 }

@@ -7,6 +7,7 @@
 //! * [`clients`], [`admin`]: clients, which compare everything with the expected state in [`super::model`]; [`replicas`]: compares the
 //!   replicas at the end.
 //! * [`transactions`]: transactional clients, whose history is checked at the end; [`members`]: a consumer group.
+//! * [`share`]: runs with a share group in the place of these clients.
 
 mod admin;
 mod clients;
@@ -19,6 +20,7 @@ mod network;
 pub mod quorum;
 mod replicas;
 pub mod scenarios;
+pub mod share;
 mod transactions;
 
 use std::cell::{Cell, RefCell};
@@ -90,17 +92,30 @@ pub struct Cluster {
     stats: RefCell<RunStats>,
 }
 
+/// A kind of simulated clusters.
+pub struct Runs<K> {
+    /// Runs a seed, verbosely or not.
+    pub run: fn(u64, bool) -> (Outcome, Coverage<K>),
+    pub replay_arguments: fn(u64) -> String,
+}
+
+pub const RUNS: Runs<FailureKind> = Runs { run: run_and_count, replay_arguments };
+
 /// Runs a cluster until it has recovered from all failures.
 pub fn run(seed: u64, is_verbose: bool) -> Outcome {
     run_and_count(seed, is_verbose).0
 }
 
 /// The same. Also returns which failures have happened.
-pub fn run_and_count(seed: u64, is_verbose: bool) -> (Outcome, Coverage) {
+fn run_and_count(seed: u64, is_verbose: bool) -> (Outcome, Coverage) {
+    simulate(seed, is_verbose, |cluster| cluster.run(seed))
+}
+
+fn simulate(seed: u64, is_verbose: bool, run: impl FnOnce(&Cluster)) -> (Outcome, Coverage) {
     let context = SimContext::new(seed, is_verbose, Workload::default(), None);
     let cluster = Cluster::new(seed, Rc::clone(&context));
     let outcome = run_catching_panics(&cluster.outside.sim, &context, |stats| {
-        cluster.run(seed);
+        run(&cluster);
         *stats = *cluster.stats.borrow();
     });
     let hashes = cluster.machines.iter().map(|machine| machine.sim.trace_hash());
@@ -216,12 +231,10 @@ impl Cluster {
     }
 
     fn run(&self, seed: u64) {
-        self.repair();
-        if !self.run_until(RECOVERY_MS_MAX, || !self.has_lagging_replica()) {
-            return self.context.fail("the brokers do not start");
+        if self.start(seed).is_none() {
+            return;
         }
         let clients = &self.clients;
-        self.choose_eligible_leaders(seed);
         let (targets, offsets) = self.create_topics();
         self.targets.replace(targets.clone());
         let transactions = self.start_transactions(offsets);
@@ -232,12 +245,39 @@ impl Cluster {
         self.repair();
         self.run_quorum_scenario(seed);
         self.repair();
+        if self.fail_randomly(0).is_some() {
+            self.check_voters();
+            self.check_metadata(&changes.borrow());
+            self.check_replicas(&targets, &positions);
+            self.check_members(&members, targets.len());
+            self.check_transactions(&transactions);
+        }
+        if self.context.failure().is_none() && seed % SCENARIOS == Scenario::Isolation as u64 {
+            self.check_missed_deletion(targets[0]);
+        }
+    }
+
+    /// Starts all nodes. Returns `None` if the run has failed.
+    fn start(&self, seed: u64) -> Option<()> {
+        self.repair();
+        if !self.run_until(RECOVERY_MS_MAX, || !self.has_lagging_replica()) {
+            self.context.fail("the brokers do not start");
+            return None;
+        }
+        self.choose_eligible_leaders(seed);
+        Some(())
+    }
+
+    /// Lets machines and links fail, and waits until the cluster has recovered and the producers have stopped. Returns `None` if the run
+    /// has failed.
+    fn fail_randomly(&self, extra_pause_ms: u64) -> Option<()> {
+        let clients = &self.clients;
         // Random failures would hardly let a cluster work that has not recovered from the scenarios.
         self.step_when(|| {
             self.active_controller().is_some()
                 && self.brokers().iter().all(|it| it.client().is_some())
         });
-        clients.extra_pause_ms.set(0);
+        clients.extra_pause_ms.set(extra_pause_ms);
         self.failures.replace(Some(Failures::new(self.now())));
         self.wait(FAILURES_MS);
         self.failures.replace(None);
@@ -254,16 +294,7 @@ impl Cluster {
                 "the cluster does not recover: {producers} producers wait, {lagging}"
             ));
         }
-        if self.context.failure().is_none() {
-            self.check_voters();
-            self.check_metadata(&changes.borrow());
-            self.check_replicas(&targets, &positions);
-            self.check_members(&members, targets.len());
-            self.check_transactions(&transactions);
-        }
-        if self.context.failure().is_none() && seed % SCENARIOS == Scenario::Isolation as u64 {
-            self.check_missed_deletion(targets[0]);
-        }
+        self.context.failure().is_none().then_some(())
     }
 
     /// Ends all failures, and starts the nodes that do not run.

@@ -58,13 +58,23 @@ impl Cluster {
     /// Checks that all replicas are equal and have every acknowledged record, and that consumers have read everything.
     pub fn check_replicas(&self, targets: &[Target], positions: &[Rc<Cell<Offset>>]) {
         for (target, position) in targets.iter().zip(positions) {
-            let end = self.now().plus_ms(SETTLE_MS_MAX);
-            while let Err(difference) = self.compare_replicas(*target, position.get()) {
-                if self.now() >= end || self.context.failure().is_some() {
-                    return self.context.fail(difference);
-                }
-                self.wait(CHECK_INTERVAL_MS);
+            if let Err(difference) =
+                self.when_settled(|| self.compare_replicas(*target, position.get()))
+            {
+                return self.context.fail(difference);
             }
+        }
+    }
+
+    /// Repeats an attempt that may fail while the last records are on their way.
+    pub fn when_settled<T>(&self, attempt: impl Fn() -> Result<T, String>) -> Result<T, String> {
+        let end = self.now().plus_ms(SETTLE_MS_MAX);
+        loop {
+            let result = attempt();
+            if result.is_ok() || self.now() >= end || self.context.failure().is_some() {
+                return result;
+            }
+            self.wait(CHECK_INTERVAL_MS);
         }
     }
 
@@ -98,7 +108,10 @@ impl Cluster {
         let replicas = image.map(|partition| partition.replicas).unwrap_or_default();
         let mut copies = Vec::new();
         for id in replicas {
-            copies.push((id, self.read_replica(id, target)?));
+            let copy = self.read_replica(id, target.id, |offset, records, part| {
+                check_records(&self.context, target, offset, records, part.high_watermark)
+            });
+            copies.push((id, copy?));
         }
         // A replica may have missed that records were deleted.
         let start = copies.iter().map(|(_, copy)| copy.start).max().unwrap_or_default();
@@ -130,14 +143,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Reads all records of a replica, which must be committed.
-    fn read_replica(&self, id: NodeId, target: Target) -> Result<Replica, String> {
+    /// Reads all records of a replica, which must be committed. `check` gets each part with its offset, and returns the next offset.
+    pub fn read_replica(
+        &self,
+        id: NodeId,
+        partition: TopicPartition,
+        check: impl Fn(Offset, &[u8], &ReadPart) -> Result<Offset, String>,
+    ) -> Result<Replica, String> {
         let missing = || format!("broker {id} does not serve clients");
         let machine = self.machine(id).ok_or_else(missing)?;
         let client = machine.client().ok_or_else(missing)?;
         let (mut replica, mut offset) = (Replica { start: 0, records: Vec::new() }, 0);
         loop {
-            let read = read(client.clone(), target.id, offset);
+            let read = read(client.clone(), partition, offset);
             let part = match machine.sim.run(read).map_err(|stalled| stalled.to_string())? {
                 Ok(part) => part,
                 Err(ReadError::OutOfRange { log_start_offset, .. })
@@ -146,7 +164,7 @@ impl Cluster {
                     (replica.start, offset) = (log_start_offset, log_start_offset);
                     continue;
                 }
-                Err(error) => return Err(format!("{target:?} on broker {id}: {error}")),
+                Err(error) => return Err(format!("{partition:?} on broker {id}: {error}")),
             };
             if part.records.is_empty() {
                 let (end, high_watermark) = (part.log_end_offset, part.high_watermark);
@@ -154,12 +172,12 @@ impl Cluster {
                     Ok(replica)
                 } else {
                     Err(format!(
-                        "{target:?} on broker {id} ends at {end}, but its high watermark is {high_watermark}"
+                        "{partition:?} on broker {id} ends at {end}, but its high watermark is {high_watermark}"
                     ))
                 };
             }
             let records = part.records.concat();
-            offset = check_records(&self.context, target, offset, &records, part.high_watermark)?;
+            offset = check(offset, &records, &part)?;
             replica.records.extend(records);
         }
     }
@@ -193,7 +211,7 @@ fn is_complete(partition: &PartitionImage) -> bool {
 }
 
 /// The committed records of a replica.
-struct Replica {
+pub struct Replica {
     start: Offset,
-    records: Vec<u8>,
+    pub records: Vec<u8>,
 }

@@ -58,7 +58,7 @@ impl Cluster {
     /// Disables eligible leader replicas, except in their own scenario and in every third run of the others.
     pub fn choose_eligible_leaders(&self, seed: u64) {
         if seed % SCENARIOS != Scenario::EligibleLeader as u64 && seed / SCENARIOS % 3 != 2 {
-            self.lower_feature(ELR_VERSION, 0);
+            self.set_feature(ELR_VERSION, 0);
         }
     }
 
@@ -110,6 +110,14 @@ impl Cluster {
         let mut followers = partition.replicas.clone();
         followers.retain(|replica| *replica != partition.leader);
         Some((partition.leader, self.machine(*self.context.rng.choose(&followers)?)?))
+    }
+
+    /// Asks the controllers to let one of its replicas lead a partition.
+    pub(super) fn prefer_leader(&self, id: TopicPartition, leader: NodeId) -> Option<()> {
+        let mut replicas = self.history.partition(id)?.replicas;
+        replicas.sort_by_key(|other| *other != leader);
+        self.move_partition(id, Some(replicas), true);
+        Some(())
     }
 
     /// Waits for the next step of a scenario. Returns `None` if it does not come, which ends the scenario.
@@ -285,9 +293,7 @@ impl Cluster {
             for (next, ms) in
                 [(slow.id, LOAD_MS / 10), (leader, LOAD_MS / 2), (slow.id, LOAD_MS * 2)]
             {
-                let mut replicas = self.history.partition(id)?.replicas;
-                replicas.sort_by_key(|other| *other != next);
-                self.move_partition(id, Some(replicas), true);
+                self.prefer_leader(id, next)?;
                 self.wait(ms);
             }
         }

@@ -33,9 +33,11 @@ use super::super::{Cluster, RECOVERY_MS_MAX};
 /// A list that each change extends by an entry of its own, so that no change hides the loss of another. Without a rate it has no effect.
 const SETTING: &str = "leader.replication.throttled.replicas";
 const SETTING_TOPIC: &str = "min-in-sync-1";
-/// The operation of IncrementalAlterConfigs that extends a list.
+/// The operations of IncrementalAlterConfigs that replace a value, and that extend a list.
+const SET: i8 = 0;
 const APPEND: i8 = 2;
-/// The type of an update that may lower the level of a feature.
+/// The types of updates that may raise and lower the level of a feature.
+const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 /// One in this many changes creates a topic, and deletes another one if there are more than [`TOPICS_KEPT`].
 const TOPIC_INTERVAL: u64 = 16;
@@ -76,7 +78,9 @@ impl Clients {
                 self.replace_topic(&mut route, number, &changes).await;
             }
             let (entry, is_ending) = (format!("{number}:0"), self.is_ending.get());
-            if self.change(&mut route, &append_request(&entry)).await.is_some() {
+            let request =
+                alter_request(ResourceKind::TOPIC, SETTING_TOPIC, APPEND, &[(SETTING, &entry)]);
+            if self.change(&mut route, &request).await.is_some() {
                 changes.borrow_mut().entries.insert(entry);
                 if is_ending {
                     break;
@@ -168,11 +172,16 @@ impl Cluster {
         response.map(|response| response.topics[0].topic_id).unwrap_or_default()
     }
 
-    pub fn lower_feature(&self, name: &str, max_version_level: i16) {
+    pub fn configure_group(&self, group: &str, configs: &[(&str, &str)]) {
+        self.change(alter_request(ResourceKind::GROUP, group, SET, configs));
+    }
+
+    pub fn set_feature(&self, name: &str, max_version_level: i16) {
+        let is_raised = max_version_level > self.history.image().features.level(name);
         let update = UpdateFeaturesRequestFeatureUpdate {
             feature: name.into(),
             max_version_level,
-            upgrade_type: SAFE_DOWNGRADE,
+            upgrade_type: if is_raised { UPGRADE } else { SAFE_DOWNGRADE },
             ..Default::default()
         };
         self.change(UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
@@ -221,16 +230,21 @@ impl Cluster {
     }
 }
 
-fn append_request(entry: &str) -> IncrementalAlterConfigsRequest {
-    let config = IncrementalAlterConfigsRequestConfig {
-        name: SETTING.into(),
-        config_operation: APPEND,
-        value: Some(entry.into()),
+fn alter_request(
+    kind: ResourceKind,
+    name: &str,
+    config_operation: i8,
+    configs: &[(&str, &str)],
+) -> IncrementalAlterConfigsRequest {
+    let config = |(name, value): &(&str, &str)| IncrementalAlterConfigsRequestConfig {
+        name: (*name).into(),
+        config_operation,
+        value: Some((*value).into()),
     };
     let resource = IncrementalAlterConfigsRequestResource {
-        resource_type: ResourceKind::TOPIC.0,
-        resource_name: SETTING_TOPIC.into(),
-        configs: vec![config],
+        resource_type: kind.0,
+        resource_name: name.into(),
+        configs: configs.iter().map(config).collect(),
     };
     IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false }
 }

@@ -29,7 +29,7 @@ use super::machine::Machine;
 use super::{COORDINATOR_LOG_CONFIGS, Cluster, PARTITIONS_PER_TOPIC, RECOVERY_MS_MAX};
 use transport::SimTransport;
 
-const INPUT: &str = "transactions";
+pub const INPUT: &str = "transactions";
 const OUTPUT: &str = "copies";
 /// Two write and poll, and one copies.
 const WORKERS: usize = 3;
@@ -70,7 +70,7 @@ impl Cluster {
             _ => (2, TransactionProtocol::V2),
         };
         self.context.trace(|| format!("transaction.version={level}, clients use {protocol:?}"));
-        self.lower_feature(TRANSACTION_VERSION, level);
+        self.set_feature(TRANSACTION_VERSION, level);
         self.create_topic(TRANSACTION_STATE, PARTITIONS_PER_TOPIC, &COORDINATOR_LOG_CONFIGS);
         let input = self.create_topic(INPUT, PARTITIONS_PER_TOPIC, &[("min.insync.replicas", "2")]);
         self.create_topic(OUTPUT, PARTITIONS_PER_TOPIC, &[]);

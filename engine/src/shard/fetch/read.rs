@@ -186,7 +186,8 @@ impl Shard {
                     && next_offset > read.item.offset
                     && next_offset < read.part.visible_end(read.isolation) =>
             {
-                read.item.offset = next_offset;
+                // The reader's last epoch may end in the gap, which is no divergence.
+                (read.item.offset, read.item.last_fetched_epoch) = (next_offset, -1);
                 return self.continue_read(place, read, effects);
             }
             Ok(DiskRecords { slices, next_offset, mut aborted }) => {

@@ -11,9 +11,10 @@
 
 use bytes::Bytes;
 
-use super::consumer::record::ConsumerRecord;
-use super::share::record::{self as share_record, ShareGroupRecord};
-use super::streams::record::{self as streams_record, StreamsRecord};
+use super::consumer::record::{Consumer, ConsumerRecord};
+use super::epochs::Format;
+use super::share::record::{Share, ShareGroupRecord};
+use super::streams::record::{Streams, StreamsRecord};
 use crate::codec::{DecodeError, EncodeError, Message, Reader, Str, Writer};
 use crate::coordinator::CoordinatorRecord;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, Uuid};
@@ -171,14 +172,11 @@ pub fn decode(key: Option<&Bytes>, value: Option<&Bytes>) -> Result<GroupRecord,
             decode_remaining(key_type, reader).map_err(GroupRecordError::Key)?;
         let value = value.map(decode_versioned::<GroupMetadataValue>).transpose()?;
         Ok(GroupRecord::Group { group_id: key.group.into(), value })
-    } else if let Some((group_id, record)) =
-        ConsumerRecord::decode(key_type, reader.clone(), value)?
-    {
+    } else if let Some((group_id, record)) = Consumer::decode(key_type, reader.clone(), value)? {
         Ok(GroupRecord::Consumer { group_id, record })
-    } else if let Some((group_id, record)) = share_record::decode(key_type, reader.clone(), value)?
-    {
+    } else if let Some((group_id, record)) = Share::decode(key_type, reader.clone(), value)? {
         Ok(GroupRecord::Share { group_id, record })
-    } else if let Some((group_id, record)) = streams_record::decode(key_type, reader, value)? {
+    } else if let Some((group_id, record)) = Streams::decode(key_type, reader, value)? {
         Ok(GroupRecord::Streams { group_id, record })
     } else {
         Ok(GroupRecord::Unknown(key_type))

@@ -10,11 +10,11 @@ use super::group::ClassicGroup;
 use super::member::Member;
 use crate::coordinator::CoordinatorRecord;
 use crate::group::assignor::Assignment;
-use crate::group::consumer::record::{ConsumerRecord, GroupEpoch};
+use crate::group::consumer::record::{Consumer, ConsumerRecord, GroupEpoch};
 use crate::group::consumer::{ClassicProfile, ConsumerGroup, CurrentAssignment, Profile};
 use crate::group::context::Context;
 use crate::group::embedded_protocol::{encode_assignment, read_assignment, read_subscription};
-use crate::group::epochs::TargetEpoch;
+use crate::group::epochs::{Format, TargetEpoch};
 use crate::group::record::group_record;
 use crate::group::subscription::CONSUMER_PROTOCOL;
 use crate::group::{GroupError, GroupState, MemberId};
@@ -44,7 +44,9 @@ impl ClassicGroup {
         for member in self.members.values() {
             let (profile, assignment) = self.translate(member, ctx)?;
             let record = ConsumerRecord::Member(member.id.clone(), Some(profile));
-            record.encode(&self.id, ctx.clock.wall_ms).ok().ok_or(GroupError::GroupTooLarge)?;
+            Consumer::encode(&record, &self.id, ctx.clock.wall_ms)
+                .ok()
+                .ok_or(GroupError::GroupTooLarge)?;
             group.write(record, ctx);
             targets.push((member.id.clone(), assignment));
         }

@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::member::Profile;
-use super::record::{Consumer, ConsumerExtra, ConsumerRecord, GroupEpoch, ResolvedPattern};
-use crate::codec::EncodeError;
-use crate::coordinator::CoordinatorRecord;
+use super::record::{Consumer, ConsumerExtra, GroupEpoch, ResolvedPattern};
 use crate::group::assignor::{Assignment, contains, partitions_of};
 use crate::group::call::OffsetCommitCall;
 use crate::group::context::Context;
 use crate::group::epochs::counts::{Counts, Step};
 use crate::group::epochs::{EpochGroup, Protocol};
 use crate::group::{GroupConfig, GroupError, MemberId, MemberTiming};
-use crate::types::{Nanos, TimestampMs, TopicPartition};
+use crate::types::{Nanos, TopicPartition};
 
 pub(in crate::group) type ConsumerGroup = EpochGroup<Consumer>;
 
@@ -83,14 +81,6 @@ impl Protocol for Consumer {
 
     fn members_max(config: &GroupConfig) -> usize {
         config.consumer.members_max
-    }
-
-    fn encode(
-        record: &ConsumerRecord,
-        group_id: &str,
-        timestamp_ms: TimestampMs,
-    ) -> Result<CoordinatorRecord, EncodeError> {
-        record.encode(group_id, timestamp_ms)
     }
 
     fn count_profile(state: &mut Subscriptions, step: Step, profile: &Profile) {

@@ -7,22 +7,18 @@ use bytes::Bytes;
 
 pub use super::member::Profile;
 use super::member::{ClassicProfile, CurrentAssignment, PartitionEpochs};
-use crate::codec::{EncodeError, Reader, Str};
-use crate::coordinator::CoordinatorRecord;
+use crate::codec::{EncodeError, Str};
 use crate::group::GroupRecordError;
 use crate::group::assignor::Assignment;
 use crate::group::epochs::{
-    EpochRecord, MemberState, Stored, decode_key, decode_value, encode_record, encode_value,
+    EpochRecord, Format, MemberState, RecordParts, RecordType, Stored, TargetEpoch,
 };
 use crate::types::{Offset, TimestampMs, TopicPartition, Uuid};
 
-const EPOCH_KEY: i16 = 3;
 const TOPICS_KEY: i16 = 4;
-const MEMBER_KEY: i16 = 5;
-const TARGET_EPOCH_KEY: i16 = 6;
-const TARGET_KEY: i16 = 7;
-const CURRENT_KEY: i16 = 8;
 const PATTERN_KEY: i16 = 16;
+const PATTERN: RecordType<ResolvedPattern, ConsumerGroupRegularExpressionValue> =
+    RecordType::new(PATTERN_KEY, read_pattern, write_pattern);
 
 crate::message! {
     /// The group epoch, and the hash of the subscribed topics in it.
@@ -124,48 +120,37 @@ pub enum ConsumerExtra {
     Pattern(Arc<str>, Option<ResolvedPattern>),
 }
 
-impl ConsumerRecord {
-    /// Decodes a record and its group id, if `key_type` is one of consumer groups. `key` is positioned behind the type.
-    pub(in crate::group) fn decode(
+impl Format for Consumer {
+    type MemberValue = ConsumerGroupMemberMetadataValue;
+    type TargetValue = ConsumerGroupTargetAssignmentMemberValue;
+    type CurrentValue = ConsumerGroupCurrentMemberAssignmentValue;
+
+    const EPOCH: RecordType<Self::Epoch, Self::Epoch> = RecordType::plain(3);
+    const MEMBER: RecordType<Profile, Self::MemberValue> =
+        RecordType::new(5, read_profile, write_profile);
+    const TARGET_EPOCH: RecordType<TargetEpoch, TargetEpoch> = RecordType::plain(6);
+    const TARGET: RecordType<Assignment, Self::TargetValue> =
+        RecordType::new(7, read_target, write_target);
+    const CURRENT: RecordType<CurrentAssignment, Self::CurrentValue> =
+        RecordType::new(8, read_current, write_current);
+    const EXTRA_KEYS: &'static [(i16, bool)] = &[(TOPICS_KEY, false), (PATTERN_KEY, true)];
+
+    fn decode_extra(
         key_type: i16,
-        key: Reader,
+        name: Arc<str>,
         value: Option<&Bytes>,
-    ) -> Result<Option<(String, Self)>, GroupRecordError> {
-        let (group, name) = match key_type {
-            EPOCH_KEY | TOPICS_KEY | TARGET_EPOCH_KEY => decode_key(key, false)?,
-            MEMBER_KEY | TARGET_KEY | CURRENT_KEY | PATTERN_KEY => decode_key(key, true)?,
-            _ => return Ok(None),
-        };
-        let record = match key_type {
-            EPOCH_KEY => Self::Epoch(decode_value(value)?),
-            TOPICS_KEY => Self::Extra(ConsumerExtra::Topics { exists: value.is_some() }),
-            TARGET_EPOCH_KEY => Self::TargetEpoch(decode_value(value)?),
-            MEMBER_KEY => Self::Member(name, decode_value(value)?.map(read_profile)),
-            TARGET_KEY => Self::Target(name, decode_value(value)?.map(read_target)),
-            CURRENT_KEY => Self::Current(name, decode_value(value)?.map(read_current)),
-            _ => Self::Extra(ConsumerExtra::Pattern(name, decode_value(value)?.map(read_pattern))),
-        };
-        Ok(Some((group, record)))
+    ) -> Result<Self::Extra, GroupRecordError> {
+        Ok(match key_type {
+            TOPICS_KEY => ConsumerExtra::Topics { exists: value.is_some() },
+            _ => ConsumerExtra::Pattern(name, PATTERN.decode(value)?),
+        })
     }
 
-    /// Fails if a string is too long for the format.
-    pub(in crate::group) fn encode(
-        &self,
-        group_id: &str,
-        timestamp_ms: TimestampMs,
-    ) -> Result<CoordinatorRecord, EncodeError> {
-        let (key_type, name, value) = match self {
-            Self::Epoch(value) => (EPOCH_KEY, None, encode_value(value, Clone::clone)),
-            Self::TargetEpoch(value) => (TARGET_EPOCH_KEY, None, encode_value(value, Clone::clone)),
-            Self::Member(id, value) => (MEMBER_KEY, Some(id), encode_value(value, write_profile)),
-            Self::Target(id, value) => (TARGET_KEY, Some(id), encode_value(value, write_target)),
-            Self::Current(id, value) => (CURRENT_KEY, Some(id), encode_value(value, write_current)),
-            Self::Extra(ConsumerExtra::Topics { .. }) => (TOPICS_KEY, None, Ok(None)),
-            Self::Extra(ConsumerExtra::Pattern(pattern, value)) => {
-                (PATTERN_KEY, Some(pattern), encode_value(value, write_pattern))
-            }
-        };
-        encode_record((key_type, group_id, name), value?, timestamp_ms)
+    fn encode_extra(extra: &Self::Extra) -> Result<RecordParts<'_>, EncodeError> {
+        match extra {
+            ConsumerExtra::Topics { .. } => Ok((TOPICS_KEY, None, None)),
+            ConsumerExtra::Pattern(pattern, it) => PATTERN.encode(Some(pattern), it.as_ref()),
+        }
     }
 }
 

@@ -23,4 +23,4 @@ pub(super) use member::{Member, MemberState};
 pub(super) use protocol::Protocol;
 pub use protocol::Stored;
 pub use record::{EpochRecord, TargetEpoch};
-pub(super) use record::{decode_key, decode_value, encode_record, encode_value};
+pub(super) use record::{Format, RecordParts, RecordType};

@@ -3,12 +3,9 @@
 use std::fmt::Debug;
 
 use super::counts::Step;
-use super::record::EpochRecord;
-use crate::codec::EncodeError;
-use crate::coordinator::CoordinatorRecord;
+use super::record::Format;
 use crate::group::context::Context;
 use crate::group::{GroupConfig, MemberTiming};
-use crate::types::TimestampMs;
 
 /// What the records of a kind of group contain.
 pub trait Stored: Debug + Clone + PartialEq {
@@ -24,7 +21,7 @@ pub trait Stored: Debug + Clone + PartialEq {
     type Extra: Debug + Clone + PartialEq;
 }
 
-pub(in crate::group) trait Protocol: Stored {
+pub(in crate::group) trait Protocol: Format {
     /// The state that only this kind has.
     type State: Debug + Default;
 
@@ -48,13 +45,6 @@ pub(in crate::group) trait Protocol: Stored {
     fn timing(group_id: &str, ctx: &Context<'_>) -> MemberTiming;
 
     fn members_max(config: &GroupConfig) -> usize;
-
-    /// Fails if a string is too long for the format.
-    fn encode(
-        record: &EpochRecord<Self>,
-        group_id: &str,
-        timestamp_ms: TimestampMs,
-    ) -> Result<CoordinatorRecord, EncodeError>;
 
     /// Notes a profile that a member gets or loses.
     fn count_profile(state: &mut Self::State, step: Step, profile: &Self::Profile);

@@ -48,41 +48,129 @@ pub enum EpochRecord<P: Stored> {
     Extra(P::Extra),
 }
 
+/// A type of record whose values `T` are stored as messages `M`.
+#[derive(Debug)]
+pub(in crate::group) struct RecordType<T, M> {
+    key_type: i16,
+    read: fn(M) -> T,
+    write: fn(&T) -> M,
+}
+
+/// The type of a key, the name that follows the group id in it, and the value.
+pub(in crate::group) type RecordParts<'a> = (i16, Option<&'a str>, Option<Bytes>);
+
+impl<M: Message> RecordType<M, M> {
+    /// For values that are stored as they are.
+    pub(in crate::group) const fn plain(key_type: i16) -> Self {
+        Self::new(key_type, std::convert::identity, M::clone)
+    }
+}
+
+impl<T, M: Message> RecordType<T, M> {
+    pub(in crate::group) const fn new(key_type: i16, read: fn(M) -> T, write: fn(&T) -> M) -> Self {
+        Self { key_type, read, write }
+    }
+
+    pub(in crate::group) fn decode(
+        &self,
+        value: Option<&Bytes>,
+    ) -> Result<Option<T>, GroupRecordError> {
+        Ok(value.map(decode_versioned::<M>).transpose()?.map(self.read))
+    }
+
+    pub(in crate::group) fn encode<'a>(
+        &self,
+        name: Option<&'a str>,
+        value: Option<&T>,
+    ) -> Result<RecordParts<'a>, EncodeError> {
+        let value = value.map(|value| encode_prefixed(0, &(self.write)(value), 0));
+        Ok((self.key_type, name, value.transpose()?))
+    }
+}
+
+/// How a kind of group stores its records.
+pub(in crate::group) trait Format: Stored<Epoch: Message> {
+    type MemberValue: Message;
+    type TargetValue: Message;
+    type CurrentValue: Message;
+
+    const EPOCH: RecordType<Self::Epoch, Self::Epoch>;
+    const MEMBER: RecordType<Self::Profile, Self::MemberValue>;
+    const TARGET_EPOCH: RecordType<TargetEpoch, TargetEpoch>;
+    const TARGET: RecordType<Self::Units, Self::TargetValue>;
+    const CURRENT: RecordType<CurrentAssignment<Self::Unit>, Self::CurrentValue>;
+    /// The key types of the other records, each with whether a name follows the group id.
+    const EXTRA_KEYS: &'static [(i16, bool)];
+
+    fn decode_extra(
+        key_type: i16,
+        name: Arc<str>,
+        value: Option<&Bytes>,
+    ) -> Result<Self::Extra, GroupRecordError>;
+
+    fn encode_extra(extra: &Self::Extra) -> Result<RecordParts<'_>, EncodeError>;
+
+    /// Decodes a record and its group id, if `key_type` is one of this kind. `key` is positioned behind the type.
+    fn decode(
+        key_type: i16,
+        key: Reader,
+        value: Option<&Bytes>,
+    ) -> Result<Option<(String, EpochRecord<Self>)>, GroupRecordError> {
+        let common = [
+            (Self::EPOCH.key_type, false),
+            (Self::TARGET_EPOCH.key_type, false),
+            (Self::MEMBER.key_type, true),
+            (Self::TARGET.key_type, true),
+            (Self::CURRENT.key_type, true),
+        ];
+        let known = common.iter().chain(Self::EXTRA_KEYS).find(|(known, _)| *known == key_type);
+        let Some(&(_, has_name)) = known else { return Ok(None) };
+        let (group, name) = decode_key(key, has_name)?;
+        let record = if key_type == Self::EPOCH.key_type {
+            EpochRecord::Epoch(Self::EPOCH.decode(value)?)
+        } else if key_type == Self::TARGET_EPOCH.key_type {
+            EpochRecord::TargetEpoch(Self::TARGET_EPOCH.decode(value)?)
+        } else if key_type == Self::MEMBER.key_type {
+            EpochRecord::Member(name, Self::MEMBER.decode(value)?)
+        } else if key_type == Self::TARGET.key_type {
+            EpochRecord::Target(name, Self::TARGET.decode(value)?)
+        } else if key_type == Self::CURRENT.key_type {
+            EpochRecord::Current(name, Self::CURRENT.decode(value)?)
+        } else {
+            EpochRecord::Extra(Self::decode_extra(key_type, name, value)?)
+        };
+        Ok(Some((group, record)))
+    }
+
+    /// Fails if a string is too long for the format.
+    fn encode(
+        record: &EpochRecord<Self>,
+        group_id: &str,
+        timestamp_ms: TimestampMs,
+    ) -> Result<CoordinatorRecord, EncodeError> {
+        let (key_type, name, value) = match record {
+            EpochRecord::Epoch(it) => Self::EPOCH.encode(None, it.as_ref()),
+            EpochRecord::TargetEpoch(it) => Self::TARGET_EPOCH.encode(None, it.as_ref()),
+            EpochRecord::Member(id, it) => Self::MEMBER.encode(Some(id), it.as_ref()),
+            EpochRecord::Target(id, it) => Self::TARGET.encode(Some(id), it.as_ref()),
+            EpochRecord::Current(id, it) => Self::CURRENT.encode(Some(id), it.as_ref()),
+            EpochRecord::Extra(it) => Self::encode_extra(it),
+        }?;
+        let group = group_id.into();
+        let key = match name {
+            Some(name) => encode_prefixed(key_type, &GroupPartKey { group, name: name.into() }, 0),
+            None => encode_prefixed(key_type, &WholeGroupKey { group }, 0),
+        };
+        Ok(CoordinatorRecord { timestamp_ms, key: Some(key?), value })
+    }
+}
+
 /// Decodes the group id, and the name that follows it if the key `has_name`.
-pub(in crate::group) fn decode_key(
-    key: Reader,
-    has_name: bool,
-) -> Result<(String, Arc<str>), GroupRecordError> {
+fn decode_key(key: Reader, has_name: bool) -> Result<(String, Arc<str>), GroupRecordError> {
     let (group, name) = match has_name {
         true => decode_remaining(0, key).map(|key: GroupPartKey| (key.group, key.name)),
         false => decode_remaining(0, key).map(|key: WholeGroupKey| (key.group, Str::default())),
     }
     .map_err(GroupRecordError::Key)?;
     Ok((group.into(), name.as_str().into()))
-}
-
-pub(in crate::group) fn decode_value<M: Message>(
-    value: Option<&Bytes>,
-) -> Result<Option<M>, GroupRecordError> {
-    value.map(decode_versioned).transpose()
-}
-
-pub(in crate::group) fn encode_value<T, M: Message>(
-    value: &Option<T>,
-    to_message: fn(&T) -> M,
-) -> Result<Option<Bytes>, EncodeError> {
-    value.as_ref().map(|value| encode_prefixed(0, &to_message(value), 0)).transpose()
-}
-
-pub(in crate::group) fn encode_record(
-    (key_type, group_id, name): (i16, &str, Option<&Arc<str>>),
-    value: Option<Bytes>,
-    timestamp_ms: TimestampMs,
-) -> Result<CoordinatorRecord, EncodeError> {
-    let group = group_id.into();
-    let key = match name {
-        Some(name) => encode_prefixed(key_type, &GroupPartKey { group, name: (**name).into() }, 0),
-        None => encode_prefixed(key_type, &WholeGroupKey { group }, 0),
-    };
-    Ok(CoordinatorRecord { timestamp_ms, key: Some(key?), value })
 }

@@ -2,15 +2,13 @@
 
 use super::call::{DescribedShareGroup, DescribedShareMember, Lease};
 use super::partitions::StatePartitions;
-use super::record::{self, Share, ShareGroupMetadataValue, ShareGroupRecord, ShareProfile};
-use crate::codec::EncodeError;
-use crate::coordinator::CoordinatorRecord;
+use super::record::{Share, ShareGroupMetadataValue, ShareProfile};
 use crate::group::assignor::{Assignment, contains, partitions_of, to_assignment};
 use crate::group::context::Context;
 use crate::group::epochs::counts::{Counts, Step};
 use crate::group::epochs::{EpochGroup, Protocol};
 use crate::group::{GroupConfig, GroupState, MemberTiming};
-use crate::types::{Nanos, TimestampMs, TopicPartition};
+use crate::types::{Nanos, TopicPartition};
 
 pub(in crate::group) type ShareGroup = EpochGroup<Share>;
 
@@ -24,6 +22,8 @@ pub(in crate::group) struct ShareTopics {
     pub(super) lease: Option<Lease>,
     /// Heartbeats do not repeat a failed change before this time.
     pub(super) retry_at: Nanos,
+    /// When a caller was last told to look for lost state.
+    pub(super) state_checked_at: Option<Nanos>,
 }
 
 impl Protocol for Share {
@@ -61,14 +61,6 @@ impl Protocol for Share {
 
     fn members_max(config: &GroupConfig) -> usize {
         config.share.members_max
-    }
-
-    fn encode(
-        record: &ShareGroupRecord,
-        group_id: &str,
-        timestamp_ms: TimestampMs,
-    ) -> Result<CoordinatorRecord, EncodeError> {
-        record::encode(record, group_id, timestamp_ms)
     }
 
     fn count_profile(state: &mut ShareTopics, step: Step, profile: &ShareProfile) {

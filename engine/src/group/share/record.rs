@@ -5,26 +5,23 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::call::JoinPoint;
 pub use super::partitions::StatePartitions;
-use super::partitions::StateTopic;
-use crate::codec::{EncodeError, Reader, Str};
-use crate::coordinator::CoordinatorRecord;
+use super::partitions::{Start, StateTopic};
+use crate::codec::{EncodeError, Str};
 use crate::group::GroupRecordError;
 use crate::group::assignor::{Assignment, partitions_of, to_assignment};
 use crate::group::consumer::record::{
     AssignedTopic, ConsumerGroupTargetAssignmentMemberValue, read_target, write_target,
 };
 use crate::group::epochs::{
-    CurrentAssignment, EpochRecord, Stored, decode_key, decode_value, encode_record, encode_value,
+    CurrentAssignment, EpochRecord, Format, RecordParts, RecordType, Stored, TargetEpoch,
 };
-use crate::types::{Offset, TimestampMs, TopicPartition, Uuid};
+use crate::types::{Offset, TopicPartition, Uuid};
 
-const MEMBER_KEY: i16 = 10;
-const EPOCH_KEY: i16 = 11;
-const TARGET_EPOCH_KEY: i16 = 12;
-const TARGET_KEY: i16 = 13;
-const CURRENT_KEY: i16 = 14;
 const PARTITIONS_KEY: i16 = 15;
+const PARTITIONS: RecordType<StatePartitions, ShareGroupStatePartitionMetadataValue> =
+    RecordType::new(PARTITIONS_KEY, read_partitions, write_partitions);
 
 crate::message! {
     /// The group epoch, and the hash of the subscribed topics in it.
@@ -63,6 +60,15 @@ crate::message! {
         partitions: Vec<i32>,
         /// The start offsets of initializing partitions, if they differ from Kafka's choice. Kafka lacks this field, and skips it.
         start_offsets: Vec<i64> [.., tag 10000],
+        /// The initializing partitions whose start offset is not known yet. Kafka skips this field too.
+        unresolved: Vec<UnresolvedPartition> [.., tag 10001],
+    }
+
+    /// A partition and its [`JoinPoint`].
+    pub struct UnresolvedPartition {
+        partition: i32,
+        leader_epoch: i32,
+        time_ms: i64,
     }
 
     /// An element of [`ShareGroupStatePartitionMetadataValue::deleting`].
@@ -97,43 +103,32 @@ impl Stored for Share {
 /// A record of a share group.
 pub type ShareGroupRecord = EpochRecord<Share>;
 
-/// Decodes a record and its group id, if `key_type` is one of share groups. `key` is positioned behind the type.
-pub(in crate::group) fn decode(
-    key_type: i16,
-    key: Reader,
-    value: Option<&Bytes>,
-) -> Result<Option<(String, ShareGroupRecord)>, GroupRecordError> {
-    let (group, name) = match key_type {
-        EPOCH_KEY | TARGET_EPOCH_KEY | PARTITIONS_KEY => decode_key(key, false)?,
-        MEMBER_KEY | TARGET_KEY | CURRENT_KEY => decode_key(key, true)?,
-        _ => return Ok(None),
-    };
-    let record = match key_type {
-        EPOCH_KEY => ShareGroupRecord::Epoch(decode_value(value)?),
-        TARGET_EPOCH_KEY => ShareGroupRecord::TargetEpoch(decode_value(value)?),
-        MEMBER_KEY => ShareGroupRecord::Member(name, decode_value(value)?.map(read_profile)),
-        TARGET_KEY => ShareGroupRecord::Target(name, decode_value(value)?.map(read_target)),
-        CURRENT_KEY => ShareGroupRecord::Current(name, decode_value(value)?.map(read_current)),
-        _ => ShareGroupRecord::Extra(decode_value(value)?.map(read_partitions)),
-    };
-    Ok(Some((group, record)))
-}
+impl Format for Share {
+    type MemberValue = ShareGroupMemberMetadataValue;
+    type TargetValue = ConsumerGroupTargetAssignmentMemberValue;
+    type CurrentValue = ShareGroupCurrentMemberAssignmentValue;
 
-/// Fails if a string is too long for the format.
-pub(super) fn encode(
-    record: &ShareGroupRecord,
-    group_id: &str,
-    timestamp_ms: TimestampMs,
-) -> Result<CoordinatorRecord, EncodeError> {
-    let (key_type, name, value) = match record {
-        EpochRecord::Epoch(it) => (EPOCH_KEY, None, encode_value(it, Clone::clone)),
-        EpochRecord::TargetEpoch(it) => (TARGET_EPOCH_KEY, None, encode_value(it, Clone::clone)),
-        EpochRecord::Member(id, it) => (MEMBER_KEY, Some(id), encode_value(it, write_profile)),
-        EpochRecord::Target(id, it) => (TARGET_KEY, Some(id), encode_value(it, write_target)),
-        EpochRecord::Current(id, it) => (CURRENT_KEY, Some(id), encode_value(it, write_current)),
-        EpochRecord::Extra(it) => (PARTITIONS_KEY, None, encode_value(it, write_partitions)),
-    };
-    encode_record((key_type, group_id, name), value?, timestamp_ms)
+    const EPOCH: RecordType<Self::Epoch, Self::Epoch> = RecordType::plain(11);
+    const MEMBER: RecordType<ShareProfile, Self::MemberValue> =
+        RecordType::new(10, read_profile, write_profile);
+    const TARGET_EPOCH: RecordType<TargetEpoch, TargetEpoch> = RecordType::plain(12);
+    const TARGET: RecordType<Assignment, Self::TargetValue> =
+        RecordType::new(13, read_target, write_target);
+    const CURRENT: RecordType<CurrentAssignment<TopicPartition>, Self::CurrentValue> =
+        RecordType::new(14, read_current, write_current);
+    const EXTRA_KEYS: &'static [(i16, bool)] = &[(PARTITIONS_KEY, false)];
+
+    fn decode_extra(
+        _: i16,
+        _: Arc<str>,
+        value: Option<&Bytes>,
+    ) -> Result<Self::Extra, GroupRecordError> {
+        PARTITIONS.decode(value)
+    }
+
+    fn encode_extra(extra: &Self::Extra) -> Result<RecordParts<'_>, EncodeError> {
+        PARTITIONS.encode(None, extra.as_ref())
+    }
 }
 
 /// The state of a member. It is always stable, and the epoch in which it received a partition is not stored.
@@ -197,10 +192,17 @@ fn read_partitions(value: ShareGroupStatePartitionMetadataValue) -> StatePartiti
     for info in value.initializing {
         let topic = all.entry(info.topic_id, &info.topic_name);
         let starts = info.start_offsets.into_iter().chain(std::iter::repeat(implied_start(topic)));
-        let starts = info.partitions.into_iter().zip(starts);
+        let starts = info.partitions.into_iter().zip(starts.map(Start::At));
         // Kafka also stores a negative index from AlterShareGroupOffsets, which no share coordinator accepts.
         let starts = starts.filter(|(index, _)| *index >= 0 && !topic.initialized.contains(index));
         topic.initializing.extend(starts);
+        for UnresolvedPartition { partition, leader_epoch, time_ms } in info.unresolved {
+            let point = JoinPoint { leader_epoch, time_ms };
+            topic
+                .initializing
+                .entry(partition)
+                .and_modify(|start| *start = Start::Unresolved(point));
+        }
     }
     for info in value.deleting {
         let topic = all.entry(info.topic_id, &info.topic_name);
@@ -214,17 +216,32 @@ fn write_partitions(all: &StatePartitions) -> ShareGroupStatePartitionMetadataVa
     let mut value = ShareGroupStatePartitionMetadataValue::default();
     for (&topic_id, topic) in &all.topics {
         let name = || Str::from(&*topic.name);
-        let info = |partitions: Vec<i32>, start_offsets| {
-            let info =
-                TopicPartitionsInfo { topic_id, topic_name: name(), partitions, start_offsets };
+        let info = |partitions: Vec<i32>, start_offsets, unresolved| {
+            let info = TopicPartitionsInfo {
+                topic_id,
+                topic_name: name(),
+                partitions,
+                start_offsets,
+                unresolved,
+            };
             Some(info).filter(|info| !info.partitions.is_empty())
         };
-        let mut starts: Vec<_> = topic.initializing.values().copied().collect();
-        if starts.iter().all(|start| *start == implied_start(topic)) {
+        let unresolved = topic.initializing.iter().filter_map(|(&partition, start)| {
+            let JoinPoint { leader_epoch, time_ms } = start.join_point()?;
+            Some(UnresolvedPartition { partition, leader_epoch, time_ms })
+        });
+        let (indexes, implied) = (topic.initializing.keys().copied(), implied_start(topic));
+        let mut starts: Vec<_> =
+            topic.initializing.values().map(|start| start.offset().unwrap_or(implied)).collect();
+        if starts.iter().all(|start| *start == implied) {
             starts.clear();
         }
-        value.initializing.extend(info(topic.initializing.keys().copied().collect(), starts));
-        value.initialized.extend(info(topic.initialized.iter().copied().collect(), Vec::new()));
+        value.initializing.extend(info(indexes.collect(), starts, unresolved.collect()));
+        value.initialized.extend(info(
+            topic.initialized.iter().copied().collect(),
+            Vec::new(),
+            Vec::new(),
+        ));
         if topic.is_deleting {
             value.deleting.push(DeletingTopic { topic_id, topic_name: name() });
         }

@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use super::call::ReportedOffsets;
 use super::layout::Layout;
-use super::record::{self, Streams, StreamsEpoch, StreamsProfile, StreamsRecord};
+use super::record::{Streams, StreamsEpoch, StreamsProfile};
 use super::task::{Role, Task, TaskId, Tasks};
 use super::topology::Topology;
-use crate::codec::EncodeError;
-use crate::coordinator::CoordinatorRecord;
 use crate::group::call::OffsetCommitCall;
 use crate::group::context::Context;
 use crate::group::epochs::counts::Step;
@@ -17,7 +15,7 @@ use crate::group::epochs::metadata_hash::metadata_hash;
 use crate::group::epochs::{EpochGroup, Protocol};
 use crate::group::{GroupConfig, GroupError, GroupState, MemberId, MemberTiming};
 use crate::metadata::group_config::GroupOverrides;
-use crate::types::{Nanos, TimestampMs};
+use crate::types::Nanos;
 
 pub(in crate::group) type StreamsGroup = EpochGroup<Streams>;
 
@@ -74,14 +72,6 @@ impl Protocol for Streams {
 
     fn members_max(config: &GroupConfig) -> usize {
         config.streams.members_max
-    }
-
-    fn encode(
-        record: &StreamsRecord,
-        group_id: &str,
-        timestamp_ms: TimestampMs,
-    ) -> Result<CoordinatorRecord, EncodeError> {
-        record::encode(record, group_id, timestamp_ms)
     }
 
     fn count_profile(state: &mut Application, step: Step, profile: &StreamsProfile) {

@@ -7,21 +7,15 @@ use bytes::Bytes;
 
 use super::task::{Role, Task, Tasks, by_subtopology, tasks_of};
 use super::topology::{KeyValue, Topology};
-use crate::codec::{EncodeError, Reader, Str};
-use crate::coordinator::CoordinatorRecord;
+use crate::codec::{EncodeError, Str};
 use crate::group::GroupRecordError;
 use crate::group::epochs::{
-    CurrentAssignment, EpochRecord, MemberState, Stored, decode_key, decode_value, encode_record,
-    encode_value,
+    CurrentAssignment, EpochRecord, Format, MemberState, RecordParts, RecordType, Stored,
+    TargetEpoch,
 };
-use crate::types::TimestampMs;
 
-const EPOCH_KEY: i16 = 17;
-const MEMBER_KEY: i16 = 19;
-const TARGET_EPOCH_KEY: i16 = 20;
-const TARGET_KEY: i16 = 21;
-const CURRENT_KEY: i16 = 22;
 const TOPOLOGY_KEY: i16 = 23;
+const TOPOLOGY: RecordType<Topology, Topology> = RecordType::plain(TOPOLOGY_KEY);
 
 /// The numbers of a member's states begin with this one.
 const FIRST_STATE: i8 = 1;
@@ -107,42 +101,31 @@ impl Stored for Streams {
 /// A record of a streams group.
 pub type StreamsRecord = EpochRecord<Streams>;
 
-/// Decodes a record and its group id, if `key_type` is one of streams groups. `key` is positioned behind the type.
-pub(in crate::group) fn decode(
-    key_type: i16,
-    key: Reader,
-    value: Option<&Bytes>,
-) -> Result<Option<(String, StreamsRecord)>, GroupRecordError> {
-    let (group, name) = match key_type {
-        EPOCH_KEY | TARGET_EPOCH_KEY | TOPOLOGY_KEY => decode_key(key, false)?,
-        MEMBER_KEY | TARGET_KEY | CURRENT_KEY => decode_key(key, true)?,
-        _ => return Ok(None),
-    };
-    let record = match key_type {
-        EPOCH_KEY => EpochRecord::Epoch(decode_value(value)?),
-        TARGET_EPOCH_KEY => EpochRecord::TargetEpoch(decode_value(value)?),
-        TOPOLOGY_KEY => EpochRecord::Extra(decode_value(value)?),
-        MEMBER_KEY => EpochRecord::Member(name, decode_value(value)?),
-        TARGET_KEY => EpochRecord::Target(name, decode_value(value)?.map(read_target)),
-        _ => EpochRecord::Current(name, decode_value(value)?.map(read_current)),
-    };
-    Ok(Some((group, record)))
-}
+impl Format for Streams {
+    type MemberValue = StreamsProfile;
+    type TargetValue = StreamsTarget;
+    type CurrentValue = StreamsCurrent;
 
-pub(super) fn encode(
-    record: &StreamsRecord,
-    group_id: &str,
-    timestamp_ms: TimestampMs,
-) -> Result<CoordinatorRecord, EncodeError> {
-    let (key_type, name, value) = match record {
-        EpochRecord::Epoch(it) => (EPOCH_KEY, None, encode_value(it, Clone::clone)),
-        EpochRecord::TargetEpoch(it) => (TARGET_EPOCH_KEY, None, encode_value(it, Clone::clone)),
-        EpochRecord::Extra(it) => (TOPOLOGY_KEY, None, encode_value(it, Clone::clone)),
-        EpochRecord::Member(id, it) => (MEMBER_KEY, Some(id), encode_value(it, Clone::clone)),
-        EpochRecord::Target(id, it) => (TARGET_KEY, Some(id), encode_value(it, write_target)),
-        EpochRecord::Current(id, it) => (CURRENT_KEY, Some(id), encode_value(it, write_current)),
-    };
-    encode_record((key_type, group_id, name), value?, timestamp_ms)
+    const EPOCH: RecordType<Self::Epoch, Self::Epoch> = RecordType::plain(17);
+    const MEMBER: RecordType<StreamsProfile, Self::MemberValue> = RecordType::plain(19);
+    const TARGET_EPOCH: RecordType<TargetEpoch, TargetEpoch> = RecordType::plain(20);
+    const TARGET: RecordType<Tasks, Self::TargetValue> =
+        RecordType::new(21, read_target, write_target);
+    const CURRENT: RecordType<CurrentAssignment<Task>, Self::CurrentValue> =
+        RecordType::new(22, read_current, write_current);
+    const EXTRA_KEYS: &'static [(i16, bool)] = &[(TOPOLOGY_KEY, false)];
+
+    fn decode_extra(
+        _: i16,
+        _: Arc<str>,
+        value: Option<&Bytes>,
+    ) -> Result<Self::Extra, GroupRecordError> {
+        TOPOLOGY.decode(value)
+    }
+
+    fn encode_extra(extra: &Self::Extra) -> Result<RecordParts<'_>, EncodeError> {
+        TOPOLOGY.encode(None, extra.as_ref())
+    }
 }
 
 /// Reads a list for each role. Older versions of Kafka store no epochs with the tasks.

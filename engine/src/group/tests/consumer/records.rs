@@ -2,7 +2,8 @@
 
 use super::host::*;
 use crate::coordinator::CoordinatorRecord;
-use crate::group::consumer::record::ConsumerRecord;
+use crate::group::consumer::record::{self, ConsumerRecord};
+use crate::group::epochs::Format;
 use crate::group::record::{GroupRecord, decode};
 use crate::group::tests::harness::WALL_MS;
 use crate::group::tests::records::bytes;
@@ -61,7 +62,7 @@ fn records_equal_those_of_kafka() {
     host.poll(&mut Consumer::new("a"));
     assert_eq!(host.log, FIRST_JOIN.map(record));
     for stored in FIRST_JOIN.into_iter().chain(OTHERS).map(record) {
-        assert_eq!(decoded(&stored).encode("g", WALL_MS), Ok(stored.clone()));
+        assert_eq!(record::Consumer::encode(&decoded(&stored), "g", WALL_MS), Ok(stored.clone()));
         let value = stored.value.unwrap_or_default();
         for end in 0..value.len() {
             assert!(decode(stored.key.as_ref(), Some(&value.slice(..end))).is_err());

@@ -38,6 +38,10 @@ use crate::protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartb
 
 /// The most tasks that a request may report. A member can have tasks of an older topology, too.
 const REPORTED_TASKS_MAX: usize = 2 * TASKS_MAX;
+/// A larger topology is refused before its names are sorted and authorized, which would stall the shard.
+const TOPOLOGY_BYTES_MAX: usize = 4 << 20;
+/// Kafka Streams uses at most five for the placement of tasks.
+const CLIENT_TAGS_MAX: usize = 1_000;
 
 pub(super) async fn handle<E: Env>(
     broker: &Rc<Broker<E>>,
@@ -97,9 +101,11 @@ fn check_assignor(configs: &Configs, group_id: &str) -> Result<(), ApiError> {
 
 /// Both have the same encoding. The result does not keep the request in memory.
 fn stored_topology(topology: &StreamsTopology) -> Result<Topology, ApiError> {
-    let reader = topology.to_bytes(0).ok().map(Reader::trusted);
-    let stored = reader.and_then(|mut reader| Topology::decode(0, &mut reader).ok());
-    Ok(stored.ok_or(ErrorCode::StreamsInvalidTopology)?)
+    let bytes = topology.to_bytes(0).ok().filter(|bytes| bytes.len() <= TOPOLOGY_BYTES_MAX);
+    let stored = bytes.and_then(|bytes| Topology::decode(0, &mut Reader::trusted(bytes)).ok());
+    stored.ok_or_else(|| {
+        ApiError::with_message(ErrorCode::StreamsInvalidTopology, "The topology is too large.")
+    })
 }
 
 fn check_names(topics: &BTreeSet<&str>) -> Result<(), ApiError> {
@@ -161,6 +167,10 @@ fn check_request(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError>
             "The request reports more tasks than a topology may have.",
         ),
         (ids.any(|id| id.len() > SUBTOPOLOGY_ID_BYTES_MAX), "The id of a subtopology is too long."),
+        (
+            request.client_tags.as_ref().is_some_and(|tags| tags.len() > CLIENT_TAGS_MAX),
+            "The request has too many client tags.",
+        ),
     ]))
 }
 

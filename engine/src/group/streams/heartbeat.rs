@@ -4,7 +4,7 @@ use super::call::{Status, StatusCode, StreamsHeartbeatCall, StreamsHeartbeatRepl
 use super::group::StreamsGroup;
 use super::layout;
 use super::record::{Streams, StreamsProfile, StreamsRecord};
-use super::task::{TaskOffsets, Tasks};
+use super::task::{Task, TaskOffsets};
 use super::topology::{KeyValue, Topology};
 use crate::codec::Str;
 use crate::coordinator::Token;
@@ -25,7 +25,7 @@ impl StreamsGroup {
             Some(topology) => self.check_topology(topology, ctx)?,
             // The member sends it when it joins again.
             None if self.own.topology.is_none() => return Err(GroupError::FencedMemberEpoch),
-            None => self.check_owned(call.owned.as_ref(), ctx)?,
+            None => self.check_owned(call, ctx)?,
         }
         Ok(admission)
     }
@@ -54,15 +54,26 @@ impl StreamsGroup {
         ))
     }
 
-    fn check_owned(&mut self, owned: Option<&Tasks>, ctx: &Context<'_>) -> Result<(), GroupError> {
+    /// A member keeps tasks that no longer exist until it has revoked them: a topic can be created again with fewer partitions.
+    fn check_owned(
+        &mut self,
+        call: &StreamsHeartbeatCall,
+        ctx: &Context<'_>,
+    ) -> Result<(), GroupError> {
         let (layout, _) = self.own.layout(ctx);
-        let mut tasks = owned.into_iter().flatten().filter(|_| layout.problem.is_none());
-        tasks.find(|(_, id)| !layout.contains(id)).map_or(Ok(()), |(_, id)| {
-            Err(GroupError::InvalidRequest(format!(
-                "Task {} of subtopology {} does not exist in the topology.",
-                id.partition, id.subtopology
-            )))
-        })
+        let member = self.members.get(call.member_id.as_str());
+        let was_given =
+            |task: &Task| member.is_some_and(|it| it.current.owned_since(task).is_some());
+        let mut tasks = call.owned.iter().flatten().filter(|_| layout.problem.is_none());
+        tasks.find(|task| !layout.contains(&task.1) && !was_given(task)).map_or(
+            Ok(()),
+            |(_, id)| {
+                Err(GroupError::InvalidRequest(format!(
+                    "Task {} of subtopology {} does not exist in the topology.",
+                    id.partition, id.subtopology
+                )))
+            },
+        )
     }
 
     /// Handles a heartbeat that [`StreamsGroup::admit`] has accepted.

@@ -10,10 +10,8 @@ use super::task::{TASKS_MAX, TaskId};
 use super::topology::{InternalTopic, Subtopology, Topology, summary};
 use crate::group::partition_for::java_hash;
 
-/// The most partitions that the tasks of a topology may read.
-const INPUT_PARTITIONS_MAX: usize = 1_000_000;
-/// The most passes over the subtopologies. One is enough if each precedes those that read from it.
-const PASSES_MAX: usize = 64;
+/// The most partitions that the inputs and changelogs of a topology may have.
+const PARTITIONS_MAX: usize = 1_000_000;
 
 /// The tasks of one subtopology.
 #[derive(Debug, Clone, Copy)]
@@ -101,19 +99,29 @@ impl<'a> Counts<'a> {
     }
 
     /// A repartition topic gets the largest count that is known among the inputs of the first subtopology that writes to it.
+    ///
+    /// Kafka passes over all subtopologies until it knows all counts. This keeps that order, but visits each at most twice.
     fn derive_repartitioned(&mut self) -> Result<(), String> {
-        let mut pending = self.parts.clone();
-        for _ in 0..PASSES_MAX {
-            pending.retain(|part| {
-                let internal = part.repartition_sources.iter();
-                let internal = internal.filter_map(|it| self.wanted.get(it.name.as_str()).copied());
-                let external = part.source_topics.iter().filter_map(|name| (self.existing)(name));
-                let Some(count) = internal.chain(external).max() else { return true };
-                for sink in &part.repartition_sinks {
-                    self.wanted.entry(sink.as_str()).or_insert(count);
+        let mut due: BTreeSet<_> = (0..self.parts.len()).map(|index| (0, index)).collect();
+        let (mut waiting, mut readers) = (BTreeSet::new(), BTreeMap::<&str, Vec<usize>>::new());
+        while let Some((pass, index)) = due.pop_first() {
+            let part = self.parts[index];
+            let internal = || part.repartition_sources.iter().map(|topic| topic.name.as_str());
+            let derived = internal().filter_map(|name| self.wanted.get(name).copied());
+            let external = part.source_topics.iter().filter_map(|name| (self.existing)(name));
+            let Some(count) = derived.chain(external).max() else {
+                waiting.insert(index);
+                internal().for_each(|name| readers.entry(name).or_default().push(index));
+                continue;
+            };
+            for sink in &part.repartition_sinks {
+                self.wanted.entry(sink.as_str()).or_insert(count);
+                for reader in readers.remove(sink.as_str()).into_iter().flatten() {
+                    if waiting.remove(&reader) {
+                        due.insert((pass + usize::from(reader < index), reader));
+                    }
                 }
-                false
-            });
+            }
         }
         let mut read = self.parts.iter().flat_map(|part| &part.repartition_sources);
         read.find(|topic| !self.wanted.contains_key(topic.name.as_str())).map_or(Ok(()), |topic| {
@@ -152,13 +160,14 @@ impl<'a> Counts<'a> {
 
     fn into_layout(self) -> Result<Layout, String> {
         let (mut tasks, mut missing) = (BTreeMap::new(), BTreeMap::new());
-        let (mut task_count, mut input_count) = (0, 0);
+        let (mut task_count, mut partition_count) = (0, 0);
         for part in &self.parts {
             let count = part.inputs().map(|name| self.count(name)).max().unwrap_or(0);
             let is_stateful = !part.changelog_topics.is_empty();
             tasks.insert(part.id.as_str().into(), TaskRange { count, is_stateful });
             task_count += count.unsigned_abs() as usize;
-            input_count += count.unsigned_abs() as usize * part.inputs().count();
+            let topics = part.inputs().count() + part.changelog_topics.len();
+            partition_count += count.unsigned_abs() as usize * topics;
             for topic in part.internal_topics() {
                 let name = topic.name.as_str();
                 let wanted = self.fixed.get(name).or_else(|| self.wanted.get(name));
@@ -176,10 +185,10 @@ impl<'a> Counts<'a> {
                 }
             }
         }
-        if task_count > TASKS_MAX || input_count > INPUT_PARTITIONS_MAX {
+        if task_count > TASKS_MAX || partition_count > PARTITIONS_MAX {
             return Err(format!(
-                "The topology has {task_count} tasks, which read {input_count} partitions. The limits are {TASKS_MAX} and \
-                 {INPUT_PARTITIONS_MAX}."
+                "The topology has {task_count} tasks, which use {partition_count} partitions. The limits are {TASKS_MAX} and \
+                 {PARTITIONS_MAX}."
             ));
         }
         if missing.is_empty() {

@@ -142,6 +142,7 @@ fn invalid_streams_heartbeats_are_refused_and_create_no_group() {
                 ..join("a")
             },
             join(""),
+            Heartbeat { client_tags: Some(vec![StreamsKeyValue::default(); 1_001]), ..join("a") },
             Heartbeat { topology: None, ..join("a") },
             Heartbeat { standby_tasks: None, ..join("a") },
             Heartbeat { member_epoch: 1, ..join("a") },
@@ -166,6 +167,11 @@ fn invalid_streams_heartbeats_are_refused_and_create_no_group() {
             let error = code(client.send(&request).await.error_code);
             assert_eq!(error, ErrorCode::StreamsInvalidTopology);
         }
+        let huge = join_with(|part| part.source_topics = vec!["t".repeat(249).into(); 17_000]);
+        assert_eq!(
+            client.send(&huge).await.error_message.as_deref(),
+            Some("The topology is too large.")
+        );
         let missing = client.streams_group().await;
         assert_eq!(missing.error_message.as_deref(), Some("Group billing not found."));
     });

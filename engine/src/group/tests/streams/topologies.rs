@@ -104,12 +104,47 @@ fn invalid_topologies_create_no_group() {
 }
 
 #[test]
-fn a_topology_with_too_many_tasks_gets_no_topics() {
-    let mut huge =
-        with_topology("a", |it| it.subtopologies[1].repartition_sources[0].partitions = i32::MAX);
-    let reply = Host::new().step(&mut huge);
-    assert_eq!(
-        (codes(&reply), counts(&reply)),
-        (vec![StatusCode::IncorrectlyPartitionedTopics], vec![])
-    );
+fn a_topology_with_too_many_tasks_or_partitions_gets_no_topics() {
+    for (partitions, changelogs) in [(i32::MAX, 1), (10_000, 100)] {
+        let mut huge = with_topology("a", |it| {
+            let part = &mut it.subtopologies[1];
+            part.repartition_sources[0].partitions = partitions;
+            part.changelog_topics =
+                (0..changelogs).map(|id| internal(&format!("store-{id}"), 0)).collect();
+        });
+        let reply = Host::new().step(&mut huge);
+        assert_eq!(
+            (codes(&reply), counts(&reply)),
+            (vec![StatusCode::IncorrectlyPartitionedTopics], vec![])
+        );
+    }
+}
+
+#[test]
+fn a_long_chain_of_subtopologies_may_be_in_any_order() {
+    let link = |id: i32| Subtopology {
+        id: id.to_string().into(),
+        repartition_sources: vec![internal(&format!("link-{id}"), 0)],
+        repartition_sinks: vec![format!("link-{}", id - 1).into()],
+        ..Default::default()
+    };
+    let mut chain = with_topology("a", |it| {
+        it.subtopologies.truncate(1);
+        it.subtopologies[0].repartition_sinks = vec!["link-100".into()];
+        it.subtopologies.extend((1..=100).map(link));
+    });
+    assert_eq!(counts(&Host::new().step(&mut chain)), [6; 100]);
+}
+
+#[test]
+fn a_member_survives_a_source_topic_that_is_replaced_by_a_smaller_one() {
+    let (mut host, mut threads) =
+        (Host::new(), [with_topology("a", |it| it.subtopologies.truncate(1))]);
+    host.converge(&mut threads);
+    host.publish([record::RemoveTopic { topic_id: ORDERS }.into()]);
+    host.grow_topic("orders", Uuid(5), 2);
+    // The first reply is lost, so the member also reports the tasks while it should revoke them.
+    host.send_streams(threads[0].call()).unwrap();
+    host.converge(&mut threads);
+    assert_eq!(threads[0].owned.len(), 2);
 }

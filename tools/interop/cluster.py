@@ -127,6 +127,9 @@ class Controller(Node):
 class BrokerNode(Node):
     """A node that is only a broker."""
 
+    # The version of Apache Kafka, unless the cluster has a `heap`.
+    jars = provision.JARS
+
     def __init__(self, cluster, node_id, port, kind):
         super().__init__(cluster, "broker", node_id, port, kind)
 
@@ -149,7 +152,7 @@ class BrokerNode(Node):
             self.write_meta_properties(random_id())
         if self.cluster.heap:
             return kafka_node.command(self.file, self.cluster.heap)
-        return self.kafka_command("WARN", heap="512m")
+        return self.kafka_command("WARN", heap="512m", jars=self.jars)
 
 
 class CombinedNode(BrokerNode):

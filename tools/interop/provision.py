@@ -115,19 +115,26 @@ def jdk():
     package("java", "default-jdk-headless")
 
 
-def jars():
-    """Apache Kafka, broker and tools."""
-    jdk()
+def kafka(version: str) -> Path:
+    """One version of Apache Kafka. Returns the directory of its jars."""
+    directory = CACHE / f"kafka-{version}"
 
-    def build(directory, version):
+    def build() -> None:
         package("mvn", "maven")
         for old in directory.glob("*.jar"):
             old.unlink()
         run(["mvn", "-q", "-B", "-f", HERE / "pom.xml", "dependency:copy-dependencies", f"-Dkafka.version={version}",
              f"-DoutputDirectory={directory}"])
 
-    for directory, version in {JARS: KAFKA_VERSION, CONTROLLER_JARS: CONTROLLER_VERSION}.items():
-        once(directory, digest(HERE / "pom.xml"), lambda: build(directory, version))
+    once(directory, digest(HERE / "pom.xml"), build)
+    return directory
+
+
+def jars():
+    """Apache Kafka, broker and tools."""
+    jdk()
+    kafka(KAFKA_VERSION)
+    kafka(CONTROLLER_VERSION)
     once(CLASSES, digest(HERE / "pom.xml", HERE / "KafkaTools.java", HERE / "class_archives.py") + run(["java", "--version"]), classes)
 
 

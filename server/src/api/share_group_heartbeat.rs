@@ -7,7 +7,9 @@ use std::rc::Rc;
 
 use millrace_engine::group::epochs::{JOIN_EPOCH, LEAVE_EPOCH};
 use millrace_engine::group::share::all_partitions;
-use millrace_engine::group::share::call::{ShareHeartbeatCall, ShareHeartbeatReply, StartOffsets};
+use millrace_engine::group::share::call::{
+    JoinPoint, JoinPoints, ShareHeartbeatCall, ShareHeartbeatReply, StartOffsets,
+};
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::Isolation;
 use millrace_engine::share::config::OffsetReset;
@@ -84,6 +86,7 @@ fn checked_call<E: Env>(
         client_host: context.peer.client_host(),
         topics: topics.map(|names| names.iter().map(ToString::to_string).collect()),
         start_offsets: None,
+        unresolved: JoinPoints::new(),
     })
 }
 
@@ -98,8 +101,10 @@ async fn heartbeat<E: Env>(
     let wait_ms = u64::from(reply.heartbeat_interval_ms.unsigned_abs() / 2).min(WAIT_MS_MAX);
     let deadline = env.now().plus_ms(wait_ms);
     if reply.needs_start_offsets {
-        let start_offsets = Some(start_offsets(broker, &call, deadline).await);
-        reply = send(broker, ShareHeartbeatCall { start_offsets, ..call.clone() }).await?;
+        let (known, unresolved) = start_offsets(broker, &call, deadline).await;
+        let complete =
+            ShareHeartbeatCall { start_offsets: Some(known), unresolved, ..call.clone() };
+        reply = send(broker, complete).await?;
     }
     call.topics = None;
     let mut pause_ms = 1;
@@ -122,6 +127,10 @@ async fn send<E: Env>(
     let task = async move {
         let group_id = call.group_id.clone();
         let mut reply: ShareHeartbeatReply = epoch_groups::call(&broker, &group_id, call).await?;
+        if reply.is_state_check_due {
+            let check = state_changes::replace_lost(Rc::clone(&broker), group_id.as_str().into());
+            broker.client.env().spawn(check);
+        }
         if let Some(change) = reply.change.take() {
             let env = broker.client.env().clone();
             env.spawn(async move {
@@ -139,16 +148,20 @@ async fn start_offsets<E: Env>(
     broker: &Broker<E>,
     call: &ShareHeartbeatCall,
     deadline: Nanos,
-) -> StartOffsets {
-    let image = broker.image();
+) -> (StartOffsets, JoinPoints) {
+    let (image, time_ms) = (broker.image(), broker.client.env().wall_ms());
     let topics = call.topics.iter().flatten().filter_map(|name| image.topics.by_name(name));
     let partitions: Vec<_> = topics.flat_map(|topic| all_partitions(topic)).collect();
     let rules = broker.config.share.delivery.of_group(&image, &call.group_id);
     if rules.reset != OffsetReset::Latest {
-        return partitions.into_iter().map(|id| (id, UNSET_START)).collect();
+        return (partitions.into_iter().map(|id| (id, UNSET_START)).collect(), JoinPoints::new());
     }
     let isolation =
         if rules.reads_committed { Isolation::Committed } else { Isolation::Uncommitted };
     let ends = log_ends::find(broker, partitions, isolation, deadline).await;
-    ends.into_iter().map(|(id, end)| (id, end.unwrap_or(UNSET_START))).collect()
+    let known = ends.iter().filter_map(|(id, end)| Some((*id, end.ok()?)));
+    let unresolved = ends.iter().filter(|(_, end)| end.is_err()).filter_map(|(id, _)| {
+        Some((*id, JoinPoint { leader_epoch: image.topics.partition(*id)?.leader_epoch, time_ms }))
+    });
+    (known.collect(), unresolved.collect())
 }

@@ -3,10 +3,11 @@
 import itertools
 import time
 
+import provision
 from check import FRESH, Context, check, expect
 from cluster import Cluster
 from differential import partition_requests
-from differential.admin_requests import new_topic
+from differential.admin_requests import new_topic, reassign
 from differential.probe import Probe, is_success
 from differential.share_fetch_requests import ACCEPT, CLOSE, REJECT, RELEASE, Session, acquired, ranges
 from differential.share_group_requests import alter_offsets
@@ -15,6 +16,7 @@ from differential.share_state_requests import STATE_TOPIC
 from . import cluster as clusters
 from . import confluent, share_workers, wire
 from .applications import WAIT_SECONDS
+from .share_groups import DEAD_LETTERS, expect_dead_letters
 from .share_workers import JOBS, NEEDS, Jobs
 
 # Both kinds also have to load a state topic that the other one has pruned.
@@ -22,6 +24,8 @@ SETTINGS = {**clusters.SETTINGS, **share_workers.SETTINGS, "share.coordinator.st
             "share.coordinator.cold.partition.snapshot.interval.ms": 10_000}
 # A topic, and a group whose records stay unfinished while the brokers are replaced.
 PAUSED = "paused"
+# The first version of Apache Kafka that can join a cluster with `share.version=2`.
+KAFKA_WITH_DEAD_LETTERS = "4.4.0"
 
 
 class Migration:
@@ -115,3 +119,30 @@ def migration(context: Context) -> None:
         steps.continue_paused(dict.fromkeys([3, 4, 7], 3), {})
         steps.jobs.finish()
         share_workers.finish_groups(context, steps.groups)
+
+
+@check("share groups: millrace and Apache Kafka 4.4 send dead letters to each other", needs=("venv", "jars"), stage=FRESH,
+       targets=("millrace",), seconds=900, quick=False, long=True)
+def mixed_dead_letters(context: Context) -> None:
+    settings = {**SETTINGS, "share.coordinator.state.topic.min.isr": 1, "broker.session.timeout.ms": 30_000}
+    cluster = Cluster(context.work, brokers=2, controllers=1, overrides=settings, features=["share.version=2"], controller_kind="millrace")
+    cluster.brokers[2].kind, cluster.brokers[2].jars = "kafka", provision.kafka(KAFKA_WITH_DEAD_LETTERS)
+    with cluster as context.broker:
+        probe, groups = Probe(cluster), []
+        probe.wait("all brokers", "Metadata", {}, lambda response: len(response["Brokers"]) == 2)
+        topics = [new_topic(JOBS, [[1], [2]]), new_topic(DEAD_LETTERS, [[2]], {"errors.deadletterqueue.group.enable": "true"})]
+        for created in probe.succeed("CreateTopics", {"Topics": topics})["Topics"]:
+            probe.name_topic(created["Name"], created["TopicId"])
+        batch = wire.batch([share_workers.job(number).encode() for number in range(50)])
+        for index, leader in enumerate(cluster.brokers):
+            probe.wait("jobs", "Produce", partition_requests.produce(probe, JOBS, batch, index), is_success, [leader])
+        for leader in (2, 1):
+            probe.succeed("AlterPartitionReassignments", reassign(DEAD_LETTERS, [leader]))
+            probe.wait("the leader of the dead letters", "Metadata", {"Topics": [{"Name": DEAD_LETTERS}]},
+                       lambda response, at=leader: [each["LeaderId"] for each in response["Topics"][0]["Partitions"]] == [at])
+            group = share_workers.ShareGroup(context, f"to-{leader}", [JOBS], {"errors.deadletterqueue.topic.name": DEAD_LETTERS,
+                                                                               "errors.deadletterqueue.copy.record.enable": "true"})
+            group.join("librdkafka", "batch_optimized")
+            share_workers.finish_groups(context, [group])
+            groups.append(group)
+        expect_dead_letters(context, groups)

@@ -5,10 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::group::GroupState;
 use crate::group::assignor::Assignment;
 use crate::group::epochs::Caller;
-use crate::types::{Nanos, Offset, TopicId, TopicPartition};
+use crate::types::{LeaderEpoch, Nanos, Offset, TimestampMs, TopicId, TopicPartition};
 
 /// The offset at which a group starts in each partition. With -1, the leader applies `share.auto.offset.reset`.
 pub type StartOffsets = BTreeMap<TopicPartition, Offset>;
+
+/// When a group subscribed to a partition whose leader did not answer. The start offset is derived from it later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JoinPoint {
+    /// The leader epoch of the partition at that time.
+    pub leader_epoch: LeaderEpoch,
+    /// The time on the clock of the group coordinator.
+    pub time_ms: TimestampMs,
+}
+
+/// The partitions whose start offset is not known yet.
+pub type JoinPoints = BTreeMap<TopicPartition, JoinPoint>;
 
 /// `ShareGroupHeartbeat`. A field of the request that is none has not changed since the member's last heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,6 +41,8 @@ pub struct ShareHeartbeatCall {
     pub topics: Option<BTreeSet<String>>,
     /// The start offsets for all partitions of `topics` that the caller knows, if the coordinator has asked for them.
     pub start_offsets: Option<StartOffsets>,
+    /// The partitions that `start_offsets` lacks because their leaders have not answered.
+    pub unresolved: JoinPoints,
 }
 
 impl ShareHeartbeatCall {
@@ -51,6 +65,8 @@ pub struct ShareHeartbeatReply {
     pub assignment: Option<Assignment>,
     /// Whether partitions of the member's topics cannot be assigned until their state has been stored.
     pub awaits_state: bool,
+    /// Whether the caller should check that the initialized partitions still have their state.
+    pub is_state_check_due: bool,
     /// Work for the caller.
     pub change: Option<StateChange>,
 }
@@ -77,6 +93,8 @@ pub struct StateChange {
     pub delete: Vec<TopicPartition>,
     /// The state to initialize then, except in topics whose deletion has failed.
     pub initialize: StartOffsets,
+    /// More state to initialize, if the caller can find its start offsets.
+    pub unresolved: JoinPoints,
 }
 
 /// Reports the parts of a [`StateChange`] that have succeeded, and returns its lease.

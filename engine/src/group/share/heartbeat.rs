@@ -38,11 +38,12 @@ impl ShareGroup {
             }
             // This record precedes the member's. Otherwise, a crash between them would make the topics look newly created.
             let mut partitions = self.own.partitions.clone();
-            topics.for_each(|topic| partitions.add_missing(topic, call.start_offsets.as_ref()));
+            topics.for_each(|topic| partitions.add_missing(topic, Some(call)));
             self.write_partitions(partitions, ctx)?;
         }
         Ok(ShareHeartbeatReply {
             heartbeat_interval_ms,
+            is_state_check_due: self.begin_state_check(call.member_epoch == JOIN_EPOCH, ctx),
             ..self.update_member(admission, call, ctx)
         })
     }
@@ -75,7 +76,8 @@ impl ShareGroup {
         let is_changed = self.reconcile(&member_id, is_subscription_changed, ctx);
         let member = &self.members[&member_id];
         let is_initializing = self.own.partitions.topics.values().any(|topic| {
-            !topic.initializing.is_empty() && member.profile.topics.contains(&*topic.name)
+            topic.initializing.values().any(|start| start.offset().is_some())
+                && member.profile.topics.contains(&*topic.name)
         });
         ShareHeartbeatReply {
             member_epoch: member.current.epoch,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::call::{StartOffsets, StateChange};
 use super::group::ShareGroup;
+use super::partitions::Start;
 use crate::group::GroupError;
 use crate::group::context::Context;
 use crate::types::TopicId;
@@ -26,7 +27,7 @@ impl ShareGroup {
             // An initialized partition has state whether or not the change succeeds, so a failure leaves nothing to finish.
             let known = partitions.entry(topic.id, &topic.name);
             if !known.initialized.contains(&id.partition) {
-                known.initializing.insert(id.partition, *start);
+                known.initializing.insert(id.partition, Start::At(*start));
             }
         }
         self.write_partitions(partitions, ctx)?;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::call::StartOffsets;
-use crate::metadata::topics::TopicImage;
+use super::call::{JoinPoint, JoinPoints, ShareHeartbeatCall, StartOffsets};
+use crate::metadata::topics::{NO_LEADER, TopicImage, Topics};
 use crate::types::{Offset, TopicId, TopicPartition};
 
 /// The topics that a share group has state for.
@@ -17,10 +17,32 @@ pub struct StatePartitions {
 pub(super) struct StateTopic {
     pub(super) name: Arc<str>,
     /// The start offsets that have yet to be stored. None of these partitions is in `initialized`.
-    pub(super) initializing: BTreeMap<i32, Offset>,
+    pub(super) initializing: BTreeMap<i32, Start>,
     pub(super) initialized: BTreeSet<i32>,
     /// Whether old state has yet to be deleted. No partition is initialized until then.
     pub(super) is_deleting: bool,
+}
+
+/// Where a group starts in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    At(Offset),
+    Unresolved(JoinPoint),
+}
+
+impl Start {
+    pub(super) const fn offset(self) -> Option<Offset> {
+        if let Self::At(offset) = self { Some(offset) } else { None }
+    }
+
+    pub(super) const fn join_point(self) -> Option<JoinPoint> {
+        if let Self::Unresolved(point) = self { Some(point) } else { None }
+    }
+
+    fn of_call(call: &ShareHeartbeatCall, id: TopicPartition) -> Option<Self> {
+        let known = call.start_offsets.as_ref()?.get(&id).copied().map(Self::At);
+        known.or_else(|| call.unresolved.get(&id).copied().map(Self::Unresolved))
+    }
 }
 
 impl StateTopic {
@@ -39,32 +61,44 @@ impl StatePartitions {
         !self.topics.get(&id).is_some_and(StateTopic::has_partitions)
     }
 
-    /// Marks the partitions of a topic that have no state as initializing. `starts` applies only if the topic is new to the group. All
+    /// Marks the partitions of a topic that have no state as initializing. `call` applies only if the topic is new to the group. All
     /// other partitions have appeared after the subscription, so the group reads them from their beginning.
-    pub(super) fn add_missing(&mut self, topic: &TopicImage, starts: Option<&StartOffsets>) {
-        let starts = starts.filter(|_| self.is_new(topic.id));
+    pub(super) fn add_missing(&mut self, topic: &TopicImage, call: Option<&ShareHeartbeatCall>) {
+        let call = call.filter(|_| self.is_new(topic.id));
         let known = self.entry(topic.id, &topic.name);
         for id in all_partitions(topic).filter(|id| !known.initialized.contains(&id.partition)) {
-            let start = starts.and_then(|starts| starts.get(&id)).copied().unwrap_or(0);
+            let start = call.and_then(|call| Start::of_call(call, id)).unwrap_or(Start::At(0));
             known.initializing.entry(id.partition).or_insert(start);
         }
     }
 
-    pub(super) fn initializing(&self) -> StartOffsets {
-        let all = self.topics.iter().flat_map(|(&topic_id, topic)| {
+    fn initializing(&self) -> impl Iterator<Item = (TopicPartition, Start)> {
+        self.topics.iter().flat_map(|(&topic_id, topic)| {
             let starts = topic.initializing.iter();
             starts.map(move |(&partition, &start)| (TopicPartition { topic_id, partition }, start))
-        });
-        all.collect()
+        })
+    }
+
+    pub(super) fn known_starts(&self) -> StartOffsets {
+        self.initializing().filter_map(|(id, start)| Some((id, start.offset()?))).collect()
+    }
+
+    /// The partitions without a start offset that have a leader to ask.
+    pub(super) fn resolvable(&self, topics: &Topics) -> JoinPoints {
+        let all = self.initializing().filter_map(|(id, start)| Some((id, start.join_point()?)));
+        all.filter(|(id, _)| topics.partition(*id).is_some_and(|it| it.leader != NO_LEADER))
+            .collect()
     }
 
     pub(super) fn deleting(&self) -> impl Iterator<Item = TopicId> {
         self.topics.iter().filter(|(_, topic)| topic.is_deleting).map(|(id, _)| *id)
     }
 
-    /// Whether share coordinators have yet to store or delete something.
-    pub(super) fn is_changing(&self) -> bool {
-        self.topics.values().any(|topic| topic.is_deleting || !topic.initializing.is_empty())
+    /// Whether there is state that can be stored or deleted now.
+    pub(super) fn has_work(&self, topics: &Topics) -> bool {
+        self.deleting().next().is_some()
+            || !self.known_starts().is_empty()
+            || !self.resolvable(topics).is_empty()
     }
 
     pub(super) fn remove_unused(&mut self) {

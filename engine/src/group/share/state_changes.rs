@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::call::{Lease, ShareReportCall, StartOffsets, StateChange};
+use super::call::{JoinPoints, Lease, ShareReportCall, StartOffsets, StateChange};
 use super::group::ShareGroup;
 use super::partitions::{StatePartitions, all_partitions};
 use super::record::ShareGroupRecord;
@@ -17,6 +17,8 @@ use crate::group::context::Context;
 const LEASE_PARTS: u64 = 3;
 /// The pause after a failed change. Each attempt costs a group epoch.
 const RETRY_DELAY_MS: u64 = 1_000;
+/// Unless a member joins, a group looks for lost state once in this many times `group.share.initialize.retry.interval.ms`.
+const STATE_CHECK_INTERVALS: u64 = 10;
 
 impl ShareGroup {
     /// Stages the record of the partitions if they have changed.
@@ -85,12 +87,28 @@ impl ShareGroup {
     pub(super) fn is_change_due(&self, ctx: &Context<'_>) -> bool {
         self.active_lease(ctx).is_none()
             && ctx.clock.monotonic >= self.own.retry_at
-            && self.own.partitions.is_changing()
+            && self.own.partitions.has_work(&ctx.metadata.image.topics)
     }
 
     /// Hands out everything that is unfinished. The group epoch must be new.
     pub(super) fn begin_pending_change(&mut self, ctx: &Context<'_>) -> StateChange {
-        self.begin_change(self.own.partitions.initializing(), false, ctx)
+        let change = self.begin_change(self.own.partitions.known_starts(), false, ctx);
+        StateChange {
+            unresolved: self.own.partitions.resolvable(&ctx.metadata.image.topics),
+            ..change
+        }
+    }
+
+    /// Returns whether the caller should look for lost state now. Leaders notice a loss first, but no request lets them report it.
+    pub(super) fn begin_state_check(&mut self, is_join: bool, ctx: &Context<'_>) -> bool {
+        let intervals = if is_join { 1 } else { STATE_CHECK_INTERVALS };
+        let (now, pause_ms) =
+            (ctx.clock.monotonic, intervals * ctx.config.share.initialize_retry_ms);
+        if self.own.state_checked_at.is_some_and(|at| now < at.plus_ms(pause_ms)) {
+            return false;
+        }
+        self.own.state_checked_at = Some(now);
+        self.own.partitions.topics.values().any(|topic| !topic.initialized.is_empty())
     }
 
     /// Hands out `initialize`, after all unfinished deletions.
@@ -103,7 +121,12 @@ impl ShareGroup {
         let topics = &ctx.metadata.image.topics;
         let deleting = self.own.partitions.deleting().filter_map(|id| topics.by_id(id));
         let delete = deleting.flat_map(|topic| all_partitions(topic)).collect();
-        StateChange { lease: self.grant_lease(is_reset, ctx), delete, initialize }
+        StateChange {
+            lease: self.grant_lease(is_reset, ctx),
+            delete,
+            initialize,
+            unresolved: JoinPoints::new(),
+        }
     }
 
     fn grant_lease(&mut self, is_reset: bool, ctx: &Context<'_>) -> Lease {
@@ -131,6 +154,10 @@ impl ShareGroup {
             {
                 topic.initialized.insert(id.partition);
             }
+        }
+        // A deletion that has failed may still arrive, so the next change waits for the end of the lease.
+        if partitions.deleting().next().is_some() {
+            self.own.lease = Some(Lease { is_reset: false, ..report.lease });
         }
         if report.deleted.is_empty() && report.initialized.is_empty() {
             self.own.retry_at = ctx.clock.monotonic.plus_ms(RETRY_DELAY_MS);

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use millrace_engine::codec::{Message, Str};
-use millrace_engine::group::share::call::{Lease, StateChange};
+use millrace_engine::group::share::call::{JoinPoint, JoinPoints, Lease, StateChange};
 use millrace_engine::io::Env;
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::record::builder::{BatchOptions, single_record};
@@ -42,12 +42,18 @@ fn with_topic(test: impl AsyncFnOnce(&Client) + 'static) {
 }
 
 async fn produce(client: &Client, topic: &str, count: usize) {
-    produce_with(client, topic, count, BatchOptions::default()).await;
+    produce_with(client, topic, count, BatchOptions::default(), -1).await;
 }
 
-async fn produce_with(client: &Client, topic: &str, count: usize, options: BatchOptions) {
+async fn produce_with(
+    client: &Client,
+    topic: &str,
+    count: usize,
+    options: BatchOptions,
+    time_ms: i64,
+) {
     let transactional_id = options.transactional.then(|| "copier".into());
-    let records = Some(single_record(options, -1, None, None).unwrap().into());
+    let records = Some(single_record(options, time_ms, None, None).unwrap().into());
     let partition_data = vec![m::produce::ProduceRequestPartition { index: 0, records }];
     let topic = m::produce::ProduceRequestTopic {
         name: topic.into(),
@@ -192,7 +198,7 @@ async fn open_transaction(client: &Client) {
         transactional: true,
         ..Default::default()
     };
-    produce_with(client, TOPIC, 1, options).await;
+    produce_with(client, TOPIC, 1, options, -1).await;
 }
 
 #[test]
@@ -265,8 +271,12 @@ fn repeated_initialization_keeps_progress_and_fences_earlier_attempts() {
                 expires: Nanos::NEVER,
                 is_reset: false,
             };
-            let change =
-                StateChange { lease, delete: Vec::new(), initialize: [(key.partition, 1)].into() };
+            let change = StateChange {
+                lease,
+                delete: Vec::new(),
+                initialize: [(key.partition, 1)].into(),
+                unresolved: JoinPoints::new(),
+            };
             assert!(state_changes::execute(&client.broker, &key.group, change).await.is_err());
         };
         repeat(2).await;
@@ -342,6 +352,39 @@ fn leader_on_another_broker_is_asked_for_its_end_until_the_deadline() {
         ] {
             let ends = log_ends::find(&client.broker, vec![id], isolation, env.now().plus_ms(500));
             assert_eq!(ends.await[&id], expected);
+        }
+    });
+}
+
+#[test]
+fn lost_state_is_replaced_and_existing_state_is_kept() {
+    with_topic(async |client| {
+        assert_eq!(beat(client, "a", 0, &[TOPIC]).await, Ok(1));
+        for expected in [(3, 0), (0, 3)] {
+            client.sleep_ms(30_000).await;
+            assert_eq!(beat(client, "a", 0, &[TOPIC]).await, Ok(1));
+            client.sleep_ms(1_000).await;
+            assert_eq!(offsets(client, None).await, [expected]);
+            state_store::delete(&client.broker, &key(client)).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn join_point_resolves_to_the_first_record_that_may_be_later() {
+    with_topic(async |client| {
+        let (env, id) = (client.broker.client.env(), key(client).partition);
+        let leader_epoch = client.broker.image().topics.partition(id).unwrap().leader_epoch;
+        let time_ms = env.wall_ms();
+        produce_with(client, TOPIC, 2, BatchOptions::default(), time_ms).await;
+        for (point, expected) in [
+            (JoinPoint { leader_epoch, time_ms: time_ms + 60_000 }, 3),
+            (JoinPoint { leader_epoch, time_ms: time_ms + 60_001 }, 5),
+            (JoinPoint { leader_epoch: leader_epoch - 1, time_ms }, 0),
+        ] {
+            let points = JoinPoints::from([(id, point)]);
+            let ends = log_ends::find_at_join(&client.broker, &points, env.now().plus_ms(500));
+            assert_eq!(ends.await[&id], Ok(expected), "{point:?}");
         }
     });
 }

@@ -4,21 +4,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::group::share::call::{
-    Lease, SharePartitionsCall, ShareReportCall, StateChange,
+    JoinPoints, Lease, SharePartitionsCall, ShareReportCall, StartOffsets, StateChange,
 };
 use millrace_engine::group::{GroupCall, GroupError};
 use millrace_engine::io::Env;
-use millrace_engine::share::state::{ShareKey, UNSET_START};
+use millrace_engine::share::state::{ShareKey, StateSummary, StateUpdate, UNSET_START};
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{Offset, TopicId, TopicPartition};
 
 use super::concurrent::{Results, detached, for_each};
-use super::state_store;
+use super::{log_ends, state_store};
 use crate::api::api_error::ApiError;
 use crate::api::{Broker, epoch_groups};
 use crate::error_mapping::ToErrorCode;
 use crate::fanout;
 use crate::protocol::ErrorCode;
+
+/// The epoch of state that replaces lost state. It is below all group epochs, so any state that still exists fences it.
+const REPLACEMENT_EPOCH: i32 = 0;
 
 /// The results of the parts of a [`StateChange`].
 #[derive(Debug, Default)]
@@ -55,9 +58,14 @@ pub(in crate::api) async fn execute<E: Env>(
     group: &Arc<str>,
     change: StateChange,
 ) -> Result<ChangeResults, ApiError> {
-    let (env, lease, starts) = (broker.client.env(), change.lease, change.initialize);
+    let (env, lease, mut starts) = (broker.client.env(), change.lease, change.initialize);
+    starts.extend(resolve(broker, group, &change.unresolved, lease).await);
     let key = |id: &TopicPartition| ShareKey { group: Arc::clone(group), partition: *id };
-    let delete = async |id: &TopicPartition| state_store::delete(broker, &key(id)).await;
+    let delete = async |id: &TopicPartition| {
+        // No epoch fences a deletion, so it must not wait in the socket of a coordinator that is frozen.
+        state_store::summary(broker, &key(id)).await?;
+        state_store::delete(broker, &key(id)).await
+    };
     let mut deleted = Results::<TopicId, ()>::new();
     for (id, result) in for_each(env, lease.deadline, change.delete, delete).await {
         let of_topic = deleted.entry(id.topic_id).or_insert(Ok(()));
@@ -66,7 +74,13 @@ pub(in crate::api) async fn execute<E: Env>(
     let store = async |id: &TopicPartition| match deleted.get(&id.topic_id) {
         Some(Err(error)) => Err(*error),
         _ if lease.is_reset => reset(broker, &key(id), lease, starts[id]).await,
-        _ => initialize(broker, &key(id), lease, starts[id]).await,
+        _ => {
+            let stored = state_store::summary(broker, &key(id)).await?;
+            // An earlier attempt may have derived another offset from the join point.
+            let is_derived = change.unresolved.contains_key(id) && stored.start_offset >= 0;
+            let start = if is_derived { stored.start_offset } else { starts[id] };
+            initialize(broker, &key(id), lease, start, stored).await
+        }
     };
     let initialized = for_each(env, lease.deadline, starts.keys().copied(), store).await;
     if let Some(error) = deleted.values().chain(initialized.values()).find_map(|it| it.err()) {
@@ -86,6 +100,26 @@ pub(in crate::api) async fn execute<E: Env>(
     Ok(ChangeResults { deleted, initialized })
 }
 
+/// The start offsets of the partitions whose leaders answer now. It leaves at least half of the lease's time to store them.
+async fn resolve<E: Env>(
+    broker: &Broker<E>,
+    group: &str,
+    points: &JoinPoints,
+    lease: Lease,
+) -> StartOffsets {
+    let now = broker.client.env().now();
+    let deadline = now.plus_ms(log_ends::WAIT_MS.min(lease.deadline.ms_since(now) / 2));
+    let ends = log_ends::find_at_join(broker, points, deadline).await;
+    if let Some(error) = ends.values().find_map(|end| end.err()) {
+        tracing::warn!(
+            group,
+            error = error.name(),
+            "cannot assign some partitions to a share group until their leaders answer"
+        );
+    }
+    ends.into_iter().filter_map(|(id, end)| Some((id, end.ok()?))).collect()
+}
+
 fn successes<K: Copy>(results: &Results<K, ()>) -> Vec<K> {
     results.iter().filter(|(_, result)| result.is_ok()).map(|(key, _)| *key).collect()
 }
@@ -96,15 +130,15 @@ async fn initialize<E: Env>(
     key: &ShareKey,
     lease: Lease,
     start: Offset,
+    stored: StateSummary,
 ) -> Result<(), ErrorCode> {
-    let stored = state_store::summary(broker, key).await?;
     let has_progress =
         ![UNSET_START, start].contains(&stored.start_offset) || stored.delivery_complete_count > 0;
     if has_progress || stored.state_epoch >= lease.state_epoch {
         return Ok(());
     }
     // The unused state of an earlier attempt is written again, because the new epoch fences attempts that are still on their way.
-    state_store::initialize(broker, key, lease.state_epoch, start).await
+    store_start(broker, key, lease.state_epoch, start).await
 }
 
 /// Replaces the state of a partition.
@@ -122,5 +156,55 @@ async fn reset<E: Env>(
         fanout::call_group(&broker.client, &key.group, call).await.map_err(|it| it.error_code())?;
         epoch = stored.state_epoch.saturating_add(1);
     }
-    state_store::initialize(broker, key, epoch, start).await
+    store_start(broker, key, epoch, start).await
+}
+
+/// Also stores the leader epoch of the start offset, so that the first fetch notices if an unclean election has replaced records before it.
+async fn store_start<E: Env>(
+    broker: &Broker<E>,
+    key: &ShareKey,
+    state_epoch: i32,
+    start_offset: Offset,
+) -> Result<(), ErrorCode> {
+    let leader_epoch = broker.image().topics.partition(key.partition).map(|it| it.leader_epoch);
+    state_store::initialize(broker, key, state_epoch, start_offset).await?;
+    if let Some(leader_epoch) = leader_epoch.filter(|_| start_offset > 0) {
+        let update = StateUpdate {
+            state_epoch,
+            leader_epoch,
+            start_offset,
+            delivery_complete_count: 0,
+            batches: Vec::new(),
+        };
+        // The offset is in effect even if this fails.
+        state_store::write(broker, key, update).await.ok();
+    }
+    Ok(())
+}
+
+/// Starts partitions whose state has vanished at the beginning of their logs, the only offset that is known to skip nothing. Leaders
+/// deliver nothing without state. It asks for one partition at a time, because all groups do this together after a restart.
+pub(in crate::api) async fn replace_lost<E: Env>(broker: Rc<Broker<E>>, group: Arc<str>) {
+    let initialized = async || {
+        let call = SharePartitionsCall { group_id: group.to_string() };
+        fanout::call_group(&broker.client, &group, call).await.unwrap_or_default()
+    };
+    for (topic_id, indexes) in initialized().await {
+        for partition in indexes {
+            let key = ShareKey {
+                group: Arc::clone(&group),
+                partition: TopicPartition { topic_id, partition },
+            };
+            let Ok(stored) = state_store::summary(&broker, &key).await else { return };
+            // The offsets may have been deleted on purpose meanwhile.
+            if stored == StateSummary::default()
+                && initialized().await.get(&topic_id).is_some_and(|all| all.contains(&partition))
+                && state_store::initialize(&broker, &key, REPLACEMENT_EPOCH, 0).await.is_ok()
+            {
+                tracing::warn!(group = &*group, %topic_id, partition,
+                    "__share_group_state has lost the progress of a share group in a partition, whose records are all delivered again \
+                     (to skip them, stop the consumers and reset the offsets)");
+            }
+        }
+    }
 }

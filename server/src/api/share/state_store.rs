@@ -1,7 +1,8 @@
 //! Reaches the share coordinator of a share partition, on this broker or another.
 //!
 //! A coordinator that has moved or is loading is tried again for some seconds. Then the result is `COORDINATOR_NOT_AVAILABLE`, and the
-//! operation may or may not take effect.
+//! operation may or may not take effect. An initialization or deletion that gets no answer fails at once: if a second copy succeeded, the
+//! first could still arrive, and destroy the progress made since.
 
 use std::cell::Cell;
 
@@ -11,24 +12,23 @@ use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
 use millrace_engine::share::state::{ShareKey, StateBatch, StateSummary, StateUpdate, StoredState};
 use millrace_engine::types::{LeaderEpoch, Nanos, Offset};
 
+use super::concurrent::while_leader;
 use super::state_requests::{StateRequest, call_local, from_wire, to_wire};
 use crate::api::{Broker, auto_create};
 use crate::cluster::request_queue::RequestQueues;
 use crate::event::race;
 use crate::fanout::share_state_partition;
 use crate::limits::{SHARE_STATE_CONNECTIONS, SHARE_STATE_RETRY_MS, SHARE_STATE_TIMEOUT_MS};
-use crate::protocol::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::delete_share_group_state::DeleteShareGroupStateRequestPartition;
 use crate::protocol::messages::initialize_share_group_state::InitializeShareGroupStateRequestPartition;
 use crate::protocol::messages::read_share_group_state::ReadShareGroupStateRequestPartition;
 use crate::protocol::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequestPartition;
 use crate::protocol::messages::write_share_group_state::WriteShareGroupStateRequestPartition;
+use crate::protocol::{ApiKey, ErrorCode};
 
 /// A shard tries to create `__share_group_state` at most this often. Milliseconds.
 const CREATION_INTERVAL_MS: u64 = 2_000;
-/// How often a caller that waits for another broker checks whether that is still the coordinator. Milliseconds.
-const LEADER_CHECK_MS: u64 = 250;
 
 /// What a shard sends to the share coordinators of other brokers.
 #[derive(Default)]
@@ -68,7 +68,12 @@ pub(in crate::api) async fn read<E: Env>(
     };
     let batches =
         from_wire(&found.state_batches).filter(is_valid).ok_or(ErrorCode::UnknownServerError)?;
-    Ok(StoredState { state_epoch: found.state_epoch, start_offset: found.start_offset, batches })
+    Ok(StoredState {
+        state_epoch: found.state_epoch,
+        start_offset: found.start_offset,
+        batches,
+        log_epoch: found.log_epoch,
+    })
 }
 
 /// Adds to the state, and returns when that is committed.
@@ -125,12 +130,18 @@ async fn call<E: Env, R: StateRequest>(
     asked: &R::Partition,
 ) -> Result<R::ItemResult, ErrorCode> {
     let env = broker.client.env();
+    let is_repeatable =
+        !matches!(R::API, ApiKey::InitializeShareGroupState | ApiKey::DeleteShareGroupState);
     let attempts = async {
         let (mut pause_ms, pause_ms_max) = SHARE_STATE_RETRY_MS;
         loop {
             match attempt(broker, queues, key, asked).await {
+                Err(ErrorCode::NetworkException) if !is_repeatable => {
+                    return Err(ErrorCode::CoordinatorNotAvailable);
+                }
                 Err(
-                    ErrorCode::NotCoordinator
+                    ErrorCode::NetworkException
+                    | ErrorCode::NotCoordinator
                     | ErrorCode::CoordinatorNotAvailable
                     | ErrorCode::CoordinatorLoadInProgress,
                 ) => {}
@@ -164,23 +175,15 @@ async fn attempt<E: Env, R: StateRequest>(
         Box::pin(create_topic(broker)).await;
         return Err(ErrorCode::CoordinatorNotAvailable);
     };
-    let current_leader = || broker.image().topics.partition(log).map(|partition| partition.leader);
-    let leader =
-        current_leader().filter(|leader| *leader >= 0).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let leader = broker.image().topics.partition(log).map(|partition| partition.leader);
+    let leader = leader.filter(|leader| *leader >= 0).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     if leader == broker.node_id() {
         let result = call_local::<E, R>(broker, log, key.clone(), asked).await;
         return result.map_err(|refusal| error(refusal.code));
     }
     let answer = queues.send(&broker.client, &broker.config, leader, R::item(key, asked));
-    // A broker that has lost power neither answers nor closes the connection.
-    let replaced = async {
-        let env = broker.client.env();
-        while current_leader() == Some(leader) {
-            env.sleep_until(env.now().plus_ms(LEADER_CHECK_MS)).await;
-        }
-        None
-    };
-    let result = race(answer, replaced).await.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let result =
+        while_leader(broker, log, leader, answer).await.ok_or(ErrorCode::NetworkException)?;
     match error(R::error_code(&result)) {
         ErrorCode::None => Ok(result),
         refusal => Err(refusal),

@@ -52,7 +52,8 @@ fn first_state_creates_the_topic_which_is_pruned_and_cannot_grow() {
         }
         client.sleep_ms(1_300_000).await;
         assert_eq!(log_of(&client, &key).await, (10, 11));
-        let stored = StoredState { state_epoch: 1, start_offset: 9, batches: vec![ACCEPTED] };
+        let stored =
+            StoredState { state_epoch: 1, start_offset: 9, batches: vec![ACCEPTED], log_epoch: 0 };
         assert_eq!(read(broker, &key, 3).await, Ok(stored));
         assert_eq!(write(broker, &key, update(2, 30)).await, Err(ErrorCode::FencedLeaderEpoch));
         assert_eq!(summary(broker, &key).await.unwrap().delivery_complete_count, 10);
@@ -133,5 +134,26 @@ fn writes_to_another_broker_share_requests_by_group_and_are_retried_for_a_while(
         let start = env.now();
         assert_eq!(send(&keys[0]).await, Err(ErrorCode::CoordinatorNotAvailable));
         assert!((5_000..6_000).contains(&env.now().ms_since(start)));
+    });
+}
+
+#[test]
+fn unanswered_initialization_or_deletion_is_not_sent_again() {
+    on_shard(|env| async move {
+        let apis = [ApiKey::InitializeShareGroupState, ApiKey::DeleteShareGroupState];
+        let requests = Rc::new(RefCell::new(Vec::new()));
+        let seen = Rc::clone(&requests);
+        let address = start_node(&env, move |header, _| {
+            seen.borrow_mut().extend(apis.into_iter().filter(|api| *api == header.api));
+            None
+        });
+        let topics = &[(SHARE_GROUP_STATE, LEADER), ("jobs", LEADER)];
+        let (shard, config) = start_broker(&env, address.await.port, topics, "").await;
+        let client = Client::new(Broker::new(shard, config, "cluster", Counters::new(0)));
+        client.sleep_ms(1_000).await;
+        let (key, failure) = (key(&client, "g", 0), Err(ErrorCode::CoordinatorNotAvailable));
+        assert_eq!(initialize(&client.broker, &key, 1, 0).await, failure);
+        assert_eq!(delete(&client.broker, &key).await, failure);
+        assert_eq!(requests.take(), apis);
     });
 }

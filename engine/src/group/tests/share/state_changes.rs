@@ -2,6 +2,7 @@
 
 use super::host::*;
 use crate::metadata::record;
+use crate::types::TopicPartition;
 
 #[test]
 fn change_is_handed_out_once_and_after_the_commit_of_its_intent() {
@@ -130,4 +131,56 @@ fn interrupted_deletion_is_finished_before_the_topic_is_initialized_again() {
     host.advance(30_000);
     let change = host.ask(joining("a")).unwrap().change.unwrap();
     assert_eq!((change.delete, change.initialize), (interrupted.delete, starts(ORDERS, 0..6, END)));
+}
+
+#[test]
+fn join_point_survives_a_crash_and_withholds_only_its_partition() {
+    let mut host = Host::new();
+    let silent = TopicPartition { topic_id: ORDERS, partition: 5 };
+    let unresolved = JoinPoints::from([(silent, JoinPoint { leader_epoch: 3, time_ms: 77 })]);
+    let start_offsets = Some(starts(ORDERS, 0..5, END));
+    let reply = host.serve(ShareHeartbeatCall {
+        start_offsets,
+        unresolved: unresolved.clone(),
+        ..joining("a")
+    });
+    assert_eq!((assigned(&reply), reply.awaits_state), (vec![0, 1, 2, 3, 4], false));
+    host.reload();
+    assert_eq!(host.ask(joining("a")).unwrap().change, None, "there is no leader to ask");
+    let led = record::Partition {
+        partition_id: 5,
+        topic_id: ORDERS,
+        replicas: vec![1, 2, 3],
+        leader: 1,
+        ..Default::default()
+    };
+    host.publish([led.into()]);
+    let change = host.ask(joining("a")).unwrap().change.unwrap();
+    assert_eq!((change.initialize.len(), &change.unresolved), (0, &unresolved));
+    host.ask(ShareReportCall { initialized: vec![silent], ..success(&change) }).unwrap();
+    assert_eq!(assigned(&host.serve(joining("a"))).len(), 6);
+}
+
+#[test]
+fn failed_deletion_gets_time_to_arrive_before_the_next_change() {
+    let mut host = Host::with_empty_share_group();
+    let change = host.ask(deleting_offsets()).unwrap().unwrap();
+    host.ask(ShareReportCall { deleted: Vec::new(), ..success(&change) }).unwrap();
+    host.advance(29_999);
+    assert_eq!(host.ask(joining("a")).unwrap().change, None);
+    host.advance(1);
+    assert_eq!(assigned(&host.serve(joining("a"))).len(), 6);
+}
+
+#[test]
+fn lost_state_is_looked_for_rarely_and_after_a_load() {
+    let mut host = Host::new();
+    let beat = staying("a", host.serve(joining("a")).member_epoch);
+    for count in 1..=20 {
+        host.advance(30_000);
+        assert_eq!(host.serve(beat.clone()).is_state_check_due, count % 10 == 0);
+    }
+    host.reload();
+    assert!(host.serve(beat).is_state_check_due);
+    assert!(!host.serve(joining("b")).is_state_check_due);
 }

@@ -61,9 +61,9 @@ def produce(probe: Probe, topic: str, leader: int, count: int, age_ms: int = HOU
     probe.wait(f"records in {topic}", "Produce", partition_requests.produce(probe, topic, batch), is_success, [leader])
 
 
-def coordinate_on_first_broker(probe: Probe) -> None:
+def place_coordinators(probe: Probe, share_coordinator: int = 1) -> None:
     create(probe, "__consumer_offsets", [1], {"cleanup.policy": "compact"})
-    create(probe, STATE_TOPIC, [1], {"retention.ms": "-1"})
+    create(probe, STATE_TOPIC, [share_coordinator], {"retention.ms": "-1"})
 
 
 def join(probe: Probe, group: str, topics: list[str], assigned: int) -> None:
@@ -93,7 +93,7 @@ def join_without_leaders(context: Context) -> None:
     # The frozen broker keeps its partitions.
     with running(context, {**SETTINGS, "broker.session.timeout.ms": 120_000}) as probe:
         brokers, leaders = context.broker.brokers, {"healthy": 1, "frozen": 2, "offline": 3, "denied": 2}
-        coordinate_on_first_broker(probe)
+        place_coordinators(probe)
         for topic in ("frozen", "offline"):
             allow_brokers(probe, "topic", "Describe", topic)
         for topic, leader in leaders.items():
@@ -119,8 +119,7 @@ def join_without_leaders(context: Context) -> None:
 @check("share groups in a cluster: a group continues after a late deletion of its state", **OPTIONS)
 def late_deletion(context: Context) -> None:
     with running(context, {**SETTINGS, "group.share.initialize.retry.interval.ms": 5000}, brokers=2) as probe:
-        create(probe, "__consumer_offsets", [1], {"cleanup.policy": "compact"})
-        create(probe, STATE_TOPIC, [2], {"retention.ms": "-1"})
+        place_coordinators(probe, share_coordinator=2)
         create(probe, JOBS, [1])
         join(probe, "workers", [JOBS], 1)
         produce(probe, JOBS, 1, 3)
@@ -141,7 +140,7 @@ def late_deletion(context: Context) -> None:
 def unclean_election(context: Context) -> None:
     with running(context, SETTINGS) as probe:
         brokers = context.broker.brokers
-        coordinate_on_first_broker(probe)
+        place_coordinators(probe)
         create(probe, JOBS, [2, 3], {"unclean.leader.election.enable": "true"})
         join(probe, "workers", [JOBS], 1)
         produce(probe, JOBS, 2, 3)
@@ -166,17 +165,20 @@ def unclean_election(context: Context) -> None:
 def maintenance(context: Context) -> None:
     def wait_for_progress(what: str) -> None:
         began = time.time()
-        for group in groups:
-            group.wait_for_progress(what, began * 1000)
+        group.wait_for_progress(what, began * 1000)
         context.note(f"{what}: progress after {time.time() - began:.1f} s")
 
     settings = {**clusters.SETTINGS, **share_workers.SETTINGS, "share.coordinator.state.topic.prune.interval.ms": 5000}
     with running(context, settings, brokers=4) as probe:
         brokers, tool = context.broker.brokers, storage_tool()
+        # As in Kafka, a follower needs this once its leader has pruned the records that it lacks.
+        allow_brokers(probe, "topic", "Describe", STATE_TOPIC)
         probe.succeed("UpdateFeatures", {"FeatureUpdates": [{"Feature": "share.version", "MaxVersionLevel": 2}]})
         create(probe, DEAD_LETTERS, [4, 3, 2], {"errors.deadletterqueue.group.enable": "true"})
         jobs = Jobs(context, JOBS, clusters.REPLICAS)
-        groups = share_workers.start_groups(context, ("java",), [JOBS], RETRIES)
+        group = share_workers.ShareGroup(context, "workers", [JOBS], RETRIES)
+        group.join("java", "batch_optimized")
+        group.join("librdkafka", "batch_optimized")
         wait_for_progress("start")
         # Until now, dead letters for another broker have been denied.
         allow_brokers(probe, "topic", "Write", DEAD_LETTERS)
@@ -197,5 +199,5 @@ def maintenance(context: Context) -> None:
         brokers.pop(4).stop()
         wait_for_progress("broker 4 decommissioned")
         jobs.finish()
-        share_workers.finish_groups(context, groups)
-        expect_dead_letters(context, groups)
+        share_workers.finish_groups(context, [group])
+        expect_dead_letters(context, [group])

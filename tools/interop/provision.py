@@ -154,20 +154,25 @@ def classes() -> None:
         say(f"Kafka's tools will start slowly, because their classes could not be archived: {error}")
 
 
-def applications():
-    """Kafka Streams, and the compiled Java applications."""
-    jars()
-    pom, libraries = APPLICATION_SOURCES / "pom.xml", APPLICATIONS / "libraries"
-    sources = sorted(APPLICATION_SOURCES.glob("*.java"))
+def streams(version: str) -> Path:
+    """One version of Kafka Streams. Returns the directory of its jars."""
+    pom, libraries = APPLICATION_SOURCES / "pom.xml", APPLICATIONS / f"streams-{version}"
 
     def fetch():
         package("mvn", "maven")
         for old in libraries.glob("*.jar"):
             old.unlink()
-        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-Dkafka.version={KAFKA_VERSION}",
+        run(["mvn", "-q", "-B", "-f", pom, "dependency:copy-dependencies", f"-Dkafka.version={version}",
              "-DincludeArtifactIds=kafka-streams,rocksdbjni", f"-DoutputDirectory={libraries}"])
 
-    once(libraries, digest(pom) + KAFKA_VERSION, fetch)
+    once(libraries, digest(pom), fetch)
+    return libraries
+
+
+def applications():
+    """Kafka Streams, and the compiled Java applications."""
+    jars()
+    libraries, sources = streams(KAFKA_VERSION), sorted(APPLICATION_SOURCES.glob("*.java"))
     once(APPLICATIONS, digest(*sources) + KAFKA_VERSION,
          lambda: run(["javac", "-proc:none", "-cp", f"{JARS}/*:{libraries}/*", "-d", APPLICATIONS, *sources]))
 

@@ -20,10 +20,10 @@ WAIT_SECONDS = 120
 VERIFIABLE_CONSUMER = "org.apache.kafka.tools.VerifiableConsumer"
 
 
-def java_application(name, *arguments):
+def java_application(name, *arguments, version=provision.KAFKA_VERSION):
     """Returns the command line of an application in `applications/`."""
-    command = kafka_node.java(name, *arguments, options=SMALL_JVM)
-    command[command.index("-cp") + 1] += f":{provision.APPLICATIONS}:{provision.APPLICATIONS}/libraries/*"
+    command = kafka_node.java(name, *arguments, options=SMALL_JVM, jars=provision.kafka(version))
+    command[command.index("-cp") + 1] += f":{provision.APPLICATIONS}:{provision.streams(version)}/*"
     return command
 
 
@@ -126,9 +126,9 @@ class StreamsCounter:
         self.context, self.numbers, self.options, self.output = context, numbers, options, Output(context, "totals", replicas)
         self.client = self.start_instance("streams")
 
-    def start_instance(self, name: str) -> Process:
+    def start_instance(self, name: str, version: str = provision.KAFKA_VERSION) -> Process:
         arguments = (self.context.bootstrap, self.numbers.topic, "totals", self.context.work / f"{name}-state", *self.options)
-        return Process(self.context, name, java_application("StreamsCounter", *arguments))
+        return Process(self.context, name, java_application("StreamsCounter", *arguments, version=version))
 
     def wait_for_progress(self, what):
         """Waits for as many results as there are numbers now."""

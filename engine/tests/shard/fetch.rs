@@ -116,6 +116,16 @@ fn a_delayed_fetch_waits_for_a_partition_to_open() {
 
 #[test]
 fn a_read_skips_the_end_of_a_segment_that_compaction_has_emptied() {
+    read_across_compacted_gap(item(0, 95));
+}
+
+#[test]
+fn a_follower_does_not_diverge_if_its_last_epoch_ends_in_a_compacted_gap() {
+    read_across_compacted_gap(ReadItem { last_fetched_epoch: 0, ..item(0, 95) });
+}
+
+/// Compaction has removed offsets 95 to 99, among which epoch 1 begins.
+fn read_across_compacted_gap(item: ReadItem) {
     let mut shard = TestShard::with_opening_partitions(1, 64 << 20);
     let sealed = |base_offset, next_offset| SealedSegment {
         base_offset,
@@ -127,8 +137,11 @@ fn a_read_skips_the_end_of_a_segment_that_compaction_has_emptied() {
     };
     let mut log = empty_log(200);
     log.sealed = vec![sealed(0, 100), sealed(100, 200)];
+    log.epochs.assign(0, 0);
+    log.epochs.assign(1, 97);
+    shard.apply_leader(1, 1, 1);
     shard.event(1, Event::Opened { partition: partition(0), result: Ok(Box::new(log)) });
-    read(&mut shard, 7, item(0, 95));
+    read(&mut shard, 7, item);
     let next_read = |shard: &mut TestShard| match shard.pending_reads.pop() {
         Some(Job::Read { read, slot, plan, .. }) => (read, slot, plan),
         other => panic!("{other:?}"),
@@ -144,4 +157,5 @@ fn a_read_skips_the_end_of_a_segment_that_compaction_has_emptied() {
     shard.event(3, Event::ReadDone { read: number, slot, result: Ok(records) });
     let part = read_result(&shard, 7).unwrap().as_ref().unwrap();
     assert_eq!((part.bytes, part.next_offset, part.is_from_disk), (300, 150, true));
+    assert_eq!(part.diverging, None);
 }

@@ -91,6 +91,21 @@ pub struct StoredState {
     pub start_offset: Offset,
     /// Sorted and without overlaps. Offsets between them are available.
     pub batches: Vec<StateBatch>,
+    /// The epoch of the leader to whose log the offsets refer: the last one that has written, or else the first that has read. Kafka's
+    /// coordinator does not store it, so it may be -1.
+    pub log_epoch: LeaderEpoch,
+}
+
+impl StoredState {
+    /// Forgets the offsets from `end` on. Returns whether it had any.
+    pub fn truncate(&mut self, end: Offset) -> bool {
+        let is_ahead =
+            self.start_offset > end || self.batches.last().is_some_and(|batch| batch.last >= end);
+        self.start_offset = self.start_offset.min(end);
+        self.batches.retain(|batch| batch.first < end);
+        self.batches.iter_mut().for_each(|batch| batch.last = batch.last.min(end - 1));
+        is_ahead
+    }
 }
 
 /// What a leader adds to the stored state.

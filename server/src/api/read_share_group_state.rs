@@ -20,6 +20,7 @@ impl StateRequest for ReadShareGroupStateRequest {
             state_epoch: reply.summary.state_epoch,
             start_offset: reply.summary.start_offset,
             state_batches: to_wire(&reply.batches),
+            log_epoch: reply.log_epoch,
             ..Default::default()
         }
     }

@@ -140,8 +140,10 @@ class Codec:
             elif self.applies(field, "versions"):
                 message[field["name"]] = self.read(field, field["type"], data)
         for _ in range(read_uvarint(data) if self.is_flexible else 0):
-            field = tagged[read_uvarint(data)]
-            message[field["name"]] = self.read(field, field["type"], io.BytesIO(data.read(read_uvarint(data))))
+            tag, value = read_uvarint(data), io.BytesIO(data.read(read_uvarint(data)))
+            # millrace adds this field to the results of ReadShareGroupState (docs/internals/formats.md).
+            if tag != 10000 or "StateBatches" not in message:
+                message[tagged[tag]["name"]] = self.read(tagged[tag], tagged[tag]["type"], value)
         return message
 
     def read(self, field: Message, kind: str, data: io.BytesIO) -> Any:

@@ -32,7 +32,13 @@ fn write_segment(data: &Path, log: &str, base: i64, record: CoordinatorRecord) {
 }
 
 fn append(data: &Path, log: &str, base: i64) {
-    write_segment(data, log, base, snapshot(&key(), &StateValue::default(), 0));
+    let state = StateValue {
+        snapshot_epoch: 0,
+        summary: Default::default(),
+        batches: [].into(),
+        log_epoch: -1,
+    };
+    write_segment(data, log, base, snapshot(&key(), &state, 0));
 }
 
 /// Passes the output of a backup to two observers. The second one starts when the first has acted.

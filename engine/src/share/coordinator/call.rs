@@ -39,6 +39,8 @@ pub struct StateReply {
     pub summary: StateSummary,
     /// Empty except for [`StateOperation::Read`].
     pub batches: Vec<StateBatch>,
+    /// As in [`StoredState`](crate::share::state::StoredState).
+    pub log_epoch: LeaderEpoch,
 }
 
 /// The reply to a [`StateCall`].

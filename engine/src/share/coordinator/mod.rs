@@ -17,16 +17,16 @@ use std::sync::Arc;
 
 pub use call::{StateCall, StateError, StateOperation, StateReply, StateResult};
 pub use config::ShareCoordinatorConfig;
-use store::{LogEnd, StateStore};
+use store::{Access, LogEnd, StateStore};
 
-use super::state::{ShareKey, StateSummary, StateUpdate, UNSET_START};
+use super::state::{ShareKey, StateSummary};
 use crate::coordinator::{Action, Coordinator, CoordinatorRecord, Token, split_into_batches};
 use crate::limits::{COLD_SNAPSHOT_PAUSE_MS, COLD_SNAPSHOTS_MAX};
 use crate::metadata::MetadataImage;
 use crate::metadata::delta::MetadataDelta;
 use crate::metadata::topics::Topics;
 use crate::record::batches::RecordBatch;
-use crate::types::{Clock, LeaderEpoch, Nanos, Offset, ProducerId};
+use crate::types::{Clock, Nanos, Offset, ProducerId};
 
 type Actions = Vec<Action<StateResult>>;
 
@@ -93,17 +93,15 @@ impl ShareCoordinator {
                 Some(self.store.initialize(&key, state_epoch, start_offset, end))
             }
             StateOperation::Read(leader_epoch) => {
-                Some(self.store.update(&key, &without_changes(leader_epoch), updates_max, end)?)
+                Some(self.store.update(&key, Access::Read(leader_epoch), updates_max, end)?)
             }
             StateOperation::Write(update) => {
-                // As in Kafka, only a read raises the leader epoch.
-                let update = StateUpdate { leader_epoch: -1, ..update };
-                Some(self.store.update(&key, &update, updates_max, end)?)
+                Some(self.store.update(&key, Access::Write(&update), updates_max, end)?)
             }
             StateOperation::Delete => Some(self.store.remove(&key, clock.wall_ms)),
             // The end of the replayed log may not be committed, and the next coordinator may lack it.
             StateOperation::Summarize if !self.has_appended => {
-                self.store.update(&key, &without_changes(-1), updates_max, end).ok()
+                self.store.update(&key, Access::Read(-1), updates_max, end).ok()
             }
             StateOperation::Summarize => None,
         };
@@ -115,6 +113,7 @@ impl ShareCoordinator {
         Ok(StateReply {
             summary: stored.map(|it| it.summary).unwrap_or_default(),
             batches: stored.filter(|_| is_read).map(|it| it.batches.to_vec()).unwrap_or_default(),
+            log_epoch: stored.map_or(-1, |it| it.log_epoch),
         })
     }
 
@@ -172,17 +171,6 @@ impl ShareCoordinator {
     fn prune_if_committed(&mut self, actions: &mut Actions) {
         let ready = self.pending_prune.take_if(|(_, appends)| *appends == 0);
         actions.extend(ready.map(|(start, _)| Action::DeleteBefore(start)));
-    }
-}
-
-/// An update that can only raise the leader epoch.
-const fn without_changes(leader_epoch: LeaderEpoch) -> StateUpdate {
-    StateUpdate {
-        state_epoch: 0,
-        leader_epoch,
-        start_offset: UNSET_START,
-        delivery_complete_count: -1,
-        batches: Vec::new(),
     }
 }
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::codec::{Message, Reader, Str};
 use crate::coordinator::{CoordinatorRecord, prefixed};
 use crate::share::state::{DeliveryState, ShareKey, StateBatch, StateSummary};
-use crate::types::{TimestampMs, TopicPartition, Uuid};
+use crate::types::{LeaderEpoch, TimestampMs, TopicPartition, Uuid};
 
 const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
@@ -32,6 +32,8 @@ crate::message! {
         write_timestamp: i64,
         state_batches: Vec<ShareStateBatch>,
         delivery_complete_count: i32 [0.., tag 0] = -1,
+        /// An addition to Kafka's format.
+        log_epoch: i32 [0.., tag 10000] = -1,
     }
 
     /// An addition to the state. A leader epoch or start offset of -1 keeps the stored one.
@@ -41,6 +43,8 @@ crate::message! {
         start_offset: i64,
         state_batches: Vec<ShareStateBatch>,
         delivery_complete_count: i32 [0.., tag 0] = -1,
+        /// An addition to Kafka's format.
+        log_epoch: i32 [0.., tag 10000] = -1,
     }
 
     /// Consecutive offsets in the same state.
@@ -53,7 +57,7 @@ crate::message! {
 }
 
 /// The content of a snapshot or an update.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateValue {
     /// Counts the snapshots of the share partition.
     pub snapshot_epoch: i32,
@@ -61,6 +65,8 @@ pub struct StateValue {
     pub summary: StateSummary,
     /// All batches, or those that an update adds.
     pub batches: Box<[StateBatch]>,
+    /// As in [`StoredState`](crate::share::state::StoredState).
+    pub log_epoch: LeaderEpoch,
 }
 
 /// A decoded record of `__share_group_state`.
@@ -101,6 +107,7 @@ pub fn decode(key: Option<&[u8]>, value: Option<&[u8]>) -> Option<StateRecord> {
         start_offset: update.start_offset,
         state_batches: update.state_batches,
         delivery_complete_count: update.delivery_complete_count,
+        log_epoch: update.log_epoch,
         ..ShareSnapshotValue::default()
     };
     Some(StateRecord::Update(key, from_value(&value)?))
@@ -119,6 +126,7 @@ fn from_value(value: &ShareSnapshotValue) -> Option<StateValue> {
         snapshot_epoch: value.snapshot_epoch,
         summary: StateSummary { state_epoch, leader_epoch, start_offset, delivery_complete_count },
         batches: value.state_batches.iter().map(batch).collect::<Option<_>>()?,
+        log_epoch: value.log_epoch,
     })
 }
 
@@ -134,6 +142,7 @@ pub fn snapshot(key: &ShareKey, state: &StateValue, now_ms: TimestampMs) -> Coor
         write_timestamp: now_ms,
         state_batches: stored_batches(&state.batches),
         delivery_complete_count: state.summary.delivery_complete_count,
+        log_epoch: state.log_epoch,
     };
     with_key(SNAPSHOT, key, Some(prefixed(VALUE_VERSION, &value)), now_ms)
 }
@@ -151,6 +160,7 @@ pub(super) fn update(
         start_offset: state.summary.start_offset,
         state_batches: stored_batches(changes),
         delivery_complete_count: state.summary.delivery_complete_count,
+        log_epoch: state.log_epoch,
     };
     with_key(UPDATE, key, Some(prefixed(VALUE_VERSION, &value)), now_ms)
 }

@@ -10,14 +10,22 @@ use super::call::StateError;
 use super::record::{self, StateRecord, StateValue};
 use crate::coordinator::CoordinatorRecord;
 use crate::limits::SHARE_STATE_BATCHES_MAX;
-use crate::share::state::{ShareKey, StateSummary, StateUpdate, UNSET_START};
-use crate::types::{Offset, TimestampMs, TopicId};
+use crate::share::state::{ShareKey, StateBatch, StateSummary, StateUpdate, UNSET_START};
+use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
 /// When and where the next record is appended.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LogEnd {
     pub offset: Offset,
     pub now_ms: TimestampMs,
+}
+
+/// What a leader does with a state.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Access<'a> {
+    /// With -1, it changes nothing.
+    Read(LeaderEpoch),
+    Write(&'a StateUpdate),
 }
 
 #[derive(Debug)]
@@ -30,6 +38,27 @@ struct Entry {
 }
 
 impl Entry {
+    /// Returns the batches for its record. Updates can arrive in any order, so no field moves back.
+    fn write(&mut self, update: &StateUpdate) -> Result<Vec<StateBatch>, StateError> {
+        let StateValue { summary, batches, log_epoch, .. } = &mut self.value;
+        let start_offset = summary.start_offset.max(update.start_offset);
+        let changes = combine(&[], &update.batches, start_offset);
+        let combined = combine(batches, &changes, start_offset);
+        if combined.len().max(changes.len()) > SHARE_STATE_BATCHES_MAX.max(batches.len()) {
+            return Err(StateError::Invalid("number of state batches"));
+        }
+        *batches = combined.into();
+        summary.delivery_complete_count = match update.start_offset.cmp(&summary.start_offset) {
+            Ordering::Less => summary.delivery_complete_count,
+            Ordering::Equal => summary.delivery_complete_count.max(update.delivery_complete_count),
+            Ordering::Greater => update.delivery_complete_count,
+        };
+        summary.start_offset = start_offset;
+        // As in Kafka, only a read raises the epoch that fences leaders.
+        *log_epoch = update.leader_epoch.max(*log_epoch);
+        Ok(changes)
+    }
+
     fn snapshot(&mut self, key: &ShareKey, end: LogEnd) -> CoordinatorRecord {
         self.value.snapshot_epoch = self.value.snapshot_epoch.wrapping_add(1);
         (self.snapshot_offset, self.updates) = (end.offset, 0);
@@ -77,6 +106,7 @@ impl StateStore {
                 }
                 summary.delivery_complete_count = update.summary.delivery_complete_count;
                 *batches = combine(batches, &update.batches, summary.start_offset).into();
+                entry.value.log_epoch = update.log_epoch;
                 entry.updates = entry.updates.saturating_add(1);
             }
             StateRecord::Removed(key) => drop(self.0.remove(&key)),
@@ -117,36 +147,33 @@ impl StateStore {
                 delivery_complete_count: if start_offset == UNSET_START { -1 } else { 0 },
             },
             batches: Box::default(),
+            log_epoch: -1,
         };
         let record = record::snapshot(key, &value, end.now_ms);
         self.replace(key.clone(), value, end.offset);
         record
     }
 
-    /// Applies an update whose epochs have been checked. Updates can arrive in any order, so no field moves back.
+    /// Applies an access whose epochs have been checked.
     pub fn update(
         &mut self,
         key: &ShareKey,
-        update: &StateUpdate,
+        access: Access<'_>,
         updates_per_snapshot: u32,
         end: LogEnd,
     ) -> Result<CoordinatorRecord, StateError> {
         let entry = self.0.get_mut(key).ok_or(StateError::Uninitialized)?;
-        let StateValue { summary, batches, .. } = &mut entry.value;
-        let start_offset = summary.start_offset.max(update.start_offset);
-        let changes = combine(&[], &update.batches, start_offset);
-        let combined = combine(batches, &changes, start_offset);
-        if combined.len().max(changes.len()) > SHARE_STATE_BATCHES_MAX.max(batches.len()) {
-            return Err(StateError::Invalid("number of state batches"));
-        }
-        *batches = combined.into();
-        summary.delivery_complete_count = match update.start_offset.cmp(&summary.start_offset) {
-            Ordering::Less => summary.delivery_complete_count,
-            Ordering::Equal => summary.delivery_complete_count.max(update.delivery_complete_count),
-            Ordering::Greater => update.delivery_complete_count,
+        let changes = match access {
+            Access::Write(update) => entry.write(update)?,
+            Access::Read(epoch) => {
+                let StateValue { summary, log_epoch, .. } = &mut entry.value;
+                summary.leader_epoch = summary.leader_epoch.max(epoch);
+                if *log_epoch < 0 {
+                    *log_epoch = epoch;
+                }
+                Vec::new()
+            }
         };
-        summary.start_offset = start_offset;
-        summary.leader_epoch = summary.leader_epoch.max(update.leader_epoch);
         if entry.updates >= updates_per_snapshot {
             return Ok(entry.snapshot(key, end));
         }

@@ -10,7 +10,7 @@ use crate::metadata::image_builder::ImageBuilder;
 use crate::metadata::record as metadata;
 use crate::record::batch::stamp_leader;
 use crate::record::batches::RecordBatches;
-use crate::share::state::{DeliveryState, StateBatch};
+use crate::share::state::{DeliveryState, StateBatch, StateUpdate};
 use crate::types::{TopicPartition, Uuid};
 use StateOperation::{Delete, Read, Summarize};
 use record::StateValue;
@@ -216,6 +216,26 @@ fn earlier_epochs_are_fenced_also_by_the_next_coordinator() {
 }
 
 #[test]
+fn offsets_refer_to_the_log_of_the_last_leader_that_has_written() {
+    let mut host = Host::new();
+    for (operation, expected) in [
+        (initialize(1, 4), -1),
+        (Summarize, -1),
+        (Read(2), 2),
+        (Read(3), 2),
+        (write((1, 3), 9, &[]), 3),
+        (Read(4), 3),
+        (Read(5), 3),
+        (Summarize, 3),
+        (initialize(2, 50), -1),
+        (Read(6), 6),
+    ] {
+        assert_eq!(host.call("g", operation.clone()).unwrap().log_epoch, expected, "{operation:?}");
+        host.reload(&image());
+    }
+}
+
+#[test]
 fn first_summary_of_replayed_state_waits_for_a_commit() {
     let mut host = Host::new();
     let stored = host.call("g", initialize(2, 5));
@@ -311,7 +331,12 @@ fn records_have_the_layout_of_kafka() {
         start_offset: 4,
         delivery_complete_count: 5,
     };
-    let state = StateValue { snapshot_epoch: 1, summary, batches: [range(6, 7, 2, 8)].into() };
+    let state = StateValue {
+        snapshot_epoch: 1,
+        summary,
+        batches: [range(6, 7, 2, 8)].into(),
+        log_epoch: -1,
+    };
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let end = "02 0000000000000006 0000000000000007 02 0008 00 01 00 04 00000005";
     for (kind, record, head) in [

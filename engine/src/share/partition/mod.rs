@@ -114,11 +114,26 @@ impl SharePartition {
         }
     }
 
-    /// Whether `state` is the result of its own updates. It is not after the offsets of the group were altered or deleted.
+    /// Whether `state` is the result of its own updates. It is not after the offsets of the group were altered or deleted, or after
+    /// another shard has led the partition.
     #[must_use]
     pub fn continues(&self, state: &StoredState) -> bool {
+        let loaded = Self::load(state, self.rules.clone());
+        let mut stored = self.runs.all().iter().filter(|run| run.revision <= self.stored);
         state.state_epoch == self.state_epoch
-            && (self.stored_start..=self.runs.start()).contains(&state.start_offset)
+            && state.start_offset >= self.stored_start
+            && loaded.runs.start() <= self.runs.start()
+            && stored.all(|run| loaded.agrees_with(run))
+            && loaded.runs.all().iter().all(|run| self.agrees_with(run))
+    }
+
+    /// Whether its records in `run` are not delivered again, if that is true of `run`.
+    fn agrees_with(&self, run: &Run) -> bool {
+        let is_over =
+            |run: &Run| run.is_finished() || matches!(run.state, RunState::Archiving { .. });
+        !is_over(run)
+            || (run.last < self.runs.end()
+                && self.runs.within(run.first, run.last).all(|own| is_over(&own)))
     }
 
     /// When [`Self::tick`] has something to do.

@@ -39,7 +39,8 @@ struct Queue {
 impl Queue {
     /// A log of ten batches with ten records each.
     fn new(rules: DeliveryRules) -> Self {
-        let state = StoredState { state_epoch: 1, start_offset: 0, batches: Vec::new() };
+        let state =
+            StoredState { state_epoch: 1, start_offset: 0, batches: Vec::new(), log_epoch: 0 };
         let log = (0..10).map(|index| batch(index * 10, 10, 0)).collect();
         Self {
             partition: SharePartition::load(&state, rules),
@@ -205,7 +206,7 @@ fn failed_update_is_part_of_the_next_and_a_reload_delivers_exactly_the_rest() {
         queue.store();
     assert_eq!((start_offset, delivery_complete_count, queue.partition.unstored()), (3, 7, None));
     queue.partition = SharePartition::load(
-        &StoredState { state_epoch, start_offset, batches },
+        &StoredState { state_epoch, start_offset, batches, log_epoch: 0 },
         DeliveryRules::default(),
     );
     assert_eq!(queue.fetch(B, 10), [(3, 4, 1), (5, 6, 2), (7, 7, 1), (15, 19, 1)]);

@@ -42,6 +42,8 @@ message! {
         state_epoch: i32,
         start_offset: i64,
         state_batches: Vec<ReadShareGroupStateResponseStateBatch>,
+        /// An addition to Kafka's protocol: the epoch of the leader to whose log the offsets refer.
+        log_epoch: i32 [0.., tag 10000] = -1,
     }
 
     /// An element of [`ReadShareGroupStateResponsePartition::state_batches`].

@@ -9,9 +9,9 @@ use millrace_engine::share::config::DeliveryRules;
 use millrace_engine::share::partition::{AcknowledgeError, Acknowledgement, Verdict};
 use millrace_engine::types::TopicPartition;
 
-use super::delivery::locate;
 use super::hosted::{check_current, rules_of, settle};
 use super::persistence::Stored;
+use super::route::{check_readable, locate};
 use super::sessions::Member;
 use crate::api::api_error::ApiError;
 use crate::api::other_shards::{Started, on_shard};
@@ -52,9 +52,11 @@ impl Acknowledgements {
             }
         }
         let (mut results, mut by_shard) = (Results::new(), BTreeMap::<_, Vec<_>>::new());
+        let image = broker.image();
         for (id, batches) in by_partition {
-            match (parse(batches, may_renew), locate(broker, context, id)) {
-                (Ok(all), Ok(shard)) => by_shard.entry(shard).or_default().push((id, all)),
+            let readable = check_readable(broker, context, id.topic_id);
+            match (parse(batches, may_renew), readable.and(locate(broker, &image, id))) {
+                (Ok(all), Ok((shard, _))) => by_shard.entry(shard).or_default().push((id, all)),
                 (Err(error), _) => drop(results.insert(id, error.into())),
                 (_, Err(error)) => drop(results.insert(id, error.into())),
             }

@@ -9,6 +9,7 @@ use millrace_engine::share::partition::{Acquired, Demand, Spans};
 use millrace_engine::types::{Offset, TopicPartition};
 
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
+use super::route::Partitions;
 use super::sessions::Member;
 use super::waiting;
 use crate::api::Broker;
@@ -23,6 +24,8 @@ const READ_BYTES_MIN: usize = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct Acquisition {
     pub demand: Demand,
+    /// The partition to begin with.
+    pub first: Option<TopicPartition>,
     pub bytes_left: usize,
     pub records: Vec<(TopicPartition, Acquired)>,
     pub errors: Vec<(TopicPartition, ErrorCode)>,
@@ -89,31 +92,36 @@ pub(super) fn attach<E: Env>(
     }
 }
 
-/// Where the next reads of the loaded partitions would start.
+/// Where the next reads of the loaded partitions would start, and whether any may find records.
 pub(super) fn positions<E: Env>(
     broker: &Broker<E>,
     group: &str,
     partitions: &[TopicPartition],
     bytes_max: usize,
-) -> Vec<ReadItem> {
+) -> (Vec<ReadItem>, bool) {
     let hosted = partitions.iter().filter_map(|id| broker.share.partitions.get(group, *id));
-    hosted
-        .filter_map(|it| {
-            Some(read_item(&it, it.with(|records| records.next_offset())??, bytes_max))
-        })
-        .collect()
+    let is_readable = hosted.clone().any(|it| broker.share.waits.readable_offset(&it).is_some());
+    let items = hosted.filter_map(|it| {
+        Some(read_item(&it, it.with(|records| records.next_offset())??, bytes_max))
+    });
+    (items.collect(), is_readable)
 }
 
-/// Takes what the partitions have now, in their order.
+/// Takes what the partitions have now.
 pub(super) async fn acquire<E: Env>(
     broker: Rc<Broker<E>>,
     member: Arc<Member>,
-    partitions: Vec<TopicPartition>,
+    partitions: Partitions,
     mut result: Acquisition,
 ) -> Acquisition {
     let (env, rules) = (broker.client.env(), rules_of(&broker, member.group()));
+    if waiting::is_quiet(&broker, member.holder, &partitions, &rules) {
+        return result;
+    }
     let (started, isolation) = (env.now(), waiting::isolation(&rules));
-    for id in partitions {
+    let (last, first) =
+        partitions.split_at(partitions.partition_point(|id| Some(*id) < result.first));
+    for &id in first.iter().chain(last) {
         if result.is_complete() {
             break;
         }

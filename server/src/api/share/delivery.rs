@@ -9,13 +9,13 @@ use std::task::Poll;
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::Reader;
 use millrace_engine::share::partition::{Acquired, Demand};
-use millrace_engine::types::{Nanos, ShardId, TopicPartition};
+use millrace_engine::types::{Nanos, ShardId, TopicId, TopicPartition};
 
 use super::acquisition::{self, Acquisition};
-use super::hosted::{RETRY_MS, leader_epoch, rules_of};
+use super::hosted::{RETRY_MS, rules_of};
+use super::route::{Partitions, check_readable};
 use super::sessions::{Member, SessionView};
 use super::waiting;
-use crate::api::authorization::{Operation, Resource};
 use crate::api::other_shards::{on_shard, tell_shard};
 use crate::api::{Broker, RequestContext};
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead, affordable_bytes};
@@ -24,6 +24,8 @@ use crate::protocol::ErrorCode;
 
 /// A waiting fetch checks its partitions at this interval, because one whose locks are all taken does not notice a new leader.
 const WAIT_MS_MAX: u64 = 10_000;
+/// A fetch that has found too few bytes looks at this interval for records that were released or taken meanwhile.
+const POSITIONS_MS: u64 = 100;
 
 /// The limits of a share fetch.
 #[derive(Debug, Clone, Copy)]
@@ -43,26 +45,15 @@ pub(in crate::api) type Delivered = Vec<(TopicPartition, Acquired)>;
 pub(in crate::api) struct Delivery<'a, E: Env> {
     broker: &'a Rc<Broker<E>>,
     member: &'a Arc<Member>,
-    /// The partitions without an error, in the order in which they are asked.
-    shards: Vec<(ShardId, Vec<TopicPartition>)>,
+    /// The partitions without an error. Their shards are asked in this order.
+    shards: Vec<(ShardId, Partitions)>,
+    first: Option<TopicPartition>,
     pub errors: BTreeMap<TopicPartition, ErrorCode>,
 }
 
 /// `share.record.lock.duration.ms`.
 pub(in crate::api) fn lock_ms<E: Env>(broker: &Broker<E>, member: &Member) -> i32 {
     i32::try_from(rules_of(broker, member.group()).lock_ms).unwrap_or(i32::MAX)
-}
-
-/// Returns the shard of a partition that this broker leads and the client may read.
-pub(super) fn locate<E: Env>(
-    broker: &Broker<E>,
-    context: &RequestContext,
-    id: TopicPartition,
-) -> Result<ShardId, ErrorCode> {
-    let image = broker.image();
-    let topic = image.topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-    broker.authorize(context, Operation::Read, Resource::Topic(&topic.name))?;
-    leader_epoch(&image, broker.node_id(), id).map(|_| broker.client.owner(id))
 }
 
 impl<'a, E: Env> Delivery<'a, E> {
@@ -72,50 +63,55 @@ impl<'a, E: Env> Delivery<'a, E> {
         context: &RequestContext,
         session: &'a SessionView,
     ) -> Self {
-        let (mut shards, mut errors) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
-        for &id in session.partitions.iter() {
-            match locate(broker, context, id) {
-                Ok(shard) => shards.entry(shard).or_default().push(id),
-                Err(error) => errors.extend([(id, error)]),
-            }
+        let SessionView { member, route, added } = session;
+        let (shards, errors) = (route.shards.clone(), route.errors.clone());
+        let mut own = Self { broker, member, shards, first: None, errors };
+        let refusal = |id: &TopicId| Some((*id, check_readable(broker, context, *id).err()?));
+        let refused: BTreeMap<_, _> = route.topics.iter().filter_map(refusal).collect();
+        if !refused.is_empty() {
+            own.exclude(
+                route.partitions().filter_map(|id| Some((id, *refused.get(&id.topic_id)?))),
+            );
         }
-        for (shard, partitions) in &shards {
+        for (shard, partitions) in &own.shards {
             let added: Vec<_> =
-                partitions.iter().copied().filter(|id| session.added.contains(id)).collect();
+                added.iter().copied().filter(|id| partitions.binary_search(id).is_ok()).collect();
             if !added.is_empty() {
-                let group = Arc::clone(session.member.group());
+                let group = Arc::clone(member.group());
                 tell_shard(broker, *shard, move |broker| {
                     acquisition::attach(broker, &group, &added)
                 });
             }
         }
-        let mut own =
-            Self { broker, member: &session.member, shards: shards.into_iter().collect(), errors };
         // Rotating by the epoch would leave partitions out, because acknowledgements take epochs too.
-        let turn = broker.client.env().random() as usize;
-        if let Some(first) = session.partitions.iter().nth(turn % session.partitions.len().max(1)) {
-            own.start_with(*first);
+        let count: usize = own.shards.iter().map(|(_, ids)| ids.len()).sum();
+        let turn = broker.client.env().random() as usize % count.max(1);
+        let first = own.shards.iter().flat_map(|(_, ids)| ids.iter()).nth(turn).copied();
+        if let Some(first) = first {
+            own.start_with(first);
         }
         own
     }
 
     fn start_with(&mut self, first: TopicPartition) {
-        let mut shards = self.shards.iter().enumerate();
-        let found = shards
-            .find_map(|(shard, (_, ids))| Some((shard, ids.iter().position(|id| *id == first)?)));
-        if let Some((shard, index)) = found {
-            self.shards[shard].1.rotate_left(index);
-            self.shards.rotate_left(shard);
-        }
+        let shard = self.shards.iter().position(|(_, ids)| ids.binary_search(&first).is_ok());
+        self.shards.rotate_left(shard.unwrap_or(0));
+        self.first = Some(first);
+    }
+
+    fn exclude(&mut self, errors: impl IntoIterator<Item = (TopicPartition, ErrorCode)>) {
+        self.errors.extend(errors);
+        self.shards.retain_mut(|(_, ids)| {
+            *ids = ids.iter().copied().filter(|id| !self.errors.contains_key(id)).collect();
+            !ids.is_empty()
+        });
     }
 
     /// Acquires records, for which `memory` is the reservation.
     pub async fn run(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
         let env = self.broker.client.env();
         loop {
-            if limits.bytes_min > 1 {
-                Box::pin(self.await_bytes(limits, memory)).await;
-            }
+            while limits.bytes_min > 1 && !Box::pin(self.await_bytes(limits, memory)).await {}
             let records = self.acquire(limits, memory).await;
             let has_moved =
                 self.errors.values().any(|error| *error == ErrorCode::NotLeaderOrFollower);
@@ -147,6 +143,7 @@ impl<'a, E: Env> Delivery<'a, E> {
         };
         let mut result = Acquisition {
             demand,
+            first: self.first,
             bytes_left,
             records: Vec::new(),
             errors: Vec::new(),
@@ -156,7 +153,7 @@ impl<'a, E: Env> Delivery<'a, E> {
             if result.is_complete() {
                 break;
             }
-            let (member, partitions) = (Arc::clone(self.member), partitions.clone());
+            let (member, partitions) = (Arc::clone(self.member), Arc::clone(partitions));
             result = on_shard(self.broker, *shard, move |broker| {
                 acquisition::acquire(broker, member, partitions, result)
             })
@@ -166,20 +163,18 @@ impl<'a, E: Env> Delivery<'a, E> {
             memory.release(usize::MAX);
             memory.reserve(result.pinned_bytes).await;
         }
-        self.errors.extend(result.errors);
-        self.shards.retain_mut(|(_, partitions)| {
-            partitions.retain(|id| !self.errors.contains_key(id));
-            !partitions.is_empty()
-        });
+        if !result.errors.is_empty() {
+            self.exclude(result.errors);
+        }
         result.records
     }
 
     async fn wait(&self, deadline: Nanos) -> Option<TopicPartition> {
         let holder = self.member.holder;
         let mut waits = Vec::from_iter(self.shards.iter().cloned().map(|(shard, partitions)| {
-            let group = Arc::clone(self.member.group());
+            let member = Arc::clone(self.member);
             on_shard(self.broker, shard, move |broker| {
-                waiting::wait(broker, (&group, holder), &partitions, deadline)
+                waiting::wait(broker, &member, partitions, deadline)
             })
         }));
         let ready = poll_fn(|cx| {
@@ -196,36 +191,41 @@ impl<'a, E: Env> Delivery<'a, E> {
         ready
     }
 
-    /// Waits for `fetch.min.bytes` like the fetch of an ordinary consumer.
+    /// Waits for `fetch.min.bytes` like the fetch of an ordinary consumer, if there are any records. Returns whether that is over.
     async fn await_bytes(
         &self,
         Limits { bytes_min, deadline, .. }: Limits,
         memory: &mut Reservation,
-    ) {
-        let mut items = Vec::new();
+    ) -> bool {
+        let (mut items, mut has_records) = (Vec::new(), false);
         for (shard, partitions) in self.shards.iter().cloned() {
             let group = Arc::clone(self.member.group());
-            items.extend(
-                on_shard(self.broker, shard, move |broker| {
-                    ready(acquisition::positions(&broker, &group, &partitions, bytes_min))
-                })
-                .await,
-            );
+            let (positions, is_readable) = on_shard(self.broker, shard, move |broker| {
+                ready(acquisition::positions(&broker, &group, &partitions, bytes_min))
+            })
+            .await;
+            items.extend(positions);
+            has_records |= is_readable;
         }
+        if !has_records || self.member.is_gone() {
+            return true;
+        }
+        let client = &self.broker.client;
+        let until = deadline.min(client.env().now().plus_ms(POSITIONS_MS));
         let targets =
             items.into_iter().enumerate().map(|(index, item)| PartitionRead { index, item });
         let isolation = waiting::isolation(&rules_of(self.broker, self.member.group()));
         let bounds = Bounds {
             bytes_max: bytes_min,
             bytes_min,
-            deadline,
+            deadline: until,
             isolation,
             reader: Reader::default(),
         };
-        let client = &self.broker.client;
         FetchReader::new(client, bounds, client.env().now(), targets.collect())
             .read_until_enough(memory)
             .await;
         memory.release(usize::MAX);
+        until == deadline || client.env().now() < until
     }
 }

@@ -6,20 +6,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::io::Env;
-use millrace_engine::metadata::MetadataImage;
 use millrace_engine::share::config::DeliveryRules;
 use millrace_engine::share::partition::{DeliveryStats, Holder, SharePartition};
 use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, Nanos, TopicPartition};
 
 use super::persistence::{self, Persistence};
+use super::route::locate;
 use super::waiting::{self, WaitingFetches};
 use crate::api::Broker;
 use crate::event::{Event, race};
 use crate::protocol::ErrorCode;
 
 /// A share partition that has nothing left to do is unloaded after this time without a fetch.
-const IDLE_MS: u64 = 300_000;
+pub(super) const IDLE_MS: u64 = 300_000;
 /// The pause after a failure.
 pub(super) const RETRY_MS: u64 = 200;
 
@@ -27,6 +27,7 @@ pub(super) const RETRY_MS: u64 = 200;
 pub(super) struct Hosted {
     pub key: ShareKey,
     pub leader_epoch: LeaderEpoch,
+    partition_epoch: Cell<i32>,
     /// `None` until it is loaded, and after it is unloaded.
     pub records: RefCell<Option<SharePartition>>,
     pub persistence: Persistence,
@@ -86,30 +87,30 @@ pub(super) fn rules_of<E: Env>(broker: &Broker<E>, group: &str) -> DeliveryRules
     broker.client.with_image(|image| broker.config.share.delivery.of_group(image, group))
 }
 
-/// The epoch in which `node` leads a partition.
-pub(super) fn leader_epoch(
-    image: &MetadataImage,
-    node: NodeId,
+/// The leader epoch and the partition epoch of a partition that this shard leads.
+fn own_epochs<E: Env>(
+    broker: &Broker<E>,
     id: TopicPartition,
-) -> Result<LeaderEpoch, ErrorCode> {
-    let topic = image.topics.by_id(id.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-    let partition = topic.partition(id.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    (partition.leader == node)
-        .then_some(partition.leader_epoch)
-        .ok_or(ErrorCode::NotLeaderOrFollower)
-}
-
-fn own_epoch<E: Env>(broker: &Broker<E>, id: TopicPartition) -> Result<LeaderEpoch, ErrorCode> {
-    let epoch = broker.client.with_image(|image| leader_epoch(image, broker.node_id(), id))?;
-    (broker.client.owner(id) == broker.client.shard())
-        .then_some(epoch)
-        .ok_or(ErrorCode::NotLeaderOrFollower)
+) -> Result<(LeaderEpoch, i32), ErrorCode> {
+    broker.client.with_image(|image| match locate(broker, image, id)? {
+        (shard, it) if shard == broker.client.shard() => Ok((it.leader_epoch, it.partition_epoch)),
+        _ => Err(ErrorCode::NotLeaderOrFollower),
+    })
 }
 
 /// Unloads a share partition whose log has another leader, epoch or shard. Returns whether it is still hosted.
-pub(super) fn check_current<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> bool {
-    if own_epoch(broker, hosted.key.partition) != Ok(hosted.leader_epoch) {
-        unload(broker, hosted);
+pub(super) fn check_current<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> bool {
+    match own_epochs(broker, hosted.key.partition) {
+        Ok((leader_epoch, epoch)) if leader_epoch == hosted.leader_epoch => {
+            // The log may have been in another directory meanwhile, and so on another shard.
+            if hosted.partition_epoch.replace(epoch) != epoch
+                && broker.client.log_dirs().count() > 1
+            {
+                hosted.persistence.confirm();
+                settle(broker, hosted);
+            }
+        }
+        _ => unload(broker, hosted),
     }
     !hosted.is_unloaded.get()
 }
@@ -128,9 +129,11 @@ pub(super) fn host<E: Env>(
         hosted.idle_at.set(idle_at);
         return Ok(hosted);
     }
+    let (leader_epoch, partition_epoch) = own_epochs(broker, id)?;
     let hosted = Rc::new(Hosted {
         key: ShareKey { group: Arc::clone(group), partition: id },
-        leader_epoch: own_epoch(broker, id)?,
+        leader_epoch,
+        partition_epoch: Cell::new(partition_epoch),
         records: RefCell::default(),
         persistence: Persistence::default(),
         waiting: WaitingFetches::default(),
@@ -186,7 +189,7 @@ pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
 
 /// Releases the records of a member on this shard, and ends its fetch.
 pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &str, holder: Holder) {
-    broker.share.waits.cancel(holder);
+    broker.share.waits.forget(holder);
     let (now, rules) = (broker.client.env().now(), rules_of(broker, group));
     let own: Vec<_> = broker
         .share

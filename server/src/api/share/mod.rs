@@ -13,6 +13,7 @@ mod hosted;
 pub(super) mod log_ends;
 mod persistence;
 pub(super) mod responses;
+mod route;
 pub(super) mod sessions;
 pub(super) mod state_changes;
 pub(super) mod state_requests;

@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use millrace_engine::io::Env;
-use millrace_engine::shard::call::{ListOffsets, OffsetQuery, OffsetSpec};
+use millrace_engine::shard::call::{
+    EpochQuery, FindEpochEnds, ListOffsets, OffsetQuery, OffsetSpec, ReadError,
+};
 use millrace_engine::share::config::{DeliveryRules, OffsetReset};
 use millrace_engine::share::partition::{Revision, SharePartition};
 use millrace_engine::share::state::{StateUpdate, StoredState};
@@ -33,6 +35,8 @@ pub(super) struct Persistence {
     is_writing_dead_letters: Cell<bool>,
     /// Whether the stored state is known to be the one in memory. Nothing is delivered otherwise.
     is_confirmed: Cell<bool>,
+    /// Whether the state may have changed since the last read began.
+    is_doubted: Cell<bool>,
     has_failed: Cell<bool>,
     /// The end of the log, if the state describes later offsets.
     lost_from: Cell<Option<Offset>>,
@@ -57,6 +61,7 @@ impl Persistence {
     /// epoch fences them after it was deleted and created again.
     pub fn confirm(&self) {
         self.is_confirmed.set(false);
+        self.is_doubted.set(true);
     }
 
     /// Forgets the offsets from `log_end` on, whose records were lost in an unclean election or a repair. New records would be skipped.
@@ -121,6 +126,7 @@ fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<()
         let reported = match error {
             ErrorCode::FencedStateEpoch => return unload(broker, hosted),
             ErrorCode::FencedLeaderEpoch => ErrorCode::NotLeaderOrFollower,
+            ErrorCode::KafkaStorageError => error,
             // The coordinator has no state: the group has not been assigned the partition, or its offsets were deleted.
             ErrorCode::InvalidRequest | ErrorCode::GroupIdNotFound => ErrorCode::UnknownServerError,
             // Fetches wait, because clients do not expect the errors of a coordinator.
@@ -145,7 +151,7 @@ fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<()
     settle(broker, hosted);
 }
 
-async fn write<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCode> {
+async fn write<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) -> Result<(), ErrorCode> {
     let Some((revision, update)) = hosted.with(|it| it.next_update(hosted.leader_epoch)).flatten()
     else {
         return Ok(());
@@ -164,16 +170,23 @@ async fn write<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorC
 
 async fn read<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCode> {
     let own = &hosted.persistence;
+    own.is_doubted.set(false);
     let mut state = state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
-    if hosted.with(|records| records.continues(&state)) == Some(true) {
-        let Some(log_end) = own.lost_from.get() else {
+    // Only once, so that a stream of new sessions cannot hold up deliveries.
+    if own.is_doubted.get() {
+        state = state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
+    }
+    let continues = hosted.with(|records| records.continues(&state)) == Some(true);
+    let log_end = match own.lost_from.get() {
+        _ if !continues => common_end(broker, hosted, &state).await?,
+        Some(log_end) => log_end,
+        None => {
             own.is_confirmed.set(true);
             return Ok(());
-        };
-        tracing::warn!(key = ?hosted.key, log_end, "a share group was ahead of its partition, and continues at the end of the log");
-        state.start_offset = state.start_offset.min(log_end);
-        state.batches.retain(|batch| batch.first < log_end);
-        state.batches.iter_mut().for_each(|batch| batch.last = batch.last.min(log_end - 1));
+        }
+    };
+    if state.truncate(log_end) {
+        tracing::warn!(key = ?hosted.key, offset = log_end, "a share group was ahead of its partition, and moves back");
         state_store::initialize(broker, &hosted.key, state.state_epoch, state.start_offset).await?;
         // That has removed the leader epoch, which only a read stores.
         state_store::read(broker, &hosted.key, hosted.leader_epoch).await?;
@@ -194,12 +207,33 @@ async fn read<E: Env>(broker: &Broker<E>, hosted: &Hosted) -> Result<(), ErrorCo
     Ok(())
 }
 
+/// Up to where the log is the one that a state describes. After a loss of records, later offsets have been given to new ones.
+async fn common_end<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    state: &StoredState,
+) -> Result<Offset, ErrorCode> {
+    if !(0..hosted.leader_epoch).contains(&state.log_epoch) {
+        return Ok(Offset::MAX);
+    }
+    let query = EpochQuery {
+        partition: hosted.key.partition,
+        current_epoch: hosted.leader_epoch,
+        epoch: state.log_epoch,
+    };
+    match broker.client.call(broker.client.shard(), FindEpochEnds(vec![query])).await.pop() {
+        Some(Ok(end)) => Ok(if end.end_offset < 0 { Offset::MAX } else { end.end_offset }),
+        Some(Err(ReadError::Storage)) => Err(ErrorCode::KafkaStorageError),
+        _ => Err(ErrorCode::OffsetNotAvailable),
+    }
+}
+
 async fn write_whole<E: Env>(
     broker: &Broker<E>,
     hosted: &Hosted,
     state: &StoredState,
 ) -> Result<(), ErrorCode> {
-    let StoredState { state_epoch, start_offset, batches } = state.clone();
+    let StoredState { state_epoch, start_offset, batches, .. } = state.clone();
     let update = StateUpdate {
         state_epoch,
         leader_epoch: hosted.leader_epoch,
@@ -239,6 +273,7 @@ async fn reset_offset<E: Env>(
 /// Tries until the records have their dead letters, or the group no longer wants any.
 async fn write_dead_letters<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>) {
     let (env, key, mut pause_ms) = (broker.client.env(), &hosted.key, RETRY_MS);
+    let mut last_error = String::new();
     while check_current(&broker, &hosted)
         && let Some(failed) =
             hosted.with(|records| Vec::from_iter(records.failed())).filter(|it| !it.is_empty())
@@ -258,14 +293,17 @@ async fn write_dead_letters<E: Env>(broker: Rc<Broker<E>>, hosted: Rc<Hosted>) {
                 pause_ms = RETRY_MS;
             }
             Err(error) => {
-                if pause_ms == RETRY_MS {
+                if pause_ms == RETRY_MS || error != last_error {
                     tracing::warn!(
                         group = &*key.group,
+                        topic =
+                            broker.image().topics.by_id(key.partition.topic_id).map(|it| &*it.name),
                         partition = key.partition.partition,
                         error,
                         "cannot write dead letters: their records stay unfinished until it succeeds"
                     );
                 }
+                last_error = error;
                 env.sleep_until(env.now().plus_ms(pause_ms)).await;
                 hosted.persistence.confirm();
                 settle(&broker, &hosted);

@@ -14,6 +14,7 @@ use millrace_engine::share::partition::Holder;
 use millrace_engine::types::{ShardId, TopicPartition};
 
 use super::hosted;
+use super::route::Route;
 use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
 use crate::api::epoch_groups::{SHARE, check_rules, is_share_member_id};
@@ -56,7 +57,8 @@ struct Session {
     /// The connection that has opened it.
     connection: u64,
     next_epoch: i32,
-    partitions: Arc<BTreeSet<TopicPartition>>,
+    partitions: BTreeSet<TopicPartition>,
+    route: Arc<Route>,
 }
 
 /// The sessions of one shard.
@@ -74,8 +76,8 @@ pub(in crate::api) struct SessionChange {
 /// The session of a request.
 pub(in crate::api) struct SessionView {
     pub member: Arc<Member>,
-    pub partitions: Arc<BTreeSet<TopicPartition>>,
-    /// Those that the request has added.
+    pub(super) route: Arc<Route>,
+    /// The partitions that the request has added.
     pub added: BTreeSet<TopicPartition>,
 }
 
@@ -145,7 +147,13 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
     let member = Arc::new(Member { key: key.clone(), holder, is_gone: AtomicBool::new(false) });
     sessions.insert(
         key.clone(),
-        Session { member, connection, next_epoch: OPENING_EPOCH, partitions: Arc::default() },
+        Session {
+            member,
+            connection,
+            next_epoch: OPENING_EPOCH,
+            partitions: BTreeSet::new(),
+            route: Arc::default(),
+        },
     );
     Ok(())
 }
@@ -159,7 +167,7 @@ fn apply<E: Env>(
     let session = sessions.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
     let member = Arc::clone(&session.member);
     if change.epoch == CLOSING_EPOCH {
-        return Ok(SessionView { member, partitions: Arc::default(), added: BTreeSet::new() });
+        return Ok(SessionView { member, route: Arc::default(), added: BTreeSet::new() });
     }
     if change.epoch != session.next_epoch {
         return Err(ErrorCode::InvalidShareSessionEpoch.into());
@@ -167,7 +175,7 @@ fn apply<E: Env>(
     let added: BTreeSet<_> =
         change.named.into_iter().filter(|id| !session.partitions.contains(id)).collect();
     if !added.is_empty() || !change.forgotten.is_empty() {
-        let mut partitions = &*session.partitions | &added;
+        let mut partitions = &session.partitions | &added;
         for id in &change.forgotten {
             partitions.remove(id);
         }
@@ -182,10 +190,13 @@ fn apply<E: Env>(
         let is_excessive = added.iter().any(|id| is_unknown(&id))
             && partitions.iter().filter(is_unknown).count() > UNKNOWN_PARTITIONS_MAX;
         check_rules([(is_excessive, "The session names too many partitions that do not exist.")])?;
-        session.partitions = Arc::new(partitions);
+        (session.partitions, session.route) = (partitions, Arc::default());
+    }
+    if !session.route.version.is_current(broker) {
+        session.route = Arc::new(Route::new(broker, &session.partitions));
     }
     session.next_epoch = change.epoch.checked_add(1).unwrap_or(1);
-    Ok(SessionView { member, partitions: Arc::clone(&session.partitions), added })
+    Ok(SessionView { member, route: Arc::clone(&session.route), added })
 }
 
 /// Ends a session, unless it has been replaced, and releases its records.

@@ -280,3 +280,65 @@ fn fetch_waits_for_its_minimum_of_bytes() {
         );
     });
 }
+
+#[test]
+fn release_reaches_a_fetch_with_a_minimum_of_bytes() {
+    run(0, async |first| {
+        first.produce(20).await;
+        first.fetch().await;
+        let second = first.other("second");
+        second.fetch().await;
+        first.produce(1).await;
+        let request = ShareFetchRequest { min_bytes: 1_000, ..second.request(None) };
+        let (start, release) = (first.now_ms(), first.soon(first.acknowledge(0, 19, RELEASE)));
+        let response = zip(second.client.send(&request), release).await.0;
+        assert_eq!(acquired(&response), [(0, 19, 2), (20, 20, 1)]);
+        assert!(first.now_ms() - start < 1_000);
+    });
+}
+
+#[test]
+fn idle_member_keeps_its_place_and_misses_nothing_between_fetches() {
+    run(0, async |first| {
+        let second = first.other("second");
+        for worker in [&first, &second, &first] {
+            assert_eq!(worker.fetch().await, []);
+        }
+        let later = async {
+            first.client.sleep_ms(100).await;
+            first.fetch().await
+        };
+        let fetched = zip(zip(second.fetch(), later), first.soon(first.produce(1))).await.0;
+        assert_eq!(fetched, (vec![], vec![(0, 0, 1)]));
+        first.produce(1).await;
+        first.client.sleep_ms(100).await;
+        let request = ShareFetchRequest { max_wait_ms: 0, ..second.request(None) };
+        assert_eq!(acquired(&second.client.send(&request).await), [(1, 1, 1)]);
+    });
+}
+
+#[test]
+fn idle_fetches_keep_their_partition_loaded() {
+    run(0, async |first| {
+        first.produce(1).await;
+        first.fetch().await;
+        first.acknowledge(0, 0, ACCEPT).await;
+        for _ in 0..70 {
+            assert_eq!(first.fetch().await, []);
+        }
+        assert_eq!(first.client.broker.share.stats(Default::default())[0].1.accepted, 1);
+    });
+}
+
+#[test]
+fn group_that_is_created_again_with_the_same_start_gets_all_records() {
+    run(0, async |first| {
+        first.produce(5).await;
+        first.fetch().await;
+        assert_eq!(first.acknowledge(1, 4, ACCEPT).await, 0);
+        assert_eq!(first.acknowledge(0, 0, RELEASE).await, 0);
+        state_store::delete(&first.client.broker, &first.key).await.unwrap();
+        state_store::initialize(&first.client.broker, &first.key, 1, 0).await.unwrap();
+        assert_eq!(first.other("second").fetch().await, [(0, 4, 1)]);
+    });
+}

@@ -18,6 +18,7 @@ mod read_cache;
 mod releases;
 mod replication;
 mod segment_checkpoints;
+mod share_state;
 mod shared_wal;
 mod stale_state;
 mod transaction_markers;

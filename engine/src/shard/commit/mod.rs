@@ -20,6 +20,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::limits::{DIRECT_APPEND_BYTES_MAX, WAL_ENTRY_BYTES_MAX};
+use crate::metadata::controller::topic_name::SHARE_GROUP_STATE;
 use crate::metadata::placement::LogDirs;
 use crate::partition::append::Clock;
 use crate::partition::commit::{CommitPlan, SegmentWrite, WalRange};
@@ -231,6 +232,12 @@ impl CommitPipeline {
     }
 }
 
+/// Whether a log is flushed with `millrace.durability=written` too. Apache Kafka also flushes its metadata. Share state is deleted once
+/// a later snapshot replaces it, so the loss of the newest records could leave none.
+fn is_always_flushed(id: TopicPartition, topic: &str) -> bool {
+    id == METADATA_PARTITION || topic == SHARE_GROUP_STATE
+}
+
 impl Shard {
     /// Ends an iteration of the event loop: commits what was appended, unless a commit is running.
     pub fn end_iteration(&mut self, now: Clock, effects: &mut Vec<Effect>) {
@@ -336,8 +343,8 @@ impl Shard {
             }
             let bytes = partition.unscheduled_bytes();
             // The loss of a WAL volume, or of entries that were not flushed, must not take topics, users or producer ids with it.
-            let avoids_wal = id == METADATA_PARTITION
-                && (self.commits.has_wal_volume() || !self.settings.fsync)
+            let avoids_wal = (id == METADATA_PARTITION && self.commits.has_wal_volume()
+                || !self.settings.fsync && is_always_flushed(id, &partition.topic))
                 && !inject_fault!(MetadataInWal);
             let direct_bytes = if avoids_wal { 1 } else { direct_bytes };
             let is_delayed = (delays_separate && bytes >= DIRECT_APPEND_BYTES_MAX)
@@ -429,8 +436,8 @@ impl Shard {
         writes: Vec<SegmentWrite>,
         priority: WritePriority,
     ) -> Effect {
-        // Apache Kafka flushes its metadata log, too.
-        let fsync = self.settings.fsync || partition == METADATA_PARTITION;
+        let fsync = self.settings.fsync
+            || self.partition(partition).is_some_and(|it| is_always_flushed(partition, &it.topic));
         let truncate_to_content = false;
         Effect::Run(Job::Flush { partition, dir, writes, truncate_to_content, fsync, priority })
     }

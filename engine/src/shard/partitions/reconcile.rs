@@ -8,6 +8,7 @@ use crate::log::file_names::directory_name;
 use crate::log::offset_checkpoint::{LogOffsets, merge_offsets};
 use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::configs::ResourceKind;
+use crate::metadata::controller::topic_name::SHARE_GROUP_STATE;
 use crate::metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
 use crate::metadata::support::topic_refusal;
 use crate::metadata::topics::{PartitionImage, TopicImage};
@@ -183,6 +184,10 @@ impl Shard {
             tracing::error!("A TOPIC IS OFFLINE on this broker, because {refusal}");
             config.cleanup_policy = CleanupPolicy { compact: false, delete: false };
             return Arc::new(config);
+        }
+        // The broker's `log.retention.bytes` would delete the only snapshots of idle groups.
+        if topic == SHARE_GROUP_STATE && !overrides.contains_key("retention.bytes") {
+            config.retention_bytes = -1;
         }
         for error in errors {
             tracing::warn!(topic, %error, "ignoring a setting of a topic; its other settings apply");

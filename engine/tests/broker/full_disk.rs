@@ -326,6 +326,26 @@ fn broker_starts_on_a_full_disk() {
 }
 
 #[test]
+fn log_is_readable_without_space_for_its_new_leader_epoch() {
+    let sim = Sim::new(1);
+    with_broker(&sim, |client| async move {
+        // With this topic, each start begins new epochs.
+        create_topic(&client, "__share_group_state").await;
+        create_topic(&client, "kept").await;
+        append(&client, "kept", 10).await.unwrap();
+    });
+    for _ in 0..2 {
+        sim.power_cut();
+        for _ in 0..100 {
+            let path = "kept-0/leader-epoch".to_owned();
+            sim.add_fault(FaultRule::Next(OpKind::Write, path, Fault::NoSpace));
+        }
+        with_broker(&sim, |client| async move { read_all(&client, "kept", 1).await });
+    }
+    assert!(!sim.triggered_faults().is_empty());
+}
+
+#[test]
 fn topic_created_on_a_full_disk_works_when_space_is_freed() {
     with_broker(&full_disk(20), |client| async move {
         create_topic(&client, "fill").await;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::call::BrokerRegistration;
 use super::error::ControllerError;
+use super::topic_name::{SHARE_GROUP_STATE, is_internal};
 use super::write_batch::WriteBatch;
 use crate::metadata::record::{self, MetadataRecord};
 use crate::metadata::topics::{NO_LEADER, PartitionImage};
@@ -16,6 +17,9 @@ const DIRECTORY_IDS_RESERVED: u128 = 100;
 /// controller needs no heartbeats. The broker also becomes the leader of all leaderless partitions
 /// that it can lead. Such partitions exist if a Kafka broker used the log before, since it gives up
 /// its partitions when it stops.
+///
+/// A crash or a repair may have shortened logs. Share groups learn from the end of a leader epoch which offsets are used again, so a
+/// node that has their state begins new epochs. Other nodes avoid that cost, which is one file write for each partition.
 pub(super) fn register(
     batch: &mut WriteBatch,
     registration: BrokerRegistration,
@@ -46,9 +50,13 @@ pub(super) fn register(
         ..record::BrokerRegistrationChange::default()
     };
     let mut records: Vec<MetadataRecord> = vec![register.into(), unfence.into()];
+    let has_share_state = batch.image().topics.by_name(SHARE_GROUP_STATE).is_some();
     for topic in batch.image().topics.iter() {
-        let elected =
-            topic.partitions.iter().filter_map(|partition| elect_leaderless(partition, id));
+        let begins_epochs = has_share_state && !is_internal(&topic.name);
+        let candidates = topic.partitions.iter().filter(|partition| {
+            partition.leader == NO_LEADER || (begins_epochs && partition.leader == id)
+        });
+        let elected = candidates.filter_map(|partition| elect(partition, id));
         let change = |change| record::PartitionChange { topic_id: topic.id, ..change };
         records.extend(elected.map(|elected| MetadataRecord::from(change(elected))));
     }
@@ -111,12 +119,9 @@ pub(super) fn remove_offline_log_dirs(batch: &mut WriteBatch, id: NodeId, failed
     batch.push_unbounded(vec![change.into()]);
 }
 
-/// Makes broker `id` the leader of a leaderless partition if it has all committed records: it is in
+/// Makes broker `id` the leader of a partition in a new epoch if it has all committed records: it is in
 /// sync, or the ISR is empty and it is an eligible leader replica (KIP-966) or the only replica.
-fn elect_leaderless(partition: &PartitionImage, id: NodeId) -> Option<record::PartitionChange> {
-    if partition.leader != NO_LEADER {
-        return None;
-    }
+fn elect(partition: &PartitionImage, id: NodeId) -> Option<record::PartitionChange> {
     let change = record::PartitionChange {
         partition_id: partition.index,
         leader: id,

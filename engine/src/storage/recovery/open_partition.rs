@@ -231,12 +231,10 @@ async fn recover<E: Env>(
         state.epochs.assign(open.leader_epoch, end);
     }
     if stored_epochs.as_ref() != Some(&state.epochs) {
-        let text = Bytes::from(state.epochs.to_text());
-        let path = dir.path.join(epochs::FILE_NAME);
-        match defers_flush {
-            true => flushes.replace_file(storage, &path, text).await?,
-            false => replace_file(storage, &path, text).await?,
-        }
+        let is_optional = stored_epochs.is_some_and(|it| lacks_empty_epoch(it, &state.epochs, end));
+        write_epochs(storage, dir, &state.epochs, defers_flush.then_some(flushes))
+            .await
+            .or_else(|failure| (failure.is_full && is_optional).then_some(()).ok_or(failure))?;
     }
     let bases = sealed.iter().map(|segment| segment.base_offset).chain([active.base_offset]);
     remove_stale_snapshots(storage, dir, &listing.snapshots, &bases.collect(), end).await?;
@@ -495,6 +493,27 @@ async fn remove_stale_snapshots<E: Env>(
         remove_file(storage, dir, &file.to_string()).await?;
     }
     Ok(())
+}
+
+/// Whether `stored` only lacks an epoch that has no records yet. The log can then be read although the disk has no space for a new file,
+/// and the next recovery finds the epoch in its batches.
+fn lacks_empty_epoch(mut stored: LeaderEpochs, current: &LeaderEpochs, end: Offset) -> bool {
+    let Some((old, new)) = stored.latest().zip(current.latest()) else { return false };
+    stored.assign(new.epoch, end);
+    old.epoch < new.epoch && old.start_offset <= end && stored == *current
+}
+
+async fn write_epochs<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    current: &LeaderEpochs,
+    deferred: Option<&Flushes>,
+) -> Result<(), StorageError> {
+    let (path, text) = (dir.path.join(epochs::FILE_NAME), Bytes::from(current.to_text()));
+    match deferred {
+        Some(flushes) => flushes.replace_file(storage, &path, text).await,
+        None => replace_file(storage, &path, text).await,
+    }
 }
 
 /// Reads the leader epochs. None if there is no file, or it cannot be parsed.

@@ -328,6 +328,19 @@ fn registered_brokers_get_blocks_of_producer_ids() {
 }
 
 #[test]
+fn a_node_with_share_state_begins_new_leader_epochs_at_each_start() {
+    let mut host = Harness::registered(settings());
+    let names = ["a", "__share_group_state"];
+    for name in names {
+        host.create(topic(name, 1, 1)).unwrap();
+    }
+    let next_process = BrokerRegistration { incarnation_id: Uuid(901), ..registration(1) };
+    host.call(Box::new(next_process)).unwrap();
+    let epoch = |name| host.image.topics.by_name(name).unwrap().partition(0).unwrap().leader_epoch;
+    assert_eq!(names.map(epoch), [1, 0]);
+}
+
+#[test]
 fn a_registering_broker_leads_leaderless_partitions() {
     let mut host = Harness::unregistered(settings());
     let fenced = host.create(topic("early", 1, 1)).unwrap_err();

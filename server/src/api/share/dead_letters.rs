@@ -84,7 +84,12 @@ pub(super) async fn write<E: Env>(
                 (plan.copies_records, plan.count_max) = (false, 1);
             }
             error => {
-                let reason = error.message();
+                let reason = match error {
+                    ErrorCode::InvalidRecord => {
+                        "a compacted topic refuses dead letters without a key: set cleanup.policy=delete"
+                    }
+                    _ => error.message(),
+                };
                 return Err(format!("cannot write to {:?}: {error} ({reason})", target.topic));
             }
         }

@@ -10,6 +10,7 @@ use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{NodeId, TopicPartition};
 
+use crate::api::share::concurrent::while_leader;
 use crate::api::{Broker, auto_create};
 use crate::cluster::request_queue::{BatchedRequest, ItemResults};
 use crate::error_mapping::ToErrorCode;
@@ -79,7 +80,8 @@ impl Destination {
         let append = async {
             if self.leader != broker.node_id() {
                 let queues = &broker.share.dead_letters.queues;
-                let answer = queues.send(client, &broker.config, self.leader, item).await;
+                let answer = queues.send(client, &broker.config, self.leader, item);
+                let answer = while_leader(broker, self.partition, self.leader, answer).await;
                 return answer.unwrap_or(ErrorCode::NetworkException);
             }
             let append = Append {

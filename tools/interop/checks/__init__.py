@@ -18,4 +18,4 @@ from . import hand_over, manual, runbook  # noqa: F401
 from . import commands_elections, commands_json, commands_share  # noqa: F401
 from . import reassignments, rebalance  # noqa: F401
 from . import health_command, migrate_check  # noqa: F401
-from . import share_groups, share_migration  # noqa: F401
+from . import share_cluster, share_groups, share_migration, share_recovery  # noqa: F401

@@ -1,4 +1,4 @@
-"""The commands of the manual's pages on security, quotas, clusters and migration work as they are written, without Java on the path."""
+"""The commands of the manual's pages on security, quotas, queues, clusters and migration work as they are written, without Java on the path."""
 
 import re
 import shutil
@@ -15,7 +15,7 @@ from cluster import Cluster
 
 from target import Broker
 
-from . import confluent
+from . import confluent, share_workers
 from .applications import Numbers, expect_numbers
 from .cluster import wait_in_sync
 from .commands_json import ask
@@ -36,10 +36,10 @@ SMALL = "".join(f"{key}={value}\n" for key, value in (SETTINGS | {"offsets.topic
 
 
 class Page:
-    """A page of docs/operate. This process moves to a network of its own, which has the addresses of the manual."""
+    """A page of the manual. This process moves to a network of its own, which has the addresses of the manual."""
 
-    def __init__(self, context: Context, name: str) -> None:
-        self.text, self.work, self.followed = (provision.ROOT / f"docs/operate/{name}.md").read_text(), context.work, set()
+    def __init__(self, context: Context, name: str, folder: str = "operate") -> None:
+        self.text, self.work, self.followed = (provision.ROOT / f"docs/{folder}/{name}.md").read_text(), context.work, set()
         self.path = self.work / "bin"
         self.path.mkdir(parents=True)
         programs = [*map(context.target.binary.with_name, ("millrace", "millrace-tools")), *map(Path, map(shutil.which, ("cat", "openssl")))]
@@ -129,6 +129,21 @@ def quotas(context: Context) -> None:
             producer.produce("imports", bytes(300_000))
             producer.flush(60)
     page.expect_followed()
+
+
+@check("manual: queues", needs=("venv", "openssl", "network"), **OPTIONS)
+def queues(context: Context) -> None:
+    page = Page(context, "queues", "use")
+    with Documented(page, "millrace --override millrace.shards=1", 9092) as context.broker:
+        confluent.produce(context, "jobs", [(0, "first job")])
+        for block in (*page.blocks("Settings"), *page.blocks("Dead letters")):
+            page.follow(block)
+        [commands] = page.blocks("Queues")
+        out = page.follow(commands.replace("console-share-consumer", "console-share-consumer --max-messages 1 --reject"))
+        expect(re.match(r"first job\n.*\nworkers +jobs +0 ", out, re.DOTALL), f"the output is {out}")
+        [(value, headers)] = confluent.until(lambda: share_workers.dead_letters(context), "there is no dead letter", WAIT_SECONDS)
+        expect((value, headers["group"]) == ("first job", "workers"), f"the dead letter is {value}, {headers}")
+    page.expect_followed(commands)
 
 
 def cluster_node(page: Page, number: int) -> Documented:

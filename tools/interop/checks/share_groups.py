@@ -6,15 +6,14 @@ import time
 import kafka_node
 import relay
 from check import FRESH, Context, check, expect
-from differential.probe import is_success
 
 from . import confluent, exactly_once, share_workers
 from .applications import WAIT_SECONDS
-from .share_workers import ACCEPT, DELIVERY_LIMIT, JOBS, NEEDS, PARTITIONS, RELEASE, Jobs, ShareGroup, committed_records, job, planned
+from .share_workers import ACCEPT, DEAD_LETTERS, DELIVERY_LIMIT, JOBS, NEEDS, PARTITIONS, RELEASE, Jobs, ShareGroup, committed_records, job, planned
 from .sigkill import RECONNECT
 
 NETWORK_DELAY_SECONDS = 0.01
-COMPACTED, TRANSACTIONS, DEAD_LETTERS = "compacted", "transactions", "dlq.jobs"
+COMPACTED, TRANSACTIONS = "compacted", "transactions"
 BACKOFF_MS, BACKOFF_MAX_MS = 150, 400
 SETTINGS = {**exactly_once.SETTINGS, **share_workers.SETTINGS, "log.cleaner.backoff.ms": 100}
 # Kafka 4.3 has none of these.
@@ -64,12 +63,8 @@ def expect_delays(group: ShareGroup, outages: list[tuple[float, float]]) -> None
 
 def expect_dead_letters(context: Context, groups: list[ShareGroup]) -> None:
     """Each failed job has a dead letter, and no other one. A kill can duplicate it."""
-    from confluent_kafka import TopicPartition
-    reader, partition = confluent.consumer(context, "dead-letters"), TopicPartition(DEAD_LETTERS, 0, 0)
-    reader.assign([partition])
-    messages, found = confluent.read(reader, reader.get_watermark_offsets(partition, WAIT_SECONDS)[1], WAIT_SECONDS), set()
-    for message in messages:
-        value, headers = message.value().decode(), {name.removeprefix("__dlq.errors."): text.decode() for name, text in message.headers()}
+    messages, found = share_workers.dead_letters(context), set()
+    for value, headers in messages:
         found.add((headers["group"], headers["topic"], int(headers["partition"]), int(headers["offset"]), value))
         expect(planned(value) != RELEASE or int(headers["delivery.count"]) == DELIVERY_LIMIT, f"{value} was given up early: {headers}")
     wanted = {(group.name, *at, first.value) for group in groups for at, (first, *_) in group.deliveries.items()
@@ -100,9 +95,7 @@ def work_across_kills(context: Context, clients: tuple[str, ...], kills: int) ->
         fill_compacted(context)
         confluent.create(context, TRANSACTIONS, PARTITIONS)
         if is_ours:
-            response = share_workers.call(port, "UpdateFeatures", {"FeatureUpdates": [{"Feature": "share.version", "MaxVersionLevel": 2}]})
-            expect(is_success(response), f"dead letters cannot be enabled: {response}")
-            confluent.create(context, DEAD_LETTERS, config={"errors.deadletterqueue.group.enable": "true"})
+            share_workers.enable_dead_letters(context)
         jobs, settings = Jobs(context, JOBS), {"share.isolation.level": "read_committed", **(RETRIES if is_ours else {})}
         groups = share_workers.start_groups(context, clients, [JOBS, COMPACTED, TRANSACTIONS], settings)
         for group in groups:

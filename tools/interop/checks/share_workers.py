@@ -18,7 +18,7 @@ from .idempotent_producers import Process
 
 NEEDS = ("venv", "jars", "applications", "go")
 CLIENTS = ("librdkafka", "java", "franz-go")
-JOBS, PARTITIONS = "jobs", 2
+JOBS, PARTITIONS, DEAD_LETTERS = "jobs", 2, "dlq.jobs"
 DELIVERY_LIMIT = 6
 SETTINGS = {"group.share.heartbeat.interval.ms": 500, "group.share.min.heartbeat.interval.ms": 500,
             "group.share.delivery.count.limit": DELIVERY_LIMIT, "share.coordinator.state.topic.num.partitions": 5,
@@ -62,6 +62,23 @@ def call(port: int, api: str, request: Message) -> Message:
 def committed_records(context: Context, topic: str) -> dict[Position, str]:
     return {(topic, partition, offset): value.decode()
             for partition, records in enumerate(confluent.read_partitions(context, topic, PARTITIONS)) for offset, value in records}
+
+
+def enable_dead_letters(context: Context) -> None:
+    response = call(context.broker.port, "UpdateFeatures", {"FeatureUpdates": [{"Feature": "share.version", "MaxVersionLevel": 2}]})
+    expect(is_success(response), f"dead letters cannot be enabled: {response}")
+    confluent.create(context, DEAD_LETTERS, config={"errors.deadletterqueue.group.enable": "true"})
+
+
+def dead_letters(context: Context) -> list[tuple[str, dict[str, str]]]:
+    """Their values, and their headers without the common prefix."""
+    from confluent_kafka import TopicPartition
+    reader, partition = confluent.consumer(context, "dead-letters"), TopicPartition(DEAD_LETTERS, 0, 0)
+    reader.assign([partition])
+    messages = confluent.read(reader, reader.get_watermark_offsets(partition, WAIT_SECONDS)[1], WAIT_SECONDS)
+    reader.close()
+    return [((each.value() or b"").decode(), {name.removeprefix("__dlq.errors."): text.decode() for name, text in each.headers()})
+            for each in messages]
 
 
 class ShareGroup:

@@ -16,6 +16,9 @@ use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
 use millrace_protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
 };
+use millrace_protocol::messages::streams_group_describe::{
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponseGroup,
+};
 
 use crate::blocking_client::BlockingClient;
 use crate::metadata::Node;
@@ -120,6 +123,18 @@ impl BlockingClient {
         response.responses.iter().try_for_each(|outcome| {
             check_error_code(&what, outcome.error_code, outcome.error_message.as_ref())
         })
+    }
+
+    /// The state, the topology and the members of a streams group, from its coordinator.
+    pub fn describe_streams_group(
+        &mut self,
+        group: &str,
+    ) -> Result<StreamsGroupDescribeResponseGroup, RequestError> {
+        let request =
+            StreamsGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
+        let found = self.request(&request)?.groups.pop().unwrap_or_default();
+        let what = format!("describing group `{group}`");
+        check_error_code(&what, found.error_code, found.error_message.as_ref()).map(|()| found)
     }
 
     /// Deletes a group without members, of which this broker is the coordinator.

@@ -87,7 +87,7 @@ def acknowledge_in_each_way(context: Context) -> None:
     expect("workers (lag 2, no members)" in health, health)
     # Neither a record that cannot be printed nor one after the limit is lost.
     read(f"--value-deserializer {LONG}", code=1)
-    expect_equal((read("")[0], backlog()), ("b", [1]))
+    expect_equal((read("--command-property share.acknowledgement.mode=implicit")[0], backlog()), ("b", [1]))
     done = ours(context, f"{READ} --group workers --max-messages 1 --value-deserializer {LONG} --reject-message-on-error")
     expect_equal((done.returncode, backlog()), (0, [0]))
 

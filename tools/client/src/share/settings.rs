@@ -70,6 +70,8 @@ impl ShareConsumerSettings {
         if let Some(key) = REFUSED.iter().find(|key| properties.discard(key)) {
             return Err(SettingError(format!("{key} cannot be set for a share group: remove it")));
         }
+        // Kafka's console consumer replaces it, too, so the file of an application can be used.
+        properties.discard("share.acknowledgement.mode");
         let modes = [("batch_optimized", false), ("record_limit", true)];
         let is_record_limit =
             properties.take_choice("share.acquire.mode", &modes)?.unwrap_or(false);

@@ -48,9 +48,21 @@ pub(in crate::commands) fn delete_groups<'a>(
     print_failure(&format!("Deletion of some {kind} groups failed:"), out)?;
     failures.iter().try_for_each(|failure| out.error(failure))?;
     if !deleted.is_empty() {
-        writeln!(out, "\nThese {kind} groups were deleted successfully: {names}")?;
+        // Only this one of Kafka's tools ends the sentence.
+        let end = if kind == "streams" { "." } else { "" };
+        writeln!(out, "\nThese {kind} groups were deleted successfully: {names}{end}")?;
     }
     Ok(deleted)
+}
+
+/// Why a group in `state` cannot be deleted. `title` is its type at the start of a sentence.
+pub(in crate::commands) fn refuse_unless_empty(
+    title: &str,
+    group: &str,
+    state: &str,
+) -> Option<String> {
+    let class = "org.apache.kafka.common.errors.GroupNotEmptyException";
+    (state != "Empty").then(|| format!("{class}: {title} group '{group}' is not EMPTY."))
 }
 
 fn delete_group(cluster: &mut Cluster, group: &str) -> Result<(), RequestError> {

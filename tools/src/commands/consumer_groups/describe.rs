@@ -13,21 +13,18 @@ use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::RequestError;
 use serde_json::{Value, json};
 
+use super::args::{DescribePlan, GroupView};
 use super::group::{GroupDescription, MemberDescription, describe_group};
-use super::{GroupsArgs, markers, print_failure};
-use crate::commands::error::{CommandError, invalid, print_error};
+use super::{markers, print_failure};
+use crate::commands::error::{CommandError, print_error};
 use crate::commands::table::{self, Column, MISSING, or_missing};
 use crate::output::Output;
 
 pub(super) fn print(
-    args: &GroupsArgs,
+    DescribePlan { groups, view, is_verbose }: DescribePlan,
     cluster: &mut Cluster,
-    groups: &BTreeSet<String>,
     out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
-    if args.state.as_ref().is_some_and(|states| !states.is_empty()) {
-        return invalid("--describe takes --state without a value");
-    }
     let descriptions =
         groups.iter().map(|name| describe_group(cluster, name)).collect::<Result<Vec<_>, _>>()?;
     out.set("groups", json!([]));
@@ -42,8 +39,7 @@ pub(super) fn print(
             _ => Some(format!("Warning: Consumer group '{name}' is rebalancing.")),
         };
         if out.is_json() {
-            let described =
-                group_json(cluster, name, group, !args.members && args.state.is_none())?;
+            let described = group_json(cluster, name, group, view == GroupView::Offsets)?;
             out.push("groups", described);
             continue;
         }
@@ -52,12 +48,12 @@ pub(super) fn print(
             print_error("");
             print_error(&remark);
         }
-        let columns = if args.members {
-            member_columns(name, group, args.verbose)
-        } else if args.state.is_some() {
-            state_columns(cluster, name, group, args.verbose)?
+        let columns = if view == GroupView::Members {
+            member_columns(name, group, is_verbose)
+        } else if view == GroupView::State {
+            state_columns(cluster, name, group, is_verbose)?
         } else {
-            offset_columns(name, &offset_rows(cluster, name, &group.members)?, args.verbose)
+            offset_columns(name, &offset_rows(cluster, name, &group.members)?, is_verbose)
         };
         if !columns.is_empty() {
             writeln!(out)?;

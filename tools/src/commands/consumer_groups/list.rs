@@ -8,7 +8,6 @@ use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 use serde_json::json;
 
-use super::GroupsArgs;
 use crate::commands::error::{CommandError, invalid};
 use crate::commands::groups::{is_consumer_group, list_all};
 use crate::commands::table::{self, Column};
@@ -34,13 +33,15 @@ pub(super) fn consumer_groups(
     Ok(groups)
 }
 
+/// The filters are the values of `--state` and `--type`.
 pub(super) fn print(
-    args: &GroupsArgs,
     cluster: &mut Cluster,
+    state_filter: Option<&str>,
+    type_filter: Option<&str>,
     out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
-    let states = parse_filter("--state", args.state.as_deref(), &STATES)?;
-    let types = parse_filter("--type", args.kind.as_deref(), &TYPES)?;
+    let states = parse_filter("--state", state_filter, &STATES)?;
+    let types = parse_filter("--type", type_filter, &TYPES)?;
     let groups = consumer_groups(cluster)?;
     let rows = groups.iter().map(|(name, group)| {
         // Brokers that do not report a type have only classic groups.
@@ -52,15 +53,15 @@ pub(super) fn print(
     });
     let as_json = |(name, kind, state)| json!({"group": name, "type": kind, "state": state});
     out.extend("groups", rows.clone().map(as_json));
-    if args.state.is_none() && args.kind.is_none() {
+    if state_filter.is_none() && type_filter.is_none() {
         return Ok(groups.keys().try_for_each(|name| out.line(name))?);
     }
     let mut columns =
         vec![Column::fitted("GROUP", 15, rows.clone().map(|(name, ..)| name)).widened(10)];
-    if args.kind.is_some() {
+    if type_filter.is_some() {
         columns.push(Column::fixed("TYPE", 20, rows.clone().map(|(_, kind, _)| kind)));
     }
-    if args.state.is_some() {
+    if state_filter.is_some() {
         columns.push(Column::fixed("STATE", 20, rows.map(|(.., state)| state)));
     }
     Ok(table::print(&columns, out)?)

@@ -1,5 +1,6 @@
 //! `kafka-consumer-groups`.
 
+pub(super) mod args;
 pub(super) mod delete;
 pub(super) mod describe;
 pub(super) mod group;
@@ -8,110 +9,64 @@ mod markers;
 pub(super) mod reset;
 mod reset_file;
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
 
-use super::connection::{ADMIN_CLIENT_ID, ConnectionArgs, REQUEST_TIMEOUT};
+use self::args::{Action, CommonArgs};
 use super::error::{CommandError, exception, invalid};
 use crate::output::Output;
 
-/// The default of `--timeout`.
-const TIMEOUT_MS: u64 = 30_000;
+const TYPE: &str = "consumer";
 
 #[derive(Args)]
-#[command(group = ArgGroup::new("action").required(true).args(["list", "describe", "delete", "reset_offsets", "delete_offsets"]))]
-#[command(group = ArgGroup::new("groups").args(["group", "all_groups"]))]
-#[command(group = ArgGroup::new("view").args(["offsets", "members", "state"]))]
+#[command(mut_arg("delete_offsets", |flag| flag.requires("topic")))]
 pub(super) struct GroupsArgs {
     #[command(flatten)]
-    connection: ConnectionArgs,
-    /// List consumer groups.
-    #[arg(long)]
-    list: bool,
-    /// Print the offsets and the lag, the members or the state of groups.
-    #[arg(long, requires = "groups")]
-    describe: bool,
-    /// Delete groups without members.
-    #[arg(long, requires = "groups")]
-    delete: bool,
-    /// Change the offsets of groups without members.
-    #[arg(long, requires_all = ["groups", "target"])]
-    reset_offsets: bool,
-    /// Delete the offsets that a group has committed for topics.
-    #[arg(long, requires_all = ["group", "topic"], conflicts_with = "all_groups")]
-    delete_offsets: bool,
-    /// The group. Can be repeated.
-    #[arg(long, conflicts_with = "list")]
-    group: Vec<String>,
-    /// All consumer groups.
-    #[arg(long)]
-    all_groups: bool,
+    common: CommonArgs,
     /// A topic, or some of its partitions as in orders:0,2. Can be repeated.
     #[arg(long, conflicts_with_all = ["list", "describe", "delete"])]
     topic: Vec<String>,
     /// Reset all topics for which the group has offsets.
     #[arg(long, conflicts_with_all = ["topic", "list", "describe", "delete", "delete_offsets"])]
     all_topics: bool,
-    /// Describe offsets and lag. This is the default.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    offsets: bool,
-    /// Describe the members.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    members: bool,
-    /// Describe or list the state. With --list, a comma-separated list of states selects groups.
-    #[arg(long, num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["delete", "reset_offsets", "delete_offsets"])]
-    state: Option<String>,
     /// List the type. classic or consumer selects groups.
     #[arg(long = "type", value_name = "TYPE", num_args = 0..=1, default_missing_value = "")]
     #[arg(conflicts_with_all = ["describe", "delete", "reset_offsets", "delete_offsets"])]
     kind: Option<String>,
-    /// Also describe epochs and assignments.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    verbose: bool,
-    /// How long to retry a request.
-    #[arg(long, value_name = "MS")]
-    timeout: Option<u64>,
-    #[command(flatten)]
-    reset: reset::ResetArgs,
 }
 
 impl GroupsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
-        match self.execute(&mut connect(&self.connection, self.timeout)?, out) {
+        match self.execute(&mut self.common.connect()?, out) {
             // Kafka's tool exits with 0 unless the command line is wrong.
-            Err(CommandError::Request(error)) => print_command_failure(&exception(&error), out)?,
+            Err(CommandError::Request(error)) => {
+                print_command_failure(TYPE, &exception(&error), out)?
+            }
             result => result?,
         }
         Ok(ExitCode::SUCCESS)
     }
 
     fn execute(&self, cluster: &mut Cluster, out: &mut Output<'_>) -> Result<(), CommandError> {
-        if self.list {
-            return list::print(self, cluster, out);
-        }
-        let groups: BTreeSet<String> = if self.all_groups {
-            list::consumer_groups(cluster)?.into_keys().collect()
-        } else {
-            self.group.iter().cloned().collect()
-        };
-        if self.describe {
-            describe::print(self, cluster, &groups, out)
-        } else if self.delete {
-            delete::delete_groups(cluster, ("consumer", &groups), |_| None, out).map(drop)
-        } else if self.reset_offsets {
-            self.reset.run(self, cluster, (&groups, &self.group), out).map(drop)
-        } else if let [group] = self.group.as_slice() {
-            delete::delete_offsets(cluster, group, parse_topics(&self.topic)?, out)
-        } else {
-            invalid("--delete-offsets takes one --group")
+        match self.common.action(|| list::consumer_groups(cluster))? {
+            Action::List(states) => list::print(cluster, states, self.kind.as_deref(), out),
+            Action::Describe(plan) => describe::print(plan, cluster, out),
+            Action::Delete(groups) => {
+                delete::delete_groups(cluster, (TYPE, &groups), |_| None, out).map(drop)
+            }
+            Action::ResetOffsets(groups) => {
+                self.common.reset(self, cluster, &groups, out).map(drop)
+            }
+            Action::DeleteOffsets(group) => {
+                delete::delete_offsets(cluster, group, parse_topics(&self.topic)?, out)
+            }
         }
     }
 }
@@ -142,17 +97,6 @@ impl reset::Scope for GroupsArgs {
     }
 }
 
-/// `timeout_ms` is the value of `--timeout`.
-pub(super) fn connect(
-    connection: &ConnectionArgs,
-    timeout_ms: Option<u64>,
-) -> Result<Cluster, CommandError> {
-    let mut properties = connection.properties(&[])?;
-    let timeout = timeout_ms.or(properties.take_number("default.api.timeout.ms")?);
-    properties.override_with("default.api.timeout.ms", timeout.or(Some(TIMEOUT_MS)));
-    Ok(connection.cluster(ADMIN_CLIENT_ID, REQUEST_TIMEOUT, properties)?)
-}
-
 /// Divides the values of `--topic` into whole topics and single partitions.
 pub(super) fn parse_topics(
     flags: &[String],
@@ -179,6 +123,10 @@ pub(super) fn print_failure(text: &str, out: &mut Output<'_>) -> io::Result<()> 
     writeln!(out, "\nError: {}", escape(text))
 }
 
-fn print_command_failure(cause: &str, out: &mut Output<'_>) -> io::Result<()> {
-    print_failure(&format!("Executing consumer group command failed due to {cause}"), out)
+pub(super) fn print_command_failure(
+    kind: &str,
+    cause: &str,
+    out: &mut Output<'_>,
+) -> io::Result<()> {
+    print_failure(&format!("Executing {kind} group command failed due to {cause}"), out)
 }

@@ -28,7 +28,7 @@ use crate::output::Output;
 #[derive(Args)]
 #[group(conflicts_with_all = ["list", "describe", "delete", "delete_offsets"])]
 #[command(group = ArgGroup::new("target"))]
-pub(in crate::commands) struct ResetArgs {
+pub(super) struct ResetArgs {
     /// Reset to the first record.
     #[arg(long, group = "target")]
     to_earliest: bool,
@@ -56,8 +56,8 @@ pub(in crate::commands) struct ResetArgs {
     /// Change the offsets.
     #[arg(long)]
     execute: bool,
-    /// Only print the new offsets. This is the default.
-    #[arg(long, conflicts_with = "execute")]
+    /// Only print the new offsets.
+    #[arg(long)]
     dry_run: bool,
     /// Print the new offsets as CSV.
     #[arg(long)]
@@ -105,8 +105,8 @@ pub(in crate::commands) trait Scope {
 }
 
 impl ResetArgs {
-    /// Returns the groups that were reset, which are none without `--execute`. `named` are the values of `--group`.
-    pub(in crate::commands) fn run<'a, S: Scope>(
+    /// `named` are the values of `--group`.
+    pub(super) fn run<'a, S: Scope>(
         &self,
         scope: &S,
         cluster: &mut Cluster,

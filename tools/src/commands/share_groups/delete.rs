@@ -8,7 +8,6 @@ use millrace::protocol::messages::delete_share_group_offsets::{
 };
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::codec::Str;
 use serde_json::json;
 
 use super::TYPE;
@@ -24,13 +23,11 @@ pub(super) fn delete_groups(
     out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
     let existing = list::states_of_type(cluster, TYPE)?;
-    let refuse = |group: &str| {
-        let (class, text) = match existing.get(group).map(Str::as_str) {
-            Some("Empty") => return None,
-            Some(_) => ("GroupNotEmpty", format!("Share group '{group}' is not EMPTY.")),
-            None => ("GroupIdNotFound", format!("Group '{group}' is not a share group.")),
-        };
-        Some(format!("org.apache.kafka.common.errors.{class}Exception: {text}"))
+    let refuse = |group: &str| match existing.get(group) {
+        Some(state) => delete::refuse_unless_empty("Share", group, state),
+        None => Some(format!(
+            "org.apache.kafka.common.errors.GroupIdNotFoundException: Group '{group}' is not a share group."
+        )),
     };
     delete::delete_groups(cluster, (TYPE, groups), refuse, out).map(drop)
 }

@@ -1,6 +1,6 @@
 //! `kafka-share-groups --describe`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::iter::{once, repeat_n};
 
@@ -11,10 +11,10 @@ use millrace_client::share::ShareOffset;
 use millrace_engine::text::escape::escape;
 use serde_json::{Value, json};
 
-use super::ShareGroupsArgs;
+use crate::commands::consumer_groups::args::{DescribePlan, GroupView};
 use crate::commands::consumer_groups::describe::{assignment_text, coordinator_column, group_json};
 use crate::commands::consumer_groups::group::{GroupDescription, MemberDescription, partitions};
-use crate::commands::error::{CommandError, invalid, print_error, print_warning};
+use crate::commands::error::{CommandError, print_error, print_warning};
 use crate::commands::table::{self, Column, or_missing};
 use crate::output::Output;
 
@@ -60,19 +60,15 @@ pub(super) fn progress(cluster: &mut Cluster, name: &str) -> Result<Progress, Re
 }
 
 pub(super) fn print(
-    args: &ShareGroupsArgs,
+    DescribePlan { groups, view, is_verbose }: DescribePlan,
     cluster: &mut Cluster,
-    groups: &BTreeSet<String>,
     out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
-    if args.state.as_ref().is_some_and(|states| !states.is_empty()) {
-        return invalid("--describe takes --state without a value");
-    }
     let descriptions =
         groups.iter().map(|name| describe_group(cluster, name)).collect::<Result<Vec<_>, _>>()?;
     out.set("groups", json!([]));
     for (name, group) in groups.iter().zip(&descriptions) {
-        let has_offsets = !args.members && args.state.is_none();
+        let has_offsets = view == GroupView::Offsets;
         let offsets = has_offsets.then(|| progress(cluster, name)).transpose()?;
         if out.is_json() {
             let mut described = group_json(cluster, name, group, false)?;
@@ -92,10 +88,10 @@ pub(super) fn print(
                 writeln!(out, "\nShare group '{}' has no offset information.", escape(name))?;
                 continue;
             }
-            Some(offsets) => offset_columns(name, &offsets, args.verbose),
-            None if !args.members => state_columns(cluster, name, group, args.verbose)?,
+            Some(offsets) => offset_columns(name, &offsets, is_verbose),
+            None if view == GroupView::State => state_columns(cluster, name, group, is_verbose)?,
             None if group.members.is_empty() => continue,
-            None => member_columns(name, &group.members, args.verbose),
+            None => member_columns(name, &group.members, is_verbose),
         };
         writeln!(out)?;
         table::print(&columns, out)?;

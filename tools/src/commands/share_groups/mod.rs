@@ -3,7 +3,6 @@
 mod delete;
 mod describe;
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
@@ -15,9 +14,9 @@ use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 
 use self::describe::{describe_group, progress};
-use super::connection::ConnectionArgs;
-use super::consumer_groups::reset::{ResetArgs, Scope, selected_partitions};
-use super::consumer_groups::{connect, list, print_failure};
+use super::consumer_groups::args::{Action, CommonArgs};
+use super::consumer_groups::reset::{Scope, selected_partitions};
+use super::consumer_groups::{list, print_command_failure};
 use super::error::{CommandError, exception, invalid, message};
 use crate::output::Output;
 
@@ -25,70 +24,28 @@ const TYPE: &str = "share";
 const STATES: [&str; 3] = ["Empty", "Stable", "Dead"];
 
 #[derive(Args)]
-#[command(group = ArgGroup::new("action").required(true).args(["list", "describe", "delete", "reset_offsets", "delete_offsets"]))]
-#[command(group = ArgGroup::new("groups").args(["group", "all_groups"]))]
-#[command(group = ArgGroup::new("view").args(["offsets", "members", "state"]))]
 #[command(group = ArgGroup::new("scope").args(["topic", "all_topics", "from_file"]).conflicts_with_all(["list", "describe", "delete"]))]
-#[command(group = ArgGroup::new("mode").args(["execute", "dry_run"]))]
+#[command(mut_arg("reset_offsets", |flag| flag.requires("mode").conflicts_with("all_groups")))]
+#[command(mut_arg("delete_offsets", |flag| flag.requires("topic").conflicts_with("all_topics")))]
+#[command(mut_arg("group", |flag| flag.help("The group. Can be repeated with --describe and --delete")))]
 pub(super) struct ShareGroupsArgs {
     #[command(flatten)]
-    connection: ConnectionArgs,
-    /// List share groups.
-    #[arg(long)]
-    list: bool,
-    /// Print the start offsets and the lag, the members or the state of groups.
-    #[arg(long, requires = "groups")]
-    describe: bool,
-    /// Delete groups without members.
-    #[arg(long, requires = "groups")]
-    delete: bool,
-    /// Change the start offsets of a group without members, or of a new one. It needs --execute or --dry-run.
-    #[arg(long, requires_all = ["group", "target", "mode"], conflicts_with = "all_groups")]
-    reset_offsets: bool,
-    /// Delete the state that a group without members has for topics.
-    #[arg(long, requires_all = ["group", "topic"], conflicts_with_all = ["all_groups", "all_topics"])]
-    delete_offsets: bool,
-    /// The group. Can be repeated with --describe and --delete.
-    #[arg(long, conflicts_with = "list")]
-    group: Vec<String>,
-    /// All share groups.
-    #[arg(long)]
-    all_groups: bool,
+    common: CommonArgs,
     /// A topic. --reset-offsets also takes some of its partitions, as in orders:0,2. Can be repeated.
     #[arg(long)]
     topic: Vec<String>,
     /// Reset all topics of the group.
     #[arg(long)]
     all_topics: bool,
-    /// Describe start offsets and lag. This is the default.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    offsets: bool,
-    /// Describe the members.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    members: bool,
-    /// Describe or list the state. With --list, a comma-separated list of states selects groups.
-    #[arg(long, num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["delete", "reset_offsets", "delete_offsets"])]
-    state: Option<String>,
-    /// Also describe epochs.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    verbose: bool,
-    /// How long to retry a request.
-    #[arg(long, value_name = "MS")]
-    timeout: Option<u64>,
-    #[command(flatten)]
-    reset: ResetArgs,
 }
 
 impl ShareGroupsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
-        match self.execute(&mut connect(&self.connection, self.timeout)?, out) {
+        match self.execute(&mut self.common.connect()?, out) {
             // Kafka's tool exits with 0 after these errors.
             Err(CommandError::Request(error)) => {
-                let cause = if self.describe { exception(&error) } else { message(&error) };
-                print_failure(
-                    &format!("Executing share group command failed due to {cause}"),
-                    out,
-                )?;
+                let cause = if self.common.describe { exception(&error) } else { message(&error) };
+                print_command_failure(TYPE, &cause, out)?;
             }
             result => result?,
         }
@@ -96,31 +53,29 @@ impl ShareGroupsArgs {
     }
 
     fn execute(&self, cluster: &mut Cluster, out: &mut Output<'_>) -> Result<(), CommandError> {
-        if self.list {
-            return list::print_type(cluster, (TYPE, &STATES), self.state.as_deref(), out);
-        }
-        let groups: BTreeSet<String> = if self.all_groups {
-            list::states_of_type(cluster, TYPE)?.into_keys().collect()
-        } else {
-            self.group.iter().cloned().collect()
-        };
-        match self.group.as_slice() {
-            _ if self.describe => describe::print(self, cluster, &groups, out),
-            _ if self.delete => delete::delete_groups(cluster, &groups, out),
-            [group] if self.delete_offsets => {
+        match self.common.action(|| list::states_of_type(cluster, TYPE))? {
+            Action::List(states) => list::print_type(cluster, (TYPE, &STATES), states, out),
+            Action::Describe(plan) => describe::print(plan, cluster, out),
+            Action::Delete(groups) => delete::delete_groups(cluster, &groups, out),
+            Action::ResetOffsets(groups) => {
+                require_empty(cluster, self.common.only_group("--reset-offsets")?)?;
+                self.common.reset(self, cluster, &groups, out).map(drop)
+            }
+            Action::DeleteOffsets(group) => {
                 delete::delete_offsets(cluster, group, &self.topic, out)
             }
-            [group] => match describe_group(cluster, group) {
-                Ok(found) if !found.members.is_empty() => {
-                    invalid(format!("Share group '{group}' is not empty."))
-                }
-                Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => {
-                    invalid(message(&error))
-                }
-                _ => self.reset.run(self, cluster, (&groups, &self.group), out).map(drop),
-            },
-            _ => invalid("--reset-offsets and --delete-offsets take one --group"),
         }
+    }
+}
+
+/// A group that does not exist is empty.
+fn require_empty(cluster: &mut Cluster, group: &str) -> Result<(), CommandError> {
+    match describe_group(cluster, group) {
+        Ok(found) if !found.members.is_empty() => {
+            invalid(format!("Share group '{group}' is not empty."))
+        }
+        Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => invalid(message(&error)),
+        _ => Ok(()),
     }
 }
 

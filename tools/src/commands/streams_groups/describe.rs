@@ -14,44 +14,40 @@ use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use serde_json::{Value, json};
 
-use super::StreamsGroupsArgs;
 use super::group::{Group, describe_group, subtopologies};
+use crate::commands::consumer_groups::args::{DescribePlan, GroupView};
 use crate::commands::consumer_groups::describe::{OffsetRow, offset_rows};
 use crate::commands::consumer_groups::group::MemberDescription;
 use crate::commands::consumer_groups::print_failure;
 use crate::commands::consumer_groups::reset::look_up;
-use crate::commands::error::{CommandError, invalid, print_error};
+use crate::commands::error::{CommandError, print_error};
 use crate::commands::table::{self, Column, or_missing};
 use crate::output::Output;
 
 pub(super) fn print(
-    args: &StreamsGroupsArgs,
+    DescribePlan { groups, view, is_verbose }: DescribePlan,
     cluster: &mut Cluster,
-    groups: &BTreeSet<String>,
     out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
-    if args.state.as_ref().is_some_and(|states| !states.is_empty()) {
-        return invalid("--describe takes --state without a value");
-    }
     out.set("groups", json!([]));
-    for name in groups {
+    for name in &groups {
         let group = describe_group(cluster, name)?;
         if out.is_json() {
-            out.push("groups", group_json(cluster, &group, !args.members && args.state.is_none())?);
+            out.push("groups", group_json(cluster, &group, view == GroupView::Offsets)?);
             continue;
         }
         let remark = format!("Streams group '{name}' has no active members.");
-        if args.state.is_some() {
+        if view == GroupView::State {
             if group.members.is_empty() {
                 print_failure(&remark, out)?;
             }
-            table::print(&state_columns(cluster, &group, args.verbose)?, out)?;
+            table::print(&state_columns(cluster, &group, is_verbose)?, out)?;
         } else if group.members.is_empty() {
             print_error(&remark);
-        } else if args.members {
-            print_members(&group, args.verbose, out)?;
+        } else if view == GroupView::Members {
+            print_members(&group, is_verbose, out)?;
         } else {
-            table::print(&offset_columns(cluster, &group, args.verbose)?, out)?;
+            table::print(&offset_columns(cluster, &group, is_verbose)?, out)?;
         }
     }
     Ok(())
@@ -127,6 +123,7 @@ fn group_json(
         "group": group.group_id.as_str(),
         "state": group.group_state.as_str(),
         "coordinator": cluster.retry(|cluster| cluster.coordinator(&group.group_id))?.id,
+        "assignor": group.assignor_name.as_deref(),
         "epoch": group.group_epoch,
         "target_assignment_epoch": group.assignment_epoch,
         "members": members.collect::<Value>(),
@@ -208,6 +205,7 @@ fn state_columns(
     let mut columns = vec![
         Column::fitted("GROUP", 15, once(&group.group_id)),
         Column::fitted("COORDINATOR (ID)", 25, once(format!("{} ({})", node.address, node.id))),
+        Column::fitted("ASSIGNOR", 15, once(group.assignor_name.as_deref().unwrap_or_default())),
         Column::fixed("STATE", 25, once(&group.group_state)),
     ];
     if is_verbose {

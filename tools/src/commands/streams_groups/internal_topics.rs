@@ -17,8 +17,17 @@ pub(super) type InternalTopics<'a> = BTreeMap<&'a str, BTreeSet<String>>;
 
 /// Whether Kafka Streams gives such a name to a topic that it creates. Other topics in a topology may have other users.
 fn has_generated_name(topic: &str, group: &str) -> bool {
-    let ends = ["-changelog", "-repartition", "-registration-topic", "-response-topic"];
-    let is_of_join = topic.contains("-KTABLE-FK-JOIN-SUBSCRIPTION-") && topic.ends_with("-topic");
+    let ends = [
+        "-changelog",
+        "-repartition",
+        "-subscription-registration-topic",
+        "-subscription-response-topic",
+    ];
+    let numbered = topic.strip_suffix("-topic").and_then(|rest| rest.rsplit_once('-'));
+    let is_of_join = numbered.is_some_and(|(rest, number)| {
+        let role = rest.rsplit_once("-KTABLE-FK-JOIN-SUBSCRIPTION-");
+        matches!(role, Some((_, "REGISTRATION" | "RESPONSE"))) && number.parse::<u64>().is_ok()
+    });
     topic.starts_with(&format!("{group}-"))
         && (is_of_join || ends.iter().any(|end| topic.ends_with(end)))
 }
@@ -79,4 +88,23 @@ pub(super) fn delete(
         }
     }
     Ok(is_complete)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_generated_name;
+
+    #[test]
+    fn only_names_of_kafka_streams_count_as_generated() {
+        for (topic, is_generated) in [
+            ("app-totals-changelog", true),
+            ("app-join-subscription-response-topic", true),
+            ("app-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000006-topic", true),
+            ("app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-copy-topic", false),
+            ("app-user-registration-topic", false),
+            ("other-totals-changelog", false),
+        ] {
+            assert_eq!(has_generated_name(topic, "app"), is_generated, "{topic}");
+        }
+    }
 }

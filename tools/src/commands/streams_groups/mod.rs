@@ -16,9 +16,9 @@ use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
 
 use self::group::{describe_group, source_topics};
-use super::connection::ConnectionArgs;
-use super::consumer_groups::reset::{ResetArgs, Scope, selected_partitions};
-use super::consumer_groups::{connect, delete, list, parse_topics, print_failure};
+use super::consumer_groups::args::{Action, CommonArgs};
+use super::consumer_groups::reset::{Scope, selected_partitions};
+use super::consumer_groups::{delete, list, parse_topics, print_command_failure};
 use super::error::{CommandError, exception, invalid};
 use crate::output::Output;
 
@@ -26,36 +26,14 @@ const TYPE: &str = "streams";
 const STATES: [&str; 6] = ["Empty", "NotReady", "Stable", "Assigning", "Reconciling", "Dead"];
 
 #[derive(Args)]
-#[command(group = ArgGroup::new("action").required(true).args(["list", "describe", "delete", "reset_offsets", "delete_offsets"]))]
-#[command(group = ArgGroup::new("groups").args(["group", "all_groups"]))]
-#[command(group = ArgGroup::new("view").args(["offsets", "members", "state"]))]
 #[command(group = ArgGroup::new("inputs").args(["input_topic", "all_input_topics"]).conflicts_with_all(["list", "describe", "delete"]))]
-#[command(group = ArgGroup::new("mode").args(["execute", "dry_run"]))]
 #[command(group = ArgGroup::new("change").args(["delete", "execute"]))]
+#[command(mut_arg("reset_offsets", |flag| flag.requires("mode")))]
+#[command(mut_arg("delete_offsets", |flag| flag.requires("inputs")))]
+#[command(mut_arg("group", |flag| flag.help("The group, which is the application.id. Can be repeated")))]
 pub(super) struct StreamsGroupsArgs {
     #[command(flatten)]
-    connection: ConnectionArgs,
-    /// List streams groups.
-    #[arg(long)]
-    list: bool,
-    /// Print the lag, the members or the state of groups.
-    #[arg(long, requires = "groups")]
-    describe: bool,
-    /// Delete groups without members.
-    #[arg(long, requires = "groups")]
-    delete: bool,
-    /// Change the offsets of groups without members. It needs --execute or --dry-run.
-    #[arg(long, requires_all = ["groups", "target", "mode"])]
-    reset_offsets: bool,
-    /// Delete the offsets that a group has committed for topics.
-    #[arg(long, requires_all = ["group", "inputs"], conflicts_with = "all_groups")]
-    delete_offsets: bool,
-    /// The group, which is the application.id. Can be repeated.
-    #[arg(long, conflicts_with = "list")]
-    group: Vec<String>,
-    /// All streams groups.
-    #[arg(long)]
-    all_groups: bool,
+    common: CommonArgs,
     /// A topic, or some of its partitions as in orders:0,2. Can be repeated.
     #[arg(long, value_name = "TOPIC")]
     input_topic: Vec<String>,
@@ -68,34 +46,13 @@ pub(super) struct StreamsGroupsArgs {
     /// Also delete all repartition and changelog topics of the groups.
     #[arg(long, requires = "change", conflicts_with = "delete_internal_topic")]
     delete_all_internal_topics: bool,
-    /// Describe the lag. This is the default.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    offsets: bool,
-    /// Describe the members and their tasks.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    members: bool,
-    /// Describe or list the state. With --list, a comma-separated list of states selects groups.
-    #[arg(long, num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["delete", "reset_offsets", "delete_offsets"])]
-    state: Option<String>,
-    /// Also describe offsets, epochs and targets.
-    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets"])]
-    verbose: bool,
-    /// How long to retry a request.
-    #[arg(long, value_name = "MS")]
-    timeout: Option<u64>,
-    #[command(flatten)]
-    reset: ResetArgs,
 }
 
 impl StreamsGroupsArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
-        match self.execute(&mut connect(&self.connection, self.timeout)?, out) {
+        match self.execute(&mut self.common.connect()?, out) {
             Err(CommandError::Request(error)) => {
-                let cause = exception(&error);
-                print_failure(
-                    &format!("Executing streams group command failed due to {cause}"),
-                    out,
-                )?;
+                print_command_failure(TYPE, &exception(&error), out)?;
                 Ok(ExitCode::FAILURE)
             }
             result => result.map(|()| ExitCode::SUCCESS),
@@ -103,28 +60,18 @@ impl StreamsGroupsArgs {
     }
 
     fn execute(&self, cluster: &mut Cluster, out: &mut Output<'_>) -> Result<(), CommandError> {
-        if self.list {
-            return list::print_type(cluster, (TYPE, &STATES), self.state.as_deref(), out);
-        }
-        let groups: BTreeSet<String> = if self.all_groups {
-            list::states_of_type(cluster, TYPE)?.into_keys().collect()
-        } else {
-            self.group.iter().cloned().collect()
-        };
-        if self.describe {
-            describe::print(self, cluster, &groups, out)
-        } else if self.delete {
-            self.delete_groups(cluster, &groups, out)
-        } else if self.reset_offsets {
-            self.reset_groups(cluster, &groups, out)
-        } else if let [group] = self.group.as_slice() {
-            let mut selected = parse_topics(&self.input_topic)?;
-            if self.all_input_topics {
-                selected.1 = committed_inputs(cluster, group)?;
+        match self.common.action(|| list::states_of_type(cluster, TYPE))? {
+            Action::List(states) => list::print_type(cluster, (TYPE, &STATES), states, out),
+            Action::Describe(plan) => describe::print(plan, cluster, out),
+            Action::Delete(groups) => self.delete_groups(cluster, &groups, out),
+            Action::ResetOffsets(groups) => self.reset_groups(cluster, &groups, out),
+            Action::DeleteOffsets(group) => {
+                let mut selected = parse_topics(&self.input_topic)?;
+                if self.all_input_topics {
+                    selected.1 = committed_inputs(cluster, group)?;
+                }
+                delete::delete_offsets(cluster, group, selected, out)
             }
-            delete::delete_offsets(cluster, group, selected, out)
-        } else {
-            invalid("--delete-offsets takes one --group")
         }
     }
 
@@ -137,19 +84,11 @@ impl StreamsGroupsArgs {
         let existing = list::states_of_type(cluster, TYPE)?;
         let found = groups.iter().filter(|group| existing.contains_key(*group));
         let mut topics = internal_topics::select(self, cluster, found, out)?;
-        let refuse = |group: &str| {
-            let (kind, text) = match existing.get(group).map(Str::as_str) {
-                Some("Empty") => return None,
-                Some(_) => (
-                    "org.apache.kafka.common.errors.GroupNotEmptyException",
-                    format!("Streams group '{group}' is not EMPTY."),
-                ),
-                None => (
-                    "java.lang.IllegalArgumentException",
-                    format!("Group '{group}' does not exist or is not a streams group."),
-                ),
-            };
-            Some(format!("{kind}: {text}"))
+        let refuse = |group: &str| match existing.get(group) {
+            Some(state) => delete::refuse_unless_empty("Streams", group, state),
+            None => Some(format!(
+                "java.lang.IllegalArgumentException: Group '{group}' does not exist or is not a streams group."
+            )),
         };
         let deleted = delete::delete_groups(cluster, (TYPE, groups), refuse, out)?;
         topics.retain(|group, _| deleted.contains(group));
@@ -168,7 +107,7 @@ impl StreamsGroupsArgs {
         out: &mut Output<'_>,
     ) -> Result<(), CommandError> {
         let mut topics = internal_topics::select(self, cluster, groups.iter(), out)?;
-        let reset = self.reset.run(self, cluster, (groups, &self.group), out)?;
+        let reset = self.common.reset(self, cluster, groups, out)?;
         topics.retain(|group, _| reset.contains(group));
         internal_topics::delete(cluster, &topics, out).map(drop)
     }

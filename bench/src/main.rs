@@ -20,6 +20,7 @@ mod result;
 mod scenario;
 mod session;
 mod stages;
+mod streams_groups;
 mod stub;
 mod sys;
 mod target;
@@ -93,6 +94,7 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
         Command::Compare(args) => Ok(args.execute()?),
         Command::Clusters(args) => Ok(args.execute()?),
         Command::Restarts(args) => Ok(args.execute()?),
+        Command::StreamsGroups(args) => Ok(args.execute()?),
         Command::DiskLimits(args) => Ok(args.execute()?),
         Command::PerfTools(args) => Ok(args.execute()?),
         Command::Knee(args) => Ok(args.execute()?),

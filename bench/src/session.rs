@@ -107,15 +107,8 @@ impl Session<'_> {
         let spec = self.load.topic_spec();
         let target = setup::prepare(self.bootstrap, &spec, self.load.timeout)?;
         let measurement = self.run(&spec, &target, on_second);
-        if self.load.topic.is_none()
-            && target.topic_created
-            && let Err(error) =
-                target.connect().and_then(|mut client| client.delete_topic(&spec.name))
-        {
-            terminal::print_error(&format!(
-                "warning: cannot delete topic `{}`: {error}",
-                spec.name
-            ));
+        if self.load.topic.is_none() {
+            target.delete_created_topic(&spec.name);
         }
         measurement
     }

@@ -124,7 +124,7 @@ impl PairedRuns {
     }
 }
 
-const INTERRUPTED_REASON: &str = "interrupted";
+pub const INTERRUPTED_REASON: &str = "interrupted";
 
 #[derive(Default)]
 struct ClusterIds([Option<String>; 2]);
@@ -304,6 +304,9 @@ impl CompareArgs {
                 switch_to(targets, side, !self.no_pause)?;
                 let measured = match self.measure(&targets[side], &self.load) {
                     // Keep the complete pairs.
+                    Err(_) if sys::is_interrupted() => {
+                        return Ok(runs.mark_incomplete(INTERRUPTED_REASON));
+                    }
                     Err(error) if !runs.pairs.is_empty() => {
                         return Ok(runs.mark_incomplete(error.to_string()));
                     }

@@ -19,6 +19,7 @@ pub mod scenario;
 mod security;
 mod share;
 pub mod side_by_side;
+pub mod streams_groups;
 pub mod stub;
 pub mod table;
 pub mod target;
@@ -43,6 +44,8 @@ pub enum Command {
     Clusters(Box<clusters::ClustersArgs>),
     /// Compares how long brokers with many partitions take to recover from a crash, to stop and to start.
     Restarts(Box<restarts::RestartsArgs>),
+    /// Compares the time, CPU time and memory that brokers need to coordinate streams groups.
+    StreamsGroups(Box<streams_groups::StreamsGroupsArgs>),
     /// Compares brokers with the limit of the disk, on the local disk and on a simulated cloud volume.
     DiskLimits(Box<disk_limits::DiskLimitsArgs>),
     /// Compares two targets with Kafka's own perf tools.

@@ -11,7 +11,7 @@ use super::load::LoadArgs;
 use super::side_by_side::SideBySideArgs;
 use super::target::TargetSpec;
 use crate::quorum::{combined, footprint};
-use crate::report::quorum::{self, Figures, Unit};
+use crate::report::figures::{self, Figures, Unit};
 use crate::target::quorum::{NODE_IDS, Quorum, QuorumSpec};
 use crate::target::start_error::StartError;
 use crate::terminal;
@@ -83,7 +83,7 @@ impl QuorumArgs {
             results.push(figures);
             measured
         });
-        common.finish(measured.map_err(Into::into), &quorum::lines(&results), &notes, &results)
+        common.finish(measured.map_err(Into::into), &figures::lines(&results), &notes, &results)
     }
 
     fn measure(

@@ -7,8 +7,7 @@ use clap::Args;
 use super::compare::CompareError;
 use super::side_by_side::SideBySideArgs;
 use super::target::{TargetSpec, switch_to};
-use crate::session::SessionError;
-use crate::{restart, sys, terminal};
+use crate::{restart, terminal};
 
 /// Measures how long each broker takes to create many partitions, to serve them after SIGKILL, to stop, and to start again. Each
 /// partition gets one record before the kill and one before the stop.
@@ -30,10 +29,7 @@ impl RestartsArgs {
         let mut targets = self.common.start.for_restarts().start_all(&self.targets, "restarts")?;
         let (mut notes, mut rows) = (Vec::new(), Vec::new());
         let _memory_warmer = self.common.warm_memory(&mut notes)?;
-        if let Some(core) = self.common.client_core {
-            let unpinned = |error| SessionError::Usage(format!("--client-core {core}: {error}"));
-            sys::pin_to_core(core).map_err(unpinned)?;
-        }
+        self.common.pin_client()?;
         let measured = (0..targets.len()).try_for_each(|side| {
             switch_to(&mut targets, side, true)?;
             terminal::print_line(&format!("restarts: {}", targets[side].label));

@@ -43,6 +43,13 @@ impl SideBySideArgs {
         Ok(MemoryWarmerProcess::start_unless_disabled(self.no_memory_warmer, None, notes)?)
     }
 
+    /// Must follow the start of the brokers, which would inherit the core.
+    pub fn pin_client(&self) -> Result<(), StartError> {
+        let Some(core) = self.client_core else { return Ok(()) };
+        sys::pin_to_core(core)
+            .map_err(|error| StartError::Usage(format!("--client-core {core}: {error}")))
+    }
+
     /// Runs each workload on each target without measuring it. JVMs need this to compile their code.
     pub fn warm_up<N: Display>(
         &self,

@@ -21,6 +21,7 @@ mod fetch_sources;
 pub mod group_join;
 pub mod group_member;
 pub mod group_protocol;
+pub mod group_set;
 pub mod java;
 #[cfg(feature = "librdkafka")]
 pub mod librdkafka;
@@ -38,4 +39,5 @@ pub mod second_timer;
 pub mod setup;
 mod share_fetcher;
 pub mod share_groups;
+pub mod streams_member;
 pub mod transaction;

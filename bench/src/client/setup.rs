@@ -8,8 +8,10 @@ use millrace_client::blocking_client::BlockingClient;
 use millrace_client::error_code;
 use millrace_client::metadata::Metadata;
 use millrace_client::request_error::RequestError;
+use millrace_protocol::ErrorCode;
 
 use crate::clock::sleep;
+use crate::terminal;
 use crate::wire::{self, fetch, key, produce};
 
 /// Timeout of requests that do not belong to the load.
@@ -58,6 +60,15 @@ pub struct Target {
 impl Target {
     pub fn partitions(&self) -> usize {
         self.partitions_by_leader.values().map(Vec::len).sum()
+    }
+
+    /// Keeps a topic that existed before. A failure is shown as a warning.
+    pub fn delete_created_topic(&self, name: &str) {
+        if self.topic_created
+            && let Err(error) = self.connect().and_then(|mut client| client.delete_topic(name))
+        {
+            terminal::print_error(&format!("warning: cannot delete topic `{name}`: {error}"));
+        }
     }
 
     /// Connects to the bootstrap broker.
@@ -126,6 +137,12 @@ fn wait_until_ready(
         retry_for(timeout, || client.list_offsets(topic, partitions, OffsetSpec::Latest))?;
     }
     Ok(())
+}
+
+/// A retriable error unless the condition holds.
+pub fn require(condition: bool, what: &str) -> Result<(), RequestError> {
+    let error = || RequestError::from_code(format!("waiting {what}"), ErrorCode::RequestTimedOut);
+    condition.then_some(()).ok_or_else(error)
 }
 
 /// Repeats a request while the broker returns a retriable error.

@@ -7,11 +7,12 @@ use millrace_client::admin::OffsetSpec;
 use millrace_client::metadata::{Metadata, TopicSelection};
 use millrace_client::request_error::RequestError;
 
-use super::requests::{accept_existing, connect, leader, require, retry, seconds, topics_of};
+use super::requests::{accept_existing, connect, leader, retry, seconds, topics_of};
 use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, await_idle_disks};
+use crate::client::setup::require;
 use crate::clock::{Clock, sleep};
-use crate::report::quorum::{Figures, Unit};
+use crate::report::figures::{Figures, Unit};
 use crate::restart::append_to_each;
 use crate::sys::Signal;
 use crate::target::quorum::{NODE_IDS, Quorum};

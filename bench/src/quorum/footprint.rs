@@ -6,7 +6,7 @@ use super::requests::{seconds, topics_of};
 use super::stand_ins::StandIns;
 use crate::clock::Clock;
 use crate::measure::process::ProcessSample;
-use crate::report::quorum::{Figures, Unit};
+use crate::report::figures::{Figures, Unit};
 use crate::target::quorum::{NODE_IDS, Quorum};
 use crate::target::start_error::StartError;
 

@@ -9,6 +9,7 @@ use millrace_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumRequestPartition, DescribeQuorumRequestTopic,
 };
 
+use crate::client::setup::require;
 use crate::clock::{Clock, sleep};
 use crate::target::quorum::{NODE_IDS, Quorum};
 use crate::{sys, wire};
@@ -41,12 +42,6 @@ pub fn retry<T>(mut attempt: impl FnMut() -> Result<T, RequestError>) -> Result<
             done => return done,
         }
     }
-}
-
-/// An error for [`retry`] unless the condition holds.
-pub fn require(condition: bool, what: &str) -> Result<(), RequestError> {
-    let error = || RequestError::from_code(format!("waiting {what}"), ErrorCode::RequestTimedOut);
-    condition.then_some(()).ok_or_else(error)
 }
 
 /// An earlier attempt may have created the topic although it failed.

@@ -13,7 +13,8 @@ use millrace_protocol::messages::{
     ApiVersionsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest,
 };
 
-use super::requests::{connect, leader, require, retry};
+use super::requests::{connect, leader, retry};
+use crate::client::setup::require;
 use crate::clock::{Clock, sleep};
 use crate::target::quorum::Quorum;
 use crate::target::start_error::{StartError, io_error};

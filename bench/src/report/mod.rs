@@ -3,9 +3,9 @@
 pub mod clusters;
 pub mod csv;
 pub mod disk_limits;
+pub mod figures;
 pub mod html;
 pub mod live;
-pub mod quorum;
 pub mod save;
 pub mod scenario_table;
 mod stage_text;

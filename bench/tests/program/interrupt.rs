@@ -1,6 +1,6 @@
 //! Interrupts (Ctrl-C) end each command cleanly and keep what was measured.
 
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -142,4 +142,23 @@ fn ctrl_c_does_not_reach_the_started_broker() {
     let remaining = std::fs::read_dir(&data).map(Iterator::count).unwrap_or(0);
     std::fs::remove_dir_all(&data).ok();
     assert_eq!(remaining, 0, "the data of the broker was not removed");
+}
+
+#[test]
+fn interrupted_row_does_not_blame_the_broker() {
+    broker::build_broker();
+    let data =
+        TempDir(format!("{}/row-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()).into());
+    let mut command = bench_command();
+    command.args(["compare", "millrace", "millrace", "--scenario=queue-workers", "--prefill=1KiB"]);
+    command.args(["--consumers=2", "--no-memory-warmer", "--data-dir", data.as_str()]);
+    command.arg("--millrace-override=millrace.wal.bytes=16777216");
+    command.arg("--millrace-override=group.share.assignment.interval.ms=15000");
+    let mut bench = RunningBench::start(&mut command);
+    let mut progress = BufReader::new(bench.child.stderr.take().expect("piped")).lines();
+    assert!(progress.any(|line| line.expect("text").contains("prefilled")));
+    send_signal("TERM", &bench.child);
+    let (status, text) = bench.finish();
+    assert_eq!(status, Some(4), "{text}");
+    assert!(text.contains("| not run: interrupted |"), "{text}");
 }

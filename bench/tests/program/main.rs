@@ -17,6 +17,7 @@ mod share_groups;
 mod signal;
 mod stages;
 mod stalls;
+mod streams_groups;
 #[path = "../support/mod.rs"]
 mod support;
 mod table;

@@ -6,7 +6,7 @@ mod side;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use super::compare::{CompareArgs, CompareError};
+use super::compare::{CompareArgs, CompareError, INTERRUPTED_REASON};
 use super::target::TargetSpec;
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::scenario_table::{self, RowResults};
@@ -36,7 +36,7 @@ pub fn execute(
     let mut is_complete = true;
     for row in &rows {
         let measured = if sys::is_interrupted() {
-            Err("interrupted".to_owned())
+            Err(INTERRUPTED_REASON.to_owned())
         } else {
             measure(row, &mut sides)
         };
@@ -78,9 +78,13 @@ fn measure_sides(
         terminal::print_line(&format!("{title}: {what}, {name}"));
         let outcome: Result<(), CompareError> = action(&mut sides[index]);
         outcome.map_err(|error| {
-            terminal::print_error(&format!("error: {error}"));
             // Its state is unknown, and it may still have the topic.
             sides[index].discard();
+            // An interrupt shortens every timeout, so the error would blame the broker.
+            if sys::is_interrupted() {
+                return INTERRUPTED_REASON.to_owned();
+            }
+            terminal::print_error(&format!("error: {error}"));
             format!("{name}: {}", summarize(&error))
         })
     };

@@ -1,4 +1,4 @@
-//! The table that compares controllers.
+//! A table that compares named measurements of several targets.
 
 use serde::Serialize;
 

@@ -22,7 +22,8 @@ from .secured import AUTHORIZER, jaas, password
 from .share_groups import DEAD_LETTERS, RETRIES, expect_dead_letters
 from .share_workers import JOBS, Jobs
 
-OPTIONS = {"needs": ("venv", "jars", "applications"), "stage": FRESH, "targets": ("millrace",), "seconds": 900, "quick": False, "long": True}
+OPTIONS = {"needs": ("venv", "jars", "applications"), "stage": FRESH, "targets": ("millrace",), "seconds": 900,
+           "quick": False, "long": True}
 SETTINGS = {**clusters.SETTINGS, "min.insync.replicas": 1}
 HOUR_MS = 3_600_000
 

@@ -13,6 +13,7 @@ pub mod authorization;
 mod auto_create;
 pub mod context;
 mod epoch_groups;
+mod grouping;
 pub(crate) mod on_controller;
 mod other_shards;
 mod peer;

@@ -8,9 +8,10 @@ use std::rc::Rc;
 use millrace_engine::io::Env;
 
 use super::api_error::ApiError;
+use super::grouping::by_topic;
 use super::share::acknowledgements::Acknowledgements;
 use super::share::delivery::lock_ms;
-use super::share::responses::{by_topic, leader_after};
+use super::share::responses::leader_after;
 use super::share::sessions::{self, CLOSING_EPOCH, OPENING_EPOCH, SessionChange, SessionKey};
 use super::{Broker, RequestContext};
 use crate::protocol::ErrorCode;
@@ -67,7 +68,7 @@ async fn acknowledge<E: Env>(
             current_leader: leader_after(broker, context, id, error.code, &mut node_endpoints)
                 .unwrap_or_default(),
         };
-        (id, partition)
+        (id.topic_id, partition)
     });
     let responses = by_topic(partitions)
         .map(|(topic_id, partitions)| ShareAcknowledgeResponseTopic { topic_id, partitions })

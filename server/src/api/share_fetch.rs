@@ -13,9 +13,10 @@ use millrace_engine::types::TopicPartition;
 
 use super::api_error::ApiError;
 use super::epoch_groups::check_rules;
+use super::grouping::by_topic;
 use super::share::acknowledgements::Acknowledgements;
 use super::share::delivery::{Delivered, Delivery, Limits, lock_ms};
-use super::share::responses::{by_topic, leader_after};
+use super::share::responses::leader_after;
 use super::share::sessions::{self, CLOSING_EPOCH, OPENING_EPOCH, SessionChange, SessionKey};
 use super::{Broker, RequestContext};
 use crate::limits::DELAYED_FETCH_MS_MAX;
@@ -165,9 +166,10 @@ async fn fetch<E: Env>(
         (partition.partition_index, partition.current_leader) =
             (id.partition, leader.unwrap_or_default());
     }
-    let responses = by_topic(partitions)
-        .map(|(topic_id, partitions)| ShareFetchResponseTopic { topic_id, partitions })
-        .collect();
+    let responses =
+        by_topic(partitions.into_iter().map(|(id, partition)| (id.topic_id, partition)))
+            .map(|(topic_id, partitions)| ShareFetchResponseTopic { topic_id, partitions })
+            .collect();
     Ok(ShareFetchResponse {
         acquisition_lock_timeout_ms,
         responses,

@@ -13,6 +13,7 @@ use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, Offset, TimestampMs, To
 
 use super::concurrent::{Results, for_each};
 use crate::api::Broker;
+use crate::api::grouping::by_topic;
 use crate::api::list_offsets::{CONSUMER, LATEST};
 use crate::cluster::request_queue::{BatchedRequest, ItemResults, RequestQueues};
 use crate::error_mapping::ToErrorCode;
@@ -179,14 +180,6 @@ impl<'a, E: Env> Leader<'a, E> {
         };
         result.ok_or(ErrorCode::NetworkException)?.map(|end| end.max(0))
     }
-}
-
-fn by_topic<P>(items: impl IntoIterator<Item = (Str, P)>) -> impl Iterator<Item = (Str, Vec<P>)> {
-    let mut topics = BTreeMap::<Str, Vec<P>>::new();
-    for (topic, partition) in items {
-        topics.entry(topic).or_default().push(partition);
-    }
-    topics.into_iter()
 }
 
 fn offset_or_error(offset: Offset, error_code: i16) -> Result<Offset, ErrorCode> {

@@ -1,7 +1,7 @@
 //! What the responses to ShareFetch and ShareAcknowledge have in common.
 
 use millrace_engine::io::Env;
-use millrace_engine::types::{TopicId, TopicPartition};
+use millrace_engine::types::TopicPartition;
 
 use crate::api::fetch::current_leader;
 use crate::api::{Broker, RequestContext};
@@ -9,20 +9,6 @@ use crate::fetch_sessions::TopicKey;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::FetchResponseNodeEndpoint;
 use crate::protocol::messages::share_fetch::ShareFetchResponseCurrentLeader;
-
-/// Groups sorted partitions by their topic.
-pub(in crate::api) fn by_topic<P>(
-    partitions: impl IntoIterator<Item = (TopicPartition, P)>,
-) -> impl Iterator<Item = (TopicId, Vec<P>)> {
-    let mut topics: Vec<(TopicId, Vec<P>)> = Vec::new();
-    for (id, partition) in partitions {
-        match topics.last_mut() {
-            Some((topic_id, partitions)) if *topic_id == id.topic_id => partitions.push(partition),
-            _ => topics.push((id.topic_id, vec![partition])),
-        }
-    }
-    topics.into_iter()
-}
 
 /// The leader to name after this error. Its address is added to `endpoints`.
 pub(in crate::api) fn leader_after<E: Env>(

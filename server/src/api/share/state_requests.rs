@@ -13,6 +13,7 @@ use millrace_engine::types::{TopicId, TopicPartition};
 
 use crate::api::api_error::ApiError;
 use crate::api::authorization::{Operation, Resource};
+use crate::api::grouping::by_topic;
 use crate::api::{Broker, RequestContext};
 use crate::cluster::request_queue::{BatchedRequest, ItemResults};
 use crate::error_mapping::ToErrorCode;
@@ -69,15 +70,9 @@ macro_rules! state_layouts {
             fn with_items(mut items: Vec<Self::Item>) -> Self {
                 let group_id = items.first().map_or("", |(key, _)| &*key.group).into();
                 items.sort_unstable_by_key(Self::key);
-                let mut topics = Vec::<m::$module::$topic>::new();
-                for (key, partition) in items {
-                    let topic_id = key.partition.topic_id;
-                    match topics.last_mut() {
-                        Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
-                        _ => topics.push(m::$module::$topic { topic_id, partitions: vec![partition] }),
-                    }
-                }
-                Self { group_id, topics }
+                let topics = by_topic(items.into_iter().map(|(key, it)| (key.partition.topic_id, it)));
+                let topics = topics.map(|(topic_id, partitions)| m::$module::$topic { topic_id, partitions });
+                Self { group_id, topics: topics.collect() }
             }
 
             fn results(response: Self::Response) -> Result<ItemResults<Self>, String> {

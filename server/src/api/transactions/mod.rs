@@ -28,9 +28,7 @@ fn by_topic<'a, T>(
     partitions: impl IntoIterator<Item = &'a NamedPartition>,
     topic: impl Fn(Str, Vec<i32>) -> T,
 ) -> Vec<T> {
-    let mut topics = std::collections::BTreeMap::<&str, Vec<i32>>::new();
-    for (name, index) in partitions {
-        topics.entry(name).or_default().push(*index);
-    }
-    topics.into_iter().map(|(name, indexes)| topic(name.into(), indexes)).collect()
+    super::grouping::by_topic(partitions.into_iter().map(|(name, index)| (&**name, *index)))
+        .map(|(name, indexes)| topic(name.into(), indexes))
+        .collect()
 }

@@ -10,6 +10,7 @@ use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{NodeId, TopicPartition};
 
+use crate::api::grouping::by_topic;
 use crate::api::share::concurrent::while_leader;
 use crate::api::{Broker, auto_create};
 use crate::cluster::request_queue::{BatchedRequest, ItemResults};
@@ -123,16 +124,16 @@ impl BatchedRequest for ProduceRequest {
         item.partition
     }
 
-    fn with_items(mut items: Vec<AppendItem>) -> Self {
-        items.sort_by_key(|item| item.partition.topic_id);
-        let partition = |item: &AppendItem| ProduceRequestPartition {
-            index: item.partition.partition,
-            records: Some(item.records.clone().into()),
-        };
-        let topics = items.chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id);
-        let topics = topics.map(|items| ProduceRequestTopic {
-            topic_id: items[0].partition.topic_id,
-            partition_data: items.iter().map(partition).collect(),
+    fn with_items(items: Vec<AppendItem>) -> Self {
+        let partitions = items.into_iter().map(|AppendItem { partition: id, records }| {
+            (
+                id.topic_id,
+                ProduceRequestPartition { index: id.partition, records: Some(records.into()) },
+            )
+        });
+        let topics = by_topic(partitions).map(|(topic_id, partition_data)| ProduceRequestTopic {
+            topic_id,
+            partition_data,
             ..Default::default()
         });
         let (timeout_ms, topic_data) = (COMMIT_TIMEOUT_MS.into(), topics.collect());

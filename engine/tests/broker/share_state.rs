@@ -54,8 +54,8 @@ fn state_outlasts_the_retention_by_size_of_the_broker() {
 #[test]
 fn state_is_flushed_although_other_records_are_not() {
     let unflushed = || EngineSettings { fsync: false, ..settings(1) };
-    let found = [1, 2, 3, 4].map(|seed| {
-        let sim = Sim::new(seed);
+    let found: [_; 12] = std::array::from_fn(|seed| {
+        let sim = Sim::new(seed as u64);
         run_broker(&sim, unflushed(), async |client: SimClient| fill(&client).await);
         sim.power_cut();
         run_broker(&sim, unflushed(), async |client: SimClient| have_offset(&client, 19).await).0

@@ -146,10 +146,13 @@ fn read_across_compacted_gap(item: ReadItem) {
         Some(Job::Read { read, slot, plan, .. }) => (read, slot, plan),
         other => panic!("{other:?}"),
     };
-    let (number, slot, plan) = next_read(&mut shard);
-    assert_eq!((plan.segment, plan.offset, plan.limit), (0, 95, 100));
-    let empty = DiskRecords { next_offset: 100, ..DiskRecords::default() };
-    shard.event(2, Event::ReadDone { read: number, slot, result: Ok(empty) });
+    // A read ends with its epoch, and with its segment.
+    for (offset, next_offset) in [(95, 97), (97, 100)] {
+        let (number, slot, plan) = next_read(&mut shard);
+        assert_eq!((plan.segment, plan.offset, plan.limit), (0, offset, next_offset));
+        let empty = DiskRecords { next_offset, ..DiskRecords::default() };
+        shard.event(2, Event::ReadDone { read: number, slot, result: Ok(empty) });
+    }
     let (number, slot, plan) = next_read(&mut shard);
     assert_eq!((plan.segment, plan.offset), (100, 100));
     let records =

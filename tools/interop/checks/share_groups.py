@@ -9,7 +9,20 @@ from check import FRESH, Context, check, expect
 
 from . import confluent, exactly_once, share_workers
 from .applications import WAIT_SECONDS
-from .share_workers import ACCEPT, DEAD_LETTERS, DELIVERY_LIMIT, JOBS, NEEDS, PARTITIONS, RELEASE, Jobs, ShareGroup, committed_records, job, planned
+from .share_workers import (
+    ACCEPT,
+    DEAD_LETTERS,
+    DELIVERY_LIMIT,
+    JOBS,
+    NEEDS,
+    PARTITIONS,
+    RELEASE,
+    Jobs,
+    ShareGroup,
+    committed_records,
+    job,
+    planned,
+)
 from .sigkill import RECONNECT
 
 NETWORK_DELAY_SECONDS = 0.01

@@ -109,14 +109,15 @@ impl<'a, E: Env> Delivery<'a, E> {
 
     /// Acquires records, for which `memory` is the reservation.
     pub async fn run(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
-        let env = self.broker.client.env();
+        let (env, fetch) = (self.broker.client.env(), self.member.begin_fetch());
         loop {
             while limits.bytes_min > 1 && !Box::pin(self.await_bytes(limits, memory)).await {}
             let records = self.acquire(limits, memory).await;
             let has_moved =
                 self.errors.values().any(|error| *error == ErrorCode::NotLeaderOrFollower);
-            let is_over =
-                self.member.is_gone() || self.broker.client.is_stopping() || self.shards.is_empty();
+            let is_over = !self.member.may_wait(fetch)
+                || self.broker.client.is_stopping()
+                || self.shards.is_empty();
             if self.shards.is_empty() && !self.errors.is_empty() && !has_moved {
                 // Clients try again at once.
                 env.sleep_until(limits.deadline.min(env.now().plus_ms(RETRY_MS))).await;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use millrace_engine::codec::Str;
 use millrace_engine::group::partition_for;
@@ -40,11 +40,21 @@ pub(in crate::api) struct Member {
     pub(super) holder: Holder,
     /// Set before its records are released, so that a fetch which is still running acquires no more.
     is_gone: AtomicBool,
+    fetches: AtomicU64,
 }
 
 impl Member {
     pub fn group(&self) -> &Arc<str> {
         &self.key.group
+    }
+
+    /// Returns the number of a new fetch. Only the last one may wait, because two would keep ending each other's waits.
+    pub(super) fn begin_fetch(&self) -> u64 {
+        self.fetches.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    pub(super) fn may_wait(&self, fetch: u64) -> bool {
+        self.fetches.load(Ordering::SeqCst) == fetch && !self.is_gone()
     }
 
     pub(super) fn is_gone(&self) -> bool {
@@ -144,7 +154,12 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
         counted.map_err(|_| ErrorCode::ShareSessionLimitReached)?;
         Holder(broker.client.env().random())
     };
-    let member = Arc::new(Member { key: key.clone(), holder, is_gone: AtomicBool::new(false) });
+    let member = Arc::new(Member {
+        key: key.clone(),
+        holder,
+        is_gone: AtomicBool::new(false),
+        fetches: AtomicU64::new(0),
+    });
     sessions.insert(
         key.clone(),
         Session {

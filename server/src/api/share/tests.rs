@@ -342,3 +342,17 @@ fn group_that_is_created_again_with_the_same_start_gets_all_records() {
         assert_eq!(first.other("second").fetch().await, [(0, 4, 1)]);
     });
 }
+
+#[test]
+fn later_fetch_of_a_session_ends_the_earlier_one() {
+    run(0, async |first| {
+        let start = first.now_ms();
+        let fetch_after = async |ms| {
+            first.client.sleep_ms(ms).await;
+            let request = ShareFetchRequest { max_wait_ms: 60_000, ..first.request(None) };
+            assert_eq!(acquired(&first.client.send(&request).await), []);
+            (first.now_ms() - start) / 1_000
+        };
+        assert_eq!(zip(fetch_after(0), fetch_after(1_000)).await, (10, 61));
+    });
+}

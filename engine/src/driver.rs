@@ -171,6 +171,7 @@ impl<E: Env> Driver<E> {
         );
         let activity = &self.client.signals().activity;
         activity.set_writing_wal(self.client.shard(), self.shard.is_writing_wal());
+        self.storage.set_reads_give_way(!self.shard.commits_only_share_state());
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full

@@ -326,6 +326,11 @@ impl Shard {
         self.commits.is_writing_wal()
     }
 
+    /// Whether recent commits had nothing but the acknowledgements of share groups.
+    pub(crate) fn commits_only_share_state(&self) -> bool {
+        self.commits.has_only_share_state()
+    }
+
     /// Stops accepting appends and coordinator calls, because the broker is shutting down.
     pub fn close(&mut self) {
         self.is_closing = true;

@@ -262,6 +262,11 @@ impl<E: Env> Storage<E> {
         self.0.corrupt_ranges.count()
     }
 
+    /// Sets whether cold reads give way to the writes that they notice from now on.
+    pub(crate) fn set_reads_give_way(&self, gives_way: bool) {
+        self.0.read_queue.gives_way.set(gives_way);
+    }
+
     /// Bytes written to the write-ahead log since the start.
     #[must_use]
     pub fn wal_bytes(&self) -> u64 {

@@ -1,4 +1,4 @@
-//! Settings of the broker that give up records must not apply to the progress of share groups.
+//! How the log with the progress of share groups differs from others.
 
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::sim::Sim;
@@ -11,7 +11,7 @@ use millrace_engine::topic_config::TopicConfig;
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, call_controller, read, run_broker, settings,
+    LOG_DIR, SimClient, append, call_controller, read, run_broker, settings, stop,
 };
 
 const TOPICS: [&str; 2] = [SHARE_GROUP_STATE, "ordinary"];
@@ -61,4 +61,31 @@ fn state_is_flushed_although_other_records_are_not() {
         run_broker(&sim, unflushed(), async |client: SimClient| have_offset(&client, 19).await).0
     });
     assert!(found.iter().all(|it| it[0]) && found.iter().any(|it| !it[1]), "{found:?}");
+}
+
+#[test]
+fn backlog_gives_way_to_producers_but_not_to_acknowledgements() {
+    const BATCHES: u64 = 24;
+    let [beside_state, beside_records] = TOPICS.map(|written| {
+        let sim = Sim::new(1);
+        let ((), signals, ended) = run_broker(&sim, settings(1), async |client: SimClient| {
+            fill(&client).await;
+            for _ in 0..BATCHES {
+                append(&client, "ordinary", 900_000).await.unwrap();
+            }
+        });
+        stop(&sim, &signals, &ended, 1);
+        sim.power_cut();
+        let before = sim.disk_ops();
+        run_broker(&sim, settings(1), async move |client: SimClient| {
+            sleep(&client, 1_000).await;
+            for offset in 20..20 + BATCHES.cast_signed() {
+                append(&client, written, 10).await.unwrap();
+                assert!(read(&client, "ordinary", offset).await.unwrap().len() > 900_000);
+            }
+        });
+        sim.disk_ops() - before
+    });
+    // Reads that give way are split.
+    assert!(beside_state + BATCHES < beside_records, "{beside_state} and {beside_records}");
 }

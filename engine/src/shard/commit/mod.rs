@@ -14,6 +14,7 @@ pub(super) mod verification;
 mod wal_commit;
 mod wal_files;
 pub mod write_path;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -45,6 +46,7 @@ use turns::{Turn, TurnClaim};
 use wal_commit::wal_range;
 use wal_files::{WalGrowth, WalVolume};
 use write_path::{Arrival, TurnEnd, WritePath};
+use writers::Writers;
 
 /// Appends from their arrival until they are durable, and the write-ahead log.
 #[derive(Debug)]
@@ -73,6 +75,7 @@ pub struct CommitPipeline {
     turn: Turn,
     fetch_wait: FetchWait,
     iteration_ended: Nanos,
+    writers: Writers,
 }
 
 /// The commit that several partitions share. The next one starts when all of its writes have ended, so that it has
@@ -119,6 +122,7 @@ impl CommitPipeline {
             turn: Turn::None,
             fetch_wait: FetchWait::default(),
             iteration_ended: Nanos::default(),
+            writers: Writers::default(),
         }
     }
 
@@ -126,7 +130,12 @@ impl CommitPipeline {
     pub(super) fn note_appends<W>(&mut self, partition: &Partition<W>) {
         if partition.is_dirty() {
             self.mark_dirty(partition.id);
+            self.writers.note_append(Nanos(self.last_arrival), &partition.topic);
         }
+    }
+
+    pub(super) fn has_only_share_state(&self) -> bool {
+        self.writers.are_only_share_groups()
     }
 
     /// The appends of one event arrive together. The time lets the arrivals of different shards be compared.
@@ -295,7 +304,8 @@ impl Shard {
         let is_usable = !self.is_offline && self.commits.wal_retry_at <= now;
         let mut size = EntrySize::default();
         if self.commits.host.has_waiting_parts() && !self.commits.is_writing_wal() {
-            let CommitPipeline { host, wal, .. } = &mut self.commits;
+            let CommitPipeline { host, wal, writers, .. } = &mut self.commits;
+            writers.note_other(now);
             match is_usable {
                 true => size = host.choose_parts(wal, effects),
                 false => host.refuse_all(wal, effects),

@@ -37,6 +37,7 @@ impl Exemption {
 #[derive(Debug)]
 pub struct ReadQueue {
     pool: Arc<Pool>,
+    pub gives_way: Cell<bool>,
     written_bytes: Cell<u64>,
     processor: Exemption,
     /// A time instead of a number of bytes, because all reads of a fetch are scheduled at once.
@@ -52,6 +53,7 @@ impl ReadQueue {
     pub fn new(pool: Arc<Pool>) -> Self {
         Self {
             pool,
+            gives_way: Cell::new(true),
             written_bytes: Cell::new(0),
             processor: Exemption::default(),
             limited_until: Cell::default(),
@@ -65,7 +67,7 @@ impl ReadQueue {
     /// Notes how many bytes the shard has written since the start.
     pub fn note_written(&self, now: Nanos, total: u64) {
         let bytes = total - self.written_bytes.replace(total);
-        if bytes > 0 {
+        if bytes > 0 && self.gives_way.get() {
             self.processor.note_write(bytes);
             self.limited_until.set(now.plus_ms(QUEUED_MS_AFTER_WRITE));
             self.disk.note_write(bytes);

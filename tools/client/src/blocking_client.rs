@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_formats::codec::{Message, Reader};
 use millrace_protocol::ApiKey;
-use millrace_protocol::frame::{FrameError, frame_size, request_frame};
+use millrace_protocol::frame::{FrameError, SIZE_BYTES, frame_size, request_frame};
 use millrace_protocol::header::get_response_header;
 use millrace_protocol::messages::{ApiVersionsRequest, Request};
 use millrace_security::sasl::client::LoginError;
@@ -32,10 +32,11 @@ pub type ApiVersions = BTreeMap<i16, (i16, i16)>;
 /// A connection to a broker.
 pub struct BlockingClient {
     address: String,
-    stream: Stream,
+    /// `None` for a client inside a broker.
+    stream: Option<Stream>,
     sasl: Option<SaslSession>,
-    /// Responses that arrived during a re-authentication.
-    early_responses: VecDeque<Vec<u8>>,
+    /// Responses that arrived during a re-authentication, or without a socket.
+    early_responses: VecDeque<Bytes>,
     settings: ConnectionSettings,
     api_versions: Option<ApiVersions>,
     /// Correlation ids of the last request and the last response.
@@ -70,9 +71,10 @@ impl BlockingClient {
     }
 
     fn connect_once(address: &str, settings: &ConnectionSettings) -> Result<Self, RequestError> {
+        let has_socket = settings.security.in_process.is_none();
         let mut client = Self {
             address: address.into(),
-            stream: settings.open_stream(address)?,
+            stream: has_socket.then(|| settings.open_stream(address)).transpose()?,
             sasl: None,
             early_responses: VecDeque::new(),
             settings: settings.clone(),
@@ -122,19 +124,30 @@ impl BlockingClient {
     }
 
     fn write_frame(&mut self, api: &'static str, frame: &[u8]) -> Result<(), RequestError> {
-        let written = self.stream.write_all(frame).and_then(|()| self.stream.flush());
+        if let Some(brokers) = &self.settings.security.in_process {
+            let frame = Bytes::copy_from_slice(&frame[SIZE_BYTES..]);
+            let response = brokers.exchange(&self.address, api, frame, self.settings.timeout)?;
+            self.early_responses.extend((!response.is_empty()).then_some(response));
+            return Ok(());
+        }
+        let written = self.stream().and_then(|it| it.write_all(frame).and_then(|()| it.flush()));
         written.map_err(|source| self.io_error(api, source))
     }
 
-    fn next_response(&mut self, api: &'static str) -> Result<Vec<u8>, RequestError> {
+    fn stream(&mut self) -> io::Result<&mut Stream> {
+        self.stream.as_mut().ok_or_else(|| io::ErrorKind::NotConnected.into())
+    }
+
+    fn next_response(&mut self, api: &'static str) -> Result<Bytes, RequestError> {
         let frame = self.wait_for_response().and_then(|()| self.read_frame());
-        frame.map_err(|source| self.io_error(api, source))
+        frame.map(Bytes::from).map_err(|source| self.io_error(api, source))
     }
 
     /// Changes the timeout of the next requests.
     pub(crate) fn set_timeout(&mut self, timeout: Duration) -> Result<(), RequestError> {
-        let timeout = Some(timeout.max(Duration::from_millis(1)));
-        let socket = self.stream.socket();
+        self.settings.timeout = timeout.max(Duration::from_millis(1));
+        let Some(stream) = &self.stream else { return Ok(()) };
+        let (socket, timeout) = (stream.socket(), Some(self.settings.timeout));
         let set = socket.set_read_timeout(timeout).and(socket.set_write_timeout(timeout));
         set.map_err(|source| RequestError::Connect { address: self.address.clone(), source })
     }
@@ -205,12 +218,13 @@ impl BlockingClient {
     pub fn send<R: Request>(&mut self, version: i16, request: &R) -> Result<(), RequestError> {
         let api = R::API.spec().name;
         self.authenticate_if_due()?;
-        self.last_sent_id = self.last_sent_id.wrapping_add(1);
-        let frame =
-            request_frame(request, version, self.last_sent_id, Some(&self.settings.client_id))
-                .map_err(|source| RequestError::Encode { api, source })?
-                .into_bytes();
-        self.write_frame(api, &frame)
+        let id = self.last_sent_id.wrapping_add(1);
+        let frame = request_frame(request, version, id, Some(&self.settings.client_id))
+            .map_err(|source| RequestError::Encode { api, source })?
+            .into_bytes();
+        self.write_frame(api, &frame)?;
+        self.last_sent_id = id;
+        Ok(())
     }
 
     /// Declares that the broker does not answer the oldest request in flight: a Produce request with `acks=0`.
@@ -220,8 +234,9 @@ impl BlockingClient {
 
     /// Whether a connection without requests in flight can be used again. Brokers close idle connections.
     pub(crate) fn is_open(&mut self) -> bool {
-        let peeked = self.stream.socket().set_nonblocking(true).and_then(|()| self.stream.peek());
-        self.stream.socket().set_nonblocking(false).is_ok()
+        let Some(stream) = &mut self.stream else { return self.early_responses.is_empty() };
+        let peeked = stream.socket().set_nonblocking(true).and_then(|()| stream.peek());
+        stream.socket().set_nonblocking(false).is_ok()
             && !self.sasl.as_ref().is_some_and(SaslSession::is_authenticating)
             && peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
@@ -232,7 +247,7 @@ impl BlockingClient {
         let frame = self.early_responses.pop_front().map_or_else(|| self.next_response(api), Ok)?;
         let address = &self.address;
         let malformed = |source| RequestError::Malformed { address: address.clone(), api, source };
-        let mut reader = Reader::trusted(Bytes::from(frame));
+        let mut reader = Reader::trusted(frame);
         let correlation = get_response_header(R::API, version, &mut reader).map_err(malformed)?;
         self.last_received_id = self.last_received_id.wrapping_add(1);
         if correlation != self.last_received_id {
@@ -247,10 +262,11 @@ impl BlockingClient {
     }
 
     fn wait_for_stream(&mut self, wait: Duration) -> bool {
-        let before = self.stream.socket().read_timeout().ok().flatten();
-        let set = self.stream.socket().set_read_timeout(Some(wait)).is_ok();
-        let peeked = self.stream.peek();
-        self.stream.socket().set_read_timeout(before).ok();
+        let Some(stream) = &mut self.stream else { return false };
+        let before = stream.socket().read_timeout().ok().flatten();
+        let set = stream.socket().set_read_timeout(Some(wait)).is_ok();
+        let peeked = stream.peek();
+        stream.socket().set_read_timeout(before).ok();
         let is_timeout = |error: &io::Error| {
             use io::ErrorKind::{Interrupted, TimedOut, WouldBlock};
             matches!(error.kind(), WouldBlock | TimedOut | Interrupted)
@@ -260,14 +276,15 @@ impl BlockingClient {
 
     /// Returns the stream without timeouts, and the SASL session that the caller has to renew. No request may be in flight.
     pub fn into_parts(self) -> io::Result<(Stream, Option<SaslSession>)> {
-        self.stream.socket().set_read_timeout(None)?;
-        self.stream.socket().set_write_timeout(None)?;
-        Ok((self.stream, self.sasl))
+        let stream = self.stream.ok_or(io::ErrorKind::NotConnected)?;
+        stream.socket().set_read_timeout(None)?;
+        stream.socket().set_write_timeout(None)?;
+        Ok((stream, self.sasl))
     }
 
     /// Waits for the first byte of a response. Gives up soon after an interrupt.
     fn wait_for_response(&mut self) -> io::Result<()> {
-        let timeout = self.stream.socket().read_timeout()?.unwrap_or(Duration::MAX);
+        let timeout = self.stream()?.socket().read_timeout()?.unwrap_or(Duration::MAX);
         let (mut waited, mut since_interrupt) = (Duration::ZERO, Duration::ZERO);
         while !self.wait_for_stream(INTERRUPT_POLL_INTERVAL) {
             waited += INTERRUPT_POLL_INTERVAL;
@@ -286,11 +303,11 @@ impl BlockingClient {
 
     fn read_frame(&mut self) -> io::Result<Vec<u8>> {
         let mut prefix = [0; 4];
-        self.stream.read_exact(&mut prefix)?;
+        self.stream()?.read_exact(&mut prefix)?;
         let length =
             frame_size(prefix, RESPONSE_BYTES_MAX).map_err(|error| not_kafka(prefix, error))?;
         let mut frame = Vec::new();
-        (&mut self.stream).take(length as u64).read_to_end(&mut frame)?;
+        self.stream()?.take(length as u64).read_to_end(&mut frame)?;
         if frame.len() < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -301,11 +318,10 @@ impl BlockingClient {
         if let Some(error) = RequestError::from_tls(&self.address, &source) {
             return error;
         }
-        let wait = self.stream.socket().read_timeout().ok().flatten().unwrap_or_default();
         RequestError::Io {
             address: self.address.clone(),
             api,
-            source: explain_io_error(source, wait),
+            source: explain_io_error(source, self.settings.timeout),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Connections to the brokers of a cluster: finds the broker for a request, and retries after errors that pass.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_protocol::ErrorCode;
@@ -9,6 +10,7 @@ use crate::blocking_client::{BlockingClient, INTERRUPT_GRACE};
 use crate::clock::{now, sleep};
 use crate::connection_settings::ConnectionSettings;
 use crate::error_code;
+use crate::in_process::InProcess;
 use crate::metadata::{ClusterMetadata, Node, TopicSelection};
 use crate::properties::{ClientProperties, SettingError};
 use crate::request_error::RequestError;
@@ -16,6 +18,7 @@ use crate::security::Security;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
+const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
 /// Error responses are normal for a moment, for example while a topic is created. The user sees those that last longer.
 const WARNING_DELAY: Duration = Duration::from_secs(1);
 /// The number of warnings that are remembered, so that they are not repeated.
@@ -49,9 +52,36 @@ impl ClusterSettings {
             connection,
             api_timeout: millis("default.api.timeout.ms", Duration::from_secs(60))?,
             retry_backoff: millis("retry.backoff.ms", BACKOFF_MIN)?.max(Duration::from_millis(1)),
-            metadata_age_max: millis("metadata.max.age.ms", Duration::from_secs(300))?,
+            metadata_age_max: millis("metadata.max.age.ms", METADATA_AGE_MAX)?,
             warn,
         })
+    }
+
+    /// For a client inside the broker that `brokers` knows as `bootstrap`. Sending a request waits for its response. An unreachable
+    /// broker and an exceeded quota fail at once, and other errors are retried for `timeout`.
+    pub fn in_process(
+        brokers: Arc<dyn InProcess>,
+        bootstrap: &str,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Self {
+        Self {
+            bootstrap: vec![bootstrap.to_owned()],
+            connection: ConnectionSettings {
+                client_id: client_id.to_owned(),
+                timeout,
+                is_interrupted: || false,
+                security: Security { in_process: Some(brokers), ..Security::default() },
+            },
+            api_timeout: timeout,
+            retry_backoff: BACKOFF_MIN,
+            metadata_age_max: METADATA_AGE_MAX,
+            warn: |_| {},
+        }
+    }
+
+    const fn is_in_process(&self) -> bool {
+        self.connection.security.in_process.is_some()
     }
 
     /// Replaces TLS and SASL, which [`new`](Self::new) takes from its properties.
@@ -205,7 +235,9 @@ impl Cluster {
         mut request: impl FnMut(&mut BlockingClient) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         let known = self.metadata.nodes.iter().map(|node| &node.address);
-        let others = known.filter(|address| !self.settings.bootstrap.contains(address));
+        let others = known.filter(|address| {
+            !self.settings.is_in_process() && !self.settings.bootstrap.contains(address)
+        });
         let candidates: Vec<_> = self.settings.bootstrap.iter().chain(others).cloned().collect();
         let (mut failures, mut unresolved) = (0, 0);
         loop {
@@ -255,20 +287,25 @@ impl Cluster {
         mut request: impl FnMut(&mut BlockingClient) -> Result<(), RequestError>,
     ) -> Result<(), RequestError> {
         self.retry(|cluster| {
-            cluster.refresh_metadata(TopicSelection::Named(&[]))?;
-            let controller =
-                cluster.metadata.node(cluster.metadata.controller_id).ok_or_else(|| {
-                    RequestError::from_code(
-                        "finding the controller".into(),
-                        ErrorCode::NotController,
-                    )
-                })?;
-            match cluster.with_broker(&controller.address.clone(), &mut request) {
+            let address = cluster.controller_address()?;
+            match cluster.with_broker(&address, &mut request) {
                 Err(error) if error.is_connection_error() => Err(error),
                 Err(error) if error.code() == Some(ErrorCode::NotController) => Err(error),
                 result => Ok(result),
             }
         })?
+    }
+
+    fn controller_address(&mut self) -> Result<String, RequestError> {
+        if self.settings.is_in_process() {
+            // The broker forwards the request.
+            return Ok(self.settings.bootstrap[0].clone());
+        }
+        self.refresh_metadata(TopicSelection::Named(&[]))?;
+        let controller = self.metadata.node(self.metadata.controller_id).ok_or_else(|| {
+            RequestError::from_code("finding the controller".into(), ErrorCode::NotController)
+        })?;
+        Ok(controller.address.clone())
     }
 
     /// Repeats `attempt` after errors that may pass, for `default.api.timeout.ms`.
@@ -311,7 +348,10 @@ impl Cluster {
     }
 
     pub(crate) fn can_retry(&self, error: &RequestError) -> bool {
+        let is_lasting =
+            error.is_connection_error() || error.code() == Some(ErrorCode::ThrottlingQuotaExceeded);
         match error {
+            _ if is_lasting && self.settings.is_in_process() => false,
             RequestError::ErrorResponse { code, .. } => error_code::is_retriable(*code),
             _ => error.is_connection_error() && !self.is_unresolvable,
         }

@@ -15,6 +15,7 @@ pub mod consumer;
 pub mod consumer_protocol;
 pub mod error_code;
 pub mod history;
+pub mod in_process;
 pub mod metadata;
 pub mod offsets;
 pub mod partition;

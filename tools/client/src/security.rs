@@ -13,6 +13,7 @@ use millrace_security::sasl::oauth;
 use millrace_security::tls::{self, JavaOptions, TlsSettings};
 use rustls::ClientConfig;
 
+use crate::in_process::InProcess;
 use crate::properties::{ClientProperties, SettingError};
 
 const PROTOCOL: &str = "security.protocol";
@@ -49,6 +50,8 @@ const PROTOCOLS: [(&str, (bool, bool)); 4] = [
 pub struct Security {
     pub(crate) tls: Option<Arc<ClientConfig>>,
     pub(crate) login: Option<Login>,
+    /// Replaces sockets, and knows who the client is.
+    pub(crate) in_process: Option<Arc<dyn InProcess>>,
 }
 
 impl Security {
@@ -85,6 +88,7 @@ impl Security {
         Ok(Self {
             tls: tls.transpose().map_err(|error| SettingError(error.to_string()))?,
             login: has_sasl.then(|| login(&get)).transpose()?,
+            in_process: None,
         })
     }
 

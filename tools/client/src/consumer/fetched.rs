@@ -28,6 +28,73 @@ pub struct ConsumerRecord<'a> {
     pub content: Record<'a>,
 }
 
+impl<'a> ConsumerRecord<'a> {
+    /// A record of `batch`, which was fetched with the header `stored`.
+    pub fn new(
+        partition: i32,
+        stored: &BatchHeader,
+        batch: &RecordBatch<'_>,
+        content: Record<'a>,
+    ) -> Self {
+        let header = &batch.header;
+        let timestamp = match header.timestamp_type() {
+            TimestampType::LogAppendTime => header.max_timestamp,
+            TimestampType::CreateTime => {
+                header.base_timestamp.wrapping_add(content.timestamp_delta)
+            }
+        };
+        Self {
+            partition,
+            offset: header.base_offset.saturating_add(content.offset_delta.into()),
+            timestamp: (stored.magic > 0).then_some((header.timestamp_type(), timestamp)),
+            content,
+        }
+    }
+}
+
+/// Yields the header and the bytes of each whole batch, and whether it is aborted. It does not verify checksums.
+#[derive(Debug)]
+pub struct FetchedBatches<'a> {
+    rest: &'a [u8],
+    aborted: Vec<FetchResponseAbortedTransaction>,
+    aborted_producers: BTreeSet<i64>,
+}
+
+impl<'a> FetchedBatches<'a> {
+    /// Takes the records and the aborted transactions of a partition in a Fetch response.
+    pub fn new(bytes: &'a [u8], mut aborted: Vec<FetchResponseAbortedTransaction>) -> Self {
+        aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+        Self { rest: bytes, aborted, aborted_producers: BTreeSet::new() }
+    }
+}
+
+impl<'a> Iterator for FetchedBatches<'a> {
+    type Item = Result<(BatchHeader, &'a [u8], bool), HeaderError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let header = match BatchHeader::parse_stored(self.rest) {
+            Ok(header) => header,
+            Err(HeaderError::Truncated(_)) => return None,
+            Err(error) => {
+                self.rest = &[];
+                return Some(Err(error));
+            }
+        };
+        let batch = self.rest.split_off(..header.size_bytes())?;
+        while let Some(begun) =
+            self.aborted.pop_if(|next| next.first_offset <= header.last_offset())
+        {
+            self.aborted_producers.insert(begun.producer_id);
+        }
+        if EndTransactionMarker::from_batch(&header, batch).is_some_and(|marker| !marker.commit) {
+            self.aborted_producers.remove(&header.producer_id);
+        }
+        let is_aborted =
+            header.is_transactional() && self.aborted_producers.contains(&header.producer_id);
+        Some(Ok((header, batch, is_aborted)))
+    }
+}
+
 /// Record batches of a partition.
 #[derive(Debug)]
 pub struct FetchedRecords {
@@ -52,29 +119,11 @@ impl FetchedRecords {
         mut on_record: impl FnMut(&ConsumerRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), ConsumerError> {
         let bytes = std::mem::take(&mut self.bytes);
-        let mut rest = &bytes[..];
-        self.aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
-        let mut aborted_producers = BTreeSet::new();
-        loop {
-            let header = match BatchHeader::parse_stored(rest) {
-                Err(HeaderError::Truncated(_)) => return Ok(()),
-                header => header.map_err(|error| self.corrupt(&error))?,
-            };
-            let Some(batch) = rest.split_off(..header.size_bytes()) else { return Ok(()) };
+        for batch in FetchedBatches::new(&bytes, std::mem::take(&mut self.aborted)) {
+            let (header, batch, is_aborted) = batch.map_err(|error| self.corrupt(&error))?;
             if !header.is_intact(batch) {
                 return Err(self.corrupt(&"wrong checksum"));
             }
-            while let Some(begun) =
-                self.aborted.pop_if(|next| next.first_offset <= header.last_offset())
-            {
-                aborted_producers.insert(begun.producer_id);
-            }
-            if EndTransactionMarker::from_batch(&header, batch).is_some_and(|marker| !marker.commit)
-            {
-                aborted_producers.remove(&header.producer_id);
-            }
-            let is_aborted =
-                header.is_transactional() && aborted_producers.contains(&header.producer_id);
             if !header.is_control()
                 && !is_aborted
                 && self.read_batch(&header, batch, &mut on_record)?.is_break()
@@ -84,6 +133,7 @@ impl FetchedRecords {
             // Compaction may have removed the last records of the batch.
             self.position = self.position.max(header.next_offset());
         }
+        Ok(())
     }
 
     fn read_batch(
@@ -92,32 +142,16 @@ impl FetchedRecords {
         batch: &[u8],
         on_record: &mut impl FnMut(&ConsumerRecord<'_>) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, ConsumerError> {
-        let has_timestamps = header.magic > 0;
         let batch = RecordBatch::decode(header, batch, DECOMPRESSED_BYTES_MAX)
             .map_err(|error| self.corrupt(&error))?;
-        let header = batch.header;
         for content in batch.records() {
             let content = content.map_err(|error| self.corrupt(&error))?;
-            let offset = header.base_offset.saturating_add(content.offset_delta.into());
-            if offset < self.position {
+            let record = ConsumerRecord::new(self.partition.index, header, &batch, content);
+            if record.offset < self.position {
                 continue;
             }
-            let timestamp = match header.timestamp_type() {
-                TimestampType::LogAppendTime => header.max_timestamp,
-                TimestampType::CreateTime => {
-                    header.base_timestamp.wrapping_add(content.timestamp_delta)
-                }
-            };
-            let timestamp = has_timestamps.then_some((header.timestamp_type(), timestamp));
-            self.position = offset.saturating_add(1);
-            if on_record(&ConsumerRecord {
-                partition: self.partition.index,
-                offset,
-                timestamp,
-                content,
-            })
-            .is_break()
-            {
+            self.position = record.offset.saturating_add(1);
+            if on_record(&record).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use millrace_protocol::ErrorCode;
 
-pub use self::fetched::{ConsumerRecord, FetchedRecords};
+pub use self::fetched::{ConsumerRecord, FetchedBatches, FetchedRecords};
 use self::fetcher::{FetchOutcome, Fetcher};
 use self::incremental::{IncrementalMembership, Reassignment};
 use self::membership::Membership;

@@ -285,7 +285,8 @@ fn send_request(
     Ok(client)
 }
 
-fn partition_result(
+/// Whether a partition has the batch that was sent to it, also from an earlier attempt.
+pub fn partition_result(
     response: &ProduceResponse,
     topic: &str,
     index: i32,

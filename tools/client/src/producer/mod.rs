@@ -9,6 +9,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use self::delivery::Delivery;
+pub use self::delivery::partition_result;
 pub use self::settings::ProducerSettings;
 use crate::clock::now;
 use crate::cluster::Cluster;

@@ -186,6 +186,7 @@ apis! {
     DeleteShareGroupOffsets = 92, (0, 0), Some(0);
     UnregisterController = 94, (0, 0), Some(0);
     MillraceQuorum = 19000, (0, 0), Some(0);
+    MillraceConsole = 19001, (0, 0), Some(0);
 }
 
 impl ApiKey {

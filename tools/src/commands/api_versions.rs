@@ -18,8 +18,8 @@ use crate::output::Output;
 /// That of Kafka's tool, which does not retry either. Health checks rely on a quick failure.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// APIs that only controllers offer.
-const CONTROLLER_APIS: [ApiKey; 11] = [
+/// APIs that brokers do not offer to clients.
+const INTERNAL_APIS: [ApiKey; 12] = [
     ApiKey::Vote,
     ApiKey::BeginQuorumEpoch,
     ApiKey::EndQuorumEpoch,
@@ -31,6 +31,7 @@ const CONTROLLER_APIS: [ApiKey; 11] = [
     ApiKey::AllocateProducerIds,
     ApiKey::AssignReplicasToDirs,
     ApiKey::MillraceQuorum,
+    ApiKey::MillraceConsole,
 ];
 
 /// Key, name and versions of the APIs of Kafka's brokers that [`ApiKey`] lacks.
@@ -85,7 +86,7 @@ fn describe(offered: &ApiVersions) -> Vec<String> {
     let mut known = BTreeMap::from(OTHER_APIS.map(|(key, name, versions)| (key, (name, versions))));
     for api in ApiKey::ALL
         .iter()
-        .filter(|api| !CONTROLLER_APIS.contains(api) || offered.contains_key(&api.code()))
+        .filter(|api| !INTERNAL_APIS.contains(api) || offered.contains_key(&api.code()))
     {
         known.insert(api.code(), (api.spec().name, (api.spec().min, api.spec().max)));
     }

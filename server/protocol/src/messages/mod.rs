@@ -61,6 +61,7 @@ pub mod list_offsets;
 pub mod list_partition_reassignments;
 pub mod list_transactions;
 pub mod metadata;
+pub mod millrace_console;
 pub mod millrace_quorum;
 pub mod offset_commit;
 pub mod offset_delete;
@@ -112,6 +113,7 @@ macro_rules! throttle_time {
     (Envelope) => {};
     (InitializeShareGroupState) => {};
     (MillraceQuorum) => {};
+    (MillraceConsole) => {};
     (ReadShareGroupState) => {};
     (ReadShareGroupStateSummary) => {};
     (SaslAuthenticate) => {};
@@ -236,4 +238,5 @@ requests! {
     DeleteShareGroupOffsets delete_share_group_offsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse,
     UnregisterController unregister_controller UnregisterControllerRequest UnregisterControllerResponse,
     MillraceQuorum millrace_quorum MillraceQuorumRequest MillraceQuorumResponse,
+    MillraceConsole millrace_console MillraceConsoleRequest MillraceConsoleResponse,
 }

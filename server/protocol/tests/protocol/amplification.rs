@@ -21,7 +21,7 @@ const FILLS: [u8; 2] = [0, 1];
 const SHARED_BYTES: usize = 64;
 
 /// Requests without an array, up to this version.
-const WITHOUT_ARRAYS: [(ApiKey, i16); 22] = [
+const WITHOUT_ARRAYS: [(ApiKey, i16); 23] = [
     (ApiKey::FindCoordinator, 3),
     (ApiKey::Heartbeat, 4),
     (ApiKey::LeaveGroup, 2),
@@ -44,6 +44,7 @@ const WITHOUT_ARRAYS: [(ApiKey, i16); 22] = [
     (ApiKey::RemoveRaftVoter, 0),
     (ApiKey::UnregisterController, 0),
     (ApiKey::MillraceQuorum, 0),
+    (ApiKey::MillraceConsole, 0),
 ];
 
 /// The memory that any frame may use in addition. Bytes.

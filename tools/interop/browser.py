@@ -83,19 +83,36 @@ class Browser:
             if "method" in message:
                 self.events.append(message)
 
+    def emulate(self, scheme, width=1280, height=900):
+        """Sets the color scheme of the system and the size of the window."""
+        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+        self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
+
     def open(self, path, scheme, width=1280):
         """Opens a file with a color scheme. Returns the errors and warnings of the page and the URLs that it requested."""
         self.events.clear()
-        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=900, deviceScaleFactor=1, mobile=False)
+        self.emulate(scheme, width)
         url = f"file://{path}"
+        self.navigate(url)
+        errors, requests = self.activity()
+        return errors, [request for request in requests if request != url]
+
+    def navigate(self, url):
+        """Loads a document, and waits until it is drawn."""
+        earlier = len(self.events)
         self.call("Page.navigate", url=url)
         until = time.monotonic() + SECONDS
-        while not any(event["method"] == "Page.loadEventFired" for event in self.events):
+        while not any(event["method"] == "Page.loadEventFired" for event in self.events[earlier:]):
             message = self.message(until)
             if "method" in message:
                 self.events.append(message)
+        self.wait_for_frame()
+
+    def wait_for_frame(self):
         self.value("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
+
+    def activity(self):
+        """Returns the errors, the warnings and the requested URLs among the collected events."""
         errors, requests = [], []
         for event in self.events:
             method, parameters = event["method"], event["params"]
@@ -106,7 +123,7 @@ class Browser:
                 errors.append(str(parameters["args"]))
             elif method == "Log.entryAdded" and parameters["entry"]["level"] in ("error", "warning"):
                 errors.append(parameters["entry"]["text"])
-            elif method == "Network.requestWillBeSent" and parameters["request"]["url"] != url:
+            elif method == "Network.requestWillBeSent":
                 requests.append(parameters["request"]["url"])
         return errors, requests
 
@@ -117,7 +134,7 @@ class Browser:
             raise Failed(f"{expression}: {result['exceptionDetails']['text']}")
         return result["result"].get("value")
 
-    def screenshot(self, file):
-        """Saves the whole page as a PNG file."""
-        image = self.call("Page.captureScreenshot", format="png", captureBeyondViewport=True)
+    def screenshot(self, file, whole=True):
+        """Saves the whole page, or the part in the window, as a PNG file."""
+        image = self.call("Page.captureScreenshot", format="png", captureBeyondViewport=whole)
         file.write_bytes(base64.b64decode(image["data"]))

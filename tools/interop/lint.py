@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the dependencies, lints Python, shell and JavaScript files, and checks the types of those that are not tests.
+"""Checks the dependencies, lints Python, shell, JavaScript and TypeScript files, and checks the types of those that are not tests.
 
 The files in `lint/older-files.txt` are left out. The last line is `N passed, M failed`.
 """
@@ -17,6 +17,7 @@ from provision import CACHE, ROOT
 SETTINGS = provision.HERE / "lint"
 PYTHON_TOOLS = CACHE / "lint-python"
 NODE_TOOLS = CACHE / "lint-node"
+CONSOLE = ROOT / "server/console/web"
 CARGO_DENY_VERSION = "0.19.0"
 NOT_SOURCE = {".cache", ".git", "__pycache__", "node_modules", "target"}
 SUFFIXES = {".py": "python", ".sh": "shell", ".js": "javascript", ".mjs": "javascript", ".cjs": "javascript"}
@@ -27,6 +28,8 @@ Command = list[str | Path]
 
 def language(path: Path) -> str | None:
     """The language of a file, by its suffix or else by the interpreter in its first line."""
+    if path.is_relative_to(CONSOLE) and path.suffix in (".ts", ".tsx", ".mjs"):
+        return "console"
     if path.suffix in SUFFIXES:
         return SUFFIXES[path.suffix]
     with path.open("rb") as file:
@@ -97,7 +100,22 @@ def javascript(files: list[Path]) -> Iterator[Command]:
                "--module", "nodenext", "--typeRoots", modules / "@types", *sources]
 
 
-LINTERS: dict[str, Callable[[list[Path]], Iterator[Command]]] = {"python": python, "shell": shell, "javascript": javascript}
+def console(files: list[Path]) -> Iterator[Command]:
+    """The console's page has packages and settings of its own. Its committed assets must equal a fresh build."""
+    modules = CONSOLE / "node_modules"
+
+    def build() -> None:
+        provision.package("npm", "npm")
+        provision.run(["npm", "ci", "--no-audit", "--no-fund"], cwd=CONSOLE)
+
+    provision.once(modules, provision.digest(CONSOLE / "package.json", CONSOLE / "package-lock.json"), build)
+    yield [modules / ".bin" / "eslint", "--config", CONSOLE / "eslint.config.mjs", *files]
+    yield [modules / ".bin" / "tsc", "--project", CONSOLE]
+    yield ["node", CONSOLE / "build.mjs", "--check"]
+
+
+LINTERS: dict[str, Callable[[list[Path]], Iterator[Command]]] = {
+    "python": python, "shell": shell, "javascript": javascript, "console": console}
 
 
 def results(commands: Iterator[Command]) -> Iterator[bool]:

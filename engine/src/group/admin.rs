@@ -59,6 +59,7 @@ pub(super) fn delete(
             && let Some(group) = groups.remove(group_id.as_str())
         {
             group.fail_all(&GroupError::UnknownMemberId, ctx);
+            ctx.rebalances.remove(&group_id);
         }
         results.push((group_id, result));
     }

@@ -8,6 +8,7 @@ use super::consumer::call::{
     ResolvePatternsCall,
 };
 pub use super::error::GroupError;
+use super::rebalances::Cause;
 use super::share::call::{
     DescribedShareGroup, ShareAlterOffsetsCall, ShareDeleteOffsetsCall, ShareDescribeCall,
     ShareHeartbeatCall, ShareHeartbeatReply, SharePartitionsCall, ShareReportCall, StateChange,
@@ -133,6 +134,8 @@ pub struct JoinCall {
     pub supports_skip_assignment: bool,
     /// The client as it appears in the log, with its explanation if it gives one (KIP-800).
     pub requested_by: String,
+    /// Why the client joins, in its own words (KIP-800).
+    pub reason: Option<String>,
     /// Random bits for a new member id.
     pub random: u128,
 }
@@ -217,6 +220,8 @@ pub struct LeaveCall {
     pub group_id: String,
     /// The members to remove.
     pub members: Vec<MemberIdentity>,
+    /// The client id from the request header.
+    pub client_id: String,
     /// The client as it appears in the log.
     pub requested_by: String,
 }
@@ -228,6 +233,16 @@ pub struct MemberIdentity {
     pub member_id: String,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
+    /// Why the member leaves, in the client's words (KIP-800).
+    pub reason: Option<String>,
+}
+
+impl LeaveCall {
+    /// Whether a member with `client_id` leaves by itself. The request does not say, but a member knows its id and keeps its client id.
+    pub(super) fn cause(&self, member: &MemberIdentity, client_id: &str) -> Cause {
+        let is_own = !member.member_id.is_empty() && self.client_id == client_id;
+        if is_own { Cause::Left } else { Cause::Removed }
+    }
 }
 
 /// The result for one [`MemberIdentity`].

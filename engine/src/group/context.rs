@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::in_flight::{InFlightAppends, OnCommit};
+use super::rebalances::RebalanceLog;
 use super::timers::Timers;
 use super::{GroupConfig, GroupReply, MemberTiming};
 use crate::coordinator::{Action, CoordinatorRecord, ProducerIdAndEpoch, Token};
@@ -26,6 +27,7 @@ pub(super) struct Context<'a> {
     pub(super) metadata: &'a KnownMetadata,
     pub(super) timers: &'a mut Timers,
     pub(super) appends: &'a mut InFlightAppends,
+    pub(super) rebalances: &'a mut RebalanceLog,
     actions: &'a mut Vec<Action<GroupReply>>,
     /// Index in `actions` of the last append of this call.
     last_append: Option<usize>,
@@ -34,13 +36,12 @@ pub(super) struct Context<'a> {
 impl<'a> Context<'a> {
     pub(super) fn new(
         clock: Clock,
-        config: &'a GroupConfig,
-        metadata: &'a KnownMetadata,
-        timers: &'a mut Timers,
-        appends: &'a mut InFlightAppends,
+        (config, metadata): (&'a GroupConfig, &'a KnownMetadata),
+        (timers, appends): (&'a mut Timers, &'a mut InFlightAppends),
+        rebalances: &'a mut RebalanceLog,
         actions: &'a mut Vec<Action<GroupReply>>,
     ) -> Self {
-        Self { clock, config, metadata, timers, appends, actions, last_append: None }
+        Self { clock, config, metadata, timers, appends, rebalances, actions, last_append: None }
     }
 
     /// The timing of a group, whose own settings begin with `kind`. They may date from a time when the broker had other bounds.

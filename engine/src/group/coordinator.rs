@@ -11,6 +11,7 @@ use super::context::{Context, KnownMetadata};
 use super::in_flight::InFlightAppends;
 use super::kind::{Group, Kind, find, replay_epoch_record};
 use super::offsets::OffsetStore;
+use super::rebalances::{Cause, RebalanceLog};
 use super::record::{self, GroupRecord};
 use super::share::record::Share;
 use super::streams::record::Streams;
@@ -50,6 +51,7 @@ pub struct GroupCoordinator {
     pub(super) groups: Groups,
     pub(super) offsets: OffsetStore,
     pub(super) timers: Timers,
+    pub(super) rebalances: RebalanceLog,
     appends: InFlightAppends,
 }
 
@@ -254,7 +256,7 @@ impl Coordinator for GroupCoordinator {
                     );
                 }
                 TimerKey::Rebalance(group_id, member_id) => {
-                    let failure = "exceeded its rebalance timeout";
+                    let failure = (Cause::RebalanceTimeout, "exceeded its rebalance timeout");
                     membership::expel(groups, (&group_id, member_id), failure, &mut ctx);
                 }
             }
@@ -272,6 +274,7 @@ impl Coordinator for GroupCoordinator {
             ctx.reply(token, GroupReply::OffsetFetch(Err(GroupError::NotCoordinator)));
         }
         ctx.timers.clear();
+        *ctx.rebalances = RebalanceLog::default();
         *offsets = OffsetStore::default();
     }
 }
@@ -286,6 +289,7 @@ impl GroupCoordinator {
             groups: Groups::new(),
             offsets: OffsetStore::default(),
             timers: Timers::default(),
+            rebalances: RebalanceLog::default(),
             appends: InFlightAppends::default(),
         }
     }
@@ -370,6 +374,7 @@ impl GroupCoordinator {
             if let Group::Classic(group) = group
                 && group.size() > ctx.config.members_max
             {
+                group.note(Cause::TooManyMembers, &mut ctx);
                 group.prepare_rebalance("the group has more members than group.max.size", &mut ctx);
             }
         }
@@ -400,10 +405,9 @@ impl GroupCoordinator {
     ) -> (&'a mut Groups, &'a mut OffsetStore, Context<'a>) {
         let ctx = Context::new(
             clock,
-            &self.config,
-            &self.metadata,
-            &mut self.timers,
-            &mut self.appends,
+            (&self.config, &self.metadata),
+            (&mut self.timers, &mut self.appends),
+            &mut self.rebalances,
             actions,
         );
         (&mut self.groups, &mut self.offsets, ctx)

@@ -36,6 +36,7 @@ pub(super) fn remove_expired(
     }
     for group_id in unused {
         groups.remove(&group_id);
+        ctx.rebalances.remove(&group_id);
     }
     offsets.append(changes, ctx);
 }

@@ -12,6 +12,7 @@ use super::epochs::Admission;
 use super::in_flight::OnCommit;
 use super::kind::{Group, Kind, find};
 use super::offsets::OffsetStore;
+use super::rebalances::Cause;
 use super::streams::StreamsGroup;
 use super::streams::call::StreamsHeartbeatCall;
 use super::streams::record::Streams;
@@ -49,6 +50,9 @@ pub(super) fn join(
                 let reason = (consumer.state() != GroupState::Stable)
                     .then_some("the group was converted in a rebalance");
                 if let Some(classic) = ClassicGroup::downgraded(consumer, reason, ctx) {
+                    if reason.is_some() {
+                        consumer.note(Cause::Converted, ctx);
+                    }
                     // The sync must name the group's protocol, which the member need not prefer.
                     joined.protocol.clone_from(&classic.protocol);
                     ctx.reply_when_committed(token, GroupReply::Join(Ok(joined)));
@@ -145,9 +149,14 @@ pub(super) fn leave(
         Err(error) => return ctx.reply(token, GroupReply::Leave(Err(error))),
     };
     let mut leaving = Vec::new();
-    let results = call.members.into_iter().map(|member| {
-        let found = consumer.ok_or(GroupError::UnknownMemberId);
-        let result = found.and_then(|group| group.find_leaving(&member)).map(|id| leaving.push(id));
+    let results = call.members.iter().cloned().map(|member| {
+        let result = consumer.ok_or(GroupError::UnknownMemberId).and_then(|group| {
+            let id = group.find_leaving(&member)?;
+            let cause = call.cause(&member, &group.members[&id].profile.client_id);
+            group.note_member(&id, cause, member.reason.as_deref(), ctx);
+            leaving.push(id);
+            Ok(())
+        });
         LeaveResult { member_id: member.member_id, instance_id: member.instance_id, result }
     });
     let results = results.collect();
@@ -204,6 +213,7 @@ fn admit_consumer<'a>(
     }
     new.restart_timers(ctx);
     if was_rebalancing {
+        new.note(Cause::Converted, ctx);
         new.update_epoch(Some("the group was converted in a rebalance"), ctx);
     }
     groups.insert(new.id.clone(), Consumer::wrap(new));
@@ -258,14 +268,24 @@ pub(super) fn streams_heartbeat(
 pub(super) fn expel(
     groups: &mut Groups,
     (group_id, member_id): (&str, MemberId),
-    failure: &str,
+    (cause, failure): (Cause, &str),
     ctx: &mut Context<'_>,
 ) {
     let reason = format!("member {member_id} {failure}");
     match groups.get_mut(group_id) {
-        Some(Group::Streams(group)) => group.remove_member(&member_id, &reason, ctx),
-        Some(Group::Share(group)) => group.remove_member(&member_id, &reason, ctx),
-        _ => remove_consumers(groups, group_id, &[member_id], &reason, ctx),
+        Some(Group::Streams(group)) => {
+            group.note_member(&member_id, cause, None, ctx);
+            group.remove_member(&member_id, &reason, ctx);
+        }
+        Some(Group::Share(group)) => {
+            group.note_member(&member_id, cause, None, ctx);
+            group.remove_member(&member_id, &reason, ctx);
+        }
+        Some(Group::Consumer(group)) => {
+            group.note_member(&member_id, cause, None, ctx);
+            remove_consumers(groups, group_id, &[member_id], &reason, ctx);
+        }
+        Some(Group::Classic(_)) | None => {}
     }
 }
 
@@ -280,7 +300,7 @@ pub(super) fn on_session_timeout(
         group.on_session_timeout(&member_id, ctx);
         remove_if_unused(groups, offsets, group_id);
     } else {
-        expel(groups, (group_id, member_id), "timed out", ctx);
+        expel(groups, (group_id, member_id), (Cause::SessionExpired, "timed out"), ctx);
     }
 }
 

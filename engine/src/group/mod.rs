@@ -20,6 +20,7 @@ mod kind;
 mod membership;
 mod offsets;
 mod partition_for;
+pub mod rebalances;
 pub mod record;
 pub mod share;
 mod share_calls;

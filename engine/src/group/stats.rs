@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::call::{GroupState, GroupType};
 use super::coordinator::GroupCoordinator;
 use super::offsets::CommittedOffsets;
+use super::rebalances::Rebalances;
 
 /// A group with its committed offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct GroupStats {
     pub members: usize,
     /// The committed offsets.
     pub offsets: Vec<CommittedOffsets>,
+    /// Why it has rebalanced lately.
+    pub rebalances: Rebalances,
 }
 
 impl GroupStats {
@@ -41,6 +44,7 @@ impl GroupCoordinator {
             state: group.state(),
             members: group.size(),
             offsets: self.offsets.committed(group_id),
+            rebalances: self.rebalances.of(group_id),
         })
     }
 }

@@ -376,6 +376,7 @@ fn join_group_call() -> JoinCall {
         require_known_member_id: false,
         supports_skip_assignment: false,
         requested_by: "reader".to_owned(),
+        reason: None,
         random: 1,
     }
 }

@@ -71,6 +71,7 @@ fn join_call(context: &RequestContext, random: u128, request: &JoinGroupRequest)
             Some(reason) if !reason.is_empty() => format!("{context}, {reason:?}"),
             _ => context.to_string(),
         },
+        reason: request.reason.as_ref().map(ToString::to_string),
         random,
     }
 }

@@ -33,7 +33,8 @@ async fn leave<E: Env>(
     broker.authorize(context, Operation::Read, Resource::Group(&request.group_id))?;
     let group_id = request.group_id.to_string();
     let members = leaving_members(context.version(), request);
-    let call = LeaveCall { group_id, members, requested_by: context.to_string() };
+    let client_id = context.client_id().to_owned();
+    let call = LeaveCall { group_id, members, client_id, requested_by: context.to_string() };
     fanout::try_call_group(&broker.client, &request.group_id, call).await
 }
 
@@ -41,7 +42,7 @@ fn leaving_members(version: i16, request: &LeaveGroupRequest) -> Vec<MemberIdent
     if version <= 2 {
         return vec![MemberIdentity {
             member_id: request.member_id.to_string(),
-            instance_id: None,
+            ..MemberIdentity::default()
         }];
     }
     let members = request.members.iter();
@@ -49,6 +50,7 @@ fn leaving_members(version: i16, request: &LeaveGroupRequest) -> Vec<MemberIdent
         .map(|member| MemberIdentity {
             member_id: member.member_id.to_string(),
             instance_id: member.group_instance_id.as_ref().map(ToString::to_string),
+            reason: member.reason.as_ref().map(ToString::to_string),
         })
         .collect()
 }

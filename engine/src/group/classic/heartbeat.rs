@@ -3,6 +3,7 @@
 use super::group::ClassicGroup;
 use crate::group::call::{GroupError, GroupState, HeartbeatCall};
 use crate::group::context::Context;
+use crate::group::rebalances::Cause;
 use crate::group::timers::TimerKey;
 
 impl ClassicGroup {
@@ -44,6 +45,7 @@ impl ClassicGroup {
         if self.members.get(member_id).is_none_or(|member| member.is_awaiting_reply()) {
             return;
         }
+        self.note_member(member_id, Cause::SessionExpired, None, ctx);
         self.remove(member_id, &GroupError::UnknownMemberId, ctx);
         match self.state {
             GroupState::Stable | GroupState::CompletingRebalance => {

@@ -6,6 +6,8 @@ use crate::coordinator::Token;
 use crate::group::call::{GroupError, GroupState, JoinCall, JoinReply};
 use crate::group::context::Context;
 use crate::group::in_flight::OnCommit;
+use crate::group::rebalances::{Cause, Participant};
+use crate::group::subscription::subscribed_topics;
 use crate::group::timers::TimerKey;
 use crate::group::{GroupReply, MemberId};
 
@@ -17,6 +19,7 @@ impl ClassicGroup {
     pub(in crate::group) fn join(&mut self, call: &JoinCall, token: Token, ctx: &mut Context<'_>) {
         let reply = if !self.accepts(&call.member_id, ctx.config.members_max) {
             self.remove_pending(&call.member_id, ctx);
+            self.note_member(&call.member_id, Cause::TooManyMembers, None, ctx);
             self.remove(&call.member_id, &GroupError::GroupMaxSizeReached, ctx);
             self.maybe_complete_join(ctx);
             Some(Err(GroupError::GroupMaxSizeReached))
@@ -102,6 +105,9 @@ impl ClassicGroup {
             _ => return Some(Err(GroupError::UnknownMemberId)),
         };
         if must_rebalance {
+            if let Some(cause) = self.cause_of_rejoin(call) {
+                self.note_join(&call.member_id, cause, call, ctx);
+            }
             self.defer_join(call, &call.member_id, protocols, Some(token), ctx);
             self.rebalance_or_complete(&format!("member rejoined: {}", call.requested_by), ctx);
             return None;
@@ -113,6 +119,32 @@ impl ClassicGroup {
         Some(Ok(joined))
     }
 
+    /// Returns none for a member that only takes part in a rebalance.
+    fn cause_of_rejoin(&self, call: &JoinCall) -> Option<Cause> {
+        let old = &self.members.get(call.member_id.as_str())?.protocols.first()?.1;
+        let new = &call.protocols.first()?.1;
+        if self.uses_consumer_protocol()
+            && old != new
+            && subscribed_topics(old) != subscribed_topics(new)
+        {
+            Some(Cause::SubscriptionChanged)
+        } else if self.state == GroupState::PreparingRebalance {
+            None
+        } else if self.is_leader(&call.member_id) {
+            Some(Cause::LeaderRejoined)
+        } else {
+            Some(Cause::Rejoined)
+        }
+    }
+
+    /// Names the client of the call, because a static member keeps the client id and the host of its predecessor.
+    fn note_join(&self, member_id: &str, cause: Cause, call: &JoinCall, ctx: &mut Context<'_>) {
+        let client = (&*call.client_id, &*call.client_host);
+        let member = Participant::new(member_id, call.instance_id.as_deref(), client);
+        let why = (cause, call.reason.as_deref());
+        ctx.rebalances.note(ctx.clock.wall_ms, (&self.id, self.generation), why, Some(member));
+    }
+
     fn add_member(&mut self, call: &JoinCall, token: Token, id: MemberId, ctx: &mut Context<'_>) {
         if self.members.is_empty() {
             self.protocol_type = Some(call.protocol_type.clone());
@@ -120,6 +152,7 @@ impl ClassicGroup {
         if self.initial_delay.is_some() {
             self.new_member_added = true;
         }
+        self.note_join(&id, Cause::Joined, call, ctx);
         self.insert(Member::new(id.clone(), call, dedup_protocols(&call.protocols), token));
         let at = ctx.clock.monotonic.plus_ms(ctx.config.new_member_join_timeout_ms);
         ctx.timers.set(TimerKey::Member(self.id.clone(), id), at);
@@ -160,8 +193,12 @@ impl ClassicGroup {
         let protocols = dedup_protocols(&call.protocols);
         self.defer_join(call, &new_id, protocols, Some(token), ctx);
         self.renew_session(&new_id, ctx);
+        let keeps_assignment =
+            self.state == GroupState::Stable && self.select_protocol() == self.protocol;
+        let cause = if keeps_assignment { Cause::StaticReturned } else { Cause::StaticReplaced };
+        self.note_join(&new_id, cause, call, ctx);
         match self.state {
-            GroupState::Stable if self.select_protocol() == self.protocol => {
+            GroupState::Stable if keeps_assignment => {
                 self.set_awaiting_join(&new_id, None);
                 let mut joined = self.join_reply(&new_id);
                 if call.supports_skip_assignment {
@@ -216,6 +253,7 @@ impl ClassicGroup {
             }
             _ => {
                 ctx.reply(token, GroupReply::Join(Err(GroupError::GroupTooLarge)));
+                self.note(Cause::TooLarge, ctx);
                 self.prepare_rebalance("the group metadata is too large to store", ctx);
             }
         }

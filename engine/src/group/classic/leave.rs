@@ -17,7 +17,7 @@ impl ClassicGroup {
         let results = call.members.iter().map(|member| LeaveResult {
             member_id: member.member_id.clone(),
             instance_id: member.instance_id.clone(),
-            result: self.leave_member(member, ctx),
+            result: self.leave_member(call, member, ctx),
         });
         let results = results.collect::<Vec<_>>();
         if results.iter().any(|member| member.result.is_ok()) {
@@ -34,20 +34,26 @@ impl ClassicGroup {
 
     fn leave_member(
         &mut self,
+        call: &LeaveCall,
         member: &MemberIdentity,
         ctx: &mut Context<'_>,
     ) -> Result<(), GroupError> {
         let instance_id = member.instance_id.as_deref();
-        if member.member_id.is_empty() {
+        let member_id = if member.member_id.is_empty() {
             let by_instance = instance_id.and_then(|id| self.static_members.get(id)).cloned();
-            let member_id = by_instance.ok_or(GroupError::UnknownMemberId)?;
-            self.remove(&member_id, &GroupError::UnknownMemberId, ctx);
+            by_instance.ok_or(GroupError::UnknownMemberId)?
         } else if self.pending_joins.contains(member.member_id.as_str()) {
             self.remove_pending(&member.member_id, ctx);
+            return Ok(());
         } else {
             self.validate_member(&member.member_id, instance_id)?;
-            self.remove(&member.member_id, &GroupError::UnknownMemberId, ctx);
+            member.member_id.as_str().into()
+        };
+        if let Some(leaving) = self.members.get(&member_id) {
+            let cause = call.cause(member, &leaving.client_id);
+            self.note_member(&member_id, cause, member.reason.as_deref(), ctx);
         }
+        self.remove(&member_id, &GroupError::UnknownMemberId, ctx);
         Ok(())
     }
 }

@@ -7,12 +7,37 @@ use crate::group::GroupReply;
 use crate::group::call::{GroupError, GroupState};
 use crate::group::context::Context;
 use crate::group::in_flight::OnCommit;
+use crate::group::rebalances::{Cause, Participant};
 use crate::group::timers::TimerKey;
 
 /// Shortest interval between checks of a join phase that no member has joined. Milliseconds.
 const JOIN_RETRY_MS_MIN: u64 = 1_000;
 
 impl ClassicGroup {
+    /// Notes why the whole group is about to rebalance.
+    pub(in crate::group) fn note(&self, cause: Cause, ctx: &mut Context<'_>) {
+        ctx.rebalances.note(ctx.clock.wall_ms, (&self.id, self.generation), (cause, None), None);
+    }
+
+    /// Notes what a member has done, with its own `reason`. This must precede its removal and the next generation.
+    pub(super) fn note_member(
+        &self,
+        member_id: &str,
+        cause: Cause,
+        reason: Option<&str>,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(member) = self.members.get(member_id) else { return };
+        let client = (&*member.client_id, &*member.client_host);
+        let member = Some(Participant::new(member_id, member.instance_id.as_deref(), client));
+        ctx.rebalances.note(
+            ctx.clock.wall_ms,
+            (&self.id, self.generation),
+            (cause, reason),
+            member,
+        );
+    }
+
     /// Starts a rebalance, or completes the join phase of the current one if all members have joined.
     pub(super) fn rebalance_or_complete(&mut self, reason: &str, ctx: &mut Context<'_>) {
         match self.state {
@@ -84,6 +109,7 @@ impl ClassicGroup {
         ctx.timers.cancel(&TimerKey::Join(self.id.clone()));
         let absent = self.members.values().filter(|m| m.awaiting_join.is_none() && !m.is_static());
         for member_id in absent.map(|member| member.id.clone()).collect::<Vec<_>>() {
+            self.note_member(&member_id, Cause::RebalanceTimeout, None, ctx);
             self.remove(&member_id, &GroupError::UnknownMemberId, ctx);
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {

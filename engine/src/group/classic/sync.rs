@@ -10,6 +10,7 @@ use crate::group::GroupReply;
 use crate::group::call::{GroupError, GroupState, SyncCall};
 use crate::group::context::Context;
 use crate::group::in_flight::{AppendNumber, OnCommit, StoredAssignment};
+use crate::group::rebalances::Cause;
 use crate::group::timers::TimerKey;
 
 impl ClassicGroup {
@@ -77,6 +78,7 @@ impl ClassicGroup {
             }
             _ => {
                 self.reset_assignment(&GroupError::GroupTooLarge, ctx);
+                self.note(Cause::TooLarge, ctx);
                 self.prepare_rebalance("the assignment is too large to store", ctx);
             }
         }
@@ -102,6 +104,7 @@ impl ClassicGroup {
             matches!(self.state, GroupState::CompletingRebalance | GroupState::Stable);
         if has_generation && !self.pending_syncs.is_empty() {
             for member_id in std::mem::take(&mut self.pending_syncs) {
+                self.note_member(&member_id, Cause::SyncTimeout, None, ctx);
                 self.remove(&member_id, &GroupError::UnknownMemberId, ctx);
             }
             self.prepare_rebalance("members did not fetch their assignment in time", ctx);

@@ -69,7 +69,7 @@ impl ConsumerGroup {
         let id = MemberId::from(member_id.as_str());
         let admission = Admission { member_id: id.clone(), replaced, profile };
         let admission = self.check_storable(admission, ctx)?;
-        self.update_member(admission, Some(&subscription.owned), ctx);
+        self.update_member(admission, Some(&subscription.owned), call.reason.as_deref(), ctx);
         self.start_rebalance_timer(&id, ctx);
         Ok(JoinReply {
             member_id,
@@ -149,7 +149,7 @@ impl ConsumerGroup {
     /// Finds a member that `LeaveGroup` names. An administrator may name a static member by its instance id alone.
     pub(in crate::group) fn find_leaving(
         &self,
-        MemberIdentity { member_id, instance_id }: &MemberIdentity,
+        MemberIdentity { member_id, instance_id, .. }: &MemberIdentity,
     ) -> Result<MemberId, GroupError> {
         let instance_id = instance_id.as_deref();
         let found = match self.static_member(instance_id) {

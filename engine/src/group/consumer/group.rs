@@ -54,6 +54,10 @@ impl Protocol for Consumer {
         GroupEpoch { epoch, metadata_hash: 0 }
     }
 
+    fn client(profile: &Profile) -> (&str, &str) {
+        (profile.client_id.as_str(), profile.client_host.as_str())
+    }
+
     fn instance_id(profile: &Profile) -> Option<&str> {
         profile.instance_id.as_deref()
     }

@@ -11,6 +11,7 @@ use crate::coordinator::Token;
 use crate::group::assignor::{Assignment, to_assignment};
 use crate::group::context::Context;
 use crate::group::epochs::{Admission, Protocol};
+use crate::group::rebalances::Cause;
 use crate::group::{GroupError, GroupReply, MemberId, NAME_BYTES_MAX};
 
 impl ConsumerGroup {
@@ -36,7 +37,7 @@ impl ConsumerGroup {
         ctx: &mut Context<'_>,
     ) {
         let member_id = admission.member_id.clone();
-        let is_changed = self.update_member(admission, call.owned.as_ref(), ctx);
+        let is_changed = self.update_member(admission, call.owned.as_ref(), None, ctx);
         let is_joining = call.member_epoch == JOIN_EPOCH;
         // A client sends all fields after an error, in which it may have lost a reply.
         let is_complete = call.rebalance_timeout_ms.is_some()
@@ -62,15 +63,18 @@ impl ConsumerGroup {
         &mut self,
         Admission { member_id, replaced, profile }: Admission<Consumer>,
         owned: Option<&Assignment>,
+        client_reason: Option<&str>,
         ctx: &mut Context<'_>,
     ) -> bool {
+        let mut cause = replaced.as_ref().map(|_| Cause::StaticReturned);
         if let Some(old_id) = replaced {
             self.replace_member(&old_id, &member_id, ctx);
         }
         let old = self.members.get(&member_id).map(|member| &member.profile);
         let (mut reason, mut is_subscription_changed) = (None, false);
         if old != Some(&profile) {
-            let action = if old.is_some() { "changed its subscription" } else { "joined" };
+            let is_new = old.is_none();
+            let action = if is_new { "joined" } else { "changed its subscription" };
             let old = old.cloned().unwrap_or_default();
             let assignor = self.assignor(ctx);
             let is_pattern_changed = old.pattern != profile.pattern;
@@ -83,7 +87,18 @@ impl ConsumerGroup {
             self.delete_pattern_if_unused(old.pattern.as_deref(), ctx);
             if is_effective || self.assignor(ctx) != assignor {
                 reason = Some(format!("member {member_id} {action}"));
+                cause = Some(if is_effective {
+                    Cause::SubscriptionChanged
+                } else {
+                    Cause::MemberChanged
+                });
             }
+            if is_new {
+                cause = Some(Cause::Joined);
+            }
+        }
+        if let Some(cause) = cause {
+            self.note_member(&member_id, cause, client_reason, ctx);
         }
         if reason.is_some() || !self.own.are_topics_checked {
             self.update_epoch(reason.as_deref(), ctx);
@@ -101,6 +116,7 @@ impl ConsumerGroup {
         }
         self.hand_over(old_id, new_id, ctx);
         if is_merged {
+            self.note_member(new_id, Cause::StaticReplaced, None, ctx);
             self.update_epoch(Some("a member took the place of another"), ctx);
         }
     }

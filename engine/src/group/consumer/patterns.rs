@@ -6,6 +6,7 @@ use super::call::ResolvePatternsCall;
 use super::group::ConsumerGroup;
 use super::record::{ConsumerExtra, ConsumerRecord, ResolvedPattern};
 use crate::group::context::Context;
+use crate::group::rebalances::Cause;
 
 /// Shortest time between two resolutions of a group's expressions, as in Kafka. Milliseconds.
 const RESOLVE_INTERVAL_MS_MIN: u64 = 10_000;
@@ -55,6 +56,9 @@ impl ConsumerGroup {
                 ResolvedPattern { topics, metadata_offset, resolved_ms: ctx.clock.wall_ms };
             let record = ConsumerExtra::Pattern(pattern.into(), Some(resolved));
             self.write(ConsumerRecord::Extra(record), ctx);
+        }
+        if is_changed {
+            self.note(Cause::PatternChanged, ctx);
         }
         self.update_epoch(is_changed.then_some("a regular expression matches other topics"), ctx);
         self.flush(ctx);

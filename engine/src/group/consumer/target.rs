@@ -8,6 +8,7 @@ use super::record::{ConsumerExtra, ConsumerRecord, GroupEpoch};
 use crate::group::assignor::{Assignment, Assignor, Subscriber};
 use crate::group::context::Context;
 use crate::group::epochs::metadata_hash::metadata_hash;
+use crate::group::rebalances::Cause;
 use crate::types::TopicId;
 
 impl ConsumerGroup {
@@ -32,10 +33,13 @@ impl ConsumerGroup {
     }
 
     /// Starts the next group epoch if there is a `reason`, or if the subscribed topics have changed.
-    pub(in crate::group) fn update_epoch(&mut self, reason: Option<&str>, ctx: &Context<'_>) {
+    pub(in crate::group) fn update_epoch(&mut self, reason: Option<&str>, ctx: &mut Context<'_>) {
         let metadata_hash = self.metadata_hash(ctx);
         self.own.are_topics_checked = true;
         let is_changed = metadata_hash != self.epoch.metadata_hash;
+        if is_changed && reason.is_none() {
+            self.note(Cause::TopicsChanged, ctx);
+        }
         if let Some(reason) = reason.or(is_changed.then_some("subscribed topics changed")) {
             let epoch = self.next_epoch(reason);
             self.write(ConsumerRecord::Epoch(Some(GroupEpoch { epoch, metadata_hash })), ctx);

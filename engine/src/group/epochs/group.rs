@@ -12,6 +12,7 @@ use super::record::{EpochRecord, TargetEpoch};
 use crate::coordinator::{CoordinatorRecord, Token};
 use crate::group::context::Context;
 use crate::group::in_flight::OnCommit;
+use crate::group::rebalances::{Cause, Participant};
 use crate::group::{GroupError, GroupId, GroupReply, GroupState, MemberId};
 
 /// The epoch of a new group. Members join with a lower one.
@@ -107,6 +108,24 @@ impl<P: Protocol> EpochGroup<P> {
         };
         let (id, member) = found.ok_or(GroupError::UnknownMemberId)?;
         if **id == *member_id { Ok((id, member)) } else { Err(GroupError::FencedInstanceId) }
+    }
+
+    /// Notes why the whole group is about to start its next epoch.
+    pub(in crate::group) fn note(&self, cause: Cause, ctx: &mut Context<'_>) {
+        ctx.rebalances.note(ctx.clock.wall_ms, (&self.id, self.epoch()), (cause, None), None);
+    }
+
+    /// Notes what a member has done, with its own `reason`. This must precede its removal and the next epoch.
+    pub(in crate::group) fn note_member(
+        &self,
+        member_id: &str,
+        cause: Cause,
+        reason: Option<&str>,
+        ctx: &mut Context<'_>,
+    ) {
+        let Some(Member { profile, .. }) = self.members.get(member_id) else { return };
+        let member = Some(Participant::new(member_id, P::instance_id(profile), P::client(profile)));
+        ctx.rebalances.note(ctx.clock.wall_ms, (&self.id, self.epoch()), (cause, reason), member);
     }
 
     /// Logs the start of the next group epoch, and returns its number.

@@ -31,6 +31,9 @@ pub(in crate::group) trait Protocol: Format {
 
     fn instance_id(profile: &Self::Profile) -> Option<&str>;
 
+    /// The client id and the host.
+    fn client(profile: &Self::Profile) -> (&str, &str);
+
     fn rebalance_timeout_ms(profile: &Self::Profile) -> i32;
 
     /// The session timeout of a member that uses the classic protocol.

@@ -9,6 +9,7 @@ use super::protocol::Protocol;
 use super::record::{EpochRecord, TargetEpoch};
 use crate::coordinator::CoordinatorRecord;
 use crate::group::context::Context;
+use crate::group::rebalances::Cause;
 use crate::group::timers::TimerKey;
 use crate::group::{GroupError, MemberId};
 use crate::types::TimestampMs;
@@ -78,8 +79,10 @@ impl<P: Protocol> EpochGroup<P> {
         let (id, member) = self.find_member(caller.member_id, caller.instance_id)?;
         let id = id.clone();
         if caller.epoch != STATIC_LEAVE_EPOCH {
+            self.note_member(&id, Cause::Left, None, ctx);
             return Ok(Some(id));
         }
+        self.note_member(&id, Cause::StaticLeft, None, ctx);
         // The member stays until its session ends. Its successor owns the units from its first epoch on.
         let away = CurrentAssignment {
             epoch: STATIC_LEAVE_EPOCH,

@@ -37,6 +37,10 @@ impl Protocol for Share {
         ShareGroupMetadataValue { epoch, metadata_hash: 0 }
     }
 
+    fn client(profile: &ShareProfile) -> (&str, &str) {
+        (profile.client_id.as_str(), profile.client_host.as_str())
+    }
+
     fn instance_id(_: &ShareProfile) -> Option<&str> {
         None
     }

@@ -8,6 +8,7 @@ use super::record::{Share, ShareGroupRecord, ShareProfile};
 use crate::group::assignor::{Assignment, to_assignment};
 use crate::group::context::Context;
 use crate::group::epochs::{Admission, JOIN_EPOCH, LEAVE_EPOCH, Protocol};
+use crate::group::rebalances::Cause;
 use crate::group::{GroupError, MemberId};
 
 impl ShareGroup {
@@ -19,6 +20,7 @@ impl ShareGroup {
     ) -> Result<ShareHeartbeatReply, GroupError> {
         if call.member_epoch == LEAVE_EPOCH {
             let member_id = self.find_member(&call.member_id, None)?.0.clone();
+            self.note_member(&member_id, Cause::Left, None, ctx);
             self.remove_member(&member_id, &format!("member {member_id} left"), ctx);
             return Ok(ShareHeartbeatReply { member_epoch: LEAVE_EPOCH, ..Default::default() });
         }
@@ -60,14 +62,19 @@ impl ShareGroup {
             || call.topics.is_some()
             || old.is_some_and(|old| old.current.epoch != call.member_epoch);
         let is_subscription_changed = old.is_none_or(|old| old.profile.topics != profile.topics);
-        let action = if old.is_some() { "changed its subscription" } else { "joined" };
+        let (cause, action) = match old {
+            Some(_) => (Cause::SubscriptionChanged, "changed its subscription"),
+            None => (Cause::Joined, "joined"),
+        };
         if old.is_none_or(|old| old.profile != profile) {
             self.write(ShareGroupRecord::Member(member_id.clone(), Some(profile)), ctx);
         }
         let is_change_due = self.is_change_due(ctx);
         if is_subscription_changed {
+            self.note_member(&member_id, cause, None, ctx);
             self.start_epoch(&format!("member {member_id} {action}"), ctx);
         } else if is_change_due {
+            self.note(Cause::PartitionsInitialized, ctx);
             self.start_epoch("partitions need to be initialized", ctx);
         }
         let change = is_change_due.then(|| self.begin_pending_change(ctx));

@@ -7,6 +7,7 @@ use super::group::ShareGroup;
 use super::partitions::Start;
 use crate::group::GroupError;
 use crate::group::context::Context;
+use crate::group::rebalances::Cause;
 use crate::types::TopicId;
 
 impl ShareGroup {
@@ -31,6 +32,7 @@ impl ShareGroup {
             }
         }
         self.write_partitions(partitions, ctx)?;
+        self.note(Cause::OffsetsAltered, ctx);
         // The new state epoch also fences leaders that still have the old state.
         self.start_epoch("offsets are altered", ctx);
         self.finish_removal(ctx);

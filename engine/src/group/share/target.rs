@@ -8,6 +8,7 @@ use crate::group::MemberId;
 use crate::group::assignor::{Assignment, Subscriber, partitions_of, simple, to_assignment};
 use crate::group::context::Context;
 use crate::group::epochs::metadata_hash::metadata_hash;
+use crate::group::rebalances::Cause;
 use crate::types::TopicId;
 
 impl ShareGroup {
@@ -22,7 +23,7 @@ impl ShareGroup {
     }
 
     /// Computes the target assignment if it is due. Newly initialized partitions do not wait for the assignment interval.
-    pub(super) fn update_target(&mut self, ctx: &Context<'_>) {
+    pub(super) fn update_target(&mut self, ctx: &mut Context<'_>) {
         if self.is_resetting(ctx) {
             return;
         }
@@ -30,8 +31,10 @@ impl ShareGroup {
         if !std::mem::replace(&mut self.own.are_checked, true) {
             has_unassigned = self.has_unassigned_partition();
             if self.metadata_hash(ctx) != self.epoch.metadata_hash {
+                self.note(Cause::TopicsChanged, ctx);
                 self.start_epoch("subscribed topics changed", ctx);
             } else if has_unassigned && !self.needs_target() {
+                self.note(Cause::PartitionsInitialized, ctx);
                 self.start_epoch("partitions were initialized", ctx);
             }
         }

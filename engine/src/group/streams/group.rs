@@ -49,6 +49,10 @@ impl Protocol for Streams {
         StreamsEpoch { epoch, ..StreamsEpoch::default() }
     }
 
+    fn client(profile: &StreamsProfile) -> (&str, &str) {
+        (profile.client_id.as_str(), profile.client_host.as_str())
+    }
+
     fn instance_id(profile: &StreamsProfile) -> Option<&str> {
         profile.instance_id.as_deref()
     }

@@ -10,6 +10,7 @@ use crate::codec::Str;
 use crate::coordinator::Token;
 use crate::group::context::Context;
 use crate::group::epochs::{Admission, JOIN_EPOCH, Protocol};
+use crate::group::rebalances::Cause;
 use crate::group::{GroupError, GroupReply, MemberId};
 
 impl StreamsGroup {
@@ -153,11 +154,12 @@ impl StreamsGroup {
         ctx: &mut Context<'_>,
     ) -> Option<String> {
         let mut action = None;
+        let returned = replaced.as_ref().map(|_| Cause::StaticReturned);
         if let Some(old_id) = replaced {
             // The caller can be a member already, under no or another instance id.
             if old_id != member_id && self.members.contains_key(&member_id) {
                 self.delete_member(&member_id, ctx);
-                action = Some("took the place of another");
+                action = Some((Cause::StaticReplaced, "took the place of another"));
             }
             self.own.offsets.remove(&old_id);
             self.hand_over(&old_id, &member_id, ctx);
@@ -165,16 +167,19 @@ impl StreamsGroup {
         let old = self.members.get(&member_id).map(|member| &member.profile);
         if old != Some(&profile) {
             action = action.or(match old {
-                None => Some("joined"),
+                None => Some((Cause::Joined, "joined")),
                 // A static member that returns keeps its tasks.
                 Some(old) if profile.instance_id.is_some() && is_placed_alike(old, &profile) => {
                     None
                 }
-                Some(_) => Some("changed its settings"),
+                Some(_) => Some((Cause::MemberChanged, "changed its settings")),
             });
             self.write(StreamsRecord::Member(member_id.clone(), Some(profile)), ctx);
         }
-        action.map(|action| format!("member {member_id} {action}"))
+        if let Some(cause) = action.map(|(cause, _)| cause).or(returned) {
+            self.note_member(&member_id, cause, None, ctx);
+        }
+        action.map(|(_, action)| format!("member {member_id} {action}"))
     }
 
     fn note_shutdown(&mut self, call: &StreamsHeartbeatCall) {

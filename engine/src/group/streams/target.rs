@@ -6,6 +6,7 @@ use super::group::StreamsGroup;
 use super::record::{StreamsEpoch, StreamsRecord};
 use super::topology::KeyValue;
 use crate::group::context::Context;
+use crate::group::rebalances::Cause;
 
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 const RACK_TAGS: &str = "rack.aware.assignment.tags";
@@ -26,7 +27,7 @@ impl StreamsGroup {
     }
 
     /// Starts the next group epoch if there is a `reason`, or if topics or settings have changed.
-    pub(super) fn update_epoch(&mut self, reason: Option<&str>, ctx: &Context<'_>) {
+    pub(super) fn update_epoch(&mut self, reason: Option<&str>, ctx: &mut Context<'_>) {
         let (layout, metadata_hash) = self.own.layout(ctx);
         let validated = self.own.topology.as_ref().filter(|_| layout.problem.is_none());
         let settings = [
@@ -43,6 +44,13 @@ impl StreamsGroup {
             ..self.epoch
         };
         let is_changed = current != self.epoch;
+        if is_changed && reason.is_none() {
+            let has_same_topics = metadata_hash == self.epoch.metadata_hash;
+            self.note(
+                if has_same_topics { Cause::SettingsChanged } else { Cause::TopicsChanged },
+                ctx,
+            );
+        }
         if let Some(reason) = reason.or(is_changed.then_some("topics or settings changed")) {
             let next = StreamsEpoch { epoch: self.next_epoch(reason), ..current };
             self.write(StreamsRecord::Epoch(Some(next)), ctx);

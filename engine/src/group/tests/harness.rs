@@ -179,6 +179,7 @@ impl Harness {
         let members = members.iter().map(|(id, instance)| MemberIdentity {
             member_id: (*id).into(),
             instance_id: instance.map(Into::into),
+            reason: None,
         });
         let members = members.collect();
         let call = LeaveCall { group_id: "g".into(), members, ..LeaveCall::default() };

@@ -1,6 +1,7 @@
 //! Tests of the group coordinator, which runs on a small host that keeps a log and checks replies.
 
 mod administration;
+mod causes;
 mod commits;
 mod consumer;
 mod expiration;

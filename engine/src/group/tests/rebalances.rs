@@ -233,7 +233,7 @@ fn the_assignment_of_a_deleted_group_does_not_release_that_of_its_successor() {
     let first = host.join(dynamic_member("a")).unwrap();
     host.auto_commit = false;
     host.send(GroupCall::Sync(sync(&first, &[(&first.member_id, "A")])));
-    let members = vec![MemberIdentity { member_id: first.member_id, instance_id: None }];
+    let members = vec![MemberIdentity { member_id: first.member_id, ..Default::default() }];
     host.send(GroupCall::Leave(LeaveCall { group_id: "g".into(), members, ..Default::default() }));
     host.send(GroupCall::Delete(DeleteCall { group_ids: vec!["g".into()] }));
     let second = host.join(dynamic_member("b")).unwrap();

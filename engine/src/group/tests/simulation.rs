@@ -278,6 +278,7 @@ impl Simulation {
                 let member = MemberIdentity {
                     member_id: client.member_id.clone(),
                     instance_id: client.instance_id.clone(),
+                    reason: None,
                 };
                 let (group_id, members) = (client.group_id.clone(), vec![member]);
                 let call = LeaveCall { group_id, members, ..LeaveCall::default() };

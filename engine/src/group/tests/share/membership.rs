@@ -101,3 +101,10 @@ fn share_group_does_not_replace_another_kind() {
     assert_eq!(host.ask(deleting_offsets()), Err(GroupError::NotShareGroup));
     assert_eq!(host.share_group(), Err(GroupError::NotShareGroup));
 }
+
+#[test]
+fn causes_of_rebalances_are_remembered() {
+    let causes = crate::group::tests::causes::causes(&Host::with_empty_share_group());
+    assert_eq!(causes[0], "2 joined app");
+    assert!(causes[causes.len() - 1].ends_with(" left app"), "{causes:?}");
+}

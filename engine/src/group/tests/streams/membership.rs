@@ -131,3 +131,14 @@ fn a_deleted_group_leaves_no_records() {
     host.compact(false);
     assert_eq!(host.log.len(), 0);
 }
+
+#[test]
+fn causes_of_rebalances_are_remembered() {
+    let (mut host, mut thread) = (Host::new(), Thread::new("a1"));
+    thread.fields.client_id = "app".into();
+    host.step(&mut thread);
+    host.step(&mut thread);
+    host.advance(60_000);
+    let expected = ["2 joined app", "3 topics_changed -", "4 session_expired app"];
+    assert_eq!(crate::group::tests::causes::causes(&host), expected);
+}

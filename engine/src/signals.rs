@@ -283,11 +283,12 @@ pub struct ShardWakeUp {
     shard: ShardId,
     watchdog: Watchdog,
     notify: Notify,
+    console: Notify,
 }
 
 impl ShardWakeUp {
     pub(crate) fn new(shard: ShardId, watchdog: Watchdog) -> Self {
-        Self { shard, watchdog, notify: Notify::new() }
+        Self { shard, watchdog, notify: Notify::new(), console: Notify::new() }
     }
 
     /// Waits until another thread wakes the shard, or returns at once if one has since the last call. At most one
@@ -296,10 +297,16 @@ impl ShardWakeUp {
         self.notify.notified().await;
     }
 
-    /// Passes a wake-up on to the waiting task. Runs once per event-loop iteration.
+    /// Like [`Self::wait`], for the task that serves the web console.
+    pub async fn wait_as_console(&self) {
+        self.console.notified().await;
+    }
+
+    /// Passes a wake-up on to the waiting tasks. Runs once per event-loop iteration.
     pub(crate) fn poll(&self) {
         if self.watchdog.take_pending(self.shard) {
             self.notify.notify();
+            self.console.notify();
         }
     }
 }

@@ -7,6 +7,7 @@ use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
+use millrace_admin::groups::delete_group;
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
@@ -63,10 +64,6 @@ pub(in crate::commands) fn refuse_unless_empty(
 ) -> Option<String> {
     let class = "org.apache.kafka.common.errors.GroupNotEmptyException";
     (state != "Empty").then(|| format!("{class}: {title} group '{group}' is not EMPTY."))
-}
-
-fn delete_group(cluster: &mut Cluster, group: &str) -> Result<(), RequestError> {
-    cluster.retry(|cluster| cluster.with_coordinator(group, |client| client.delete_group(group)))
 }
 
 pub(in crate::commands) fn delete_offsets(

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::iter::{once, repeat_n};
 
+use millrace_admin::groups::consumer::describe_group;
+use millrace_admin::groups::{GroupDescription, MemberDescription};
 use millrace_client::admin::OffsetSpec;
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
@@ -14,7 +16,6 @@ use millrace_client::request_error::RequestError;
 use serde_json::{Value, json};
 
 use super::args::{DescribePlan, GroupView};
-use super::group::{GroupDescription, MemberDescription, describe_group};
 use super::{markers, print_failure};
 use crate::commands::error::{CommandError, print_error};
 use crate::commands::table::{self, Column, MISSING, or_missing};

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use millrace::protocol::messages::list_groups::ListGroupsResponseGroup;
+use millrace_admin::health::groups::is_consumer_group;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 use serde_json::json;
 
 use crate::commands::error::{CommandError, invalid};
-use crate::commands::groups::{is_consumer_group, list_all};
+use crate::commands::groups::list_all;
 use crate::commands::table::{self, Column};
 use crate::output::Output;
 

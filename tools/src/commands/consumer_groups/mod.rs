@@ -3,7 +3,6 @@
 pub(super) mod args;
 pub(super) mod delete;
 pub(super) mod describe;
-pub(super) mod group;
 pub(super) mod list;
 mod markers;
 pub(super) mod reset;
@@ -13,6 +12,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Args;
+use millrace_admin::groups::GroupKind;
+use millrace_admin::groups::consumer::describe_group;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
@@ -72,6 +73,7 @@ impl GroupsArgs {
 }
 
 impl reset::Scope for GroupsArgs {
+    const KIND: GroupKind = GroupKind::Consumer;
     const FLAGS: &str = "--all-topics, --topic";
     const WIDTHS: [usize; 2] = [15, 0];
 
@@ -80,7 +82,7 @@ impl reset::Scope for GroupsArgs {
     }
 
     fn state(cluster: &mut Cluster, group: &str) -> Result<Str, RequestError> {
-        Ok(group::describe_group(cluster, group)?.state)
+        Ok(describe_group(cluster, group)?.state)
     }
 
     fn partitions(

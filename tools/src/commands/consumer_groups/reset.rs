@@ -1,6 +1,6 @@
 //! `--reset-offsets` of `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::PathBuf;
 
@@ -9,12 +9,12 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use millrace::protocol::ErrorCode;
-use millrace_client::admin::OffsetSpec;
+use millrace_admin::groups::GroupKind;
+use millrace_admin::reset::{PartitionReset, ResetError, ResetTarget, partitions_of};
 use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
-use millrace_client::metadata::TopicSelection;
-use millrace_client::offsets::{Offsets, commit_request};
-use millrace_client::partition::{NamedPartition, by_topic};
+use millrace_client::offsets::Offsets;
+use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
@@ -78,6 +78,7 @@ fn parse_time_ago(text: &str) -> Result<i64, jiff::Error> {
 
 /// What a command adds to [`ResetArgs`]: its kind of group, and its flags that select partitions.
 pub(in crate::commands) trait Scope {
+    const KIND: GroupKind;
     const FLAGS: &str;
     /// The least widths of the columns with names, and of that with offsets.
     const WIDTHS: [usize; 2];
@@ -85,15 +86,6 @@ pub(in crate::commands) trait Scope {
     fn is_given(&self) -> bool;
 
     fn state(cluster: &mut Cluster, group: &str) -> Result<Str, RequestError>;
-
-    fn committed(cluster: &mut Cluster, group: &str) -> Result<Offsets, RequestError> {
-        let committed = cluster.retry(|cluster| cluster.committed_offsets(group, None))?;
-        Ok(committed.into_iter().map(|(partition, it)| (partition, it.offset)).collect())
-    }
-
-    fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), RequestError> {
-        cluster.retry(|cluster| cluster.commit_offsets(&commit_request(group, (-1, ""), offsets)))
-    }
 
     /// The selected partitions. The group has offsets for those in `committed`.
     fn partitions(
@@ -105,6 +97,15 @@ pub(in crate::commands) trait Scope {
 }
 
 impl ResetArgs {
+    fn target(&self) -> ResetTarget<'static> {
+        (self.to_offset.map(ResetTarget::Offset))
+            .or(self.shift_by.map(ResetTarget::Shift))
+            .or(self.to_datetime.or(self.by_duration).map(ResetTarget::Time))
+            .or(self.to_earliest.then_some(ResetTarget::Earliest))
+            .or(self.to_current.then_some(ResetTarget::Current))
+            .unwrap_or(ResetTarget::Latest)
+    }
+
     /// `named` are the values of `--group`.
     pub(super) fn run<'a, S: Scope>(
         &self,
@@ -137,14 +138,21 @@ impl ResetArgs {
             }
             let offsets = match file.as_mut().map(|file| file.remove(group)) {
                 None => new_offsets((self, scope), cluster, group, out)?,
-                Some(Some(wanted)) => within_logs(cluster, wanted)?,
+                Some(Some(wanted)) => {
+                    let partitions = Vec::from_iter(wanted.keys().cloned());
+                    offsets_of(ResetTarget::Each(&wanted).plan(
+                        cluster,
+                        &partitions,
+                        &Offsets::new(),
+                    )?)
+                }
                 Some(None) => {
                     print_failure(&format!("No reset plan for group {group} found"), out)?;
                     continue;
                 }
             };
             if self.execute && !offsets.is_empty() {
-                S::commit(cluster, group, &offsets)?;
+                S::KIND.commit(cluster, group, &offsets)?;
             }
             done.extend(self.execute.then_some(group.as_str()));
             rows.extend(
@@ -195,11 +203,7 @@ pub(in crate::commands) fn selected_partitions(
     flags: &[String],
 ) -> Result<Vec<NamedPartition>, CommandError> {
     let (topics, mut partitions) = parse_topics(flags)?;
-    cluster.retry(|cluster| cluster.refresh_metadata(TopicSelection::Named(&topics)))?;
-    for topic in &topics {
-        cluster.last_metadata().topic(topic)?;
-        partitions.extend(cluster.last_metadata().partitions(topic));
-    }
+    partitions.extend(partitions_of(cluster, &topics)?);
     Ok(partitions)
 }
 
@@ -209,83 +213,42 @@ fn new_offsets<S: Scope>(
     group: &str,
     out: &mut Output<'_>,
 ) -> Result<Offsets, CommandError> {
-    let committed = S::committed(cluster, group)?;
+    let committed = S::KIND.committed(cluster, group)?;
     let mut partitions =
         scope.partitions(cluster, group, &Vec::from_iter(committed.keys().cloned()))?;
     partitions.sort();
     partitions.dedup();
-    if let Some(offset) = reset.to_offset {
-        return Ok(within_logs(
-            cluster,
-            partitions.into_iter().map(|partition| (partition, offset)).collect(),
-        )?);
-    }
-    if let Some(shift) = reset.shift_by {
-        let shifted = partitions.into_iter().map(|partition| match committed.get(&partition) {
-            Some(committed) => Ok((partition, committed.saturating_add(shift))),
-            None => invalid(format!("Cannot shift offset for partition {partition} since there is no current committed offset")),
-        });
-        return Ok(within_logs(cluster, shifted.collect::<Result<_, _>>()?)?);
-    }
-    let mut offsets = look_up(
-        cluster,
-        &partitions,
-        if reset.to_earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest },
-    )?;
-    if reset.to_current {
-        for (partition, offset) in &mut offsets {
-            *offset = committed.get(partition).copied().unwrap_or(*offset);
+    let plan = reset.target().plan(cluster, &partitions, &committed)?;
+    if matches!(reset.target(), ResetTarget::Time(_)) && !reset.export {
+        for PartitionReset { partition, .. } in plan.iter().filter(|it| it.wanted.is_none()) {
+            let (index, topic) = (partition.index, escape(&partition.topic));
+            writeln!(
+                out,
+                "\nWarn: Partition {index} from topic {topic} is empty. Falling back to latest known offset."
+            )?;
         }
     }
-    if let Some(time) = reset.to_datetime.or(reset.by_duration) {
-        for (partition, offset) in look_up(cluster, &partitions, OffsetSpec::Timestamp(time))? {
-            if offset >= 0 {
-                offsets.insert(partition, offset);
-            } else if !reset.export {
-                let (index, topic) = (partition.index, escape(&partition.topic));
-                writeln!(
-                    out,
-                    "\nWarn: Partition {index} from topic {topic} is empty. Falling back to latest known offset."
-                )?;
-            }
-        }
-    }
-    Ok(offsets)
+    Ok(offsets_of(plan))
 }
 
-/// Moves offsets that are outside of their logs to the nearest end.
-fn within_logs(cluster: &mut Cluster, mut offsets: Offsets) -> Result<Offsets, RequestError> {
-    let partitions: Vec<_> = offsets.keys().cloned().collect();
-    let starts = look_up(cluster, &partitions, OffsetSpec::Earliest)?;
-    let ends = look_up(cluster, &partitions, OffsetSpec::Latest)?;
-    for (partition, offset) in &mut offsets {
-        let valid = (*offset).max(starts[partition]).min(ends[partition]);
-        if valid != *offset {
-            print_warning(&format!("offset {offset} is not in {partition}; using {valid}"));
-            *offset = valid;
+/// Warns of offsets that were outside of their logs.
+fn offsets_of(plan: Vec<PartitionReset>) -> Offsets {
+    let offsets = plan.into_iter().map(|PartitionReset { partition, wanted, offset, .. }| {
+        if let Some(wanted) = wanted.filter(|wanted| *wanted != offset) {
+            print_warning(&format!("offset {wanted} is not in {partition}; using {offset}"));
         }
-    }
-    Ok(offsets)
+        (partition, offset)
+    });
+    offsets.collect()
 }
 
-/// Returns an offset for every partition. Fails at once if one does not exist or has no leader.
-pub(in crate::commands) fn look_up(
-    cluster: &mut Cluster,
-    partitions: &[NamedPartition],
-    spec: OffsetSpec,
-) -> Result<Offsets, RequestError> {
-    let topics =
-        by_topic(partitions.iter().map(|partition| (partition, ())), |name, _| String::from(name));
-    let mut found = BTreeMap::new();
-    cluster.retry(|cluster| {
-        cluster.refresh_metadata(TopicSelection::Named(&topics))?;
-        match partitions
-            .iter()
-            .try_for_each(|partition| cluster.last_metadata().leader(partition).map(drop))
-        {
-            Ok(()) => cluster.find_offsets(partitions, spec, &mut found).map(Ok),
-            missing => Ok(missing),
+impl From<ResetError> for CommandError {
+    fn from(error: ResetError) -> Self {
+        match error {
+            ResetError::Request(error) => error.into(),
+            ResetError::NothingToShift(partition) => Self::Invalid(format!(
+                "Cannot shift offset for partition {partition} since there is no current committed offset"
+            )),
         }
-    })??;
-    Ok(found)
+    }
 }

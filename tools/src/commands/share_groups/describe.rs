@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::iter::{once, repeat_n};
 
+use millrace_admin::groups::{GroupDescription, GroupKind, MemberDescription};
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
@@ -13,7 +14,6 @@ use serde_json::{Value, json};
 
 use crate::commands::consumer_groups::args::{DescribePlan, GroupView};
 use crate::commands::consumer_groups::describe::{assignment_text, coordinator_column, group_json};
-use crate::commands::consumer_groups::group::{GroupDescription, MemberDescription, partitions};
 use crate::commands::error::{CommandError, print_error, print_warning};
 use crate::commands::table::{self, Column, or_missing};
 use crate::output::Output;
@@ -24,27 +24,9 @@ pub(super) fn describe_group(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<GroupDescription, RequestError> {
-    let found = cluster
-        .retry(|cluster| cluster.with_coordinator(name, |it| it.describe_share_group(name)))?;
-    let mut members = Vec::new();
-    for member in found.members {
-        members.push(MemberDescription {
-            id: member.member_id,
-            host: member.client_host,
-            client_id: member.client_id,
-            epoch: Some(member.member_epoch),
-            assignment: partitions(&member.assignment),
-            ..Default::default()
-        });
-    }
-    members.sort_by(|one, other| one.id.as_str().cmp(other.id.as_str()));
-    Ok(GroupDescription {
-        state: found.group_state,
-        assignor: found.assignor_name,
-        epoch: Some(found.group_epoch),
-        assignment_epoch: Some(found.assignment_epoch),
-        members,
-    })
+    let mut group = GroupKind::Share.describe(cluster, name)?;
+    group.members.sort_by(|one, other| one.id.as_str().cmp(other.id.as_str()));
+    Ok(group)
 }
 
 /// Like Kafka's tool, omits partitions with an error after a warning.

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use millrace::protocol::ErrorCode;
+use millrace_admin::groups::GroupKind;
 use millrace_client::cluster::Cluster;
-use millrace_client::offsets::Offsets;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
@@ -80,6 +80,7 @@ fn require_empty(cluster: &mut Cluster, group: &str) -> Result<(), CommandError>
 }
 
 impl Scope for ShareGroupsArgs {
+    const KIND: GroupKind = GroupKind::Share;
     const FLAGS: &str = "--all-topics, --topic";
     const WIDTHS: [usize; 2] = [15, 0];
 
@@ -89,25 +90,6 @@ impl Scope for ShareGroupsArgs {
 
     fn state(cluster: &mut Cluster, group: &str) -> Result<Str, RequestError> {
         Ok(describe_group(cluster, group)?.state)
-    }
-
-    fn committed(cluster: &mut Cluster, group: &str) -> Result<Offsets, RequestError> {
-        // A partition with an error must not count as one without an offset, which --to-current would move to its end.
-        cluster.retry(|cluster| {
-            let mut offsets = Offsets::new();
-            for (partition, found) in
-                cluster.with_coordinator(group, |it| it.share_offsets(group))?
-            {
-                offsets.extend(found?.start_offset.map(|offset| (partition, offset)));
-            }
-            Ok(offsets)
-        })
-    }
-
-    fn commit(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Result<(), RequestError> {
-        cluster.retry(|cluster| {
-            cluster.with_coordinator(group, |it| it.alter_share_offsets(group, offsets))
-        })
     }
 
     fn partitions(

@@ -1,25 +1,20 @@
 //! `kafka-streams-groups --describe`.
 
-use std::collections::BTreeSet;
 use std::iter::{once, repeat_n};
 
-use millrace::protocol::messages::streams_group_describe::{
-    StreamsGroupDescribeResponseAssignment as Assignment,
-    StreamsGroupDescribeResponseMember as Member,
-};
+use millrace::protocol::messages::streams_group_describe::StreamsGroupDescribeResponseAssignment as Assignment;
 use millrace::protocol::messages::streams_group_heartbeat::StreamsTaskIds;
+use millrace_admin::groups::MemberDescription;
+use millrace_admin::groups::streams::{Group, describe_group, readers, roles, tasks};
+use millrace_admin::reset::look_up;
 use millrace_client::admin::OffsetSpec;
 use millrace_client::cluster::Cluster;
-use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use serde_json::{Value, json};
 
-use super::group::{Group, describe_group, subtopologies};
 use crate::commands::consumer_groups::args::{DescribePlan, GroupView};
 use crate::commands::consumer_groups::describe::{OffsetRow, offset_rows};
-use crate::commands::consumer_groups::group::MemberDescription;
 use crate::commands::consumer_groups::print_failure;
-use crate::commands::consumer_groups::reset::look_up;
 use crate::commands::error::{CommandError, print_error};
 use crate::commands::table::{self, Column, or_missing};
 use crate::output::Output;
@@ -53,30 +48,6 @@ pub(super) fn print(
     Ok(())
 }
 
-fn roles(assignment: &Assignment) -> [(&'static str, &Vec<StreamsTaskIds>); 3] {
-    let Assignment { active_tasks, standby_tasks, warmup_tasks } = assignment;
-    [("active", active_tasks), ("standby", standby_tasks), ("warmup", warmup_tasks)]
-}
-
-/// The members with the partitions that their active tasks read.
-fn readers(group: &Group) -> Vec<MemberDescription> {
-    let reader = |member: &Member| {
-        let mut assignment = BTreeSet::new();
-        for tasks in &member.assignment.active_tasks {
-            for part in subtopologies(group).filter(|it| it.subtopology_id == tasks.subtopology_id)
-            {
-                let repartitioned = part.repartition_source_topics.iter().map(|topic| &topic.name);
-                for topic in part.source_topics.iter().chain(repartitioned) {
-                    assignment
-                        .extend(tasks.partitions.iter().map(|it| NamedPartition::new(topic, *it)));
-                }
-            }
-        }
-        MemberDescription { id: member.member_id.clone(), assignment, ..Default::default() }
-    };
-    group.members.iter().map(reader).collect()
-}
-
 /// A partition without an offset lags by all of its records. One that a topic with few partitions lacks is left out.
 fn progress<'a>(
     cluster: &mut Cluster,
@@ -99,14 +70,6 @@ fn group_json(
     group: &Group,
     has_offsets: bool,
 ) -> Result<Value, RequestError> {
-    let tasks = |assignment: &Assignment| -> Value {
-        let lists = roles(assignment)
-            .into_iter()
-            .flat_map(|(role, all)| all.iter().map(move |it| (role, it)));
-        lists
-            .map(|(role, it)| json!({"role": role, "subtopology": it.subtopology_id.as_str(), "partitions": it.partitions}))
-            .collect()
-    };
     let members = group.members.iter().map(|member| {
         json!({
             "member_id": member.member_id.as_str(),

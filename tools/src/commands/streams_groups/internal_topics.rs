@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace::protocol::ErrorCode;
+use millrace_admin::groups::streams::{describe_group, source_topics, subtopologies};
 use millrace_client::cluster::Cluster;
 use serde_json::json;
 
 use super::StreamsGroupsArgs;
-use super::group::{describe_group, source_topics, subtopologies};
 use crate::commands::consumer_groups::print_failure;
 use crate::commands::error::{CommandError, exception, invalid};
 use crate::output::Output;

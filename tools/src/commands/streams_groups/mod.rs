@@ -1,7 +1,6 @@
 //! `kafka-streams-groups`.
 
 mod describe;
-mod group;
 mod internal_topics;
 
 use std::collections::BTreeSet;
@@ -9,13 +8,14 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
+use millrace_admin::groups::GroupKind;
+use millrace_admin::groups::streams::{committed_inputs, describe_group};
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::codec::Str;
 use millrace_engine::text::escape::escape;
 
-use self::group::{describe_group, source_topics};
 use super::consumer_groups::args::{Action, CommonArgs};
 use super::consumer_groups::reset::{Scope, selected_partitions};
 use super::consumer_groups::{delete, list, parse_topics, print_command_failure};
@@ -113,18 +113,8 @@ impl StreamsGroupsArgs {
     }
 }
 
-/// The partitions of source topics for which a group has offsets.
-fn committed_inputs(
-    cluster: &mut Cluster,
-    group: &str,
-) -> Result<Vec<NamedPartition>, RequestError> {
-    let described = describe_group(cluster, group)?;
-    let sources = source_topics(&described);
-    let committed = cluster.retry(|cluster| cluster.committed_offsets(group, None))?;
-    Ok(committed.into_keys().filter(|it| sources.contains(&*it.topic)).collect())
-}
-
 impl Scope for StreamsGroupsArgs {
+    const KIND: GroupKind = GroupKind::Streams;
     const FLAGS: &str = "--all-input-topics, --input-topic";
     const WIDTHS: [usize; 2] = [30, 15];
 

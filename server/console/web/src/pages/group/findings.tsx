@@ -1,0 +1,80 @@
+// What is wrong with a group, and who causes it.
+
+import type { Group, Rebalance } from "../../api/groups";
+import { Callout, format, groupUrl, Prose, Time } from "../../ui";
+import { explain, starts } from "./causes";
+import { Assigned, Who } from "./names";
+import { Headline } from "./rebalances";
+
+const RECENT_MINUTES = 15;
+const FREQUENT_REBALANCES = 10;
+
+const waiting = (records: number) => format.plural(records, "record is waiting", "records are waiting");
+
+export function Progress({ group }: { group: Group }) {
+  const { lag, members, stuck_members, unassigned_partitions } = group;
+  const duration = (since: number | null) => format.seconds(since && (group.sampled_ms - since) / 1000);
+  const others = group.stuck_member_count - stuck_members.length;
+  const remedy = group.kind === "share"
+    ? "Check whether the application still polls and acknowledges records."
+    : "Look in the application’s log for a record that it cannot process, a blocked call, or failing commits.";
+  if (stuck_members.length) {
+    return (
+      <>
+        {stuck_members.map(({ member, stuck, stuck_records, stuck_since_ms }, index) => (
+          <Callout key={member.member_id} tone="bad" title={<>Consumer <Who member={member} /> is stuck</>}>
+            <p>It has made no progress in <Assigned topics={stuck} /> for {duration(stuck_since_ms)}, and {waiting(stuck_records)}.</p>
+            {index === 0 && <p>{remedy} An open transaction also holds back consumers that read only committed records.</p>}
+          </Callout>
+        ))}
+        {others > 0 && (
+          <Callout tone="bad" title={`${format.plural(others, "more consumer is", "more consumers are")} stuck`}>
+            The <a href={groupUrl(group.name, { tab: "members" })}>list of members</a> marks them all.
+          </Callout>
+        )}
+      </>
+    );
+  }
+  if (!members) {
+    if (!lag.records || lag.consumed_per_s) return null;
+    return (
+      <Callout tone="warning" title={`The group has no members, and ${waiting(lag.records)}`}>
+        Start its consumers, or delete the group if it is no longer used.
+      </Callout>
+    );
+  }
+  if (group.state === "NotReady") {
+    return <Callout tone="bad" title="The application cannot start">Topics are missing or have the wrong size. Its log names them.</Callout>;
+  }
+  if (unassigned_partitions && group.state === "Stable") {
+    return (
+      <Callout tone="warning" title={`No consumer is assigned to ${format.plural(unassigned_partitions, "partition")} with unread records`}>
+        Check the members’ subscriptions. The offsets of a topic that the group no longer reads count as lag until they expire.
+      </Callout>
+    );
+  }
+  if (!lag.stuck_partitions) return null;
+  const partitions = format.plural(lag.stuck_partitions, "partition");
+  return <Callout tone="bad" title={`The group has made no progress in ${partitions} for ${duration(lag.stuck_since_ms)}`}>{remedy}</Callout>;
+}
+
+export function Stability({ group: { name, kind, sampled_ms }, events }: { group: Group; events: Rebalance[] }) {
+  const recent = events.filter((event) => sampled_ms - event.time_ms < RECENT_MINUTES * 60_000);
+  const failure = recent.find((event) => explain(event, kind).tone);
+  // Members that only join are an application that starts.
+  const count = recent.some(({ cause }) => cause !== "joined") ? starts(recent).length : 0;
+  const link = <a href={groupUrl(name, { tab: "rebalances" })}>See the timeline</a>;
+  if (failure) {
+    return (
+      <Callout tone="warning" title={<Headline event={failure} kind={kind} />} actions={link}>
+        That was <Time ms={failure.time_ms} />. <Prose text={explain(failure, kind).advice ?? ""} />
+      </Callout>
+    );
+  }
+  if (count < FREQUENT_REBALANCES) return null;
+  return (
+    <Callout tone="warning" title={`The group has rebalanced ${count} times in ${RECENT_MINUTES} minutes`} actions={link}>
+      Unless this is a deployment, look for a consumer that keeps leaving and joining.
+    </Callout>
+  );
+}

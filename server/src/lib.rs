@@ -5,6 +5,7 @@
 //! Later releases keep their paths and signatures (`docs/reference/rust-api.md`).
 //! The hidden modules are internal, and may change in any release.
 
+mod activity;
 mod admin;
 #[cfg_attr(doc, doc(hidden))]
 pub mod api;
@@ -12,6 +13,7 @@ pub mod cli;
 #[cfg_attr(doc, doc(hidden))]
 pub mod cluster;
 pub mod config;
+mod console;
 #[cfg_attr(doc, doc(hidden))]
 pub mod controller;
 #[cfg_attr(doc, doc(hidden))]

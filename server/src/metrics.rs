@@ -236,13 +236,21 @@ impl fmt::Display for Counters {
     }
 }
 
-/// Records that were sent to consumers.
+/// Records that were sent to consumers, or by producers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SentRecords {
     /// Their number.
     pub records: u64,
     /// The size of their batches.
     pub bytes: u64,
+}
+
+impl SentRecords {
+    /// Adds further records.
+    pub const fn add(&mut self, more: Self) {
+        self.records = self.records.saturating_add(more.records);
+        self.bytes += more.bytes;
+    }
 }
 
 /// Counters with a key. Only the shard's thread can read them.
@@ -319,10 +327,7 @@ impl Metrics {
 
     /// Counts records of a topic that are sent to a consumer.
     pub fn count_sent_records(&self, topic: TopicId, sent: SentRecords) {
-        let mut keyed = self.keyed.borrow_mut();
-        let total = keyed.sent.entry(topic).or_default();
-        total.records += sent.records;
-        total.bytes += sent.bytes;
+        self.keyed.borrow_mut().sent.entry(topic).or_default().add(sent);
     }
 
     /// The counters with a key. Forgets those of topics that do not exist any more.
@@ -333,7 +338,6 @@ impl Metrics {
     }
 
     /// The counters that this writes.
-    #[cfg(test)]
     pub fn counters(&self) -> &Counters {
         &self.counters
     }

@@ -18,6 +18,8 @@ pub use fetch::{FETCH_STAGES, FetchHistograms, FetchTimes, FetchTrace};
 pub use histogram::Histogram;
 pub use slowest::{SlowProduce, SlowestRequests};
 
+use crate::activity::MainTopic;
+
 /// The stages of a Produce request in order. Each is named after the event that ends it.
 pub const PRODUCE_STAGES: [&str; 5] =
     ["queued", "admitted", "wal_write_started", "flushed", "responded"];
@@ -40,6 +42,8 @@ pub struct ProduceTrace {
     pub bytes: usize,
     /// Number of partitions with batches in the request.
     pub partitions: usize,
+    /// Its main topic, if the console records it.
+    pub topic: Option<MainTopic>,
 }
 
 impl ProduceTrace {
@@ -62,6 +66,20 @@ pub enum CompletedRequest {
     Produce(ProduceTrace),
     /// A Fetch request that has read its records.
     Fetch(FetchTrace),
+}
+
+impl CompletedRequest {
+    /// Nanoseconds in each of [`PRODUCE_STAGES`] or [`FETCH_STAGES`].
+    pub fn stage_durations(&self, responded: Nanos) -> StageTimes {
+        match self {
+            Self::Produce(trace) => trace.stage_durations(responded),
+            Self::Fetch(trace) => {
+                let [queued, reading, sending] = trace.durations(responded);
+                let (tail, cold) = if trace.times.is_cold { (0, reading) } else { (reading, 0) };
+                [queued, tail, cold, sending, 0]
+            }
+        }
+    }
 }
 
 /// Since when the next request of a connection has been queued: since it was received, but not while an earlier Fetch request
@@ -156,6 +174,7 @@ mod tests {
             client_id: Some("me".into()),
             bytes: 100,
             partitions: 2,
+            topic: None,
         }
     }
 
@@ -180,7 +199,7 @@ mod tests {
         let fetch = |waited_ns, read_finished| {
             let (started, read_finished) = (Nanos(100), Nanos(read_finished));
             let times = FetchTimes { started, waited_ns, read_finished, is_cold: false };
-            CompletedRequest::Fetch(FetchTrace { received: Nanos(90), times })
+            CompletedRequest::Fetch(FetchTrace { received: Nanos(90), times, topic: None })
         };
         clock.record_received(Nanos(200));
         clock.record_completed(&fetch(None, 700));

@@ -1,16 +1,18 @@
-//! The admin port: health checks, metrics and latency by stage over HTTP, on a separate thread.
+//! The admin port: health checks, metrics, latency by stage and the web console over HTTP, on a separate thread.
 //!
 //! The thread reads atomic counters directly, and requests everything else from the shards through a [`queue`]. The number of connections, the
 //! size of requests and all durations are limited.
 
 mod authentication_metrics;
 mod cluster_view;
+pub(crate) mod console;
 mod controller_metrics;
 mod group_counts;
 mod health;
 mod http;
 mod kafka_metrics;
 mod metrics;
+mod node_report;
 mod process;
 mod prometheus;
 pub mod queue;
@@ -40,6 +42,7 @@ use crate::controller::report::ControllerReport;
 use crate::limits::LISTEN_BACKLOG;
 use crate::metrics::Counters;
 use crate::repeated_warnings::RepeatedWarnings;
+use console::ConsoleMount;
 use queue::AdminQueue;
 
 /// The configured address of the admin port cannot be bound.
@@ -70,6 +73,7 @@ pub struct AdminState {
     running: OnceLock<RunningBroker>,
     /// The controller of a quorum, if the process has one.
     controller: OnceLock<Arc<ControllerReport>>,
+    console: OnceLock<ConsoleMount>,
     /// A shard that does not respond, or [`NO_SHARD`].
     stuck_shard: AtomicU32,
     repeated_warnings: RepeatedWarnings,
@@ -103,6 +107,7 @@ impl AdminState {
             io_backend: OnceLock::new(),
             running,
             controller: OnceLock::new(),
+            console: OnceLock::new(),
             stuck_shard,
             repeated_warnings,
             was_truncated: AtomicBool::new(false),
@@ -117,6 +122,16 @@ impl AdminState {
     /// Adds the controller of this process.
     pub fn set_controller(&self, report: Arc<ControllerReport>) {
         self.controller.get_or_init(|| report);
+    }
+
+    pub(crate) fn set_console(&self, mount: ConsoleMount) {
+        self.console.get_or_init(|| mount);
+    }
+
+    pub(crate) fn stop_console(&self) {
+        if let Some(ConsoleMount { console: Ok(console), .. }) = self.console.get() {
+            console.stop();
+        }
     }
 
     fn log_dirs(&self) -> impl Iterator<Item = LogDir> {
@@ -141,10 +156,13 @@ impl AdminState {
         Arc::clone(&self.queue)
     }
 
-    /// Marks the broker as running.
+    /// Marks the broker as running, and starts its console.
     pub fn set_running(&self, running: RunningBroker) {
         // It is only called once.
         drop(self.running.set(running));
+        if let Some(mount) = self.console.get() {
+            mount.start();
+        }
     }
 
     /// Sets the shard that does not respond, if there is one.
@@ -205,9 +223,7 @@ impl AdminListener {
     /// # Errors
     /// If the thread cannot be started.
     pub fn serve(self, broker: Arc<AdminState>) -> io::Result<AdminServer> {
-        let scheme =
-            if broker.config.tls.contexts.contains_key(TLS_NAME) { "https" } else { "http" };
-        tracing::info!("admin port at {scheme}://{}", self.address);
+        tracing::info!("admin port at {}://{}", scheme(&broker.config), self.address);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (end, ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new().name("admin".to_owned()).spawn(move || {
@@ -217,6 +233,10 @@ impl AdminListener {
         })?;
         Ok(AdminServer { shutdown: Some(end), thread: Some(thread) })
     }
+}
+
+fn scheme(config: &BrokerConfig) -> &'static str {
+    if config.tls.contexts.contains_key(TLS_NAME) { "https" } else { "http" }
 }
 
 fn listen(address: (&String, u16), remote_access: RemoteAccess) -> io::Result<AdminListener> {

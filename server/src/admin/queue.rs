@@ -43,15 +43,15 @@ enum AdminRequest {
 }
 
 /// The offsets of a partition that a group has not read.
-pub(super) type UnreadOffsets = (TopicPartition, Range<Offset>);
+pub type UnreadOffsets = (TopicPartition, Range<Offset>);
 
 /// What a shard knows about [`UnreadOffsets`].
 #[derive(Debug, Clone, Copy)]
-pub(super) struct UnreadRecords {
+pub struct UnreadRecords {
     /// An estimate of when the first record was written.
-    pub(super) timestamp: Option<TimestampMs>,
+    pub timestamp: Option<TimestampMs>,
     /// How many of the offsets are transaction markers.
-    pub(super) markers: usize,
+    pub markers: usize,
 }
 
 /// What to include in a report besides the counters and histograms.
@@ -223,8 +223,8 @@ async fn report<E: Env>(ctx: &Broker<E>, content: ReportContent) -> ShardReport 
     }
 }
 
-/// Copies the lists in slices, so that the shard can process other events in between.
-async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory {
+/// The partitions of the shard, in slices.
+pub async fn list_partitions<E: Env>(ctx: &Broker<E>) -> Vec<Vec<PartitionStats>> {
     let (client, shard) = (&ctx.client, ctx.client.shard());
     let mut partitions = Vec::new();
     let mut after = None;
@@ -233,9 +233,15 @@ async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory
         partitions.push(slice.items);
         after = slice.next;
         if after.is_none() {
-            break;
+            return partitions;
         }
     }
+}
+
+/// Copies the lists in slices, so that the shard can process other events in between.
+pub async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory {
+    let (client, shard) = (&ctx.client, ctx.client.shard());
+    let partitions = list_partitions(ctx).await;
     let mut groups: Vec<Vec<GroupStats>> = Vec::new();
     let (mut after, mut group_count, mut offset_count) = (None, 0, 0);
     let (mut group_counts, mut has_more_groups) = (GroupCounts::default(), false);
@@ -266,7 +272,8 @@ async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inventory
     }
 }
 
-async fn describe_unread<E: Env>(
+/// Looks up unread offsets in the partitions of the shard.
+pub async fn describe_unread<E: Env>(
     ctx: &Broker<E>,
     records: Vec<UnreadOffsets>,
 ) -> Vec<UnreadRecords> {

@@ -45,6 +45,11 @@ pub struct ShareInventory {
 }
 
 impl ShareInventory {
+    /// Each stored share partition with the name of its topic and its progress.
+    pub fn progress(&self) -> impl ExactSizeIterator<Item = (&ShareKey, &str, Offset)> {
+        self.progress.iter().map(|series| (&series.key, &*series.topic, series.value))
+    }
+
     pub(super) async fn take<E: Env>(broker: &Broker<E>, max: usize) -> Self {
         let (client, image) = (&broker.client, broker.image());
         let (mut progress, mut after) = (Vec::new(), None);

@@ -13,7 +13,7 @@ use millrace_engine::metadata::features::KRAFT_VERSION;
 use super::stage::Stage;
 use super::{
     Broker, Outcome, RequestContext, RequestError, ResponseFuture, SERVED, forwarding,
-    on_controller,
+    on_controller, relay,
 };
 use crate::cluster::features::supported_features;
 use crate::protocol::messages::api_versions::{
@@ -30,6 +30,8 @@ pub(super) async fn handle<E: Env>(
     if let Err(error) = check(broker, context, &request) {
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
+    let software = [&*request.client_software_name, &*request.client_software_version];
+    broker.activity.set_software(&context.peer, software);
     if context.peer.stage.get() == Stage::Versions {
         context.peer.stage.set(Stage::Handshake);
     }
@@ -47,6 +49,7 @@ pub(super) async fn handle<E: Env>(
     ApiVersionsResponse {
         api_keys: served
             .iter()
+            .chain(relay::is_offered(broker, context).then_some(&ApiKey::MillraceConsole))
             .filter_map(|api| {
                 let ours = versions_of(*api);
                 let range = (ours.min_version, ours.max_version);

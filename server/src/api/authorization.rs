@@ -13,9 +13,12 @@ pub(super) use administrative::audited;
 pub(super) use audit::AuditLog;
 pub(super) use standard::Grants;
 
+use std::sync::Arc;
+
 use millrace_engine::io::Env;
 use millrace_engine::metadata::acl;
 use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::metadata::record::AccessControlEntry;
 use millrace_engine::rpc::ShardClient;
 
 use super::{Broker, Peer, RequestContext, on_controller, permissions};
@@ -85,6 +88,16 @@ pub trait Authorizer {
     /// Whether the client may perform `operation` on `resource`.
     fn is_allowed(&self, client: &Peer, operation: Operation, resource: Resource<'_>) -> bool;
 
+    /// The ACL because of which [`Self::is_allowed`] has just refused, unless the reason is that none allows the operation.
+    fn denying_acl(
+        &self,
+        _client: &Peer,
+        _operation: Operation,
+        _resource: Resource<'_>,
+    ) -> Option<Arc<AccessControlEntry>> {
+        None
+    }
+
     /// Whether the client may do everything, whatever the ACLs say.
     fn is_super_user(&self, _client: &Peer) -> bool {
         false
@@ -114,7 +127,7 @@ pub(super) fn configured_authorizer<E: Env>(
 }
 
 impl<'a> Resource<'a> {
-    const fn name(self) -> &'a str {
+    pub(crate) const fn name(self) -> &'a str {
         match self {
             Self::Cluster => acl::CLUSTER_NAME,
             Self::AnyTopic => acl::WILDCARD,
@@ -122,7 +135,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    const fn resource_type(self) -> ResourceType {
+    pub(crate) const fn resource_type(self) -> ResourceType {
         match self {
             Self::Cluster => ResourceType::Cluster,
             Self::Group(_) => ResourceType::Group,
@@ -181,7 +194,31 @@ impl<E: Env> Broker<E> {
         }
         self.metrics.count_denial();
         self.audit.denial(self.client.env(), context, operation, resource);
+        self.record_denial(context, operation, resource);
         Err(resource.authorization_error())
+    }
+
+    /// Lets the console show why the controllers have denied a forwarded request. This broker has the same ACLs.
+    pub(super) fn record_forwarded_denial(&self, context: &RequestContext, resource: Resource<'_>) {
+        // The permission that decides is the first of its type in the table.
+        let mut declared = permissions(context.header.api).iter();
+        if let Some(&(operation, _)) = declared.find(|(_, kind)| *kind == resource.resource_type())
+            && !self.is_authorized(context, operation, resource)
+        {
+            self.record_denial(context, operation, resource);
+        }
+    }
+
+    fn record_denial(
+        &self,
+        context: &RequestContext,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) {
+        if let Some(authorizer) = self.authorizer.as_ref().filter(|_| self.activity.is_on()) {
+            let acl = authorizer.denying_acl(&context.peer, operation, resource);
+            self.activity.deny(context, (operation, resource), acl, self.client.env().now());
+        }
     }
 
     /// Like [`Self::authorize`], but without a trace: for what a list omits, and for the first of two alternative permissions.

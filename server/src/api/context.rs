@@ -1,6 +1,6 @@
 //! What request handlers work with: the broker, and the context of the request.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use millrace_engine::metadata::controller::ControllerCall;
 use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::typed_call::TypedCall;
-use millrace_engine::types::NodeId;
+use millrace_engine::types::{Clock, NodeId};
 
 use super::api_error::ControllerUnavailable;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
@@ -23,9 +23,11 @@ use super::auto_create::Creations;
 use super::init_producer_id::ProducerIds;
 use super::peer::Peer;
 use super::quotas::ClientQuotas;
+use super::relay::Reporter;
 use super::sasl::Authenticator;
 use super::share::ShareGroups;
 use super::transactions::TransactionRequests;
+use crate::activity::Activity;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
 use crate::config::BrokerConfig;
@@ -63,10 +65,14 @@ pub struct Broker<E: Env> {
     pub stages: RefCell<StageMetrics>,
     /// The incremental fetch sessions of this shard's connections (KIP-227).
     pub fetch_sessions: RefCell<FetchSessions>,
+    pub(crate) activity: Activity,
+    pub(crate) started: Clock,
     pub(crate) pacer: RefCell<Pacer>,
     pub(super) quotas: ClientQuotas,
     pub(super) producer_ids: RefCell<ProducerIds>,
     pub(super) creations: RefCell<Creations>,
+    /// Reports to the consoles of other brokers.
+    pub(crate) reporter: OnceCell<Reporter>,
     pub(crate) share: ShareGroups,
     pub(super) transaction_requests: TransactionRequests,
     /// The memory for requests of other brokers while clients hold all other memory for requests.
@@ -105,10 +111,14 @@ impl<E: Env> Broker<E> {
             overrides: BrokerOverrides::default(),
             config: Arc::clone(&config),
         };
+        // Without an admin port, the consoles of other brokers still show this one.
+        let is_watched = config.console.is_enabled && (config.admin.is_some() || has_followers);
         let sent_to_followers = client.signals().throttled.to_followers.clone();
         Self {
             authorizer: configured_authorizer(&client, &config),
             audit: AuditLog::default(),
+            activity: if is_watched { Activity::new(client.shards()) } else { Activity::default() },
+            started: Clock { monotonic: client.env().now(), wall_ms: client.env().wall_ms() },
             leader_throttle: ReplicationThrottle::of_leader(config.node_id, sent_to_followers),
             sasl: Authenticator::new(client.env(), &config.sasl, cluster_id),
             quotas: ClientQuotas::new(&config),
@@ -127,6 +137,7 @@ impl<E: Env> Broker<E> {
             fetch_sessions: RefCell::new(sessions),
             producer_ids: RefCell::default(),
             creations: RefCell::default(),
+            reporter: OnceCell::new(),
             share: ShareGroups::default(),
             transaction_requests: TransactionRequests::default(),
             request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),

@@ -20,17 +20,18 @@ use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::quota_kind::QuotaKind;
 use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadItem, ReadPart, Reader};
-use millrace_engine::types::{Nanos, TopicPartition};
+use millrace_engine::types::{Nanos, TopicId, TopicPartition};
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::activity::{Role, Tally};
 use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead};
 use crate::fetch_sessions::{
     FetchContext, FetchPartition, FetchedPartition, TopicKey, is_follower,
 };
 use crate::memory_budget::Reservation;
-use crate::metrics::SentRecords;
+use crate::metrics::{Metrics, SentRecords};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     FetchRequest, FetchResponse, FetchResponseAbortedTransaction, FetchResponseCurrentLeader,
@@ -90,9 +91,10 @@ pub async fn handle<E: Env>(
     let isolation = bounds.isolation;
     let fetch = FetchReader::new(&ctx.client, bounds, begun, targets);
     let (parts, times) = fetch.read_until_enough(memory).await;
+    let tally = ctx.activity.request(meta, Role::Consumer, || times.read_finished);
+    count_records((&ctx.metrics, tally), &ctx.image(), &context.partitions, &parts, &responses);
     for (at, part) in parts {
         if let Some(wanted) = context.partitions.get(at) {
-            count_records(ctx, wanted, &part);
             responses[at] = Some(partition_response(wanted, isolation, meta.version(), part));
         }
     }
@@ -162,19 +164,44 @@ fn bounds<E: Env>(
     }
 }
 
-fn count_records<E: Env>(
-    ctx: &Broker<E>,
-    wanted: &FetchPartition,
-    part: &Result<ReadPart, ReadError>,
+/// Counts what was read, and the errors of partitions that were not, for the metrics and the console.
+fn count_records(
+    (metrics, tally): (&Metrics, Option<Tally<'_>>),
+    image: &MetadataImage,
+    wanted: &[FetchPartition],
+    parts: &[(usize, Result<ReadPart, ReadError>)],
+    refused: &[Option<FetchResponsePartition>],
 ) {
-    let Some(part) = part.as_ref().ok().filter(|part| part.bytes > 0) else { return };
-    let topic = match &wanted.topic {
-        TopicKey::Id(id) => Some(*id),
-        TopicKey::Name(name) => ctx.image().topics.by_name(name.as_str()).map(|topic| topic.id),
+    let mut previous: Option<(&TopicKey, Option<TopicId>)> = None;
+    let mut count = |at: usize, part: Option<&ReadPart>, error: i16| {
+        let part = part.filter(|part| part.bytes > 0);
+        let Some(wanted) = wanted.get(at).filter(|_| part.is_some() || tally.is_some()) else {
+            return;
+        };
+        let topic = match (previous, &wanted.topic) {
+            (Some((key, topic)), _) if *key == wanted.topic => topic,
+            (_, TopicKey::Id(id)) => (error != ErrorCode::UnknownTopicId.code()).then_some(*id),
+            (_, TopicKey::Name(name)) => image.topics.id_of(name),
+        };
+        previous = Some((&wanted.topic, topic));
+        let Some(topic) = topic else { return };
+        let mut sent = SentRecords::default();
+        if let Some(part) = part {
+            let records = u64::try_from(part.next_offset - wanted.offset).unwrap_or_default();
+            sent = SentRecords { records, bytes: part.bytes as u64 };
+            metrics.count_sent_records(topic, sent);
+        }
+        if let Some(tally) = &tally {
+            tally.add(topic, sent, error);
+        }
     };
-    if let Some(topic) = topic {
-        let records = u64::try_from(part.next_offset - wanted.offset).unwrap_or_default();
-        ctx.metrics.count_sent_records(topic, SentRecords { records, bytes: part.bytes as u64 });
+    for (at, part) in parts {
+        count(*at, part.as_ref().ok(), part.as_ref().err().map_or(0, |it| it.error_code().code()));
+    }
+    for (at, response) in refused.iter().enumerate() {
+        if let Some(response) = response {
+            count(at, None, response.error_code);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_engine::codec::{Message, Reader};
+use millrace_engine::codec::{Message, Reader, Wire};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::configs::ResourceKind;
@@ -53,6 +53,11 @@ use crate::protocol::{ApiKey, ErrorCode, HeaderError};
 pub(super) trait Forwarded: Request + 'static {
     /// The response if they did not.
     fn failed(&self, version: i16, error: ApiError) -> Self::Response;
+
+    /// Visits each error code with the name of its topic or group, if it has one.
+    fn visit_results(response: &Self::Response, visit: &mut dyn FnMut(&str, i16)) {
+        response.visit_error_codes(false, &mut |code| visit("", code));
+    }
 
     /// Whether the metadata of this broker contain the changes that the response reports.
     fn is_applied(&self, _response: &Self::Response, _image: &MetadataImage) -> bool {
@@ -195,6 +200,7 @@ async fn forward_frame<E: Env, R: Forwarded>(
         // The controllers do not pause a connection that all clients of this shard share.
         let their_ms = R::throttle_time_ms(&mut response).map_or(0, |ms| *ms);
         broker.throttle(context, QuotaKind::Mutation, u64::try_from(their_ms).unwrap_or(0));
+        R::visit_results(&response, &mut |name, code| record_denial(broker, context, name, code));
         await_applied(broker, request, &response).await;
         if context.peer.throttle.is_unreported() {
             return Ok(respond::<E, R>(broker, context, response));
@@ -202,6 +208,16 @@ async fn forward_frame<E: Env, R: Forwarded>(
         count_errors(&broker.metrics, api, &response);
     }
     Ok(Outcome::Response(super::sized_frame(data)))
+}
+
+fn record_denial<E: Env>(broker: &Broker<E>, context: &RequestContext, name: &str, code: i16) {
+    let resource = match ErrorCode::from_code(code) {
+        Some(ErrorCode::ClusterAuthorizationFailed) => Resource::Cluster,
+        Some(ErrorCode::GroupAuthorizationFailed) => Resource::Group(name),
+        Some(ErrorCode::TopicAuthorizationFailed) if !name.is_empty() => Resource::Topic(name),
+        _ => return,
+    };
+    broker.record_forwarded_denial(context, resource);
 }
 
 /// Forwards what this broker does not reject itself.
@@ -238,6 +254,10 @@ pub(super) async fn await_applied<E: Env, R: Forwarded>(
 }
 
 impl Forwarded for CreateTopicsRequest {
+    fn visit_results(response: &CreateTopicsResponse, visit: &mut dyn FnMut(&str, i16)) {
+        response.topics.iter().for_each(|it| visit(&it.name, it.error_code));
+    }
+
     fn failed(&self, _version: i16, error: ApiError) -> CreateTopicsResponse {
         let topics = self.topics.iter();
         let topics = topics.map(|topic| create_topics::error_response(&topic.name, error.clone()));
@@ -251,6 +271,13 @@ impl Forwarded for CreateTopicsRequest {
 }
 
 impl Forwarded for DeleteTopicsRequest {
+    fn visit_results(response: &DeleteTopicsResponse, visit: &mut dyn FnMut(&str, i16)) {
+        response
+            .responses
+            .iter()
+            .for_each(|it| visit(it.name.as_deref().unwrap_or_default(), it.error_code));
+    }
+
     fn failed(&self, version: i16, error: ApiError) -> DeleteTopicsResponse {
         let topics = delete_topics::requested_topics(version, self.clone()).into_iter();
         let responses = topics.map(|topic| delete_topics::response(topic, error.clone()));
@@ -268,6 +295,10 @@ impl Forwarded for DeleteTopicsRequest {
 }
 
 impl Forwarded for CreatePartitionsRequest {
+    fn visit_results(response: &CreatePartitionsResponse, visit: &mut dyn FnMut(&str, i16)) {
+        response.results.iter().for_each(|it| visit(&it.name, it.error_code));
+    }
+
     fn failed(&self, _version: i16, error: ApiError) -> CreatePartitionsResponse {
         let topics = self.topics.iter();
         let results = topics.map(|topic| create_partitions::response(&topic.name, error.clone()));
@@ -375,6 +406,10 @@ macro_rules! config_requests {
                         resource_name: resource.resource_name.clone(),
                     });
                     $response { responses: responses.collect(), ..Default::default() }
+                }
+
+                fn visit_results(response: &$response, visit: &mut dyn FnMut(&str, i16)) {
+                    response.responses.iter().for_each(|it| visit(&it.resource_name, it.error_code));
                 }
 
                 fn take_rejected<E: Env>(&mut self, broker: &Broker<E>, context: &RequestContext) -> Option<Rejected<Self>> {

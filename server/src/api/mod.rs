@@ -18,6 +18,7 @@ pub(crate) mod on_controller;
 mod other_shards;
 mod peer;
 mod quotas;
+pub(crate) mod relay;
 mod sasl;
 mod share;
 #[cfg(test)]
@@ -346,6 +347,9 @@ served! {
 /// The permissions that the handler of an API checks.
 #[must_use]
 pub fn permissions(api: ApiKey) -> &'static [Permission] {
+    if api == ApiKey::MillraceConsole {
+        return &[(Operation::ClusterAction, ResourceType::Cluster)];
+    }
     let index = SERVED.iter().position(|served| *served == api);
     index.and_then(|index| PERMISSIONS.get(index)).copied().unwrap_or_default()
 }
@@ -389,6 +393,10 @@ pub fn dispatch<E: Env>(
         return Ok(sasl::interrupt(Rc::clone(broker), Rc::clone(peer), header));
     }
     sasl::admit(broker, peer, header.api)?;
+    if header.api == ApiKey::MillraceConsole {
+        let context = RequestContext { header, peer: Rc::clone(peer) };
+        return relay::start(Rc::clone(broker), context, reader);
+    }
     broker.metrics.count_request(header.api, broker.client.stats());
     let context = RequestContext { header, peer: Rc::clone(peer) };
     tracing::debug!(target: REQUESTS, api = %context.header.api, version = context.version(), bytes, client = %context, "request");
@@ -448,8 +456,16 @@ fn produce<E: Env>(
             (Outcome::Response(response), Some(times)) => {
                 let FrameInfo { received, bytes } = frame;
                 let RequestHeader { correlation_id, client_id, .. } = context.header;
-                let trace =
-                    ProduceTrace { received, times, correlation_id, client_id, bytes, partitions };
+                let topic = context.peer.activity.take_main_topic();
+                let trace = ProduceTrace {
+                    received,
+                    times,
+                    correlation_id,
+                    client_id,
+                    bytes,
+                    partitions,
+                    topic,
+                };
                 Outcome::Produced(response, trace)
             }
             (outcome, _) => outcome,
@@ -475,7 +491,8 @@ fn fetch<E: Env>(
         match (encode_response::<FetchRequest>(&broker.metrics, &context.header, &response), times)
         {
             (Outcome::Response(response), Some(times)) => {
-                Outcome::Fetched(response, FetchTrace { received, times }, memory)
+                let topic = context.peer.activity.take_main_topic();
+                Outcome::Fetched(response, FetchTrace { received, times, topic }, memory)
             }
             (outcome, _) => outcome,
         }

@@ -13,6 +13,7 @@ use super::produce::WaitingProduces;
 use super::quotas::Throttle;
 use super::sasl::SaslSession;
 use super::stage::Stage;
+use crate::activity::ConnectionActivity;
 
 /// The identity of a client, established by authentication. Its type is always `User`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +54,7 @@ pub struct Peer {
     pub(super) stage: Cell<Stage>,
     pub(super) sasl: SaslSession,
     pub(super) throttle: Throttle,
+    pub(crate) activity: ConnectionActivity,
     /// Identifies the connection once it has opened a share session.
     pub(super) share_connection: OnceCell<u64>,
     paused_until: Cell<Option<Nanos>>,
@@ -79,6 +81,7 @@ impl Peer {
             stage: Cell::new(stage),
             sasl: SaslSession::default(),
             throttle: Throttle::default(),
+            activity: ConnectionActivity::default(),
             share_connection: OnceCell::new(),
             paused_until: Cell::new(None),
         }

@@ -25,6 +25,7 @@ pub use transactional::WaitingProduces;
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, RequestError};
+use crate::activity::{Batch, Role, Tally};
 use crate::error_mapping::{ToErrorCode, record_errors};
 use crate::event::Slot;
 use crate::fanout::Scatter;
@@ -45,12 +46,14 @@ type PartitionError = (ErrorCode, Option<&'static str>);
 enum PartitionOutcome {
     Rejected(i32, PartitionError),
     /// The batch has been sent to its shard. Results have the order of the sent batches.
-    Sent(i32),
+    Sent(i32, Batch),
 }
 
 struct TopicOutcome {
     name: Str,
     topic_id: Uuid,
+    /// The ID of the topic if it exists, however the request names it.
+    known_id: Option<Uuid>,
     partitions: Vec<PartitionOutcome>,
 }
 
@@ -76,7 +79,8 @@ pub fn start<E: Env>(
     meta: &RequestContext,
     request: ProduceRequest,
 ) -> impl Future<Output = Result<Option<ProduceResult>, RequestError>> + use<E> {
-    let acks = match request.acks {
+    let request_acks = request.acks;
+    let acks = match request_acks {
         0 => Acks::None,
         1 => Acks::Leader,
         _ => Acks::All,
@@ -84,38 +88,7 @@ pub fn start<E: Env>(
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or_default();
     let transaction = transactional::transaction_of(ctx, meta, &request);
     let request_error = transaction.as_ref().err().copied();
-    let validator = ProduceValidator {
-        image: ctx.image(),
-        node_id: ctx.node_id(),
-        version: meta.version(),
-        has_valid_acks: matches!(request.acks, -1..=1),
-        is_admin: meta.client_id() == ADMIN_CLIENT_ID,
-    };
-    let mut items = Vec::new();
-    let mut topics = Vec::with_capacity(request.topic_data.len());
-    for ProduceRequestTopic { name, topic_id, partition_data } in request.topic_data {
-        let topic = validator.topic(&name, topic_id, |name| {
-            ctx.authorize(meta, Operation::Write, Resource::Topic(name))
-        });
-        let parts = partition_data
-            .into_iter()
-            .map(|ProduceRequestPartition { index, records }| {
-                let checked = match request_error {
-                    Some(error) => Err(error),
-                    None => topic.and_then(|topic| validator.partition(topic, index)),
-                };
-                match checked {
-                    Err(error) => PartitionOutcome::Rejected(index, error),
-                    Ok(partition) => {
-                        let records = records.map(Records::into_bytes).unwrap_or_default();
-                        items.push((partition, AppendItem { partition, records }));
-                        PartitionOutcome::Sent(index)
-                    }
-                }
-            })
-            .collect();
-        topics.push(TopicOutcome { name: name.detached(), topic_id, partitions: parts });
-    }
+    let (mut topics, items) = validate(ctx, meta, request, request_error);
     let origin = AppendOrigin::Client { zstd_allowed: meta.version() >= 7 };
     let append = |items| Append { items, acks, timeout_ms, origin };
     let (transaction, waiting) = (transaction.ok().flatten(), &meta.peer.waiting_produces);
@@ -142,6 +115,10 @@ pub fn start<E: Env>(
         };
         let results = sent.gather_with(take_results).await;
         let partitions = results.len();
+        let now = || times.map_or_else(|| ctx.client.env().now(), |times| times.flushed);
+        if let Some(tally) = ctx.activity.request(&meta, Role::Producer, now) {
+            count_batches(&tally, request_acks, &topics, &results);
+        }
         let response = response(&ctx, &meta, topics, results);
         if acks != Acks::None {
             return Ok(Some(ProduceResult { response, times, partitions }));
@@ -153,11 +130,86 @@ pub fn start<E: Env>(
     }
 }
 
+/// Returns the state of every partition, and the batches to send.
+fn validate<E: Env>(
+    ctx: &Broker<E>,
+    meta: &RequestContext,
+    request: ProduceRequest,
+    request_error: Option<PartitionError>,
+) -> (Vec<TopicOutcome>, Vec<(TopicPartition, AppendItem)>) {
+    let validator = ProduceValidator {
+        image: ctx.image(),
+        node_id: ctx.node_id(),
+        version: meta.version(),
+        has_valid_acks: matches!(request.acks, -1..=1),
+        is_admin: meta.client_id() == ADMIN_CLIENT_ID,
+    };
+    let mut items = Vec::new();
+    let mut topics = Vec::with_capacity(request.topic_data.len());
+    for ProduceRequestTopic { name, topic_id, partition_data } in request.topic_data {
+        let topic = validator.topic(&name, topic_id, |name| {
+            ctx.authorize(meta, Operation::Write, Resource::Topic(name))
+        });
+        let parts = partition_data
+            .into_iter()
+            .map(|ProduceRequestPartition { index, records }| {
+                let checked = match request_error {
+                    Some(error) => Err(error),
+                    None => topic.and_then(|topic| validator.partition(topic, index)),
+                };
+                match checked {
+                    Err(error) => PartitionOutcome::Rejected(index, error),
+                    Ok(partition) => {
+                        let records = records.map(Records::into_bytes).unwrap_or_default();
+                        let batch = if ctx.activity.is_on() {
+                            Batch::of(&records)
+                        } else {
+                            Batch::default()
+                        };
+                        items.push((partition, AppendItem { partition, records }));
+                        PartitionOutcome::Sent(index, batch)
+                    }
+                }
+            })
+            .collect();
+        let known_id =
+            topic.ok().or_else(|| find_topic(&validator.image, topic_id, &name)).map(|it| it.id);
+        topics.push(TopicOutcome { name: name.detached(), topic_id, known_id, partitions: parts });
+    }
+    (topics, items)
+}
+
+fn find_topic<'a>(image: &'a MetadataImage, id: Uuid, name: &str) -> Option<&'a Arc<TopicImage>> {
+    image.topics.by_id(id).or_else(|| image.topics.by_name(name))
+}
+
+fn count_batches(
+    tally: &Tally<'_>,
+    acks: i16,
+    topics: &[TopicOutcome],
+    results: &[Result<Appended, AppendError>],
+) {
+    let mut results = results.iter();
+    for topic in topics {
+        let Some(id) = topic.known_id else { continue };
+        for outcome in &topic.partitions {
+            let (batch, error) = match outcome {
+                PartitionOutcome::Rejected(_, (error, _)) => (Batch::default(), *error),
+                PartitionOutcome::Sent(_, batch) => match results.next() {
+                    Some(Err(error)) => (*batch, error.error_code()),
+                    _ => (*batch, ErrorCode::None),
+                },
+            };
+            tally.add_batch(id, batch, acks, error.code());
+        }
+    }
+}
+
 /// `errors` has an item for each batch that was to be sent.
 fn reject_unsent(topics: &mut [TopicOutcome], errors: Vec<Option<PartitionError>>) {
     let mut errors = errors.into_iter();
     for outcome in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        if let PartitionOutcome::Sent(index) = *outcome
+        if let PartitionOutcome::Sent(index, _) = *outcome
             && let Some(error) = errors.next().flatten()
         {
             *outcome = PartitionOutcome::Rejected(index, error);
@@ -216,14 +268,14 @@ fn response<E: Env>(
 ) -> ProduceResponse {
     let mut results = results.into_iter();
     let mut response = ProduceResponse::default();
-    for TopicOutcome { name, topic_id, partitions } in topics {
+    for TopicOutcome { name, topic_id, partitions, .. } in topics {
         let mut partition_responses = Vec::with_capacity(partitions.len());
         for part in partitions {
             let partition = match part {
                 PartitionOutcome::Rejected(index, (error, text)) => {
                     partition_error(index, error, text)
                 }
-                PartitionOutcome::Sent(index) => {
+                PartitionOutcome::Sent(index, _) => {
                     match results.next().expect("one result for each batch") {
                         Ok(appended) => success_response(index, &appended),
                         Err(error) => append_error(index, &error),
@@ -289,8 +341,7 @@ fn add_current_leaders<E: Env>(
             partition.error_code == ErrorCode::NotLeaderOrFollower.code()
         };
         for partition in topic.partition_responses.iter_mut().filter(is_elsewhere) {
-            let by_id = image.topics.by_id(topic.topic_id);
-            let known = by_id.or_else(|| image.topics.by_name(topic.name.as_str()));
+            let known = find_topic(&image, topic.topic_id, &topic.name);
             let Some(known) = known.and_then(|topic| topic.partition(partition.index)) else {
                 continue;
             };

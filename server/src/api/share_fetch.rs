@@ -17,8 +17,11 @@ use super::grouping::by_topic;
 use super::share::acknowledgements::Acknowledgements;
 use super::share::delivery::{Delivered, Delivery, Limits, lock_ms};
 use super::share::responses::leader_after;
-use super::share::sessions::{self, CLOSING_EPOCH, OPENING_EPOCH, SessionChange, SessionKey};
+use super::share::sessions::{
+    self, CLOSING_EPOCH, OPENING_EPOCH, SessionChange, SessionKey, SessionView,
+};
 use super::{Broker, RequestContext};
+use crate::activity::{Role, Tally};
 use crate::limits::DELAYED_FETCH_MS_MAX;
 use crate::memory_budget::Reservation;
 use crate::metrics::SentRecords;
@@ -154,6 +157,11 @@ async fn fetch<E: Env>(
     if let Some(rate) = &quota {
         broker.record_fetched(rate, partitions.values().map(|partition| partition.records.len()));
     }
+    if let Some(tally) =
+        broker.activity.request(context, Role::ShareConsumer, || broker.client.env().now())
+    {
+        count_partitions(&tally, &session, &partitions);
+    }
     let acquisition_lock_timeout_ms = lock_ms(broker, &session.member);
     if request.share_session_epoch == CLOSING_EPOCH {
         sessions::close(broker, session.member);
@@ -176,6 +184,17 @@ async fn fetch<E: Env>(
         node_endpoints,
         ..Default::default()
     })
+}
+
+fn count_partitions(tally: &Tally<'_>, session: &SessionView, partitions: &Partitions) {
+    session.topics().for_each(|topic| tally.add(topic, SentRecords::default(), 0));
+    for (id, partition) in partitions {
+        let ranges = partition.acquired_records.iter();
+        let records = ranges.map(|it| it.last_offset.abs_diff(it.first_offset) + 1).sum();
+        let sent = SentRecords { records, bytes: partition.records.len() as u64 };
+        tally.add(id.topic_id, sent, partition.error_code);
+        tally.add(id.topic_id, SentRecords::default(), partition.acknowledge_error_code);
+    }
 }
 
 fn add_records<E: Env>(broker: &Broker<E>, partitions: &mut Partitions, delivered: Delivered) {

@@ -19,6 +19,7 @@ use millrace_engine::types::Nanos;
 use super::disconnect::CloseReason;
 use super::frame_memory::FrameMemory;
 use super::session::{NextStep, Session};
+use crate::activity;
 use crate::api::{self, Broker, Peer};
 use crate::event::{Event, race_woken};
 use crate::limits::{
@@ -259,6 +260,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         let mut stages = self.broker.stages.borrow_mut();
         for request in completed {
             stages.record_response(request, now);
+            activity::record_response(&self.peer, request, now);
             self.queue_clock.record_completed(request);
         }
     }

@@ -55,7 +55,9 @@ impl<'a, E: Env> ConnectionRates<'a, E> {
             let excess_ms = rate.excess_ms(&self.broker.client, 1.0);
             if excess_ms > 0 {
                 tracing::warn!(client = %address, reason = "connection_creation_rate exceeded", "connection refused");
-                self.refuse(stream, excess_ms.min(self.windows.sample_ms));
+                let throttle_ms = excess_ms.min(self.windows.sample_ms);
+                self.record_refusal(address, throttle_ms);
+                self.refuse(stream, throttle_ms);
                 return None;
             }
             let _within_limit = rate.record(&self.broker.client, 1.0);
@@ -66,6 +68,17 @@ impl<'a, E: Env> ConnectionRates<'a, E> {
             env.sleep_until(env.now().plus_ms(wait_ms)).await;
         }
         Some(stream)
+    }
+
+    fn record_refusal(&self, address: IpAddr, throttle_ms: u64) {
+        let (activity, now) = (&self.broker.activity, self.broker.client.env().now());
+        let limit = || match self.addresses.get(&Some(address)) {
+            Some(value) => Some((format!("{IP}={address}"), *value)),
+            None => Some((format!("{IP}=<default>"), *self.addresses.get(&None)?)),
+        };
+        if let Some(entry) = activity.host(address, now) {
+            activity.throttle(&entry, (KIND, throttle_ms), (&self.source, &limit), now);
+        }
     }
 
     /// Like Kafka, closes the connection only after the throttle time, so that its client does not try again at once.

@@ -3,6 +3,7 @@
 use millrace_engine::types::Nanos;
 
 use super::Histogram;
+use crate::activity::MainTopic;
 
 /// The stages of a Fetch request in order. Each is named after the event that ends it. A request has either `read_tail` or
 /// `read_cold`.
@@ -15,6 +16,20 @@ pub struct FetchTrace {
     pub received: Nanos,
     /// When and how it read its records.
     pub times: FetchTimes,
+    /// Its main topic, if the console records it.
+    pub topic: Option<MainTopic>,
+}
+
+impl FetchTrace {
+    /// How long the request was queued, read records, and waited to be sent. Nanoseconds.
+    pub(super) fn durations(&self, now: Nanos) -> [u64; 3] {
+        let FetchTimes { started, waited_ns, read_finished, .. } = self.times;
+        let between = |from: Nanos, to: Nanos| to.0.saturating_sub(from.0);
+        let queued = between(self.received, started);
+        let reading = between(started, read_finished).saturating_sub(waited_ns.unwrap_or_default());
+        let sending = between(read_finished, now);
+        [queued, reading, sending]
+    }
 }
 
 /// When and how a Fetch request read its records.
@@ -44,11 +59,8 @@ pub struct FetchHistograms {
 impl FetchHistograms {
     /// Records a request whose response was just passed to the socket.
     pub fn record(&mut self, trace: &FetchTrace, now: Nanos) {
-        let FetchTimes { started, waited_ns, read_finished, is_cold } = trace.times;
-        let between = |from: Nanos, to: Nanos| to.0.saturating_sub(from.0);
-        let queued = between(trace.received, started);
-        let reading = between(started, read_finished).saturating_sub(waited_ns.unwrap_or_default());
-        let sending = between(read_finished, now);
+        let FetchTimes { waited_ns, is_cold, .. } = trace.times;
+        let [queued, reading, sending] = trace.durations(now);
         let [queued_hist, tail_hist, cold_hist, responded_hist] = &mut self.stages;
         queued_hist.record(queued);
         if is_cold { cold_hist } else { tail_hist }.record(reading);
@@ -76,7 +88,7 @@ mod tests {
     fn trace(begun: u64, waited_ns: Option<u64>, read: u64, is_cold: bool) -> FetchTrace {
         let times =
             FetchTimes { started: Nanos(begun), waited_ns, read_finished: Nanos(read), is_cold };
-        FetchTrace { received: Nanos(100), times }
+        FetchTrace { received: Nanos(100), times, topic: None }
     }
 
     #[test]

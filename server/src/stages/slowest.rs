@@ -136,6 +136,7 @@ mod tests {
             correlation_id: 1,
             client_id: Some("é".repeat(SLOW_CLIENT_ID_BYTES).into()),
             bytes: 1,
+            topic: None,
             partitions: 1,
         };
         let slow = SlowProduce::new(&trace, Nanos(9), [0; 5]);

@@ -178,6 +178,20 @@ impl AclIndex {
         is_allowed
     }
 
+    /// An entry that denies the operation.
+    pub(super) fn denial(
+        &self,
+        question: Question<'_>,
+        kind: ResourceType,
+        name: &str,
+    ) -> Option<Arc<AccessControlEntry>> {
+        let of_alias = question.alias.and_then(|alias| self.of_principal(alias, kind));
+        let own = self.of_user(question.user, kind).chain(of_alias);
+        let mut rules = own.flat_map(|patterns| patterns.of_name(name.as_bytes())).flatten();
+        let (id, _) = rules.find(|(_, rule)| !rule.allows && rule.applies_to(question))?;
+        self.source.acls.get(id).cloned()
+    }
+
     /// Whether an entry of any principal applies to the resource.
     pub(super) fn protects(&self, kind: ResourceType, name: &str) -> bool {
         let patterns = self.all.0.get(&kind.code());

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::acl;
@@ -83,6 +84,18 @@ impl<E: Env> Authorizer for StandardAuthorizer<E> {
             *grants.topics.entry(topic.into()).or_default() |= bit;
         }
         is_allowed
+    }
+
+    fn denying_acl(
+        &self,
+        client: &Peer,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Option<Arc<AccessControlEntry>> {
+        let user = client.principal().name.as_str();
+        let question =
+            Question { user, alias: client.alias(), address: client.address?, operation };
+        self.index.borrow().denial(question, resource.resource_type(), resource.name())
     }
 
     fn is_super_user(&self, client: &Peer) -> bool {

@@ -13,7 +13,7 @@ use millrace_engine::metadata::access::Quotas;
 use millrace_engine::metadata::quota_kind::QuotaKind;
 
 pub(super) use mutations::Mutations;
-use precedence::QuotaIndex;
+use precedence::{Owner, QuotaIndex, entity_name};
 pub use rate::Rate;
 pub(super) use request_time::RequestTimer;
 
@@ -44,6 +44,23 @@ impl ClientQuotas {
     pub(super) fn new(config: &BrokerConfig) -> Self {
         Self { windows: QuotaWindows::of(&config.settings), index: RefCell::default() }
     }
+
+    fn find<'a>(
+        &self,
+        quotas: &Arc<Quotas>,
+        context: &'a RequestContext,
+        kind: QuotaKind,
+    ) -> Option<(Owner<'a>, f64)> {
+        let mut index = self.index.borrow_mut();
+        if !Arc::ptr_eq(&index.0, quotas) {
+            *index = (Arc::clone(quotas), QuotaIndex::new(quotas));
+        }
+        let user = context.peer.principal().name.as_str();
+        match context.peer.name_forms.get() {
+            Some(forms) => index.1.find_for_forms(kind, forms, context.client_id()),
+            None => index.1.find(kind, user, context.client_id()),
+        }
+    }
 }
 
 /// How a connection is throttled.
@@ -73,16 +90,7 @@ impl<E: Env> Broker<E> {
     }
 
     fn find_quota(&self, context: &RequestContext, kind: QuotaKind) -> Option<Rate> {
-        let image = self.image();
-        let mut index = self.quotas.index.borrow_mut();
-        if !Arc::ptr_eq(&index.0, &image.quotas) {
-            *index = (Arc::clone(&image.quotas), QuotaIndex::new(&image.quotas));
-        }
-        let user = context.peer.principal().name.as_str();
-        let (owner, value) = match context.peer.name_forms.get() {
-            Some(forms) => index.1.find_for_forms(kind, forms, context.client_id()),
-            None => index.1.find(kind, user, context.client_id()),
-        }?;
+        let (owner, value) = self.quotas.find(&self.image().quotas, context, kind)?;
         let windows = &self.quotas.windows;
         let traffic = |per_second| {
             Rate::new(kind, owner, per_second, windows.traffic_ms)
@@ -104,7 +112,16 @@ impl<E: Env> Broker<E> {
         let ms = ms.min(THROTTLE_MS_MAX);
         tracing::debug!(quota = kind.name(), ms, requested_by = %context, "client throttled");
         self.metrics.count_throttle(kind, ms);
-        context.peer.pause_until(self.client.env().now().plus_ms(ms));
+        let now = self.client.env().now();
+        if let Some(entry) = self.activity.sender(context, now) {
+            let quotas = &self.image().quotas;
+            let limit = || {
+                let (owner, value) = self.quotas.find(quotas, context, kind)?;
+                Some((entity_name(quotas, kind, owner)?, value))
+            };
+            self.activity.throttle(&entry, (kind, ms), (quotas, &limit), now);
+        }
+        context.peer.pause_until(now.plus_ms(ms));
         let unreported = &context.peer.throttle.unreported_ms;
         unreported.set(unreported.get().max(i32::try_from(ms).unwrap_or(i32::MAX)));
     }

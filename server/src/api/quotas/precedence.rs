@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use millrace_engine::metadata::access::Quotas;
+use millrace_engine::metadata::access::{QuotaEntity, Quotas};
 use millrace_engine::metadata::quota_kind::{CLIENT_ID, QuotaKind, USER};
+
+use crate::activity::truncated;
 
 /// Values by one part of an entity.
 #[derive(Debug, Default)]
@@ -25,7 +27,7 @@ impl<T: Default> ByName<T> {
 
     /// The values that match, most specific first. Each comes with the name if that has a quota of its own. As in Kafka, the default
     /// does not match an empty name.
-    fn matches<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (Option<&'a str>, &'a T)> {
+    fn matches<'a>(&self, name: &'a str) -> impl Iterator<Item = (Option<&'a str>, &T)> {
         let default = self.default.as_ref().filter(|_| !name.is_empty());
         let own = self.named.get(name).into_iter().chain(default);
         own.map(move |value| (Some(name), value)).chain(self.any.iter().map(|value| (None, value)))
@@ -33,7 +35,27 @@ impl<T: Default> ByName<T> {
 }
 
 /// The user and the client id whose connections share a quota. `None` means all of them.
-type Owner<'a> = (Option<&'a str>, Option<&'a str>);
+pub(super) type Owner<'a> = (Option<&'a str>, Option<&'a str>);
+
+/// The entity that has the quota of an owner, such as `user=alice, client-id=<default>`.
+pub(super) fn entity_name(
+    quotas: &Quotas,
+    kind: QuotaKind,
+    (user, client_id): Owner<'_>,
+) -> Option<String> {
+    [(user, client_id), (user, None), (None, client_id), (None, None)].into_iter().find_map(
+        |named| {
+            let (mut entity, mut words) = (QuotaEntity::new(), Vec::new());
+            for (part, owner, name) in [(USER, user, named.0), (CLIENT_ID, client_id, named.1)] {
+                if owner.is_some() {
+                    entity.insert(part.to_owned(), name.map(str::to_owned));
+                    words.push(format!("{part}={}", name.map_or("<default>", truncated)));
+                }
+            }
+            quotas.entities.get(&entity)?.contains_key(kind.name()).then(|| words.join(", "))
+        },
+    )
+}
 
 /// The quotas of users and client ids, for lookups that do not allocate.
 #[derive(Debug, Default)]
@@ -55,7 +77,7 @@ impl QuotaIndex {
 
     /// The most specific quota. The user decides before the client id.
     pub(super) fn find<'a>(
-        &'a self,
+        &self,
         kind: QuotaKind,
         user: &'a str,
         client_id: &'a str,
@@ -68,7 +90,7 @@ impl QuotaIndex {
 
     /// The quota of a user with two names, whichever the client has sent. If each has a quota of its own, the lower one applies.
     pub(super) fn find_for_forms<'a>(
-        &'a self,
+        &self,
         kind: QuotaKind,
         forms: &'a [String; 2],
         client_id: &'a str,
@@ -109,6 +131,9 @@ mod tests {
             let index = QuotaIndex::new(&quotas);
             let owner = (user.map(|_| "alice"), client_id.map(|_| "app"));
             assert_eq!(index.find(QuotaKind::Fetch, "alice", "app"), Some((owner, rank as f64)));
+            let name = entity_name(&quotas, QuotaKind::Fetch, owner).unwrap();
+            assert_eq!(name.contains("user=alice"), user == alice, "{name}");
+            assert_eq!(name.contains("client-id=<default>"), client_id == default, "{name}");
             assert_eq!(index.find(QuotaKind::Produce, "alice", "app"), None);
         }
         let index = QuotaIndex::new(&quotas);

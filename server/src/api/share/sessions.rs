@@ -11,7 +11,7 @@ use millrace_engine::codec::Str;
 use millrace_engine::group::partition_for;
 use millrace_engine::io::Env;
 use millrace_engine::share::partition::Holder;
-use millrace_engine::types::{ShardId, TopicPartition};
+use millrace_engine::types::{ShardId, TopicId, TopicPartition};
 
 use super::hosted;
 use super::route::Route;
@@ -89,6 +89,13 @@ pub(in crate::api) struct SessionView {
     pub(super) route: Arc<Route>,
     /// The partitions that the request has added.
     pub added: BTreeSet<TopicPartition>,
+}
+
+impl SessionView {
+    /// The topics of its partitions.
+    pub fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.route.topics.iter().copied()
+    }
 }
 
 impl SessionKey {

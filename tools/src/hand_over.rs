@@ -4,26 +4,9 @@
 
 use std::fmt;
 
+pub use millrace_admin::quorum::Product;
 use millrace_engine::record::control::VoterKey;
 use millrace_engine::types::NodeId;
-
-/// The program that a controller runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Product {
-    /// Apache Kafka.
-    Kafka,
-    /// millrace.
-    Millrace,
-}
-
-impl fmt::Display for Product {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Kafka => "Apache Kafka",
-            Self::Millrace => "millrace",
-        })
-    }
-}
 
 /// A controller that follows the log or leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

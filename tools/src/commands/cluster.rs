@@ -8,14 +8,15 @@ use clap::{ArgGroup, Args, Subcommand};
 use millrace::protocol::ApiKey;
 use millrace::protocol::messages::describe_cluster::DescribeClusterResponseBroker;
 use millrace::protocol::messages::{DescribeClusterRequest, UnregisterBrokerRequest};
+use millrace_admin::admin::Admin;
+use millrace_admin::fan_out::require_version;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::types::NodeId;
 use serde_json::json;
 
-use super::admin::{Admin, AdminArgs};
+use super::connection::AdminArgs;
 use super::error::{CommandError, invalid};
-use super::fan_out::require_version;
 use super::table::{self, Column};
 use crate::output::Output;
 
@@ -110,7 +111,7 @@ impl ClusterArgs {
 }
 
 /// Health checks use this, so a broker has to know a running broker, and a controller its leader.
-fn cluster_id(Admin { cluster, locator }: &mut Admin) -> Result<Option<String>, RequestError> {
+fn cluster_id(Admin { cluster, locator, .. }: &mut Admin) -> Result<Option<String>, RequestError> {
     cluster.retry(|cluster| {
         if locator.asks_controllers() {
             return Ok(Some(locator.find_leader(cluster)?.cluster.id));

@@ -10,6 +10,7 @@ use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::delete_records::{
     DeleteRecordsRequest, DeleteRecordsRequestPartition, DeleteRecordsRequestTopic,
 };
+use millrace_admin::fan_out::{Outcomes, ask_leaders, broker_timeout_ms, find_leaders};
 use millrace_client::cluster::Cluster;
 use millrace_client::offsets::Offsets;
 use millrace_client::partition::{NamedPartition, by_topic};
@@ -21,7 +22,6 @@ use serde_json::json;
 
 use super::connection::ConnectionArgs;
 use super::error::{CommandError, exception, invalid};
-use super::fan_out::{Outcomes, ask_leaders, broker_timeout_ms, find_leaders};
 use super::get_offsets::{LATEST, list_offsets};
 use super::json_file;
 use crate::output::Output;

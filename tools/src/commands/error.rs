@@ -3,6 +3,8 @@
 use std::io::{self, Write};
 
 use millrace::protocol::ErrorCode;
+use millrace_admin::error::AdminError;
+use millrace_admin::reassignment::planner::Refusal;
 use millrace_client::properties::SettingError;
 use millrace_client::request_error::RequestError;
 use millrace_engine::text::escape::escape;
@@ -18,6 +20,21 @@ pub(super) enum CommandError {
     Request(#[from] RequestError),
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl From<AdminError> for CommandError {
+    fn from(error: AdminError) -> Self {
+        match error {
+            AdminError::Request(error) => Self::Request(error),
+            other => Self::Invalid(other.to_string()),
+        }
+    }
+}
+
+impl From<Refusal> for CommandError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Invalid(refusal.to_string())
+    }
 }
 
 pub(super) fn invalid<T>(text: impl Into<String>) -> Result<T, CommandError> {

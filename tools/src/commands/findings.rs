@@ -1,172 +1,43 @@
-//! The report of `health` and of `migrate check`. Its size does not depend on that of the cluster.
+//! Prints the report of `health` and of `migrate check`.
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
 use std::io;
 
-use serde::Serialize;
+use millrace_admin::findings::{Finding, Report, Severity};
 
 use crate::output::Output;
 
-/// The number of findings that one check reports for each severity.
-const FINDINGS_MAX: usize = 100;
-/// The number of items of a finding in JSON, and in text.
-const ITEMS_MAX: usize = 1_000;
+/// The number of items of a finding in text.
 const TEXT_ITEMS_MAX: usize = 10;
 
-/// In the order of the report.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Severity {
-    Error,
-    Refused,
-    /// A request has failed, so the check may have missed an error.
-    CheckFailed,
-    Warning,
-    /// This machine or Kafka's protocol does not have what the check needs.
-    NotChecked,
-    Differs,
-    NoEffect,
+pub(super) fn print_report(report: &Report, out: &mut Output<'_>) -> io::Result<()> {
+    out.extend("findings", report.findings());
+    out.set("omitted_findings", report.omitted);
+    report.findings().try_for_each(|finding| print_finding(finding, out))?;
+    if report.omitted > 0 {
+        out.line(format!("{} more findings are not shown.", report.omitted))?;
+    }
+    Ok(())
 }
 
-impl Severity {
-    const fn label(self) -> &'static str {
-        match self {
-            Self::Error => "ERROR",
-            Self::Refused => "REFUSED",
-            Self::CheckFailed => "CHECK FAILED",
-            Self::Warning => "WARNING",
-            Self::NotChecked => "NOT CHECKED",
-            Self::Differs => "DIFFERS",
-            Self::NoEffect => "NO EFFECT",
-        }
+fn print_finding(finding: &Finding, out: &mut Output<'_>) -> io::Result<()> {
+    out.line(format!("{} {}: {}", label(finding.severity), finding.check, finding.message))?;
+    for item in finding.items.iter().take(TEXT_ITEMS_MAX) {
+        out.line(format!("    {item}"))?;
     }
+    if finding.count > TEXT_ITEMS_MAX {
+        out.line(format!("    and {} more", finding.count - TEXT_ITEMS_MAX))?;
+    }
+    finding.remedy.iter().try_for_each(|remedy| out.line(format!("  Remedy: {remedy}")))
 }
 
-#[derive(Serialize)]
-pub(super) struct Finding {
-    severity: Severity,
-    check: &'static str,
-    message: String,
-    /// `None` if the message has it.
-    remedy: Option<String>,
-    /// The first of the `count` things that it concerns.
-    items: Vec<String>,
-    count: usize,
-}
-
-impl Finding {
-    pub(super) fn remedy(&mut self, text: impl Into<String>) -> &mut Self {
-        self.remedy = Some(text.into());
-        self
-    }
-
-    pub(super) fn item(&mut self, item: impl Display) -> &mut Self {
-        self.count += 1;
-        if self.items.len() < ITEMS_MAX {
-            self.items.push(item.to_string());
-        }
-        self
-    }
-
-    fn print(&self, out: &mut Output<'_>) -> io::Result<()> {
-        out.line(format!("{} {}: {}", self.severity.label(), self.check, self.message))?;
-        for item in self.items.iter().take(TEXT_ITEMS_MAX) {
-            out.line(format!("    {item}"))?;
-        }
-        if self.count > TEXT_ITEMS_MAX {
-            out.line(format!("    and {} more", self.count - TEXT_ITEMS_MAX))?;
-        }
-        self.remedy.iter().try_for_each(|remedy| out.line(format!("  Remedy: {remedy}")))
-    }
-}
-
-#[derive(Default)]
-pub(super) struct Report {
-    findings: BTreeMap<(Severity, &'static str), Vec<Finding>>,
-    omitted: usize,
-}
-
-impl Report {
-    /// Returns the finding with this message, which is new unless the check has reported it before.
-    pub(super) fn add(
-        &mut self,
-        severity: Severity,
-        check: &'static str,
-        message: impl Display,
-    ) -> &mut Finding {
-        let (list, message) =
-            (self.findings.entry((severity, check)).or_default(), message.to_string());
-        let position = list.iter().position(|it| it.message == message).unwrap_or_else(|| {
-            // The place after the limit is for a finding that is not printed.
-            list.truncate(FINDINGS_MAX);
-            self.omitted += usize::from(list.len() == FINDINGS_MAX);
-            list.push(Finding { severity, check, message, remedy: None, items: vec![], count: 0 });
-            list.len() - 1
-        });
-        &mut list[position]
-    }
-
-    /// Records that a check is incomplete.
-    pub(super) fn fail(&mut self, check: &'static str, cause: impl Display) {
-        self.add(Severity::CheckFailed, check, "this check is incomplete").item(cause).remedy(
-            "repair the node, or grant the permission (docs/reference/health-commands.md#permissions)",
-        );
-    }
-
-    /// Returns the value, or records that the check is incomplete.
-    pub(super) fn or_fail<T>(
-        &mut self,
-        check: &'static str,
-        result: Result<T, impl Display>,
-    ) -> Option<T> {
-        result.map_err(|cause| self.fail(check, cause)).ok()
-    }
-
-    pub(super) fn has(&self, severity: Severity) -> bool {
-        self.findings.keys().any(|(of, _)| *of == severity)
-    }
-
-    pub(super) fn has_check(&self, check: &str) -> bool {
-        self.findings.keys().any(|(_, of)| *of == check)
-    }
-
-    /// The message of the most severe finding.
-    pub(super) fn headline(&self) -> Option<&str> {
-        self.printed().next().map(|it| it.message.as_str())
-    }
-
-    fn printed(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.values().flat_map(|list| list.iter().take(FINDINGS_MAX))
-    }
-
-    pub(super) fn print(&self, out: &mut Output<'_>) -> io::Result<()> {
-        out.extend("findings", self.printed());
-        out.set("omitted_findings", self.omitted);
-        self.printed().try_for_each(|finding| finding.print(out))?;
-        if self.omitted > 0 {
-            out.line(format!("{} more findings are not shown.", self.omitted))?;
-        }
-        Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn report_is_bounded_and_counts_what_it_omits() {
-        let mut report = Report::default();
-        for number in 0..ITEMS_MAX + 5 {
-            report.add(Severity::Warning, "a", "same").item(number);
-            report.add(Severity::Error, "b", number).item(number);
-        }
-        let printed: Vec<_> = report.printed().collect();
-        assert_eq!(report.headline(), Some("0"));
-        assert_eq!(report.omitted, ITEMS_MAX + 5 - FINDINGS_MAX);
-        let [.., last_error, warning] = printed[..] else { panic!("no findings") };
-        assert_eq!((last_error.message.as_str(), last_error.count), ("99", 1));
-        assert_eq!((warning.items.len(), warning.count), (ITEMS_MAX, ITEMS_MAX + 5));
+const fn label(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Error => "ERROR",
+        Severity::Refused => "REFUSED",
+        Severity::CheckFailed => "CHECK FAILED",
+        Severity::Warning => "WARNING",
+        Severity::NotChecked => "NOT CHECKED",
+        Severity::Differs => "DIFFERS",
+        Severity::NoEffect => "NO EFFECT",
     }
 }

@@ -8,6 +8,7 @@ use millrace::protocol::ApiKey;
 use millrace::protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
 };
+use millrace_admin::fan_out::{Outcomes, ask_leaders, broker_timeout_ms, require_version};
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
@@ -17,7 +18,6 @@ use serde_json::json;
 
 use super::connection::{ConnectionArgs, REQUEST_TIMEOUT};
 use super::error::{CommandError, exception, invalid, print_error};
-use super::fan_out::{Outcomes, ask_leaders, broker_timeout_ms, require_version};
 use super::pattern;
 use crate::output::Output;
 

@@ -6,15 +6,15 @@ use std::process::ExitCode;
 
 use clap::Args;
 use millrace::protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponseGroup};
+use millrace_admin::fan_out::ask_each_broker;
+use millrace_admin::health::groups::is_consumer_group;
 use millrace_client::cluster::Cluster;
-use millrace_client::consumer_protocol::PROTOCOL_TYPE;
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::text::escape::escape;
 use serde_json::json;
 
 use super::connection::ConnectionArgs;
 use super::error::{CommandError, message};
-use super::fan_out::ask_each_broker;
 use crate::output::Output;
 
 const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
@@ -55,11 +55,6 @@ pub(super) fn list_all(
         check_error_code(&what, response.error_code, None).map(|()| response.groups)
     })?;
     Ok(by_broker.into_values().flatten().map(|it| (it.group_id.to_string(), it)).collect())
-}
-
-/// A group that has only committed offsets has no protocol type.
-pub(super) fn is_consumer_group(group: &ListGroupsResponseGroup) -> bool {
-    group.protocol_type.is_empty() || group.protocol_type == PROTOCOL_TYPE
 }
 
 /// Brokers before Kafka 3.8 report none.

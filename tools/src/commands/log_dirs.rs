@@ -6,13 +6,14 @@ use std::process::ExitCode;
 
 use clap::Args;
 use millrace::protocol::ErrorCode;
+use millrace_admin::broker_dirs::{self, BrokerDir};
+use millrace_admin::text::join;
 use millrace_client::error_code;
 use millrace_client::metadata::TopicSelection;
 use millrace_engine::text::escape::escape_utf16;
 use millrace_engine::types::NodeId;
 use serde_json::{Value, json};
 
-use super::broker_dirs::{self, BrokerDir};
 use super::connection::ConnectionArgs;
 use super::error::{CommandError, invalid};
 use crate::output::Output;
@@ -32,10 +33,6 @@ pub(super) struct LogDirsArgs {
     /// Only ask these brokers.
     #[arg(long, value_name = "ID,...", default_value = "", hide_default_value = true)]
     broker_list: String,
-}
-
-pub(super) fn join(items: impl IntoIterator<Item = impl ToString>) -> String {
-    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }
 
 /// The value of `--broker-list`.

@@ -1,9 +1,7 @@
 //! Kafka's commands, with Kafka's flags, output and exit codes (docs/use/commands.md).
 
 mod acls;
-mod admin;
 mod api_versions;
-mod broker_dirs;
 mod cluster;
 mod configs;
 mod connection;
@@ -13,7 +11,6 @@ mod consumer_groups;
 mod delete_records;
 mod double;
 mod error;
-mod fan_out;
 mod features;
 mod findings;
 mod get_offsets;
@@ -26,16 +23,14 @@ mod leader_election;
 mod log_dirs;
 mod metadata_quorum;
 mod migrate;
+mod overrides;
 mod pattern;
-mod quorum;
 mod reassign_partitions;
-mod reassignment;
 mod rebalance;
 mod share_groups;
 mod signals;
 mod storage;
 mod streams_groups;
-mod survey;
 mod table;
 mod topics;
 mod transactions;

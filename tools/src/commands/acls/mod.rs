@@ -1,7 +1,6 @@
 //! `kafka-acls`.
 
 mod binding;
-mod requests;
 mod selection;
 
 use std::collections::BTreeSet;
@@ -10,11 +9,13 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use millrace::protocol::ErrorCode;
+use millrace_admin::acls::{self, Acls, Entry, Pattern, bindings};
+use millrace_admin::admin::Admin;
 use millrace_engine::text::escape::escape;
 
-use self::binding::{Acls, Entry, Pattern, as_json, bindings};
+use self::binding::as_json;
 use self::selection::{EntryArgs, ResourceArgs, parse_principal};
-use super::admin::{Admin, AdminArgs};
+use super::connection::AdminArgs;
 use super::error::{CommandError, exception, invalid, print_warning};
 use crate::output::Output;
 
@@ -78,7 +79,7 @@ impl AclsArgs {
         self.entries.warn_about_list();
         let principals = self.principal.iter().map(|text| parse_principal(text));
         let principals = principals.collect::<Result<BTreeSet<_>, _>>()?;
-        let acls = requests::describe(admin, &Vec::from_iter(&self.resources.patterns()))?;
+        let acls = acls::describe(admin, &Vec::from_iter(&self.resources.patterns()))?;
         if principals.is_empty() {
             return Ok(print_current(&acls, out)?);
         }
@@ -110,7 +111,7 @@ impl AclsArgs {
         if confirmed.is_empty() {
             return Ok(());
         }
-        let result = requests::delete(admin, &confirmed, &mut removed);
+        let result = acls::delete(admin, &confirmed, &mut removed);
         out.extend("removed", bindings(&removed).map(as_json));
         if result.is_ok() && removed.is_empty() {
             print_warning("no ACL was removed, because none matches (--list shows them)");
@@ -120,14 +121,14 @@ impl AclsArgs {
 }
 
 fn add(admin: &mut Admin, mut acls: Acls, out: &mut Output<'_>) -> Result<(), CommandError> {
-    let mut existing = requests::describe(admin, &Vec::from_iter(acls.keys()))?;
+    let mut existing = acls::describe(admin, &Vec::from_iter(acls.keys()))?;
     for (pattern, entries) in &mut acls {
         existing.entry(pattern.clone()).or_default().retain(|entry| entries.remove(entry));
     }
     // The change comes first, because a closed output counts as success.
     let mut added = Acls::new();
     let is_complete = bindings(&acls).next().is_none();
-    let result = if is_complete { Ok(()) } else { requests::create(admin, &acls, &mut added) };
+    let result = if is_complete { Ok(()) } else { acls::create(admin, &acls, &mut added) };
     out.extend("existing", bindings(&existing).map(as_json));
     out.extend("added", bindings(&added).map(as_json));
     let printed = print_additions(&existing, &acls, out);

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
+use millrace_admin::acls::{Acls, Entry, Pattern};
 use millrace_engine::metadata::acl::{self, Hosts};
 
 use super::binding::{
-    Acls, DELEGATION_TOKEN, Entry, GROUP, Operation, Pattern, PatternType, TOPIC, TRANSACTIONAL_ID,
-    USER,
+    DELEGATION_TOKEN, GROUP, Operation, PatternType, TOPIC, TRANSACTIONAL_ID, USER, operations_of,
 };
 use crate::commands::error::{CommandError, invalid, print_warning};
 
@@ -233,7 +233,7 @@ impl EntryArgs {
                 roles.iter().filter(|(is_on, kind, _)| *is_on && *kind == pattern.resource_type);
             return Ok(chosen.flat_map(|(.., operations)| *operations).copied().collect());
         }
-        let supported = pattern.operations();
+        let supported = operations_of(pattern);
         if self.operation.iter().any(|it| *it != All && !supported.contains(it)) {
             let values = supported.iter().filter_map(Operation::to_possible_value);
             let names: Vec<_> = values.map(|value| value.get_name().to_owned()).collect();

@@ -1,22 +1,13 @@
 //! The SCRAM credentials of users. Only a salted password leaves this process.
 
 use millrace::config::initial_users::PASSWORD_FILE;
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsRequestDeletion,
-    AlterUserScramCredentialsRequestUpsertion,
-};
-use millrace::protocol::messages::describe_user_scram_credentials::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsRequestUser,
-    DescribeUserScramCredentialsResponseResult,
-};
-use millrace::sasl::scram::{ITERATIONS, ScramHash, random_text};
+use millrace::sasl::scram::{ITERATIONS, ScramHash};
 use millrace::sasl::{Mechanism, Secret};
-use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_admin::admin::Admin;
+use millrace_admin::credentials;
 use serde_json::json;
 
 use super::changes::Changes;
-use crate::commands::admin::Admin;
 use crate::commands::error::{CommandError, invalid};
 use crate::commands::input::PasswordFiles;
 use crate::output::Output;
@@ -32,33 +23,12 @@ pub(super) fn hash_of(name: &str) -> Option<ScramHash> {
     }
 }
 
-/// The mechanisms of one user, or of all. Omits a user that has none.
-fn fetch(
-    admin: &mut Admin,
-    user: Option<&str>,
-) -> Result<Vec<DescribeUserScramCredentialsResponseResult>, RequestError> {
-    let users =
-        user.map(|name| vec![DescribeUserScramCredentialsRequestUser { name: name.into() }]);
-    let request = DescribeUserScramCredentialsRequest { users };
-    let what = "describing SCRAM credentials";
-    admin.ask(|client| {
-        let response = client.request(&request)?;
-        check_error_code(what, response.error_code, response.error_message.as_ref())?;
-        let mut results = response.results;
-        results.retain(|result| result.error_code != ErrorCode::ResourceNotFound.code());
-        for result in &results {
-            check_error_code(what, result.error_code, result.error_message.as_ref())?;
-        }
-        Ok(results)
-    })
-}
-
 pub(super) fn describe(
     admin: &mut Admin,
     user: Option<&str>,
     out: &mut Output<'_>,
 ) -> Result<(), CommandError> {
-    let mut results = fetch(admin, user)?;
+    let mut results = credentials::describe(admin, user)?;
     results.sort_by(|a, b| a.user.cmp(&b.user));
     out.set("credentials", json!([]));
     for mut result in results {
@@ -97,44 +67,20 @@ pub(super) fn alter(admin: &mut Admin, user: &str, changes: &Changes) -> Result<
         let hash = mechanism(name)?;
         let (iterations, password) = parse(text, &mut files)
             .or_else(|reason| invalid(format!("the value of {name} is invalid: {reason}")))?;
-        let salt = random_text().into_bytes();
-        let upsertion = AlterUserScramCredentialsRequestUpsertion {
-            name: user.into(),
-            mechanism: hash as i8,
-            iterations,
-            salted_password: hash.salted_password(password.expose(), &salt, iterations).into(),
-            salt: salt.into(),
-        };
-        requests.push(AlterUserScramCredentialsRequest {
-            upsertions: vec![upsertion],
-            deletions: vec![],
-        });
+        requests.push(credentials::upsertion(user, hash, &password, iterations));
     }
     for name in &changes.deleted {
-        let mechanism = mechanism(name)? as i8;
-        let deletion = AlterUserScramCredentialsRequestDeletion { name: user.into(), mechanism };
-        requests.push(AlterUserScramCredentialsRequest {
-            upsertions: vec![],
-            deletions: vec![deletion],
-        });
+        requests.push(credentials::deletion(user, mechanism(name)?));
     }
     if requests.len() > 1 && !changes.deleted.is_empty() {
         check_deletions(admin, user, changes)?;
     }
-    let what = format!("changing the credentials of `{user}`");
-    for request in &requests {
-        admin.ask(|client| {
-            client.request(request)?.results.iter().try_for_each(|result| {
-                check_error_code(&what, result.error_code, result.error_message.as_ref())
-            })
-        })?;
-    }
-    Ok(())
+    Ok(requests.iter().try_for_each(|request| credentials::alter(admin, user, request))?)
 }
 
 /// A deletion must not fail after another request has made its change.
 fn check_deletions(admin: &mut Admin, user: &str, changes: &Changes) -> Result<(), CommandError> {
-    let results = fetch(admin, Some(user))?;
+    let results = credentials::describe(admin, Some(user))?;
     let infos = results.iter().flat_map(|result| &result.credential_infos);
     let hashes: Vec<_> = infos.map(|info| ScramHash::from_code(info.mechanism)).collect();
     match changes.deleted.iter().find(|name| !hashes.contains(&hash_of(name))) {

@@ -11,12 +11,13 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use millrace::protocol::ErrorCode;
+use millrace_admin::admin::Admin;
 use millrace_client::request_error::RequestError;
 use serde_json::json;
 
 use self::changes::Changes;
 use self::entity::{Entity, EntityArgs, EntityType, Selection};
-use super::admin::{Admin, AdminArgs};
+use super::connection::AdminArgs;
 use super::error::{CommandError, exception, invalid};
 use crate::output::Output;
 

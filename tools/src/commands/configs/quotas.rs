@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasRequestEntry, AlterClientQuotasRequestOp,
-};
+use millrace::protocol::messages::alter_client_quotas::AlterClientQuotasRequestOp;
 use millrace::protocol::messages::describe_client_quotas::{
-    ClientQuotaEntity, DescribeClientQuotasRequest, DescribeClientQuotasRequestComponent,
-    DescribeClientQuotasResponseEntry,
+    ClientQuotaEntity, DescribeClientQuotasRequestComponent, DescribeClientQuotasResponseEntry,
 };
-use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_admin::admin::Admin;
+use millrace_admin::quotas;
+use millrace_client::request_error::RequestError;
 use millrace_engine::metadata::quota_kind::{CLIENT_ID, IP, QuotaKind, USER};
 use serde_json::{Map, json};
 
 use super::changes::Changes;
 use super::entity::{Entity, EntityType, Selection};
-use crate::commands::admin::Admin;
 use crate::commands::double::java_double;
 use crate::commands::error::{CommandError, invalid};
 use crate::output::Output;
@@ -55,16 +53,7 @@ fn fetch(
         DescribeClientQuotasRequestComponent { entity_type, match_type, r#match: entity_name }
     };
     let components = selection.iter().map(component).collect();
-    let request = DescribeClientQuotasRequest { components, strict: true };
-    admin.ask(|client| {
-        let response = client.request(&request)?;
-        check_error_code(
-            "describing quotas",
-            response.error_code,
-            response.error_message.as_ref(),
-        )?;
-        Ok(response.entries.unwrap_or_default())
-    })
+    quotas::describe(admin, components, true)
 }
 
 pub(super) fn describe(
@@ -121,13 +110,7 @@ pub(super) fn alter(
         ops.push(AlterClientQuotasRequestOp { key: name.into(), value: 0.0, remove: true });
     }
     let entity = selection.iter().map(in_protocol).collect();
-    let entries = vec![AlterClientQuotasRequestEntry { entity, ops }];
-    let request = AlterClientQuotasRequest { entries, validate_only: false };
-    Ok(admin.ask(|client| {
-        client.request(&request)?.entries.iter().try_for_each(|entry| {
-            check_error_code("changing quotas", entry.error_code, entry.error_message.as_ref())
-        })
-    })?)
+    Ok(quotas::alter(admin, entity, ops, false)?)
 }
 
 fn check_names(kind: EntityType, changes: &Changes) -> Result<(), CommandError> {

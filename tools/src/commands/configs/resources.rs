@@ -12,6 +12,8 @@ use millrace::protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequestResource,
 };
 use millrace::protocol::messages::list_config_resources::ListConfigResourcesRequest;
+use millrace_admin::admin::Admin;
+use millrace_admin::quorum::describe_cluster;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::request_error::{RequestError, check_error_code};
@@ -21,10 +23,8 @@ use serde_json::{Value, json};
 
 use super::changes::Changes;
 use super::entity::Entity;
-use crate::commands::admin::Admin;
 use crate::commands::error::{CommandError, invalid};
 use crate::commands::groups;
-use crate::commands::quorum::describe_cluster;
 use crate::output::Output;
 
 /// Keeps a response at a few megabytes.

@@ -7,13 +7,13 @@ use clap::Args;
 use millrace::protocol::messages::update_features::UpdateFeaturesRequestFeatureUpdate;
 use millrace::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use millrace::protocol::{ApiKey, ErrorCode};
+use millrace_admin::admin::Admin;
+use millrace_admin::fan_out::{broker_timeout_ms, require_version};
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::metadata::features::{METADATA_VERSION, METADATA_VERSION_MAX};
 use serde_json::json;
 
-use crate::commands::admin::Admin;
 use crate::commands::error::{CommandError, invalid, message};
-use crate::commands::fan_out::{broker_timeout_ms, require_version};
 use crate::commands::storage::release::{default_levels, parse_level, parse_release};
 use crate::output::Output;
 

@@ -6,21 +6,17 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use millrace::tls::{provider, server_name};
-use millrace_client::clock::unix_ms;
+use millrace_admin::configs::{ConfigEntries, config_value};
+use millrace_admin::findings::{Report, Severity};
+use millrace_admin::health::CERTIFICATES;
+use millrace_admin::health::certificates::check_expiry;
+use millrace_admin::survey::{Responses, Survey, in_parallel};
 use millrace_client::connection_settings::ConnectionSettings;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
-
-use super::CERTIFICATES;
-use crate::commands::findings::{Report, Severity};
-use crate::commands::survey::{ConfigEntries, Responses, Survey, config_value, in_parallel};
-
-/// That of the alert in `docs/monitoring/alerts.yml`.
-const WARNING_DAYS: i64 = 14;
-const REMEDY: &str = "put a new certificate into the key store (docs/operate/security.md#tls)";
 
 /// Returns whether any broker has a TLS listener.
 pub(super) fn check(
@@ -43,25 +39,17 @@ pub(super) fn check(
     in_parallel(&mut probes, &|(_, address, result)| {
         *result = expiry(address, settings).map_err(|error| error.to_string());
     });
-    let now = unix_ms() / 1000;
     for (id, address, result) in &probes {
-        let (severity, message, detail) = match *result {
-            Ok(time) if time >= now + WARNING_DAYS * 86_400 => continue,
-            Ok(time) if time < now => {
-                (Severity::Error, "certificates have expired".into(), date(time))
+        let item = |detail: &str| format!("broker {id}: {address} ({detail})");
+        match result {
+            Ok(time) => check_expiry(&item(&date(*time)), *time, report),
+            Err(cause) => {
+                report
+                    .add(Severity::NotChecked, CERTIFICATES, "listeners present no certificate")
+                    .item(item(cause))
+                    .remedy("run this command where they are reachable");
             }
-            Ok(time) => {
-                let message = format!("certificates expire within {WARNING_DAYS} days");
-                (Severity::Warning, message, date(time))
-            }
-            Err(ref cause) => {
-                (Severity::NotChecked, "listeners present no certificate".into(), cause.clone())
-            }
-        };
-        let remedy =
-            if result.is_ok() { REMEDY } else { "run this command where they are reachable" };
-        let item = format!("broker {id}: {address} ({detail})");
-        report.add(severity, CERTIFICATES, message).item(item).remedy(remedy);
+        }
     }
     !probes.is_empty()
 }

@@ -1,33 +1,26 @@
 //! `millrace-tools health` (docs/reference/health-commands.md).
 
-mod brokers;
 mod certificates;
-mod groups;
-mod partitions;
 mod restart;
-mod voters;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use millrace_admin::admin::Admin;
+use millrace_admin::findings::{Report, Severity};
+use millrace_admin::health::{
+    BROKERS, CERTIFICATES, DISKS, GROUPS, PARTITIONS, QUORUM, THROTTLES, TRANSACTIONS, brokers,
+    groups, partitions, voters,
+};
+use millrace_admin::survey::Survey;
 use millrace_client::request_error::RequestError;
 use millrace_engine::types::NodeId;
 
-use super::admin::{Admin, AdminArgs};
+use super::connection::{AdminArgs, impatient_admin};
 use super::error::CommandError;
-use super::findings::{Report, Severity};
-use super::survey::{Survey, impatient_admin};
+use super::findings::print_report;
 use crate::output::Output;
-
-const BROKERS: &str = "brokers";
-const QUORUM: &str = "quorum";
-const PARTITIONS: &str = "partitions";
-const DISKS: &str = "disks";
-const THROTTLES: &str = "throttles";
-const CERTIFICATES: &str = "certificates";
-const GROUPS: &str = "groups";
-const TRANSACTIONS: &str = "transactions";
 
 /// A check that needs further permissions, or causes further load.
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -51,7 +44,7 @@ pub(super) struct HealthArgs {
     #[arg(long, requires = "restart")]
     allow_single_replicas: bool,
     /// Report groups that have more unread records.
-    #[arg(long, value_name = "RECORDS", default_value_t = 100_000, conflicts_with = "restart")]
+    #[arg(long, value_name = "RECORDS", default_value_t = groups::LAG_MAX, conflicts_with = "restart")]
     max_lag: u64,
     /// Report hanging transactions whose last record is older.
     #[arg(long, value_name = "MINUTES", default_value_t = 15, conflicts_with = "restart")]
@@ -77,7 +70,7 @@ impl HealthArgs {
         } else {
             self.check_cluster(admin, &mut report)?
         };
-        report.print(out)?;
+        print_report(&report, out)?;
         checks.retain(|check| !report.has_check(check));
         if !checks.is_empty() {
             out.line(format!("OK {}", checks.join(", ")))?;
@@ -109,7 +102,8 @@ impl HealthArgs {
         let configs = survey.broker_configs();
         voters::check(survey.quorum(), report);
         survey.check_hidden_topics(&dirs, PARTITIONS, report);
-        let throttled_topics = partitions::check(survey, report);
+        let topics: Vec<_> = survey.metadata.topics.keys().cloned().collect();
+        let throttled_topics = partitions::check(survey, &topics, report);
         brokers::check_disks(&dirs, report);
         brokers::check_throttles(survey, (&configs, &dirs), throttled_topics, report);
         if !self.skip.contains(&Optional::Certificates) {

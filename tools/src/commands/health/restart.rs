@@ -5,18 +5,20 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use millrace::protocol::messages::metadata::MetadataResponsePartition;
+use millrace_admin::admin::Admin;
+use millrace_admin::broker_dirs;
+use millrace_admin::configs::config_value;
+use millrace_admin::findings::{Report, Severity};
+use millrace_admin::health::partitions::{self, MIN_IN_SYNC};
+use millrace_admin::health::{BROKERS, PARTITIONS, QUORUM, voters};
+use millrace_admin::quorum::{Quorum, Replica};
+use millrace_admin::survey::{Survey, node_config};
 use millrace_client::clock::{now, sleep};
 use millrace_client::request_error::RequestError;
 use millrace_engine::types::NodeId;
 
-use super::partitions::{self, MIN_IN_SYNC};
-use super::{BROKERS, PARTITIONS, QUORUM, voters};
-use crate::commands::admin::Admin;
-use crate::commands::broker_dirs;
 use crate::commands::error::{CommandError, invalid, print_error};
-use crate::commands::findings::{Report, Severity};
-use crate::commands::quorum::{Quorum, Replica};
-use crate::commands::survey::{Survey, config_value, node_config};
+use crate::commands::findings::print_report;
 use crate::output::Output;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,7 +66,7 @@ impl Restart {
             shown = reason;
             sleep(POLL_INTERVAL.min(deadline.saturating_duration_since(now())));
         };
-        report.print(out)?;
+        print_report(&report, out)?;
         out.set("node", self.id);
         out.set("safe", is_safe);
         let verdict = match is_safe {

@@ -12,6 +12,8 @@ use millrace::protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsRequestTopic,
     ListOffsetsResponsePartition,
 };
+use millrace_admin::admin::Admin;
+use millrace_admin::reassignment::requests;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::{NamedPartition, by_topic};
@@ -19,10 +21,8 @@ use millrace_client::request_error::RequestError;
 use millrace_engine::metadata::topics::NO_LEADER;
 use millrace_engine::types::NodeId;
 
-use crate::commands::admin::Admin;
 use crate::commands::error::print_warning;
 use crate::commands::get_offsets::LATEST;
-use crate::commands::reassignment::requests;
 
 /// The replica id for which followers report their log end offset, too.
 const DEBUGGER: NodeId = -2;

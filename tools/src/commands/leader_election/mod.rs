@@ -8,17 +8,34 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use millrace::protocol::ErrorCode;
+use millrace_admin::admin::Admin;
+use millrace_admin::fan_out::Outcomes;
+use millrace_admin::reassignment::requests::{self, Election};
 use millrace_client::partition::NamedPartition;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::admin::Admin;
 use super::connection::ConnectionArgs;
 use super::error::{CommandError, exception, invalid, print_warning};
-use super::fan_out::Outcomes;
 use super::json_file;
-use super::reassignment::requests::{self, ElectionType};
 use crate::output::Output;
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum ElectionType {
+    /// The first replica leads, if it is in sync.
+    Preferred,
+    /// A partition without a leader gets the running replica with the most recent log. Records that it lacks are lost.
+    Unclean,
+}
+
+impl From<ElectionType> for Election {
+    fn from(kind: ElectionType) -> Self {
+        match kind {
+            ElectionType::Preferred => Self::Preferred,
+            ElectionType::Unclean => Self::Unclean,
+        }
+    }
+}
 
 #[derive(Args)]
 #[command(mut_arg("command_config", |flag| flag.visible_alias("admin.config")))]
@@ -62,7 +79,8 @@ impl ElectionArgs {
             _ => None,
         };
         let (admin, partitions) = (&mut self.connection.admin()?, partitions.as_deref());
-        let elect = |admin: &mut Admin| requests::elect(admin, self.election_type, partitions);
+        let elect =
+            |admin: &mut Admin| requests::elect(admin, self.election_type.into(), partitions);
         let outcomes = match self.election_type {
             ElectionType::Preferred => elect(admin),
             ElectionType::Unclean => longest_log::with_first(admin, partitions, elect),

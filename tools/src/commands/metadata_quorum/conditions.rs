@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::vote::{VoteRequestPartition, VoteRequestTopic};
 use millrace::protocol::messages::{ApiVersionsRequest, DescribeAclsRequest, VoteRequest};
+use millrace_admin::quorum::{ClusterNodes, Quorum, describe_cluster, product, show_address};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::{RequestError, check_error_code};
@@ -16,7 +17,6 @@ use millrace_engine::types::NodeId;
 use millrace_tools::hand_over::Product;
 
 use super::requests;
-use crate::commands::quorum::{ClusterNodes, Quorum, describe_cluster, product, show_address};
 use crate::commands::storage::release::{DYNAMIC_QUORUM_LEVEL, name_of};
 use crate::commands::storage::voters::{endpoint, voter};
 

@@ -4,13 +4,13 @@ use std::io::{self, Write};
 
 use clap::{ArgGroup, Args};
 use millrace::protocol::ErrorCode;
+use millrace_admin::quorum::{Locator, Quorum, Replica, show_endpoint};
 use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::RequestError;
 use serde_json::{Value, json};
 
 use crate::commands::error::CommandError;
-use crate::commands::quorum::{Locator, Quorum, Replica, show_endpoint};
 use crate::commands::table::print_tabbed;
 use crate::output::Output;
 use crate::terminal::EscapedLines;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use millrace::protocol::ErrorCode;
+use millrace_admin::quorum::{Locator, Quorum, Replica};
 use millrace_client::clock::{now, sleep};
 use millrace_client::cluster::{Cluster, parse_bootstrap};
 use millrace_client::error_code::is_retriable;
@@ -17,7 +18,6 @@ use serde_json::json;
 use super::conditions::{Conditions, Findings, TargetAddress};
 use super::{metadata, requests};
 use crate::commands::error::{CommandError, invalid, print_error};
-use crate::commands::quorum::{Locator, Quorum, Replica};
 use crate::output::Output;
 
 /// How long unmet conditions are checked again. A new leader knows its replicas only after they have fetched.

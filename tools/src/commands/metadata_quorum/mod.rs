@@ -10,15 +10,16 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use millrace_admin::admin::Admin;
+use millrace_admin::quorum::{Locator, show_endpoint};
 use millrace_client::cluster::Cluster;
 use millrace_engine::record::control::VoterKey;
 use millrace_engine::types::Uuid;
 use millrace_tools::hand_over::Product;
 use serde_json::json;
 
-use super::admin::{Admin, AdminArgs};
+use super::connection::AdminArgs;
 use super::error::{CommandError, invalid};
-use super::quorum::{Locator, show_endpoint};
 use super::storage;
 use crate::output::Output;
 
@@ -69,7 +70,7 @@ struct RemoveArgs {
 
 impl QuorumArgs {
     pub(super) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
-        let Admin { cluster, locator } = &mut self.admin()?;
+        let Admin { cluster, locator, .. } = &mut self.admin()?;
         match &self.action {
             Action::Describe(args) => args.run(cluster, locator, out)?,
             Action::AddController { dry_run } => self.add(cluster, locator, *dry_run, out)?,

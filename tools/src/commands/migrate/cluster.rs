@@ -7,6 +7,9 @@ use millrace::protocol::ErrorCode;
 use millrace::protocol::messages::{
     DescribeAclsRequest, DescribeClientQuotasRequest, ListConfigResourcesRequest,
 };
+use millrace_admin::configs::{self, ConfigKind};
+use millrace_admin::findings::{Report, Severity};
+use millrace_admin::survey::Survey;
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::unsupported_features;
@@ -20,8 +23,6 @@ use millrace_engine::types::NodeId;
 
 use super::CLUSTER;
 use crate::commands::features;
-use crate::commands::findings::{Report, Severity};
-use crate::commands::survey::{Survey, configs};
 
 const FEATURES: &str = "features";
 const GROUPS: &str = "groups";
@@ -100,8 +101,9 @@ fn check_groups(survey: &mut Survey<'_>, report: &mut Report) {
     let groups = survey.groups(GROUPS, report).into_values().flatten();
     let streams = groups.filter(|it| it.group_type.eq_ignore_ascii_case("streams"));
     let ids: Vec<String> = streams.map(|it| it.group_id.into()).collect();
-    let described =
-        survey.ask(|client| configs(client, ResourceKind::GROUP, &ids, Some(&[STREAMS_ASSIGNOR])));
+    let described = survey.ask(|client| {
+        configs::describe(client, ConfigKind::Group, &ids, Some(&[STREAMS_ASSIGNOR]), false)
+    });
     for (id, entries) in report.or_fail(GROUPS, described).into_iter().flatten() {
         // A default from `group.streams.assignors` is checked with the settings of the brokers.
         let own = entries.iter().find(|it| it.config_source == ConfigSource::Group as i8);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use millrace::config::BrokerConfig;
 use millrace::config::definitions::{self, Status};
 use millrace::config::dynamic::ServerProperties;
+use millrace_admin::findings::{Report, Severity};
 use millrace_engine::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 use millrace_engine::metadata::configs::ConfigMap;
 
 use super::node::{Described, Values, placeholder};
-use crate::commands::findings::{Report, Severity};
 
 pub(super) const DYNAMIC: &str = "dynamic-settings";
 

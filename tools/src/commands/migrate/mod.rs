@@ -10,12 +10,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use millrace_admin::findings::{Report, Severity};
+use millrace_admin::survey::Survey;
 
 use self::node::{Described, NodeSettings};
-use super::admin::AdminArgs;
+use super::connection::{AdminArgs, impatient_admin};
 use super::error::CommandError;
-use super::findings::{Report, Severity};
-use super::survey::{Survey, impatient_admin};
+use super::findings::print_report;
 use crate::output::Output;
 
 const CLUSTER: &str = "cluster";
@@ -55,7 +56,7 @@ impl MigrateArgs {
         let admin = &mut impatient_admin(&connection)?;
         let mut report = Report::default();
         check(&mut Survey::begin(admin)?, files, &mut report);
-        report.print(out)?;
+        print_report(&report, out)?;
         let (status, text) = if report.has(Severity::Refused) {
             ("refused", "The cluster is not ready: correct what millrace would refuse.")
         } else if report.has(Severity::CheckFailed) {

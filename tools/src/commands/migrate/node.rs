@@ -13,6 +13,8 @@ use millrace::config::{
 use millrace::launch::LaunchError;
 use millrace::sasl::Mechanism;
 use millrace::user_file::{self, FileFormat};
+use millrace_admin::configs::ConfigEntries;
+use millrace_admin::findings::{Report, Severity};
 use millrace_engine::boot::{BootError, METADATA_DIR};
 use millrace_engine::metadata::support::Refusal;
 use millrace_engine::types::NodeId;
@@ -21,8 +23,6 @@ use super::SETTINGS;
 use super::cluster::Facts;
 use super::dynamic::{self, DYNAMIC};
 use crate::commands::error::{CommandError, invalid};
-use crate::commands::findings::{Report, Severity};
-use crate::commands::survey::ConfigEntries;
 
 const JAAS_CONFIG: &str = "sasl.jaas.config";
 /// The broker's messages about a file or a variable that it cannot find.

@@ -1,6 +1,9 @@
 //! The settings and the replicas of topics.
 
 use millrace::config::describe::ConfigSource;
+use millrace_admin::configs::{ConfigEntries, config_value};
+use millrace_admin::findings::{Report, Severity};
+use millrace_admin::survey::Survey;
 use millrace_engine::limits::BATCH_BYTES_MAX;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::configs::ResourceKind;
@@ -8,9 +11,6 @@ use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::{Config, MetadataRecord};
 use millrace_engine::metadata::support::table::{self, Handling, Kind};
 use millrace_engine::metadata::support::topic_refusal;
-
-use crate::commands::findings::{Report, Severity};
-use crate::commands::survey::{ConfigEntries, Survey, config_value};
 
 const TOPICS: &str = "topics";
 /// It has no effect on a broker, but controllers of both products honour it.

@@ -5,6 +5,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use millrace::protocol::ErrorCode;
+use millrace_admin::admin::Admin;
+use millrace_admin::reassignment::planner::{Refusal, State};
+use millrace_admin::reassignment::requests::{
+    self, LOG_DIR_RATE, RATES, Reassignment, Reassignments, THROTTLED_REPLICAS, without,
+};
+use millrace_admin::reassignment::snapshot::{Permission, Snapshot, room_in};
+use millrace_admin::text::{join, plural, show_bytes};
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::types::NodeId;
@@ -14,15 +21,7 @@ use super::{
     ReassignArgs, UNKNOWN_PARTITION, current_plan, log_dir_moves, print_plan, print_refused,
     record_partitions, require_running, require_topics,
 };
-use crate::commands::admin::Admin;
 use crate::commands::error::{CommandError, invalid};
-use crate::commands::log_dirs::join;
-use crate::commands::reassignment::planner::{Refusal, State};
-use crate::commands::reassignment::requests::{
-    self, LOG_DIR_RATE, RATES, Reassignment, Reassignments, THROTTLED_REPLICAS, without,
-};
-use crate::commands::reassignment::snapshot::{Permission, Snapshot, room_in};
-use crate::commands::reassignment::{plural, show_bytes};
 use crate::output::Output;
 
 const REFUSED: &str = "Error reassigning partition(s):";

@@ -9,6 +9,9 @@ use millrace::protocol::messages::AlterReplicaLogDirsRequest;
 use millrace::protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirsRequestDir, AlterReplicaLogDirsRequestTopic,
 };
+use millrace_admin::admin::Admin;
+use millrace_admin::reassignment::snapshot::{dirs_of, is_stopped};
+use millrace_admin::text::{join, plural};
 use millrace_client::clock::{now, sleep};
 use millrace_client::error_code;
 use millrace_client::partition::{NamedPartition, by_topic};
@@ -18,11 +21,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::plan_file::LogDirs;
-use crate::commands::admin::Admin;
 use crate::commands::error::{CommandError, invalid};
-use crate::commands::log_dirs::join;
-use crate::commands::reassignment::plural;
-use crate::commands::reassignment::snapshot::{dirs_of, is_stopped};
 use crate::output::Output;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);

@@ -12,18 +12,21 @@ use std::process::ExitCode;
 
 use clap::{ArgGroup, Args};
 use millrace::protocol::ErrorCode;
+use millrace_admin::admin::Admin;
+use millrace_admin::reassignment::planner::{self, Goal, Overrides, State};
+use millrace_admin::reassignment::requests;
+use millrace_admin::reassignment::snapshot::{self, Snapshot};
+use millrace_admin::text::join;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
 use millrace_engine::text::escape::escape_utf16;
 use serde_json::json;
 
 use self::plan_file::{Plan, bracketed, duplicates};
-use super::admin::{Admin, AdminArgs};
+use super::connection::AdminArgs;
 use super::error::{CommandError, exception, invalid, message};
-use super::log_dirs::{join, parse_broker_list};
-use super::reassignment::planner::{self, Goal, State};
-use super::reassignment::snapshot::{self, Snapshot};
-use super::reassignment::{Overrides, requests};
+use super::log_dirs::parse_broker_list;
+use super::overrides::OverrideArgs;
 use crate::output::Output;
 
 const NOT_FOR_EXECUTE: [&str; 4] = ["generate", "verify", "cancel", "list"];
@@ -81,7 +84,7 @@ pub(super) struct ReassignArgs {
     #[arg(long)]
     disallow_replication_factor_change: bool,
     #[command(flatten)]
-    overrides: Overrides,
+    overrides: OverrideArgs,
     /// How long to wait until the moves between log directories have started.
     #[arg(long, value_name = "MS", default_value_t = 10_000, conflicts_with_all = ["generate", "verify", "list"])]
     timeout: u64,

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use millrace_admin::text::join;
 use millrace_client::partition::NamedPartition;
 use millrace_engine::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::error::{CommandError, invalid};
 use crate::commands::json_file;
-use crate::commands::log_dirs::join;
 
 const ANY_LOG_DIR: &str = "any";
 

@@ -5,6 +5,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use millrace::protocol::ErrorCode;
+use millrace_admin::admin::Admin;
+use millrace_admin::reassignment::requests::{self, LOG_DIR_RATE, RATES, THROTTLED_REPLICAS};
+use millrace_admin::reassignment::snapshot;
+use millrace_admin::text::{join, plural};
 use millrace_client::partition::NamedPartition;
 use millrace_engine::types::NodeId;
 use serde_json::json;
@@ -12,11 +16,7 @@ use serde_json::json;
 use super::log_dir_moves::{self, Location};
 use super::plan_file::{LogDirs, Plan};
 use super::{ReassignArgs, print_refused, record_partitions};
-use crate::commands::admin::Admin;
 use crate::commands::error::{CommandError, invalid, print_warning};
-use crate::commands::log_dirs::join;
-use crate::commands::reassignment::requests::{self, LOG_DIR_RATE, RATES, THROTTLED_REPLICAS};
-use crate::commands::reassignment::{plural, snapshot};
 use crate::output::Output;
 
 pub(super) fn run(

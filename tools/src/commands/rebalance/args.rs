@@ -3,13 +3,14 @@
 use std::process::ExitCode;
 
 use clap::{ArgGroup, Args, value_parser};
+use millrace_admin::reassignment::planner::Goal;
+use millrace_admin::rebalance::{DEFAULT_MAX_MOVES, MAX_MOVES_LIMIT, RATE_MIN, Task};
 use millrace_engine::types::NodeId;
 
-use super::Task;
+use super::run;
 use crate::commands::connection::ConnectionArgs;
 use crate::commands::error::CommandError;
-use crate::commands::reassignment::Overrides;
-use crate::commands::reassignment::planner::Goal;
+use crate::commands::overrides::OverrideArgs;
 use crate::output::Output;
 
 #[derive(Args)]
@@ -30,11 +31,17 @@ pub(super) struct MoveArgs {
     #[arg(long, conflicts_with = "throttle")]
     pub no_throttle: bool,
     /// How many partitions may be copied at a time.
-    // The list of the throttled replicas of a topic has to fit into 32 KiB.
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = value_parser!(u16).range(1..=500))]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_MAX_MOVES, value_parser = value_parser!(u16).range(1..=i64::from(MAX_MOVES_LIMIT)))]
     pub max_moves: u16,
     #[command(flatten)]
-    pub overrides: Overrides,
+    pub overrides: OverrideArgs,
+}
+
+impl MoveArgs {
+    fn task(&self, goal: Goal) -> Task {
+        let Self { execute, throttle, no_throttle, max_moves, .. } = *self;
+        Task { goal, execute, throttle, no_throttle, max_moves, ..Task::default() }
+    }
 }
 
 fn parse_rate(text: &str) -> Result<u64, &'static str> {
@@ -47,7 +54,7 @@ fn parse_rate(text: &str) -> Result<u64, &'static str> {
         .ok()
         .zip(shift)
         .and_then(|(it, (_, shift))| it.checked_mul(1 << shift));
-    rate.filter(|rate| *rate >= 1024).map(i64::unsigned_abs).ok_or(
+    rate.map(i64::unsigned_abs).filter(|rate| *rate >= RATE_MIN).ok_or(
         "expected at least 1024 bytes per second, as a whole number with an optional K, M or G",
     )
 }
@@ -73,9 +80,9 @@ impl RebalanceArgs {
         let goal = Goal {
             replication_factor: self.replication_factor.map(usize::from),
             balances: self.replication_factor.is_none(),
-            overrides: self.moves.overrides,
+            overrides: self.moves.overrides.into(),
         };
-        Task { args: &self.moves, topics: &self.topic, leaving: None, goal }.run(out)
+        run(&Task { topics: self.topic.clone(), ..self.moves.task(goal) }, &self.moves, out)
     }
 }
 
@@ -90,7 +97,7 @@ pub(in crate::commands) struct DecommissionArgs {
 
 impl DecommissionArgs {
     pub(in crate::commands) fn run(&self, out: &mut Output<'_>) -> Result<ExitCode, CommandError> {
-        let goal = Goal { overrides: self.moves.overrides, ..Goal::default() };
-        Task { args: &self.moves, topics: &[], leaving: Some(self.id), goal }.run(out)
+        let goal = Goal { overrides: self.moves.overrides.into(), ..Goal::default() };
+        run(&Task { leaving: Some(self.id), ..self.moves.task(goal) }, &self.moves, out)
     }
 }

@@ -1,44 +1,17 @@
 //! Prints plans and their progress.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use millrace_engine::types::NodeId;
-use serde::Serialize;
+use millrace_admin::reassignment::planner::{Layout, Move};
+use millrace_admin::rebalance::{Load, Progress, loads};
+use millrace_admin::text::{join, plural, show_bytes};
 use serde_json::json;
 
-use crate::commands::log_dirs::join;
-use crate::commands::reassignment::planner::{Layout, Move};
-use crate::commands::reassignment::{plural, show_bytes};
 use crate::commands::table::{self, Column, or_missing};
 use crate::output::Output;
 
 /// The text shows no more moves than this. JSON has all of them.
 const MOVES_SHOWN_MAX: usize = 50;
-
-#[derive(Clone, Copy, Default, Serialize)]
-struct Load {
-    replicas: u64,
-    /// The partitions of which it is the preferred leader.
-    leaders: u64,
-    bytes: u64,
-}
-
-fn loads(layout: &Layout, moves: &[Move]) -> BTreeMap<NodeId, Load> {
-    let targets: BTreeMap<_, _> = moves.iter().map(|it| (&it.partition, &it.to)).collect();
-    let mut loads: BTreeMap<_, _> =
-        layout.brokers.keys().map(|id| (*id, Load::default())).collect();
-    for partition in &layout.partitions {
-        let ids = targets.get(&partition.name).map_or(&partition.replicas, |ids| ids);
-        for (position, id) in ids.iter().enumerate() {
-            let load = loads.entry(*id).or_default();
-            load.replicas += 1;
-            load.leaders += u64::from(position == 0);
-            load.bytes = load.bytes.saturating_add(partition.bytes);
-        }
-    }
-    loads
-}
 
 /// `adopted` is the number of reassignments in progress, whose results the layout has already.
 pub(super) fn print_plan(
@@ -119,35 +92,19 @@ fn print_moves(moves: &[Move], out: &mut Output<'_>) -> io::Result<()> {
     writeln!(out)
 }
 
-#[derive(Clone, Default, Serialize)]
-#[serde(tag = "event", rename = "progress")]
-pub(super) struct Progress {
-    pub moves_done: usize,
-    pub moves_active: usize,
-    pub moves_total: usize,
-    pub bytes_done: u64,
-    pub bytes_total: u64,
-    /// The reassignments of other commands.
-    pub other_moves: usize,
-    /// The brokers for which moves wait.
-    pub stopped_brokers: Vec<NodeId>,
-}
-
-impl Progress {
-    pub(super) fn print(&self, out: &mut Output<'_>) -> io::Result<()> {
-        out.event(self)?;
-        let Self { moves_done, moves_active, moves_total, .. } = self;
-        let (done, total) = (show_bytes(self.bytes_done), show_bytes(self.bytes_total));
-        writeln!(
-            out,
-            "{moves_done} of {moves_total} done, {moves_active} moving, {done} of {total} copied"
-        )?;
-        if self.other_moves > 0 && self.moves_active == 0 {
-            out.line("Waiting for other reassignments, which `reassign-partitions --list` shows.")?;
-        }
-        for id in &self.stopped_brokers {
-            writeln!(out, "Broker {id} is not running: start it, or use --cancel and plan again.")?;
-        }
-        out.flush()
+pub(super) fn print_progress(progress: &Progress, out: &mut Output<'_>) -> io::Result<()> {
+    out.event(progress)?;
+    let Progress { moves_done, moves_active, moves_total, .. } = progress;
+    let (done, total) = (show_bytes(progress.bytes_done), show_bytes(progress.bytes_total));
+    writeln!(
+        out,
+        "{moves_done} of {moves_total} done, {moves_active} moving, {done} of {total} copied"
+    )?;
+    if progress.other_moves > 0 && progress.moves_active == 0 {
+        out.line("Waiting for other reassignments, which `reassign-partitions --list` shows.")?;
     }
+    for id in &progress.stopped_brokers {
+        writeln!(out, "Broker {id} is not running: start it, or use --cancel and plan again.")?;
+    }
+    out.flush()
 }

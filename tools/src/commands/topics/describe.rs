@@ -11,6 +11,7 @@ use millrace::protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequestTopic, DescribeTopicPartitionsResponsePartition,
 };
 use millrace::protocol::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
+use millrace_admin::reassignment::requests::{self, Reassignment, Reassignments};
 use millrace_client::admin::ConfigResource;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
@@ -21,7 +22,6 @@ use serde_json::{Value, json};
 
 use super::TopicsArgs;
 use crate::commands::error::CommandError;
-use crate::commands::reassignment::requests::{self, Reassignment, Reassignments};
 use crate::output::Output;
 
 /// The source of a setting that neither the topic nor the broker overrides.

@@ -1,7 +1,5 @@
 //! `kafka-transactions`.
 
-pub(super) mod hanging;
-mod requests;
 mod views;
 
 use std::process::ExitCode;
@@ -9,16 +7,17 @@ use std::process::ExitCode;
 use clap::{ArgAction, Args, Subcommand};
 use millrace::protocol::messages::ListTransactionsRequest;
 use millrace::protocol::messages::write_txn_markers::WriteTxnMarkersRequestMarker;
+use millrace_admin::fan_out::{find_leaders, unknown_broker};
+use millrace_admin::transactions::hanging;
+use millrace_admin::transactions::requests::{self, Producer};
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::NamedPartition;
 use millrace_engine::types::NodeId;
 use serde_json::json;
 
-use self::requests::Producer;
 use super::connection::ConnectionArgs;
 use super::error::{CommandError, invalid};
-use super::fan_out::{find_leaders, unknown_broker};
 use crate::output::Output;
 
 const MS_PER_MINUTE: i64 = 60_000;

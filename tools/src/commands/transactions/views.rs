@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use millrace_admin::transactions::hanging::HangingTransaction;
+use millrace_admin::transactions::requests::{Listing, Producer, Transaction, partitions_of};
 use millrace_client::clock::unix_ms;
 use millrace_engine::types::NodeId;
 use serde_json::{Map, Value, json};
 
 use super::MS_PER_MINUTE;
-use super::hanging::HangingTransaction;
-use super::requests::{Listing, Producer, Transaction, partitions_of};
 use crate::commands::table::print_tabbed;
 use crate::output::Output;
 

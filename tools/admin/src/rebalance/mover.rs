@@ -3,24 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use millrace::protocol::ErrorCode;
 use millrace_client::clock::{now, sleep};
 use millrace_client::metadata::ClusterMetadata;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
 
-use super::Task;
-use super::report::Progress;
 use super::throttle::Throttle;
-use crate::commands::admin::Admin;
-use crate::commands::broker_dirs;
-use crate::commands::error::{CommandError, invalid};
-use crate::commands::log_dirs::join;
-use crate::commands::reassignment::planner::Move;
-use crate::commands::reassignment::requests::{self, BATCH_MAX, Reassignment, Reassignments};
-use crate::commands::reassignment::snapshot::{self, Snapshot};
-use crate::output::Output;
+use super::{Event, Observer, Progress, Task};
+use crate::admin::Admin;
+use crate::broker_dirs;
+use crate::error::{AdminError, invalid};
+use crate::reassignment::planner::Move;
+use crate::reassignment::requests::{self, BATCH_MAX, Reassignment, Reassignments};
+use crate::reassignment::snapshot::{self, Snapshot};
+use crate::text::join;
 
 const POLL_MIN: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
@@ -35,7 +33,7 @@ struct ActiveMove {
 }
 
 pub(super) struct Mover<'a> {
-    task: &'a Task<'a>,
+    task: &'a Task,
     admin: &'a mut Admin,
     throttle: &'a mut Throttle,
     queue: VecDeque<Move>,
@@ -49,7 +47,7 @@ pub(super) struct Mover<'a> {
 impl<'a> Mover<'a> {
     /// Also takes over the task's reassignments in progress, which an interrupted run has left.
     pub(super) fn new(
-        task: &'a Task<'a>,
+        task: &'a Task,
         admin: &'a mut Admin,
         throttle: &'a mut Throttle,
         snapshot: &Snapshot,
@@ -70,9 +68,10 @@ impl<'a> Mover<'a> {
     }
 
     /// Returns whether every move of the plan was made.
-    pub(super) fn run(mut self, out: &mut Output<'_>) -> Result<bool, CommandError> {
+    pub(super) fn run(mut self, observer: &mut Observer<'_>) -> Result<bool, AdminError> {
         let (mut pause, mut report_at, mut is_first) = (POLL_MIN, now(), true);
         while !(self.queue.is_empty() && self.active.is_empty()) {
+            observer(Event::Polling)?;
             let moving = requests::list(self.admin)?;
             let next = self.queue.iter().take(BATCH_MAX).map(|it| &it.partition);
             let topics = self.active.keys().chain(next).map(|it| it.topic.as_str()).collect();
@@ -87,14 +86,14 @@ impl<'a> Mover<'a> {
             }
             if now() >= report_at && !(self.queue.is_empty() && self.active.is_empty()) {
                 let other_moves = moving.keys().filter(|it| !self.active.contains_key(it)).count();
-                Progress { other_moves, ..self.measure(&metadata) }.print(out)?;
+                observer(Event::Progress(&Progress { other_moves, ..self.measure(&metadata) }))?;
                 report_at = now() + REPORT_INTERVAL;
             }
             let has_changed = before != (self.queue.len(), self.active.len());
             pause = if has_changed { POLL_MIN } else { (pause * 3 / 2).min(POLL_MAX) };
             sleep(pause);
         }
-        self.progress.print(out)?;
+        observer(Event::Progress(&self.progress))?;
         Ok(!self.is_outdated)
     }
 
@@ -103,7 +102,7 @@ impl<'a> Mover<'a> {
         &mut self,
         moving: &Reassignments,
         metadata: &ClusterMetadata,
-    ) -> Result<bool, CommandError> {
+    ) -> Result<bool, AdminError> {
         let mut is_clear = true;
         for (name, mut active) in std::mem::take(&mut self.active) {
             let replicas = snapshot::find(metadata, &name).map(|it| &it.replica_nodes);
@@ -131,7 +130,7 @@ impl<'a> Mover<'a> {
     /// The moves that can start now. All reassignments of the cluster count for the limit, but moves that copy nothing do not.
     fn take_next(&mut self, moving: &Reassignments, metadata: &ClusterMetadata) -> Vec<Move> {
         let copying = moving.values().filter(|it| !it.adding.is_empty()).count();
-        let mut free = usize::from(self.task.args.max_moves).saturating_sub(copying);
+        let mut free = usize::from(self.task.max_moves).saturating_sub(copying);
         let (mut next, mut waiting) = (Vec::new(), Vec::new());
         for planned in self.queue.drain(..self.queue.len().min(BATCH_MAX)) {
             let copies = usize::from(planned.added().next().is_some());
@@ -153,7 +152,7 @@ impl<'a> Mover<'a> {
     }
 
     fn start(&mut self, next: Vec<Move>, moving: &Reassignments) -> Result<(), RequestError> {
-        if !self.task.args.no_throttle {
+        if !self.task.no_throttle {
             let all = self.active.values().map(|active| &active.planned).chain(&next);
             let copying = all.filter(|it| it.added().next().is_some());
             let moves =
@@ -214,9 +213,7 @@ impl<'a> Mover<'a> {
                 .cluster
                 .with_broker(&node.address, |client| broker_dirs::describe(client, Some(&names)));
             for planned in arriving() {
-                let mut replicas =
-                    dirs.iter().flatten().filter_map(|it| it.replica(&planned.partition));
-                let copied = replicas.next().map_or(0, |replica| replica.bytes.min(planned.bytes));
+                let copied = dirs.as_ref().map_or(0, |dirs| planned.bytes_in(dirs));
                 progress.bytes_done = progress.bytes_done.saturating_add(copied);
             }
         }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
 
 use super::{Broker, Layout, Overrides, Refusal, Room, State};
 

@@ -2,50 +2,55 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::metadata::MetadataResponsePartition;
 use millrace_client::metadata::ClusterMetadata;
 use millrace_client::partition::NamedPartition;
+use millrace_protocol::messages::metadata::MetadataResponsePartition;
 
 use super::{PARTITIONS, TRANSACTIONS};
-use crate::commands::findings::{Report, Severity};
-use crate::commands::reassignment::requests::{self, THROTTLED_REPLICAS};
-use crate::commands::survey::{ConfigEntries, Survey, config_value};
-use crate::commands::transactions::hanging;
+use crate::configs::{ConfigEntries, config_value};
+use crate::findings::{Report, Severity, Subject};
+use crate::reassignment::requests::{self, THROTTLED_REPLICAS};
+use crate::survey::Survey;
+use crate::transactions::hanging;
 
-pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
+pub const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-pub(super) fn all(
+pub fn all(
     metadata: &ClusterMetadata,
 ) -> impl Iterator<Item = (&String, &MetadataResponsePartition)> {
     let topics = metadata.topics.iter();
     topics.flat_map(|(name, topic)| topic.partitions.iter().map(move |it| (name, it)))
 }
 
-pub(super) fn min_in_sync(entries: &ConfigEntries) -> usize {
+pub fn min_in_sync(entries: &ConfigEntries) -> usize {
     config_value(entries, MIN_IN_SYNC).and_then(|it| it.parse().ok()).unwrap_or(1)
 }
 
 /// The in-sync replicas that `acks=all` needs. Brokers never require more than a partition has.
-pub(super) fn required(partition: &MetadataResponsePartition, min_in_sync: usize) -> usize {
+pub fn required(partition: &MetadataResponsePartition, min_in_sync: usize) -> usize {
     min_in_sync.min(partition.replica_nodes.len()).max(1)
 }
 
-pub(super) fn show(topic: &str, partition: &MetadataResponsePartition) -> String {
+pub fn show(topic: &str, partition: &MetadataResponsePartition) -> String {
     let MetadataResponsePartition { partition_index, replica_nodes, isr_nodes, .. } = partition;
     format!("{topic}-{partition_index} (replicas {replica_nodes:?}, in sync {isr_nodes:?})")
 }
 
-/// Returns the topics with throttled replicas, if their settings can be read.
-pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Option<Vec<String>> {
-    let topics: Vec<_> = survey.metadata.topics.keys().cloned().collect();
+/// Checks all partitions, but reads only the settings of `topics`. Returns those with throttled replicas, unless that fails.
+pub fn check(
+    survey: &mut Survey<'_>,
+    topics: &[String],
+    report: &mut Report,
+) -> Option<Vec<String>> {
     let keys = [&THROTTLED_REPLICAS[..], &[MIN_IN_SYNC]].concat();
     let (mut minimums, mut throttled) = (BTreeMap::new(), Vec::new());
-    let read = survey.topic_configs(&topics, Some(&keys), &mut |topic, entries| {
+    let read = survey.topic_configs(topics, Some(&keys), &mut |topic, entries| {
         let is_set = |key: &&str| config_value(&entries, key).is_some_and(|it| !it.is_empty());
         throttled.extend(THROTTLED_REPLICAS.iter().any(is_set).then(|| topic.clone()));
         minimums.insert(topic, min_in_sync(&entries));
     });
-    let mut moves = None;
+    // A request that is certain to be denied would only fill the audit log.
+    let mut moves = (!survey.may_describe_cluster).then(BTreeMap::new);
     for (topic, partition) in all(&survey.metadata) {
         let in_sync = partition.isr_nodes.len();
         let (severity, message, remedy) = if partition.leader_id < 0 {
@@ -82,12 +87,15 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Option<Vec<
         } else {
             continue;
         };
-        report.add(severity, PARTITIONS, message).item(show(topic, partition)).remedy(remedy);
+        report
+            .add(severity, PARTITIONS, message)
+            .item_of(Subject::Topic(topic.clone()), show(topic, partition))
+            .remedy(remedy);
     }
     report.or_fail(PARTITIONS, read).map(|()| throttled)
 }
 
-pub(super) fn check_transactions(survey: &mut Survey<'_>, idle_ms: i64, report: &mut Report) {
+pub fn check_transactions(survey: &mut Survey<'_>, idle_ms: i64, report: &mut Report) {
     let (led, others): (Vec<_>, Vec<_>) =
         all(&survey.metadata).partition(|(_, it)| survey.is_reachable(it.leader_id));
     if !others.is_empty() {

@@ -1,70 +1,31 @@
 //! The client of the administrative commands. It asks brokers, or the controllers directly (KIP-919).
 
-use std::path::PathBuf;
-
-use clap::Args;
-use millrace::protocol::ErrorCode;
 use millrace_client::blocking_client::BlockingClient;
-use millrace_client::cluster::{Cluster, parse_bootstrap};
+use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
-use millrace_client::properties::{ClientProperties, SettingError};
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
 
-use super::connection::{ADMIN_CLIENT_ID, REQUEST_TIMEOUT, configure_cluster};
 use super::quorum::Locator;
 
-/// The flags of a command that also works with `--bootstrap-controller`.
-#[derive(Args)]
-pub(super) struct AdminArgs {
-    /// The brokers to ask first.
-    #[arg(long, value_name = "HOST:PORT,...", required_unless_present = "bootstrap_controller")]
-    pub bootstrap_server: Option<String>,
-    /// The controllers to ask first.
-    #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "bootstrap_server")]
-    pub bootstrap_controller: Option<String>,
-    /// A properties file with client settings.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub command_config: Option<PathBuf>,
-}
-
-impl AdminArgs {
-    pub(super) fn properties(&self) -> Result<ClientProperties, SettingError> {
-        ClientProperties::load(self.command_config.as_deref(), &[])
-    }
-
-    pub(super) fn admin(&self) -> Result<Admin, SettingError> {
-        self.admin_with(self.properties()?)
-    }
-
-    pub(super) fn admin_with(&self, properties: ClientProperties) -> Result<Admin, SettingError> {
-        let bootstrap = self.bootstrap_controller.as_ref().or(self.bootstrap_server.as_ref());
-        let bootstrap = bootstrap.map_or("", String::as_str);
-        Admin::new(bootstrap, self.bootstrap_controller.is_some(), properties)
-    }
-}
-
-pub(super) struct Admin {
+pub struct Admin {
     pub cluster: Cluster,
     pub locator: Locator,
+    /// Tells the user of a problem that does not end the task.
+    pub warn: Box<dyn Fn(&str) + Send + Sync>,
 }
 
 impl Admin {
-    /// Does not connect yet.
-    pub(super) fn new(
-        bootstrap: &str,
-        asks_controllers: bool,
-        properties: ClientProperties,
-    ) -> Result<Self, SettingError> {
-        Ok(Self {
-            cluster: configure_cluster(bootstrap, ADMIN_CLIENT_ID, REQUEST_TIMEOUT, properties)?,
-            locator: Locator::new(parse_bootstrap(bootstrap)?, asks_controllers),
-        })
+    /// A client that asks the broker at `address` first, and discards warnings.
+    pub fn through(cluster: Cluster, address: &str) -> Self {
+        let locator = Locator::new(vec![address.to_owned()], false);
+        Self { cluster, locator, warn: Box::new(|_| {}) }
     }
 
     /// Sends requests to any broker, which forwards changes, or to the active controller. They are repeated while there is no such node.
     /// Other errors are final.
-    pub(super) fn ask<T>(
+    pub fn ask<T>(
         &mut self,
         mut request: impl FnMut(&mut BlockingClient) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
@@ -79,7 +40,7 @@ impl Admin {
     }
 
     /// Like [`Self::ask`], for the broker or controller with this id. An unknown id is an error at once.
-    pub(super) fn ask_node<T>(
+    pub fn ask_node<T>(
         &mut self,
         id: NodeId,
         mut request: impl FnMut(&mut BlockingClient) -> Result<T, RequestError>,

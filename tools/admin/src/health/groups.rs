@@ -2,29 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace::protocol::ApiKey;
-use millrace::protocol::messages::list_groups::ListGroupsResponseGroup;
-use millrace::protocol::messages::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
-};
 use millrace_client::admin::OffsetSpec;
 use millrace_client::blocking_client::BlockingClient;
+use millrace_client::consumer_protocol::PROTOCOL_TYPE;
 use millrace_client::offsets::Offsets;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ApiKey;
+use millrace_protocol::messages::list_groups::ListGroupsResponseGroup;
+use millrace_protocol::messages::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponseGroup,
+};
 
 use super::GROUPS;
-use crate::commands::fan_out::require_version;
-use crate::commands::findings::{Report, Severity};
-use crate::commands::groups::is_consumer_group;
-use crate::commands::survey::{NAMES_PER_REQUEST_MAX, Survey};
+use crate::fan_out::require_version;
+use crate::findings::{Report, Severity, Subject};
+use crate::survey::{NAMES_PER_REQUEST_MAX, Survey};
 
+/// By default, a group with more unread records is a finding.
+pub const LAG_MAX: u64 = 100_000;
+const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The first version with a list of groups.
 const OFFSET_FETCH_VERSION: i16 = 8;
 
-pub(super) fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) {
+pub fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) {
     let of_offsets = survey.metadata.topics.get(CONSUMER_OFFSETS);
     if of_offsets.iter().flat_map(|it| &it.partitions).any(|it| it.leader_id < 0) {
         report.fail(
@@ -57,15 +59,24 @@ pub(super) fn check(survey: &mut Survey<'_>, lag_max: u64, report: &mut Report) 
     let empty = listed.values().flatten().filter(|it| it.group_state == "Empty");
     let empty: BTreeSet<_> = empty.map(|it| it.group_id.as_str()).collect();
     for (lag, group) in lagging {
-        let members = if empty.contains(group) { ", no members" } else { "" };
-        report
-            .add(Severity::Warning, GROUPS, format!("groups lag by more than {lag_max} records"))
-            .item(format!("{group} (lag {lag}{members})"))
-            .remedy(
-                "start or add consumers; `millrace-tools consumer-groups --describe --group GROUP`, `share-groups` or \
-                 `streams-groups` shows the partitions, and --delete removes a group that is no longer used",
-            );
+        add_lagging(group, lag, empty.contains(group), lag_max, report);
     }
+}
+
+pub fn add_lagging(group: &str, lag: u64, is_empty: bool, lag_max: u64, report: &mut Report) {
+    let members = if is_empty { ", no members" } else { "" };
+    report
+        .add(Severity::Warning, GROUPS, format!("groups lag by more than {lag_max} records"))
+        .item_of(Subject::Group(group.to_owned()), format!("{group} (lag {lag}{members})"))
+        .remedy(
+            "start or add consumers; `millrace-tools consumer-groups --describe --group GROUP`, `share-groups` or \
+             `streams-groups` shows the partitions, and --delete removes a group that is no longer used",
+        );
+}
+
+/// A group that has only committed offsets has no protocol type.
+pub fn is_consumer_group(group: &ListGroupsResponseGroup) -> bool {
+    group.protocol_type.is_empty() || group.protocol_type == PROTOCOL_TYPE
 }
 
 /// The unfinished records of each share group. Coordinators count them, because records are finished in any order.

@@ -8,10 +8,11 @@ mod tests;
 use std::collections::BTreeMap;
 
 use millrace_client::partition::NamedPartition;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
 
 use self::placement::Placement;
-use super::{Overrides, show_bytes};
+use crate::broker_dirs::BrokerDir;
+use crate::text::show_bytes;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
@@ -67,6 +68,13 @@ pub struct Layout {
     pub partitions: Vec<Partition>,
 }
 
+/// Switches off the checks of a plan.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Overrides {
+    pub allow_single_rack: bool,
+    pub allow_full_disk: bool,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Goal {
     pub replication_factor: Option<usize>,
@@ -87,6 +95,12 @@ pub struct Move {
 impl Move {
     pub fn added(&self) -> impl Iterator<Item = NodeId> {
         self.to.iter().copied().filter(|id| !self.from.contains(id))
+    }
+
+    /// What the broker with these directories has copied so far.
+    pub fn bytes_in(&self, dirs: &[BrokerDir]) -> u64 {
+        let replica = dirs.iter().find_map(|it| it.replica(&self.partition));
+        replica.map_or(0, |it| it.bytes.min(self.bytes))
     }
 
     pub fn bytes_to_copy(&self) -> u64 {

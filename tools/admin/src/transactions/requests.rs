@@ -2,34 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::messages::describe_producers::{
-    DescribeProducersRequest, DescribeProducersRequestTopic,
-    DescribeProducersResponseActiveProducer,
-};
-use millrace::protocol::messages::describe_transactions::{
-    DescribeTransactionsRequest, DescribeTransactionsResponseTransaction,
-};
-use millrace::protocol::messages::list_transactions::{
-    ListTransactionsRequest, ListTransactionsResponseTransaction,
-};
-use millrace::protocol::messages::write_txn_markers::{
-    WriteTxnMarkersRequest, WriteTxnMarkersRequestMarker, WriteTxnMarkersRequestTopic,
-};
-use millrace::protocol::{ApiKey, ErrorCode};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::messages::describe_producers::{
+    DescribeProducersRequest, DescribeProducersRequestTopic,
+    DescribeProducersResponseActiveProducer,
+};
+use millrace_protocol::messages::describe_transactions::{
+    DescribeTransactionsRequest, DescribeTransactionsResponseTransaction,
+};
+use millrace_protocol::messages::list_transactions::{
+    ListTransactionsRequest, ListTransactionsResponseTransaction,
+};
+use millrace_protocol::messages::write_txn_markers::{
+    WriteTxnMarkersRequest, WriteTxnMarkersRequestMarker, WriteTxnMarkersRequestTopic,
+};
+use millrace_protocol::{ApiKey, ErrorCode};
 
-use crate::commands::fan_out::{Outcomes, ask_each_broker, ask_leaders, require_version};
+use crate::fan_out::{Outcomes, ask_each_broker, ask_leaders, require_version};
 
-pub(in crate::commands) type Producer = DescribeProducersResponseActiveProducer;
-pub(super) type Transaction = DescribeTransactionsResponseTransaction;
-pub(super) type Listing = ListTransactionsResponseTransaction;
+pub type Producer = DescribeProducersResponseActiveProducer;
+pub type Transaction = DescribeTransactionsResponseTransaction;
+pub type Listing = ListTransactionsResponseTransaction;
 
 /// The transactional ids that match, by coordinator.
-pub(super) fn list(
+pub fn list(
     cluster: &mut Cluster,
     request: &ListTransactionsRequest,
 ) -> Result<BTreeMap<NodeId, Vec<Listing>>, RequestError> {
@@ -60,10 +60,7 @@ fn ask_coordinator<T>(
 }
 
 /// The state of a transactional id, and its coordinator.
-pub(super) fn describe(
-    cluster: &mut Cluster,
-    id: &str,
-) -> Result<(NodeId, Transaction), RequestError> {
+pub fn describe(cluster: &mut Cluster, id: &str) -> Result<(NodeId, Transaction), RequestError> {
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
     let what = format!("describing transactional id `{id}`");
     ask_coordinator(cluster, id, |client| {
@@ -74,7 +71,7 @@ pub(super) fn describe(
     })
 }
 
-pub(super) fn partitions_of(transaction: &Transaction) -> Vec<NamedPartition> {
+pub fn partitions_of(transaction: &Transaction) -> Vec<NamedPartition> {
     let mut partitions = Vec::new();
     for topic in &transaction.topics {
         partitions.extend(topic.partitions.iter().map(|it| NamedPartition::new(&topic.topic, *it)));
@@ -84,7 +81,7 @@ pub(super) fn partitions_of(transaction: &Transaction) -> Vec<NamedPartition> {
 }
 
 /// Fences the producer. Its coordinator aborts the transaction, and refuses the request until that is complete.
-pub(super) fn terminate(cluster: &mut Cluster, id: &str) -> Result<(), RequestError> {
+pub fn terminate(cluster: &mut Cluster, id: &str) -> Result<(), RequestError> {
     let timeout = cluster.settings().connection().timeout;
     let fence = |client: &mut BlockingClient| match client.init_transactions(id, timeout) {
         Err(error) if error.code() == Some(ErrorCode::ConcurrentTransactions) => {
@@ -97,7 +94,7 @@ pub(super) fn terminate(cluster: &mut Cluster, id: &str) -> Result<(), RequestEr
 }
 
 /// The producers of partitions, as their leaders or `broker` know them.
-pub(super) fn producers(
+pub fn producers(
     cluster: &mut Cluster,
     partitions: &[NamedPartition],
     broker: Option<NodeId>,
@@ -128,7 +125,7 @@ pub(super) fn producers(
 }
 
 /// Writes an abort marker to one partition, without the coordinator.
-pub(super) fn abort(
+pub fn abort(
     cluster: &mut Cluster,
     partition: &NamedPartition,
     marker: WriteTxnMarkersRequestMarker,

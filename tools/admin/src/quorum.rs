@@ -1,32 +1,49 @@
 //! Finds the leader of the quorum, and what it knows about the replicas of its log.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use millrace::config::listeners::Endpoint;
-use millrace::protocol::messages::describe_quorum::{
-    DescribeQuorumRequestPartition, DescribeQuorumRequestTopic, DescribeQuorumResponseListener,
-    DescribeQuorumResponsePartition, DescribeQuorumResponseReplica,
-};
-use millrace::protocol::messages::{DescribeClusterRequest, DescribeQuorumRequest};
-use millrace::protocol::{ApiKey, ErrorCode};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::error_code::is_retriable;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::log::file_names::METADATA_TOPIC;
-use millrace_engine::record::control::VoterEndpoint;
-use millrace_engine::types::NodeId;
-use millrace_tools::hand_over::Product;
+use millrace_formats::record::control::VoterEndpoint;
+use millrace_formats::types::NodeId;
+use millrace_protocol::messages::describe_quorum::{
+    DescribeQuorumRequestPartition, DescribeQuorumRequestTopic, DescribeQuorumResponseListener,
+    DescribeQuorumResponsePartition, DescribeQuorumResponseReplica,
+};
+use millrace_protocol::messages::{DescribeClusterRequest, DescribeQuorumRequest};
+use millrace_protocol::{ApiKey, ErrorCode};
 
+const METADATA_TOPIC: &str = "__cluster_metadata";
 /// A replica is in sync if it has had the whole log within this time.
 const LAG_MS_MAX: i64 = 5_000;
 /// The number of addresses that are tried.
 const ADDRESSES_MAX: usize = 100;
 
-pub(super) type Replica = DescribeQuorumResponseReplica;
+pub type Replica = DescribeQuorumResponseReplica;
+
+/// The program that a controller runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Product {
+    /// Apache Kafka.
+    Kafka,
+    /// millrace.
+    Millrace,
+}
+
+impl fmt::Display for Product {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Kafka => "Apache Kafka",
+            Self::Millrace => "millrace",
+        })
+    }
+}
 
 /// The quorum as its leader describes it.
-pub(super) struct Quorum {
+pub struct Quorum {
     /// The address of the leader, or of a broker that forwards to it.
     pub address: String,
     pub product: Product,
@@ -49,27 +66,27 @@ impl Quorum {
 }
 
 /// The response to DescribeCluster.
-pub(super) struct ClusterNodes {
+pub struct ClusterNodes {
     pub id: String,
     pub controller_id: NodeId,
     /// The addresses of the registered nodes, on the listener that was asked.
     pub addresses: BTreeMap<NodeId, String>,
 }
 
-pub(super) fn show_address(host: &str, port: u16) -> String {
-    Endpoint { host: host.to_owned(), port }.to_string()
+pub fn show_address(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-pub(super) fn show_endpoint(endpoint: &VoterEndpoint) -> String {
+pub fn show_endpoint(endpoint: &VoterEndpoint) -> String {
     format!("{}://{}", endpoint.name, show_address(&endpoint.host, endpoint.port))
 }
 
-pub(super) fn product(client: &mut BlockingClient) -> Result<Product, RequestError> {
+pub fn product(client: &mut BlockingClient) -> Result<Product, RequestError> {
     let is_ours = client.api_versions()?.contains_key(&ApiKey::MillraceQuorum.code());
     Ok(if is_ours { Product::Millrace } else { Product::Kafka })
 }
 
-pub(super) fn describe_cluster(
+pub fn describe_cluster(
     client: &mut BlockingClient,
     is_controller: bool,
 ) -> Result<ClusterNodes, RequestError> {
@@ -116,7 +133,7 @@ fn describe_quorum(
 }
 
 /// Remembers where the leader may be.
-pub(super) struct Locator {
+pub struct Locator {
     /// The last leader is first.
     addresses: Vec<String>,
     asks_controllers: bool,

@@ -2,28 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::ListTransactionsRequest;
 use millrace_client::clock::unix_ms;
 use millrace_client::cluster::Cluster;
 use millrace_client::metadata::TopicSelection;
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::ListTransactionsRequest;
 
 use super::requests::{self, Producer};
-use crate::commands::fan_out::find_leaders;
+use crate::fan_out::find_leaders;
+
+const TRANSACTION_STATE: &str = "__transaction_state";
 
 #[derive(PartialEq)]
-pub(in crate::commands) struct HangingTransaction {
+pub struct HangingTransaction {
     pub partition: NamedPartition,
     pub producer: Producer,
 }
 
 /// Searches partitions on their leaders, or on `broker`, beginning with the last metadata. A transaction counts only if its last record is
 /// older than `idle_ms`.
-pub(in crate::commands) fn find(
+pub fn find(
     cluster: &mut Cluster,
     partitions: &[NamedPartition],
     broker: Option<NodeId>,

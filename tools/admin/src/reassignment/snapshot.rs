@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace::protocol::messages::DescribeClusterRequest;
-use millrace::protocol::messages::metadata::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponsePartition,
-};
-use millrace::protocol::{ApiKey, ErrorCode};
 use millrace_client::metadata::{ClusterMetadata, TopicSelection};
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::messages::DescribeClusterRequest;
+use millrace_protocol::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponsePartition,
+};
+use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::planner::{self, Room, State};
 use super::requests::{self, Reassignments, ask};
-use crate::commands::admin::Admin;
-use crate::commands::broker_dirs::{self, BrokerDir};
-use crate::commands::error::{CommandError, invalid};
+use crate::admin::Admin;
+use crate::broker_dirs::{self, BrokerDir};
+use crate::error::AdminError;
 
 /// A twentieth of each disk stays free for new records, but no more than this.
 const RESERVE_BYTES_MAX: u64 = 10 << 30;
@@ -25,6 +25,7 @@ const RESERVE_BYTES_MAX: u64 = 10 << 30;
 #[derive(Clone, Copy, Debug)]
 pub enum Permission {
     Alter = 7,
+    Describe = 8,
     DescribeConfigs = 10,
     AlterConfigs = 11,
 }
@@ -35,13 +36,16 @@ impl Permission {
         granted == i32::MIN || granted & (1 << self as i32) != 0
     }
 
-    fn require(self, granted: i32, resource: &str, purpose: &str) -> Result<(), CommandError> {
+    fn require(self, granted: i32, resource: &str, purpose: &str) -> Result<(), AdminError> {
         if self.is_in(granted) {
             return Ok(());
         }
-        invalid(format!(
-            "{purpose} needs the permission {self:?} on {resource}: grant it with `acls --add`"
-        ))
+        Err(self.missing(resource, purpose))
+    }
+
+    fn missing(self, resource: &str, purpose: &str) -> AdminError {
+        let permission = format!("{self:?}");
+        AdminError::Forbidden { purpose: purpose.into(), permission, resource: resource.into() }
     }
 }
 
@@ -140,7 +144,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    pub fn read(admin: &mut Admin, topics: Option<&BTreeSet<&str>>) -> Result<Self, CommandError> {
+    pub fn read(admin: &mut Admin, topics: Option<&BTreeSet<&str>>) -> Result<Self, AdminError> {
         // The metadata must not show the extra replicas of a reassignment that neither list has.
         let mut moving = requests::list(admin).or_else(explain_refusal)?;
         let metadata = metadata(admin, topics)?;
@@ -239,7 +243,7 @@ impl Snapshot {
         layout
     }
 
-    pub fn require(&self, permission: Permission, purpose: &str) -> Result<(), CommandError> {
+    pub fn require(&self, permission: Permission, purpose: &str) -> Result<(), AdminError> {
         permission.require(self.cluster_permissions, "the cluster", purpose)
     }
 
@@ -248,7 +252,7 @@ impl Snapshot {
         topic: &str,
         permission: Permission,
         purpose: &str,
-    ) -> Result<(), CommandError> {
+    ) -> Result<(), AdminError> {
         let Some(found) = self.metadata.topics.get(topic) else { return Ok(()) };
         permission.require(found.topic_authorized_operations, &format!("topic `{topic}`"), purpose)
     }
@@ -259,11 +263,9 @@ pub fn is_stopped(error: &RequestError) -> bool {
     error.code() == Some(ErrorCode::BrokerNotAvailable)
 }
 
-fn explain_refusal<T>(error: RequestError) -> Result<T, CommandError> {
+fn explain_refusal<T>(error: RequestError) -> Result<T, AdminError> {
     if error.code() != Some(ErrorCode::ClusterAuthorizationFailed) {
         return Err(error.into());
     }
-    invalid(
-        "planning moves needs the permission Describe on the cluster: grant it with `acls --add`",
-    )
+    Err(Permission::Describe.missing("the cluster", "planning moves"))
 }

@@ -2,25 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use millrace::protocol::{ApiKey, ErrorCode};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::error_code::{UNKNOWN_TOPIC_OR_PARTITION, is_retriable};
 use millrace_client::metadata::{ClusterMetadata, TopicSelection};
 use millrace_client::partition::NamedPartition;
 use millrace_client::request_error::RequestError;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::{ApiKey, ErrorCode};
 
 /// A broker handles a request at once, so a large one would delay its clients.
 const PARTITIONS_PER_REQUEST_MAX: usize = 2_000;
 
 /// A result for each partition.
-pub(super) type Outcomes<T> = BTreeMap<NamedPartition, Result<T, RequestError>>;
+pub type Outcomes<T> = BTreeMap<NamedPartition, Result<T, RequestError>>;
 type PartitionRequest<'a, T> =
     dyn FnMut(&mut BlockingClient, &[NamedPartition]) -> Result<Outcomes<T>, RequestError> + 'a;
 
 /// The responses of all running brokers, by their ids. After an error that may pass, all are asked again.
-pub(super) fn ask_each_broker<T>(
+pub fn ask_each_broker<T>(
     cluster: &mut Cluster,
     request: impl Fn(&mut BlockingClient) -> Result<T, RequestError>,
 ) -> Result<BTreeMap<NodeId, T>, RequestError> {
@@ -32,7 +32,7 @@ pub(super) fn ask_each_broker<T>(
 }
 
 /// Gets the metadata with which [`ask_leaders`] begins.
-pub(super) fn find_leaders(
+pub fn find_leaders(
     cluster: &mut Cluster,
     partitions: &[NamedPartition],
 ) -> Result<(), RequestError> {
@@ -48,7 +48,7 @@ fn refresh(cluster: &mut Cluster, partitions: &[NamedPartition]) -> Result<(), R
 
 /// Asks the leader of each partition, or `broker`, beginning with the last metadata. Partitions whose errors may pass are repeated until
 /// the timeout. A partition or a broker that the metadata lacks fails at once.
-pub(super) fn ask_leaders<T>(
+pub fn ask_leaders<T>(
     cluster: &mut Cluster,
     partitions: &[NamedPartition],
     broker: Option<NodeId>,
@@ -112,7 +112,7 @@ fn address_for(
     }
 }
 
-pub(super) fn unknown_broker(id: NodeId) -> RequestError {
+pub fn unknown_broker(id: NodeId) -> RequestError {
     RequestError::ErrorResponse {
         what: format!("finding broker {id}"),
         code: ErrorCode::BrokerNotAvailable.code(),
@@ -155,7 +155,7 @@ fn copy(error: &RequestError) -> RequestError {
 }
 
 /// The newest version of an API that both sides know. It must be at least `needed`, because older ones would drop `option`.
-pub(super) fn require_version(
+pub fn require_version(
     client: &mut BlockingClient,
     api: ApiKey,
     needed: i16,
@@ -172,6 +172,6 @@ pub(super) fn require_version(
 }
 
 /// How long a broker may wait. It is less than the timeout of the client, so that the broker can say why it has given up.
-pub(super) fn broker_timeout_ms(cluster: &Cluster) -> i32 {
+pub fn broker_timeout_ms(cluster: &Cluster) -> i32 {
     (cluster.settings().connection().timeout.as_millis() / 2).try_into().unwrap_or(i32::MAX)
 }

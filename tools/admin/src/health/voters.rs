@@ -1,19 +1,19 @@
 //! The quorum of the controllers.
 
-use millrace::protocol::ErrorCode;
 use millrace_client::request_error::RequestError;
+use millrace_protocol::ErrorCode;
 
 use super::QUORUM;
-use crate::commands::findings::{Report, Severity};
-use crate::commands::quorum::{Quorum, Replica};
+use crate::findings::{Report, Severity};
+use crate::quorum::{Quorum, Replica};
 
 /// Kafka's leader does not fetch, and its oldest versions give it no times.
-pub(super) fn is_in_sync(quorum: &Quorum, voter: &Replica) -> bool {
+pub fn is_in_sync(quorum: &Quorum, voter: &Replica) -> bool {
     voter.replica_id == quorum.log.leader_id || quorum.is_in_sync(voter)
 }
 
 /// Returns the quorum if it has a leader.
-pub(super) fn found(result: Result<Quorum, RequestError>, report: &mut Report) -> Option<Quorum> {
+pub fn found(result: Result<Quorum, RequestError>, report: &mut Report) -> Option<Quorum> {
     match result {
         Ok(quorum) => return Some(quorum),
         Err(RequestError::Unsupported { .. }) => {
@@ -35,7 +35,7 @@ pub(super) fn found(result: Result<Quorum, RequestError>, report: &mut Report) -
     None
 }
 
-pub(super) fn check(result: Result<Quorum, RequestError>, report: &mut Report) {
+pub fn check(result: Result<Quorum, RequestError>, report: &mut Report) {
     let Some(quorum) = found(result, report) else { return };
     for voter in quorum.log.current_voters.iter().filter(|it| !is_in_sync(&quorum, it)) {
         report

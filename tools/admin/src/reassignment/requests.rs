@@ -2,30 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace::protocol::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequestPartition, AlterPartitionReassignmentsRequestTopic,
-};
-use millrace::protocol::messages::describe_configs::{
-    DescribeConfigsRequestResource, DescribeConfigsResponseConfig,
-};
-use millrace::protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersRequestTopic};
-use millrace::protocol::messages::incremental_alter_configs::{
-    IncrementalAlterConfigsRequestConfig, IncrementalAlterConfigsRequestResource,
-};
-use millrace::protocol::messages::{
-    AlterPartitionReassignmentsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-    ListPartitionReassignmentsRequest,
-};
-use millrace::protocol::{ApiKey, ErrorCode};
 use millrace_client::admin::CONTROLLER_TIMEOUT_MS;
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequestPartition, AlterPartitionReassignmentsRequestTopic,
+};
+use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersRequestTopic};
+use millrace_protocol::messages::{
+    AlterPartitionReassignmentsRequest, IncrementalAlterConfigsRequest,
+    ListPartitionReassignmentsRequest,
+};
+use millrace_protocol::{ApiKey, ErrorCode};
 
-use crate::commands::admin::Admin;
-use crate::commands::fan_out::Outcomes;
+use crate::admin::Admin;
+use crate::configs::{self, ConfigEntries, ConfigKind};
+use crate::fan_out::Outcomes;
 
 /// The settings of brokers that limit replication, for leaders and for followers.
 pub const RATES: [&str; 2] =
@@ -170,18 +164,16 @@ pub fn cancel<'a>(
 }
 
 /// The kinds of election, with the numbers of the protocol.
-#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum ElectionType {
-    /// The first replica leads, if it is in sync.
+#[derive(Clone, Copy)]
+pub enum Election {
     Preferred = 0,
-    /// A partition without a leader gets the running replica with the most recent log. Records that it lacks are lost.
     Unclean = 1,
 }
 
 /// Without `names`, the controller selects the partitions that need the election.
 pub fn elect(
     admin: &mut Admin,
-    kind: ElectionType,
+    kind: Election,
     names: Option<&[NamedPartition]>,
 ) -> Result<Outcomes<()>, RequestError> {
     let batches = names.map_or(vec![None], |all| all.chunks(BATCH_MAX).map(Some).collect());
@@ -210,7 +202,7 @@ pub fn elect(
 
 /// Returns how many partitions have a new leader. The others have their preferred leader already, or it is not in sync.
 pub fn elect_preferred(admin: &mut Admin, names: &[NamedPartition]) -> Result<usize, RequestError> {
-    Ok(elect(admin, ElectionType::Preferred, Some(names))?.values().flatten().count())
+    Ok(elect(admin, Election::Preferred, Some(names))?.values().flatten().count())
 }
 
 /// New values of settings. `None` deletes one.
@@ -218,21 +210,11 @@ pub type Changes = Vec<(&'static str, Option<String>)>;
 
 fn alter_configs(
     client: &mut BlockingClient,
-    kind: ResourceKind,
+    kind: ConfigKind,
     changes: &[(String, Changes)],
 ) -> Result<(), RequestError> {
-    let resources = changes.iter().map(|(name, changes)| {
-        let configs = changes.iter().map(|(name, value)| IncrementalAlterConfigsRequestConfig {
-            name: (*name).into(),
-            config_operation: i8::from(value.is_none()),
-            value: value.as_ref().map(Into::into),
-        });
-        IncrementalAlterConfigsRequestResource {
-            resource_type: kind.0,
-            resource_name: name.into(),
-            configs: configs.collect(),
-        }
-    });
+    let resources =
+        changes.iter().map(|(name, changes)| configs::changed_resource(kind, name, changes));
     let request =
         IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
     let responses = client.request(&request)?.responses;
@@ -242,48 +224,33 @@ fn alter_configs(
     })
 }
 
-/// A topic that was deleted has no throttle to read or to change.
+/// A topic that was deleted has no throttle to change.
 fn is_deleted(error_code: i16) -> bool {
     error_code == ErrorCode::UnknownTopicOrPartition.code()
 }
 
 pub fn change_topics(admin: &mut Admin, changes: &[(String, Changes)]) -> Result<(), RequestError> {
-    changes.chunks(BATCH_MAX).try_for_each(|batch| {
-        ask(admin, |client| alter_configs(client, ResourceKind::TOPIC, batch))
-    })
+    changes
+        .chunks(BATCH_MAX)
+        .try_for_each(|batch| ask(admin, |client| alter_configs(client, ConfigKind::Topic, batch)))
 }
 
 pub fn change_broker(admin: &mut Admin, id: NodeId, changes: Changes) -> Result<(), RequestError> {
     let changes = [(id.to_string(), changes)];
-    let request =
-        |client: &mut BlockingClient| alter_configs(client, ResourceKind::BROKER, &changes);
+    let request = |client: &mut BlockingClient| alter_configs(client, ConfigKind::Broker, &changes);
     if admin.locator.asks_controllers() { admin.ask(request) } else { admin.ask_node(id, request) }
 }
 
 /// The settings `keys` of each resource, with their synonyms.
 pub fn describe_configs(
     client: &mut BlockingClient,
-    kind: ResourceKind,
+    kind: ConfigKind,
     names: &[String],
     keys: &[&str],
-) -> Result<BTreeMap<String, Vec<DescribeConfigsResponseConfig>>, RequestError> {
+) -> Result<BTreeMap<String, ConfigEntries>, RequestError> {
     let mut found = BTreeMap::new();
     for batch in names.chunks(BATCH_MAX) {
-        let resources = batch.iter().map(|name| DescribeConfigsRequestResource {
-            resource_type: kind.0,
-            resource_name: name.into(),
-            configuration_keys: Some(keys.iter().map(|key| (*key).into()).collect()),
-        });
-        let response = client.request(&DescribeConfigsRequest {
-            resources: resources.collect(),
-            include_synonyms: true,
-            include_documentation: false,
-        })?;
-        for result in response.results.into_iter().filter(|it| !is_deleted(it.error_code)) {
-            let what = format!("reading the configuration of `{}`", result.resource_name);
-            check_error_code(&what, result.error_code, result.error_message.as_ref())?;
-            found.insert(result.resource_name.into(), result.configs);
-        }
+        found.extend(configs::describe(client, kind, batch, Some(keys), true)?);
     }
     Ok(found)
 }

@@ -5,25 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace::protocol::messages::describe_configs::DescribeConfigsResponseConfig;
 use millrace_client::request_error::RequestError;
-use millrace_engine::metadata::configs::ResourceKind;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
+use millrace_protocol::messages::describe_configs::DescribeConfigsResponseConfig;
 
-use crate::commands::admin::Admin;
-use crate::commands::error::print_warning;
-use crate::commands::reassignment::requests::{
-    self, Changes, RATES, Reassignments, THROTTLED_REPLICAS,
-};
-use crate::commands::reassignment::show_bytes;
-use crate::commands::reassignment::snapshot::is_stopped;
+use crate::admin::Admin;
+use crate::configs::{ConfigKind, OF_ALL_BROKERS, OF_BROKER};
+use crate::reassignment::requests::{self, Changes, RATES, Reassignments, THROTTLED_REPLICAS};
+use crate::reassignment::snapshot::is_stopped;
+use crate::text::show_bytes;
 
-pub(super) const DEFAULT_RATE: u64 = 50 << 20;
+pub const RATE_MIN: u64 = 1024;
+pub const DEFAULT_RATE: u64 = 50 << 20;
 const BEGIN: &str = "2147483647:0";
 const END: &str = "2147483647:1";
-/// The sources of dynamic settings in DescribeConfigs.
-const OF_BROKER: i8 = 2;
-const OF_ALL_BROKERS: i8 = 3;
 
 /// A list of throttled replicas.
 #[derive(Default)]
@@ -95,7 +90,7 @@ impl Throttle {
                 Some(entry) if entry.config_source == OF_BROKER && !is_our_rate(entry) => {
                     let rate = entry.value.as_ref().and_then(|value| value.parse().ok());
                     let rate = rate.map_or(String::new(), |it| format!(" of {}/s", show_bytes(it)));
-                    print_warning(&format!(
+                    (admin.warn)(&format!(
                         "broker {id} keeps its own {key}{rate}: change it with `configs --alter`"
                     ));
                 }
@@ -117,7 +112,7 @@ impl Throttle {
     ) -> Result<bool, RequestError> {
         let names: Vec<_> = names.into_iter().collect();
         let configs = requests::ask(admin, |client| {
-            requests::describe_configs(client, ResourceKind::TOPIC, &names, &THROTTLED_REPLICAS)
+            requests::describe_configs(client, ConfigKind::Topic, &names, &THROTTLED_REPLICAS)
         })?;
         let mut in_use = requests::throttled_replicas(moving);
         let (mut changes, mut throttled) = (Vec::new(), BTreeSet::new());
@@ -166,13 +161,18 @@ impl Throttle {
         for id in brokers {
             let written = self.rates.remove(&id).unwrap_or_default();
             if !unless_stopped(free_broker(admin, id, &written))? {
-                print_warning(&format!(
+                (admin.warn)(&format!(
                     "broker {id} is not running, and may keep throttled rates: `rebalance --cancel` removes them when it is back"
                 ));
             }
         }
         Ok(())
     }
+}
+
+/// The rate that any task has set for a broker, and has not removed yet.
+pub fn rate_of_tasks(admin: &mut Admin, id: NodeId) -> Result<Option<u64>, RequestError> {
+    Ok(rates_of(admin, id)?.into_iter().find(is_our_rate).and_then(|it| it.value?.parse().ok()))
 }
 
 fn free_broker(admin: &mut Admin, id: NodeId, written: &[&str]) -> Result<(), RequestError> {
@@ -197,7 +197,7 @@ fn rates_of(
     id: NodeId,
 ) -> Result<Vec<DescribeConfigsResponseConfig>, RequestError> {
     let found = admin.ask_node(id, |client| {
-        requests::describe_configs(client, ResourceKind::BROKER, &[id.to_string()], &RATES)
+        requests::describe_configs(client, ConfigKind::Broker, &[id.to_string()], &RATES)
     })?;
     Ok(found.into_values().flatten().collect())
 }

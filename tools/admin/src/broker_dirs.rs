@@ -1,15 +1,15 @@
 //! The log directories of a broker, with their replicas and their free space.
 
-use millrace::protocol::ErrorCode;
-use millrace::protocol::messages::describe_log_dirs::{
-    DescribeLogDirsRequest, DescribeLogDirsRequestTopic, DescribeLogDirsResponseDir,
-};
 use millrace_client::blocking_client::BlockingClient;
 use millrace_client::partition::{NamedPartition, by_topic};
 use millrace_client::request_error::{RequestError, check_error_code};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_log_dirs::{
+    DescribeLogDirsRequest, DescribeLogDirsRequestTopic, DescribeLogDirsResponseDir,
+};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct BrokerDir {
+pub struct BrokerDir {
     pub path: String,
     /// Why the directory is offline, or 0.
     pub error_code: i16,
@@ -23,7 +23,7 @@ pub(super) struct BrokerDir {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct StoredReplica {
+pub struct StoredReplica {
     pub partition: NamedPartition,
     pub bytes: u64,
     pub offset_lag: i64,
@@ -32,7 +32,7 @@ pub(super) struct StoredReplica {
 }
 
 impl BrokerDir {
-    pub(super) fn replica(&self, partition: &NamedPartition) -> Option<&StoredReplica> {
+    pub fn replica(&self, partition: &NamedPartition) -> Option<&StoredReplica> {
         let position = self.replicas.binary_search_by(|it| it.partition.cmp(partition));
         self.replicas.get(position.ok()?)
     }
@@ -62,7 +62,7 @@ impl From<DescribeLogDirsResponseDir> for BrokerDir {
 }
 
 /// The directories of one broker, sorted by path. They list the replicas of `partitions`, or all replicas for `None`.
-pub(super) fn describe(
+pub fn describe(
     client: &mut BlockingClient,
     partitions: Option<&[NamedPartition]>,
 ) -> Result<Vec<BrokerDir>, RequestError> {

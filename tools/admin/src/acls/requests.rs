@@ -1,28 +1,27 @@
 //! The requests that read and change ACLs. A change reports what was done next to its error, because brokers treat each ACL alone.
 
-use millrace::protocol::messages::create_acls::{CreateAclsRequest, CreateAclsRequestCreation};
-use millrace::protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 use millrace_client::request_error::{RequestError, check_error_code};
-use millrace_engine::metadata::acl;
+use millrace_protocol::messages::create_acls::{CreateAclsRequest, CreateAclsRequestCreation};
+use millrace_protocol::messages::{DeleteAclsRequest, DescribeAclsRequest};
 
-use super::binding::{Acls, Entry, Pattern, bindings};
-use crate::commands::admin::Admin;
+use super::{ANY, Acls, Entry, Pattern, bindings};
+use crate::admin::Admin;
 
 /// `None` matches everything.
 fn filter(pattern: Option<&Pattern>, entry: Option<&Entry>) -> DescribeAclsRequest {
     DescribeAclsRequest {
-        resource_type_filter: pattern.map_or(acl::ANY, |it| it.resource_type),
+        resource_type_filter: pattern.map_or(ANY, |it| it.resource_type),
         resource_name_filter: pattern.map(|it| (&it.name).into()),
-        pattern_type_filter: pattern.map_or(acl::ANY, |it| it.pattern_type),
+        pattern_type_filter: pattern.map_or(ANY, |it| it.pattern_type),
         principal_filter: entry.map(|it| (&it.principal).into()),
         host_filter: entry.map(|it| (&it.host).into()),
-        operation: entry.map_or(acl::ANY, |it| it.operation),
-        permission_type: entry.map_or(acl::ANY, |it| it.permission_type),
+        operation: entry.map_or(ANY, |it| it.operation),
+        permission_type: entry.map_or(ANY, |it| it.permission_type),
     }
 }
 
 /// The ACLs that one of the patterns selects. Without patterns, all ACLs.
-pub(super) fn describe(admin: &mut Admin, patterns: &[&Pattern]) -> Result<Acls, RequestError> {
+pub fn describe(admin: &mut Admin, patterns: &[&Pattern]) -> Result<Acls, RequestError> {
     let filters = patterns.iter().copied().map(Some).chain(patterns.is_empty().then_some(None));
     let filters: Vec<_> = filters.map(|pattern| filter(pattern, None)).collect();
     admin.ask(|client| {
@@ -51,11 +50,7 @@ pub(super) fn describe(admin: &mut Admin, patterns: &[&Pattern]) -> Result<Acls,
 }
 
 /// Creates `acls`, and records each success in `created`.
-pub(super) fn create(
-    admin: &mut Admin,
-    acls: &Acls,
-    created: &mut Acls,
-) -> Result<(), RequestError> {
+pub fn create(admin: &mut Admin, acls: &Acls, created: &mut Acls) -> Result<(), RequestError> {
     let creations = bindings(acls).map(|(pattern, entry)| CreateAclsRequestCreation {
         resource_type: pattern.resource_type,
         resource_name: (&pattern.name).into(),
@@ -80,11 +75,7 @@ pub(super) fn create(
 }
 
 /// Deletes the ACLs that `acls` selects, and records each in `deleted`.
-pub(super) fn delete(
-    admin: &mut Admin,
-    acls: &Acls,
-    deleted: &mut Acls,
-) -> Result<(), RequestError> {
+pub fn delete(admin: &mut Admin, acls: &Acls, deleted: &mut Acls) -> Result<(), RequestError> {
     let filters = acls.iter().flat_map(|(pattern, entries)| {
         let entries = entries.iter().map(Some).chain(entries.is_empty().then_some(None));
         entries.map(move |entry| filter(Some(pattern), entry))

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use millrace::protocol::ErrorCode;
-use millrace_engine::metadata::configs::ResourceKind;
+use millrace_protocol::ErrorCode;
 
 use super::Task;
-use crate::commands::admin::Admin;
-use crate::commands::error::{CommandError, invalid, print_warning};
-use crate::commands::log_dirs::join;
-use crate::commands::reassignment::planner::Move;
-use crate::commands::reassignment::requests;
-use crate::commands::reassignment::snapshot::{self, Permission, Snapshot};
+use crate::admin::Admin;
+use crate::configs::ConfigKind;
+use crate::error::{AdminError, invalid};
+use crate::reassignment::planner::Move;
+use crate::reassignment::requests;
+use crate::reassignment::snapshot::{self, Permission, Snapshot};
+use crate::text::join;
 
 /// The topics and the broker of the task exist.
-pub(super) fn names(task: &Task<'_>, snapshot: &Snapshot) -> Result<(), CommandError> {
-    for topic in task.topics {
+pub(super) fn names(task: &Task, snapshot: &Snapshot) -> Result<(), AdminError> {
+    for topic in &task.topics {
         snapshot.metadata.topic(topic)?;
     }
     let Some(id) = task.leaving else { return Ok(()) };
@@ -29,35 +29,33 @@ pub(super) fn names(task: &Task<'_>, snapshot: &Snapshot) -> Result<(), CommandE
 
 /// The metadata omits topics that the user may not describe, so a broker would seem empty while it has their replicas.
 pub(super) fn hidden_topics(
-    task: &Task<'_>,
+    task: &Task,
     snapshot: &Snapshot,
     admin: &mut Admin,
-) -> Result<(), CommandError> {
+) -> Result<(), AdminError> {
     let unlisted = snapshot.unlisted_topics();
     if !task.topics.is_empty() || unlisted.is_empty() {
         return Ok(());
     }
     let found = snapshot::metadata(admin, Some(&unlisted))?.topics;
     match found.iter().find(|(_, it)| it.error_code == ErrorCode::TopicAuthorizationFailed.code()) {
-        Some((topic, _)) => invalid(format!(
-            "planning for all topics needs the permission Describe on topic `{topic}`: grant it with `acls --add`"
-        )),
+        Some((topic, _)) => Err(AdminError::HiddenTopic(topic.clone())),
         None => Ok(()),
     }
 }
 
 pub(super) fn min_in_sync_replicas(
-    task: &Task<'_>,
+    task: &Task,
     snapshot: &Snapshot,
     admin: &mut Admin,
-) -> Result<(), CommandError> {
+) -> Result<(), AdminError> {
     let Some(factor) = task.goal.replication_factor else { return Ok(()) };
     let topics = snapshot.metadata.topics.iter();
     let changing =
         topics.filter(|(_, it)| it.partitions.iter().any(|it| it.replica_nodes.len() != factor));
     let names: Vec<_> = changing.map(|(name, _)| name.clone()).collect();
     let configs = requests::ask(admin, |client| {
-        requests::describe_configs(client, ResourceKind::TOPIC, &names, &["min.insync.replicas"])
+        requests::describe_configs(client, ConfigKind::Topic, &names, &["min.insync.replicas"])
     })?;
     let mut at_minimum = Vec::new();
     for (topic, entries) in configs {
@@ -73,7 +71,7 @@ pub(super) fn min_in_sync_replicas(
     if let [first, others @ ..] = &at_minimum[..] {
         let others =
             if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-        print_warning(&format!(
+        (admin.warn)(&format!(
             "with min.insync.replicas={factor}, producers with acks=all will fail whenever a replica is down: topic `{first}`{others}"
         ));
     }
@@ -81,7 +79,7 @@ pub(super) fn min_in_sync_replicas(
 }
 
 /// New replicas copy from a leader.
-pub(super) fn leaders(snapshot: &Snapshot, moves: &[Move]) -> Result<(), CommandError> {
+pub(super) fn leaders(snapshot: &Snapshot, moves: &[Move]) -> Result<(), AdminError> {
     let is_offline = |it: &&Move| {
         snapshot::find(&snapshot.metadata, &it.partition).is_some_and(|it| it.leader_id < 0)
     };
@@ -94,16 +92,16 @@ pub(super) fn leaders(snapshot: &Snapshot, moves: &[Move]) -> Result<(), Command
 }
 
 pub(super) fn permissions(
-    task: &Task<'_>,
+    task: &Task,
     snapshot: &Snapshot,
     moves: &[Move],
-) -> Result<(), CommandError> {
+) -> Result<(), AdminError> {
     const THROTTLE: &str = "the throttle (see --no-throttle)";
     snapshot.require(Permission::Alter, "moving replicas")?;
     let adopted = task.own_moves(snapshot);
     let copying = moves.iter().chain(&adopted).filter(|it| it.added().next().is_some());
     let topics: BTreeSet<_> = copying.map(|it| &it.partition.topic).collect();
-    if task.args.no_throttle || topics.is_empty() {
+    if task.no_throttle || topics.is_empty() {
         return Ok(());
     }
     for permission in [Permission::DescribeConfigs, Permission::AlterConfigs] {

@@ -1,25 +1,28 @@
 //! Brokers, their disks and their throttles.
 
-use millrace::config::describe::ConfigSource;
 use millrace_client::error_code;
-use millrace_engine::types::NodeId;
+use millrace_formats::types::NodeId;
 
 use super::{BROKERS, DISKS, THROTTLES};
-use crate::commands::broker_dirs::BrokerDir;
-use crate::commands::findings::{Report, Severity};
-use crate::commands::reassignment::{requests, show_bytes};
-use crate::commands::survey::{ConfigEntries, Responses, Survey};
+use crate::broker_dirs::BrokerDir;
+use crate::configs::{ConfigEntries, OF_ALL_BROKERS, OF_BROKER};
+use crate::findings::{Report, Severity, Subject};
+use crate::reassignment::requests;
+use crate::survey::{Responses, Survey};
+use crate::text::show_bytes;
 
 /// Percentages of a disk that are free. The first is that of the alert in `docs/monitoring/alerts.yml`.
 const FREE_WARNING: u128 = 10;
 const FREE_ERROR: u128 = 2;
-const RATES: [&str; 3] = [
+pub const SPACE_REMEDY: &str = "move partitions with `millrace-tools rebalance`, or delete records with `millrace-tools configs --alter \
+    --topic TOPIC --add-config retention.bytes=BYTES`";
+pub const RATES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
 
-pub(super) fn check(survey: &Survey<'_>, report: &mut Report) {
+pub fn check(survey: &Survey<'_>, report: &mut Report) {
     for id in &survey.fenced {
         report.add(Severity::Error, BROKERS, "brokers are stopped or fenced").item(format!("broker {id}")).remedy(
             "start them, or read their logs (docs/operate/cluster.md#when-something-fails); remove one for good with \
@@ -35,7 +38,7 @@ pub(super) fn check(survey: &Survey<'_>, report: &mut Report) {
     }
 }
 
-pub(super) fn check_disks(dirs: &Responses<Vec<BrokerDir>>, report: &mut Report) {
+pub fn check_disks(dirs: &Responses<Vec<BrokerDir>>, report: &mut Report) {
     for (id, dirs) in dirs {
         for dir in report.or_fail(DISKS, dirs.as_ref()).into_iter().flatten() {
             check_disk(&format!("broker {id}: {}", dir.path), dir, report);
@@ -63,15 +66,18 @@ fn check_disk(name: &str, dir: &BrokerDir, report: &mut Report) {
         report
             .add(severity, DISKS, format!("less than {percent}% of a disk is free"))
             .item(format!("{name} ({} of {})", show_bytes(free), show_bytes(total)))
-            .remedy(
-                "move partitions with `millrace-tools rebalance`, or delete records with `millrace-tools configs --alter \
-                 --topic TOPIC --add-config retention.bytes=BYTES`",
-            );
+            .remedy(SPACE_REMEDY);
     }
 }
 
+/// Whether a broker with these settings limits the rate of moves.
+pub fn is_throttled(entries: &ConfigEntries) -> bool {
+    let mut rates = entries.iter().filter(|it| RATES.contains(&it.name.as_str()));
+    rates.any(|it| [OF_BROKER, OF_ALL_BROKERS].contains(&it.config_source))
+}
+
 /// `topics` are those with throttled replicas, or `None` if they are unknown.
-pub(super) fn check_throttles(
+pub fn check_throttles(
     survey: &mut Survey<'_>,
     (configs, dirs): (&Responses<ConfigEntries>, &Responses<Vec<BrokerDir>>),
     topics: Option<Vec<String>>,
@@ -83,8 +89,8 @@ pub(super) fn check_throttles(
         let entries = report.or_fail(THROTTLES, entries.as_ref()).into_iter().flatten();
         let rates = entries.filter(|it| RATES.contains(&it.name.as_str()));
         let sources: Vec<_> = rates.map(|it| it.config_source).collect();
-        own.extend(sources.contains(&(ConfigSource::DynamicBroker as i8)).then_some(id));
-        has_default |= sources.contains(&(ConfigSource::DynamicDefault as i8));
+        own.extend(sources.contains(&OF_BROKER).then_some(id));
+        has_default |= sources.contains(&OF_ALL_BROKERS);
     }
     let topics = topics.unwrap_or_default();
     let mut replicas = dirs.values().flatten().flatten().flat_map(|dir| &dir.replicas);
@@ -94,20 +100,26 @@ pub(super) fn check_throttles(
     if report.or_fail(THROTTLES, requests::list(survey.admin)).is_none_or(|it| !it.is_empty()) {
         return;
     }
-    let mut add = |what: &str, item: String, entity: &str, keys: &[&str]| {
+    let mut add = |what: &str, subject, item: String, entity: &str, keys: &[&str]| {
         let message = format!("{what} a replication throttle, but no partition is moving");
         let keys = keys.join(",");
         let remedy = format!("`millrace-tools configs --alter {entity} --delete-config {keys}`");
-        report.add(Severity::Warning, THROTTLES, message).item(item).remedy(remedy);
+        report.add(Severity::Warning, THROTTLES, message).item_of(subject, item).remedy(remedy);
     };
     for id in own {
-        add("brokers have", format!("broker {id}"), "--broker ID", &RATES);
+        add("brokers have", Subject::Cluster, format!("broker {id}"), "--broker ID", &RATES);
     }
     if has_default {
-        add("the cluster has", "all brokers".into(), "--broker-defaults", &RATES);
+        add("the cluster has", Subject::Cluster, "all brokers".into(), "--broker-defaults", &RATES);
     }
     for topic in topics {
-        add("topics have", topic, "--topic TOPIC", &requests::THROTTLED_REPLICAS);
+        add(
+            "topics have",
+            Subject::Topic(topic.clone()),
+            topic,
+            "--topic TOPIC",
+            &requests::THROTTLED_REPLICAS,
+        );
     }
 }
 

@@ -1,0 +1,16 @@
+//! The checks of the health of a cluster (docs/reference/health-commands.md), and their names.
+
+pub mod brokers;
+pub mod certificates;
+pub mod groups;
+pub mod partitions;
+pub mod voters;
+
+pub const BROKERS: &str = "brokers";
+pub const QUORUM: &str = "quorum";
+pub const PARTITIONS: &str = "partitions";
+pub const DISKS: &str = "disks";
+pub const THROTTLES: &str = "throttles";
+pub const CERTIFICATES: &str = "certificates";
+pub const GROUPS: &str = "groups";
+pub const TRANSACTIONS: &str = "transactions";

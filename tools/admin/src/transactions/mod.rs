@@ -1,0 +1,4 @@
+//! Transactions and the producers of partitions.
+
+pub mod hanging;
+pub mod requests;

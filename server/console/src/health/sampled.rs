@@ -1,0 +1,115 @@
+//! The checks that use the reports of the brokers and their history.
+
+use millrace_admin::findings::{Report, Severity, Subject};
+use millrace_admin::health::brokers::SPACE_REMEDY;
+use millrace_admin::health::certificates::check_expiry;
+use millrace_admin::health::groups::{LAG_MAX, add_lagging};
+use millrace_admin::health::{BROKERS, DISKS, GROUPS, TRANSACTIONS};
+use millrace_admin::text::plural;
+
+use crate::monitor::{Monitor, Snapshot};
+use crate::paging::sorted;
+use crate::report::Query;
+use crate::routes::visible::Visible;
+
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+const DAY_MS: i64 = 24 * HOUR_MS;
+
+pub(super) fn check(monitor: &Monitor, visible: &Visible, report: &mut Report) {
+    check_groups(visible, report);
+    check_transactions(monitor, visible, report);
+    if visible.cluster {
+        check_brokers(monitor, &visible.snapshot, report);
+    }
+    for broker in
+        visible.snapshot.brokers.iter().filter(|it| it.report.is_none() && !it.metadata.is_fenced)
+    {
+        let id = broker.metadata.id;
+        let message = format!(
+            "broker {id} sends no report, so its groups, transactions and certificates are unknown"
+        );
+        report.add(Severity::NotChecked, BROKERS, message);
+    }
+}
+
+fn check_groups(visible: &Visible, report: &mut Report) {
+    let lags = visible.groups().map(|it| (it, it.lag(&|topic| visible.topic(topic))));
+    for (group, lag) in sorted(lags.collect(), &|one, other| other.1.records.cmp(&one.1.records)) {
+        let (name, records) = (&group.name, lag.records.unwrap_or(0).unsigned_abs());
+        // A group without members may be a job that runs from time to time.
+        if let Some(since_ms) = lag.stuck_since_ms.filter(|_| group.members > 0) {
+            let time = show_time(visible.snapshot.time_ms - since_ms);
+            report
+                .add(Severity::Warning, GROUPS, "groups have members, but are stuck")
+                .item_of(Subject::Group(name.clone()), format!("{name} (lag {records}, stuck for {time})"))
+                .remedy("open the group to see which member has the stuck partitions, and read the log of that consumer");
+        } else if records > LAG_MAX {
+            add_lagging(name, records, group.state == "Empty", LAG_MAX, report);
+        }
+    }
+}
+
+fn check_transactions(monitor: &Monitor, visible: &Visible, report: &mut Report) {
+    let mut logs =
+        visible.snapshot.topics.iter().flat_map(|it| &it.partitions).filter_map(|it| it.log);
+    if logs.all(|it| it.last_stable_offset >= it.high_watermark) {
+        return;
+    }
+    let answers = monitor.inspect(&Query::Transactions).map_err(|error| error.message);
+    let answers = report.or_fail(TRANSACTIONS, answers).unwrap_or_default();
+    for open in answers.by_broker.iter().flat_map(|it| &it.1.transactions) {
+        let age_ms = open.started_ms.map_or(0, |it| visible.snapshot.time_ms.saturating_sub(it));
+        // This is the default of transaction.timeout.ms.
+        if age_ms > MINUTE_MS && visible.topic(&open.topic) {
+            let (topic, id, age) = (&open.topic, open.producer_id, show_time(age_ms));
+            let item = format!("{topic}-{} (producer {id}, open for {age})", open.partition);
+            report
+                .add(Severity::Warning, TRANSACTIONS, "open transactions hold back read_committed consumers")
+                .item_of(Subject::Topic(topic.clone()), item)
+                .remedy(
+                    "find the producer under Diagnostics, and let it commit or abort; `millrace-tools transactions find-hanging \
+                     --topic TOPIC` shows those that will never end (docs/use/transactions.md#hanging-transactions)",
+                );
+        }
+    }
+}
+
+fn check_brokers(monitor: &Monitor, snapshot: &Snapshot, report: &mut Report) {
+    for broker in &snapshot.brokers {
+        let (id, Some(found)) = (broker.metadata.id, &broker.report) else { continue };
+        if let Some(problem) = &found.problem {
+            report
+                .add(Severity::Warning, BROKERS, "brokers report a problem")
+                .item(format!("broker {id}: {problem}"))
+                .remedy("read their logs (docs/operate/cluster.md#when-something-fails)");
+        }
+        for certificate in &found.certificates {
+            let time = match certificate.expires_ms.saturating_sub(snapshot.time_ms) {
+                left @ 0.. => format!("in {}", show_time(left)),
+                left => format!("{} ago", show_time(left.saturating_neg())),
+            };
+            let item = format!("broker {id}: listener {} ({time})", certificate.listener);
+            check_expiry(&item, certificate.expires_ms / 1000, report);
+        }
+        for disk in &found.disks {
+            let left_s =
+                disk.total_bytes.and_then(|it| monitor.history().forecast(id, &disk.path, it).1);
+            let left_ms = left_s.map_or(i64::MAX, |it| (it * 1000.0) as i64);
+            let (severity, message) = match left_ms {
+                ..HOUR_MS => (Severity::Error, "disks will be full within an hour"),
+                HOUR_MS..DAY_MS => (Severity::Warning, "disks will be full within a day"),
+                _ => continue,
+            };
+            let item = format!("broker {id}: {} (in {})", disk.path, show_time(left_ms));
+            report.add(severity, DISKS, message).item(item).remedy(SPACE_REMEDY);
+        }
+    }
+}
+
+fn show_time(ms: i64) -> String {
+    let units = [(DAY_MS, "day"), (HOUR_MS, "hour"), (MINUTE_MS, "minute")];
+    let (length, unit) = units.into_iter().find(|it| ms >= 2 * it.0).unwrap_or((1000, "second"));
+    let count = ms.max(0) / length;
+    format!("{count} {unit}{}", plural(count as usize))
+}

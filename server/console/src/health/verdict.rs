@@ -1,0 +1,104 @@
+//! The findings of a check, in sentences.
+
+use millrace_admin::findings::{self, Report, Severity};
+use millrace_client::clock::unix_ms;
+use serde::Serialize;
+
+use crate::call::Call;
+use crate::error::{ApiError, sentence};
+use crate::host::{Operation, Resource};
+
+const SUBJECTS_MAX: usize = 10;
+
+pub(crate) struct Verdict {
+    pub(crate) checked_ms: i64,
+    /// The most severe come first.
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) not_checked: Vec<String>,
+    describes_cluster: bool,
+}
+
+#[derive(Serialize)]
+pub(crate) struct Finding {
+    check: &'static str,
+    pub(crate) severity: &'static str,
+    message: String,
+    remedy: String,
+    subjects: Vec<Subject>,
+    subjects_total: usize,
+}
+
+#[derive(Serialize)]
+struct Subject {
+    text: String,
+    topic: Option<String>,
+    group: Option<String>,
+}
+
+impl Verdict {
+    pub(super) fn new(report: &Report, describes_cluster: bool) -> Self {
+        let (mut findings, mut not_checked) = (Vec::new(), Vec::new());
+        for found in report.findings() {
+            // The causes of a failed check are left out, because they can name anything.
+            let incomplete = || format!("The check of the {} is incomplete.", found.check);
+            match found.severity {
+                Severity::Error => findings.push(Finding::new("critical", found)),
+                Severity::Warning => findings.push(Finding::new("warning", found)),
+                // The error is the likely cause, and more warnings would distract from it.
+                Severity::CheckFailed if report.has(Severity::Error) => {
+                    not_checked.push(incomplete())
+                }
+                Severity::CheckFailed => findings.push(Finding {
+                    check: found.check,
+                    severity: "warning",
+                    message: incomplete(),
+                    remedy:
+                        "A request has failed. `millrace-tools health` asks each broker directly."
+                            .to_owned(),
+                    subjects: Vec::new(),
+                    subjects_total: 0,
+                }),
+                _ => not_checked.push(sentence(&found.message)),
+            }
+        }
+        Self { checked_ms: unix_ms(), findings, not_checked, describes_cluster }
+    }
+
+    /// The ACLs may have changed since the check.
+    pub(super) fn is_still_permitted(&self, call: &Call<'_>) -> Result<bool, ApiError> {
+        let (mut topics, mut groups) = (Vec::new(), Vec::new());
+        for subject in self.findings.iter().flat_map(|it| &it.subjects) {
+            topics.extend(subject.topic.as_deref());
+            groups.extend(subject.group.as_deref());
+        }
+        Ok(call.may(Operation::Describe, Resource::Cluster, "")? == self.describes_cluster
+            && !call.permitted(Operation::Describe, Resource::Topic, &topics)?.contains(&false)
+            && !call.permitted(Operation::Describe, Resource::Group, &groups)?.contains(&false))
+    }
+}
+
+impl Finding {
+    fn new(severity: &'static str, found: &findings::Finding) -> Self {
+        let subjects = found.items.iter().zip(&found.subjects).map(|(text, subject)| {
+            let (topic, group) = match subject.clone() {
+                findings::Subject::Cluster => (None, None),
+                findings::Subject::Topic(name) => (Some(name), None),
+                findings::Subject::Group(name) => (None, Some(name)),
+            };
+            Subject { text: text.clone(), topic, group }
+        });
+        let remedy = found.remedy.as_deref().unwrap_or_default();
+        Self {
+            check: found.check,
+            severity,
+            message: sentence(&found.message),
+            remedy: if remedy.starts_with('`') {
+                format!("Run {remedy}.")
+            } else {
+                sentence(remedy)
+            },
+            subjects: subjects.take(SUBJECTS_MAX).collect(),
+            subjects_total: found.count,
+        }
+    }
+}

@@ -1,6 +1,7 @@
 """The manual and the licenses that accompany the programs."""
 
 import functools
+import gzip
 import json
 import re
 import shutil
@@ -12,6 +13,7 @@ from project import ROOT, run
 
 MANUAL = ("README.md", "CHANGELOG.md", "docs/README.md", "docs/*.service", "docs/monitoring/*",
           *(f"docs/{folder}/**/*.md" for folder in ("start", "use", "operate", "concepts", "reference", "internals")))
+CONSOLE_LICENSES = ROOT / "server/console/assets/licenses.txt.gz"
 LICENSE_FILE = re.compile(r"(licen[cs]e|copying|notice)(?!.*\.(rs|toml|py)$).*", re.IGNORECASE)
 
 
@@ -41,4 +43,5 @@ def third_party_licenses(architecture: str) -> str:
             if LICENSE_FILE.fullmatch(file.name) and file.is_file():
                 users.setdefault(file.read_text(encoding="utf-8", errors="replace").strip(), []).append(package["name"])
     texts = [f"\n==== {', '.join(sorted(set(names)))} ====\n\n{text}\n" for text, names in users.items()]
-    return "".join(["The programs of millrace are built with these crates.\n\n", *crates, *texts])
+    console = ["\nThe web console contains these libraries and fonts.\n\n", gzip.decompress(CONSOLE_LICENSES.read_bytes()).decode()]
+    return "".join(["The programs of millrace are built with these crates.\n\n", *crates, *texts, *console])

@@ -166,6 +166,7 @@ def public_authorities() -> bytes:
 
 def add_licenses(root: RootFileSystem) -> None:
     root.file("usr/share/doc/millrace/LICENSE", (ROOT / "LICENSE").read_bytes())
+    root.file("usr/share/doc/millrace/console-licenses.txt.gz", (ROOT / "server/console/assets/licenses.txt.gz").read_bytes())
     notices = [Path("/usr/share/doc", package, "copyright") for package in PACKAGES]
     for path in notices + [Path("/usr/share/common-licenses", name) for name in LICENSES]:
         if path.exists():

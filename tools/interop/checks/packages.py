@@ -102,6 +102,7 @@ def tarball(context):
         expect(completed == "--replication-factor\n", f"bash completes {completed!r}")
         licenses = (prefix / "share/doc/millrace/THIRD-PARTY-LICENSES").read_text()
         expect("Meta Platforms" in licenses, "the license of the C library zstd is missing")
+        expect("==== preact ====" in licenses, "the licenses of the console's libraries are missing")
         expect_working_prefix(context, prefix)
 
 
@@ -182,6 +183,10 @@ def crates(context):
     for crate in found:
         with tarfile.open(crate) as archive:
             files = {member.name: archive.extractfile(member).read() for member in archive if member.isfile()}
+        if crate.name.startswith("millrace-console-"):
+            packaged = {name.split("/", 1)[1] for name in files if "/assets/" in name or "/web/" in name}
+            assets = {f"assets/{file.name}" for file in (ROOT / "server/console/assets").iterdir()}
+            expect(packaged == assets, f"the console's crate has {sorted(packaged)[:20]}")
         for name in (name for name in files if name.endswith(".rs")):
             for path in re.findall(r'(?:include_(?:str|bytes)!\(|#\[path = )\s*"([^"]+)"', files[name].decode()):
                 expect(posixpath.normpath(posixpath.join(posixpath.dirname(name), path)) in files, f"{name} includes {path}")

@@ -1,6 +1,7 @@
 //! The HTTP server of the admin port: connections, routes and responses.
 
 mod connections;
+mod console;
 mod login;
 
 use std::convert::Infallible;
@@ -28,6 +29,7 @@ use tokio_rustls::TlsAcceptor;
 
 use self::connections::{Connections, Protection};
 use super::cluster_view::ClusterView;
+use super::console::Ends;
 use super::health::{Health, lagging_replicas};
 use super::metrics::{controller_exposition, exposition};
 use super::queue::{ReportContent, ShardReport, ShardUnresponsive};
@@ -74,6 +76,7 @@ pub(super) async fn serve(
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route(HEALTH_ROUTE.0, get(deprecated_probe))
+        .layer(from_fn_with_state(console::Gateway::new(Arc::clone(&broker)), console::intercept))
         .with_state(broker);
     let served = async {
         let infallible: Infallible = accept(&listener, &router, tls).await;
@@ -94,8 +97,14 @@ async fn accept(
         match connections.next(listener.accept()).await {
             Ok((stream, peer)) => {
                 let (router, tls) = (router.clone().layer(Extension(peer)), tls.clone());
+                let ends = Ends {
+                    peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
+                    local: stream.local_addr().ok().map(|it| it.ip().to_canonical()),
+                };
+                // Otherwise the end of a large response over TLS can wait for a delayed acknowledgement.
+                stream.set_nodelay(true).unwrap_or_default();
                 let serve = |protection: Protection| async move {
-                    let router = router.layer(Extension(protection));
+                    let router = router.layer(Extension(protection)).layer(Extension(ends));
                     match tls {
                         Some(tls) => serve_tls(stream, peer, &tls, router).await,
                         None => serve_connection(stream, router).await,
@@ -189,10 +198,13 @@ fn host(headers: &HeaderMap, uri: &Uri) -> Option<String> {
     is_one.then(|| host.host().to_owned())
 }
 
-fn is_loopback_host(host: &str) -> bool {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+pub(super) fn ip_literal(host: &str) -> Option<IpAddr> {
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host).parse().ok()
+}
+
+pub(super) fn is_loopback_host(host: &str) -> bool {
     host.eq_ignore_ascii_case("localhost")
-        || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+        || ip_literal(host).is_some_and(|address| address.is_loopback())
 }
 
 async fn not_found() -> Response {

@@ -13,6 +13,7 @@ use millrace_engine::topic_config::{TopicConfig, TopicConfigError};
 use super::admin::{self, AdminConfig};
 use super::authorizer::{self, AuthorizerConfig};
 use super::cluster::{self, ClusterConfig};
+use super::console::{self, ConsoleConfig};
 use super::controller::{self, ControllerConfig, Mode};
 use super::directories::{cordoned_log_dirs, log_dirs, wal_dirs};
 use super::listeners::{self, Listener};
@@ -96,6 +97,7 @@ pub struct BrokerConfig {
     pub millrace: MillraceConfig,
     /// Every setting as `DescribeConfigs` shows it.
     pub settings: Settings,
+    pub(crate) console: ConsoleConfig,
     /// The host that defaults depend on.
     environment: HostEnvironment,
 }
@@ -342,6 +344,7 @@ impl BrokerConfig {
             log_dirs,
             wal_dirs: wal_dirs(s, dir_count, problems),
             cordoned_log_dirs: if cluster.is_some() { cordoned } else { Vec::new() },
+            console: console::read(s, &listeners, cluster.as_ref(), notices, problems),
             listeners,
             tls,
             sasl,

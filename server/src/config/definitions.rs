@@ -168,6 +168,7 @@ macro_rules! definitions {
 }
 
 mod broker;
+mod console;
 mod groups;
 mod kraft;
 mod log;
@@ -226,6 +227,7 @@ const UNSTABLE: &str = "there are no unstable versions";
 /// All settings by area, with the titles for the documentation.
 pub const SECTIONS: &[(&str, &[Definition])] = &[
     ("Settings of millrace", millrace::ROWS),
+    ("Web console", console::ROWS),
     ("Broker, topics and limits", broker::ROWS),
     ("Listeners and connections", network::ROWS),
     ("Logs", log::ROWS),

@@ -13,6 +13,7 @@ pub mod broker_config;
 mod cgroup;
 mod client_metrics;
 pub mod cluster;
+pub(crate) mod console;
 pub mod container;
 pub mod controller;
 pub mod definitions;

@@ -5,17 +5,20 @@ use super::definitions;
 use super::listeners::{ALLOW_PLAINTEXT, Listener};
 use super::settings::{Settings, listener_setting};
 use super::suggest::nearest_within;
-use super::{Problem, admin, authorizer, sasl};
+use super::{Problem, admin, authorizer, console, sasl};
 
 /// The controllers apply these. A single node is its own controller.
 const POLICIES: [&str; 2] = ["create.topic.policy.class.name", "alter.config.policy.class.name"];
 
 /// Settings whose default protects less than another value.
-const PROTECTIONS: [&str; 5] = [
+const PROTECTIONS: [&str; 8] = [
     authorizer::CLASS_NAME,
     "security.inter.broker.protocol",
     admin::ADMIN_TLS,
     admin::ADMIN_USERS,
+    console::ENABLE,
+    console::READ_ONLY,
+    console::HIDE_CONTENTS,
     ALLOW_PLAINTEXT,
 ];
 

@@ -158,6 +158,27 @@ pub(super) fn read(
     reader.config
 }
 
+/// Whether a listener refuses clients without a certificate.
+pub(super) fn requires_certificate(
+    settings: &Settings,
+    name: &str,
+    protocol: SecurityProtocol,
+) -> bool {
+    protocol.has_tls() && {
+        let own = settings.for_listener(name);
+        own.text(CLIENT_AUTH).is_some_and(|mode| mode.eq_ignore_ascii_case("required"))
+            && !skips_client_auth(&own, name, protocol)
+    }
+}
+
+/// KIP-684: a listener with SASL asks for certificates only if its own setting says so.
+fn skips_client_auth(own: &Settings, name: &str, protocol: SecurityProtocol) -> bool {
+    let own_key = format!("{}{CLIENT_AUTH}", listener_prefix(name));
+    let has_own =
+        own.configured(&own_key).is_some() || own.overrides().broker.contains_key(&own_key);
+    protocol.has_sasl() && !has_own && own.text(CLIENT_AUTH) != Some("none")
+}
+
 struct Reader<'a> {
     settings: &'a Settings,
     config: TlsConfig,
@@ -193,14 +214,11 @@ impl Reader<'_> {
         protocol: SecurityProtocol,
         role: Role,
     ) -> Result<(), TlsError> {
-        // KIP-684: a listener with SASL asks for certificates only if its own setting says so.
-        let own_key = format!("{}{CLIENT_AUTH}", listener_prefix(name));
-        let has_own =
-            own.configured(&own_key).is_some() || own.overrides().broker.contains_key(&own_key);
-        let skips_auth = protocol.has_sasl() && !has_own && own.text(CLIENT_AUTH) != Some("none");
+        let skips_auth = skips_client_auth(own, name, protocol);
         if skips_auth && role != Role::Client && name != TLS_NAME {
             let message = format!(
-                "as in Kafka, it has no effect on listener {name}, which uses SASL: set {own_key}"
+                "as in Kafka, it has no effect on listener {name}, which uses SASL: set {}{CLIENT_AUTH}",
+                listener_prefix(name)
             );
             self.notices.push(Notice::warning(CLIENT_AUTH, message));
         }

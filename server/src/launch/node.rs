@@ -16,6 +16,7 @@ use super::{
     Addresses, ControllerTemplate, LaunchError, Resources, ServerTemplate, engine_error,
     log_dir_location, ready_lines,
 };
+use crate::admin::console::ConsoleMount;
 use crate::admin::{AdminState, RunningBroker};
 use crate::cli::Cli;
 use crate::cluster::controlled_shutdown::ControlledShutdown;
@@ -47,7 +48,7 @@ pub(super) fn serve(
 ) -> Result<(), LaunchError> {
     let Resources {
         locks,
-        descriptors,
+        mut descriptors,
         io,
         addresses,
         controller_addresses,
@@ -56,6 +57,8 @@ pub(super) fn serve(
         termination,
     } = resources;
     io.log();
+    let console_port = admin_port.as_ref().filter(|_| config.console.is_enabled);
+    let console_port = console_port.map(|port| (port, descriptors.take_for_console()));
     let (mut server, reports) =
         ServerTemplate::new(Arc::clone(config), addresses, descriptors.connections);
     let controller = ControllerTemplate::new(
@@ -74,6 +77,12 @@ pub(super) fn serve(
         admin_state.set_controller(Arc::clone(&controller.report));
     }
     server.admin_queue = admin_state.queue();
+    server.console_queues.set_node(&admin_state);
+    if let Some((port, connections)) = console_port {
+        let host = Arc::clone(&server.console_host);
+        let mount = ConsoleMount::new(config, host, &server.addresses, port, connections);
+        admin_state.set_console(mount.map_err(engine_error)?);
+    }
     let admin = admin_port.map(|port| port.serve(Arc::clone(&admin_state))).transpose();
     let admin = admin.map_err(engine_error)?;
     let [of_broker, of_controller] = &*locks;
@@ -162,6 +171,7 @@ impl Node<'_> {
             }
         }
         supervisor::notify(&[NotifyState::Stopping]);
+        self.admin_state.stop_console();
         signals.shutdown.start();
         engine.join();
         if has_failed { Err(LaunchError::Stopped) } else { listening }

@@ -21,6 +21,10 @@ const CONNECTIONS_DIVISOR: usize = 8;
 /// A controller beside a broker gets one in this many descriptors. Its listeners may use half of them.
 const CONTROLLER_DIVISOR: usize = 8;
 
+/// The console gets one in this many of the descriptors for connections, up to a maximum.
+const CONSOLE_DIVISOR: u32 = 16;
+const CONSOLE_CONNECTIONS_MAX: u32 = 64;
+
 const REMEDY: &str = "raise the hard limit (ulimit -Hn 65536, or LimitNOFILE=65536 for systemd)";
 
 /// The limit of open files does not suffice for the shards.
@@ -78,6 +82,13 @@ impl Descriptors {
             );
         }
         Ok(Self { files, connections, controller_connections })
+    }
+
+    /// Sets descriptors aside for the connections of the web console, and returns their number.
+    pub(super) fn take_for_console(&mut self) -> usize {
+        let taken = (self.connections / CONSOLE_DIVISOR).min(CONSOLE_CONNECTIONS_MAX);
+        self.connections -= taken;
+        taken as usize
     }
 
     /// Files get what they can use, but at most half unless the shards need more. Each shard has `listeners` sockets, and may open

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use millrace_console::host::Host;
 use millrace_engine::boot::cluster::ClusterMember;
 use millrace_engine::boot::{BrokerIdentity, EngineSettings, ShardServer};
 use millrace_engine::io::Env;
@@ -26,6 +27,7 @@ use crate::cluster::offsets_topic;
 use crate::cluster::replica_fetcher;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
+use crate::console::{self, ConsoleQueues};
 use crate::limits::METRICS_LOG_INTERVAL_MS;
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::Counters;
@@ -39,6 +41,8 @@ pub struct ServerTemplate {
     limits: Arc<ConnectionLimits>,
     pub(super) addresses: Arc<Addresses>,
     pub(super) admin_queue: Arc<AdminQueue>,
+    pub(super) console_host: Arc<dyn Host>,
+    pub(super) console_queues: ConsoleQueues,
     pub(super) counters: Arc<[Arc<Counters>]>,
     startup_result: Sender<Result<(), LaunchError>>,
 }
@@ -54,12 +58,16 @@ impl ServerTemplate {
     ) -> (Self, Receiver<Result<(), LaunchError>>) {
         let (startup_result, reports) = channel();
         let shards = config.millrace.shards;
+        let (console_host, console_queues) =
+            console::connect(&config, shards, config.console.listener.clone());
         let template = Self {
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
             addresses: Arc::new(addresses),
             admin_queue: Arc::new(AdminQueue::new(shards)),
             counters: (0..shards).map(Counters::new).collect(),
+            console_host,
+            console_queues,
             startup_result,
             config,
         };
@@ -109,6 +117,7 @@ impl ServerTemplate {
             quotas: self.quotas,
             limits: RefCell::new((self.config, self.limits)),
         });
+        self.console_queues.serve(&acceptor.broker);
         token_keys::watch(&acceptor.broker);
         let mut result = certificates::open(&acceptor.broker).await;
         if result.is_ok() {

@@ -3,6 +3,7 @@
 mod bitnami;
 mod cluster;
 mod cluster_effects;
+mod console_effects;
 mod container;
 mod controller;
 mod effects;

@@ -1,5 +1,6 @@
 //! Limits the connections to the admin port. New ones replace old ones, so that no client can lock probes out by staying.
 
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use axum::response::Response;
 use futures_lite::future::poll_once;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinHandle, yield_now};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::limits::{
     ADMIN_CONNECTIONS_MAX, ADMIN_FLOOD_GRACE_MS, ADMIN_GRACE_MS, ADMIN_PROTECTED_CONNECTIONS_MAX,
@@ -42,9 +43,16 @@ struct Grace {
 pub(super) struct Protection {
     available: Arc<Semaphore>,
     granted: Arc<OnceLock<OwnedSemaphorePermit>>,
+    /// Set once the connection counts against the limit of the console, and no longer against that of probes and scrapers.
+    pub(super) console_client: Arc<OnceLock<Arc<IpAddr>>>,
+    opened: Instant,
 }
 
 impl Protection {
+    pub(super) fn age(&self) -> Duration {
+        self.opened.elapsed()
+    }
+
     fn request(&self) {
         if let Ok(permit) = Arc::clone(&self.available).try_acquire_owned() {
             self.granted.get_or_init(|| permit);
@@ -85,8 +93,12 @@ impl Connections {
         F: Future<Output = ()> + Send + 'static,
     {
         self.make_room().await;
-        let protection =
-            Protection { available: Arc::clone(&self.protections), granted: Arc::default() };
+        let protection = Protection {
+            available: Arc::clone(&self.protections),
+            granted: Arc::default(),
+            console_client: Arc::default(),
+            opened: Instant::now(),
+        };
         let task = tokio::spawn(serve(protection.clone()));
         let grace = Some(Grace {
             usual: sleep(Duration::from_millis(ADMIN_GRACE_MS)),
@@ -97,7 +109,9 @@ impl Connections {
 
     async fn make_room(&mut self) {
         loop {
-            self.open.retain(|it| !it.task.is_finished());
+            self.open.retain(|it| {
+                !it.task.is_finished() && it.protection.console_client.get().is_none()
+            });
             let oldest = self.open.iter().position(|it| it.protection.granted.get().is_none());
             let Some(index) = oldest.filter(|_| self.open.len() >= ADMIN_CONNECTIONS_MAX) else {
                 return;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -22,21 +22,31 @@ pub(super) async fn require_login(
     request: Request,
     next: Next,
 ) -> Response {
-    let Some(users) = &broker.config.sasl.admin_users else {
-        return next.run(request).await;
-    };
+    match refusal(&broker, peer, request.headers()).await {
+        Some(challenge) => challenge,
+        None => next.run(request).await,
+    }
+}
+
+/// The response that asks for a password, unless the request may pass.
+pub(super) async fn refusal(
+    broker: &AdminState,
+    peer: SocketAddr,
+    headers: &HeaderMap,
+) -> Option<Response> {
+    let users = broker.config.sasl.admin_users.as_ref()?;
     // Browsers and some scrapers send their password only when they are asked for it.
-    if let Some(value) = request.headers().get(header::AUTHORIZATION) {
+    if let Some(value) = headers.get(header::AUTHORIZATION) {
         let checked = credentials(value)
             .ok_or_else(|| "the Authorization header is not of the scheme Basic".to_owned())
             .and_then(|(user, password)| users.check(&user, &password));
-        let Err(cause) = checked else { return next.run(request).await };
+        let cause = checked.err()?;
         tracing::warn!(client = %peer, %cause, "refusing a login to the admin port");
         tokio::time::sleep(Duration::from_millis(broker.config.sasl.failure_delay_ms)).await;
     }
     let challenge = [(header::WWW_AUTHENTICATE, "Basic realm=\"millrace\", charset=\"UTF-8\"")];
     let text = format!("this needs the name and the password of a user in {ADMIN_USERS}\n");
-    (StatusCode::UNAUTHORIZED, challenge, text).into_response()
+    Some((StatusCode::UNAUTHORIZED, challenge, text).into_response())
 }
 
 fn credentials(value: &HeaderValue) -> Option<(String, String)> {

@@ -7,6 +7,7 @@ use millrace::config::definitions::{self, Status};
 use millrace_engine::topic_config;
 
 use super::cluster_effects::CLUSTER;
+use super::console_effects::CONSOLE;
 use super::group_effects::GROUPS;
 use super::token_effects::{TOKENS, Test};
 
@@ -562,7 +563,7 @@ fn every_supported_setting_has_a_test_of_its_effect() {
         topic_config::DEFINITIONS.iter().filter(|def| !def.internal && def.no_effect.is_none());
     let mut problems = check(
         &of_brokers.map(|definition| definition.name).collect(),
-        &[BROKER, GROUPS, TOKENS, CLUSTER].concat(),
+        &[BROKER, GROUPS, TOKENS, CLUSTER, CONSOLE].concat(),
     );
     problems.extend(check(&of_topics.map(|def| def.name).collect(), TOPIC));
     assert!(

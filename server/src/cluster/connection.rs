@@ -29,7 +29,7 @@ use crate::limits::{NODE_RESPONSE_BYTES_MAX, NODE_RESPONSE_STEP_BYTES, RESOLVE_T
 use crate::protocol::frame::{SIZE_BYTES, frame_size, request_frame, split_frame};
 use crate::protocol::header::get_response_header;
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, Request};
-use crate::protocol::{ApiKey, ErrorCode};
+use crate::protocol::{ApiKey, ErrorCode, RequestHeader};
 use crate::tls_stream::{Either, EitherStream, TlsStream};
 
 /// The version of the first request. Every node that a cluster can contain supports it.
@@ -460,16 +460,42 @@ impl<E: Env> NodeConnection<E> {
     ) -> Result<R::Response, NodeErrorCause> {
         let api = R::API;
         let version = self.version_of(api).ok_or(NodeErrorCause::Unsupported { api })?;
-        if let Some(cause) = &*self.shared.closed.borrow() {
-            return Err(cause.clone());
-        }
         let id = self.next_correlation_id.get();
         let frame = request_frame(request, version, id, Some(&self.client_id))
             .map_err(|cause| NodeErrorCause::Unencodable { api, cause })?;
         self.next_correlation_id.set(id.wrapping_add(1) & i32::MAX);
+        let mut reader = Reader::trusted(self.round_trip(api, id, frame.parts, timeout_ms).await?);
+        let malformed = |cause| NodeErrorCause::Malformed { api, cause };
+        get_response_header(api, version, &mut reader).map_err(malformed)?;
+        R::Response::decode(version, &mut reader).map_err(malformed)
+    }
+
+    /// Like [`Self::call`], for a frame that begins with `header`. Neither it nor the response has a size prefix.
+    pub(crate) async fn call_encoded(
+        &self,
+        header: &RequestHeader,
+        frame: Bytes,
+        timeout_ms: u64,
+    ) -> Result<Bytes, NodeErrorCause> {
+        self.ensure_session(timeout_ms).await?;
+        let size = i32::try_from(frame.len()).unwrap_or(i32::MAX).to_be_bytes();
+        let parts = vec![Bytes::copy_from_slice(&size), frame];
+        self.round_trip(header.api, header.correlation_id, parts, timeout_ms).await
+    }
+
+    async fn round_trip(
+        &self,
+        api: ApiKey,
+        id: i32,
+        parts: Vec<Bytes>,
+        timeout_ms: u64,
+    ) -> Result<Bytes, NodeErrorCause> {
+        if let Some(cause) = &*self.shared.closed.borrow() {
+            return Err(cause.clone());
+        }
         let slot = Rc::new(ResponseSlot::default());
         self.shared.pending.borrow_mut().push_back((id, Rc::downgrade(&slot)));
-        self.shared.unsent.borrow_mut().extend(frame.parts);
+        self.shared.unsent.borrow_mut().extend(parts);
         self.shared.has_unsent.raise();
         let deadline = self.env.now().plus_ms(timeout_ms);
         let response = race(slot.take(), async {
@@ -478,10 +504,7 @@ impl<E: Env> NodeConnection<E> {
             self.shared.close(cause.clone());
             Err(cause)
         });
-        let mut reader = Reader::trusted(response.await?);
-        let malformed = |cause| NodeErrorCause::Malformed { api, cause };
-        get_response_header(api, version, &mut reader).map_err(malformed)?;
-        R::Response::decode(version, &mut reader).map_err(malformed)
+        response.await
     }
 }
 
@@ -498,7 +521,7 @@ impl<E: Env> std::fmt::Debug for NodeConnection<E> {
 }
 
 /// The address on which another broker accepts the connections of brokers.
-pub(super) fn broker_address(
+pub(crate) fn broker_address(
     image: &MetadataImage,
     config: &ClusterConfig,
     node: NodeId,

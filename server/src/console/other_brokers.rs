@@ -1,0 +1,184 @@
+//! The console's connections to other brokers. Each carries one request at a time, and nothing else uses them. Failures are shown on
+//! the page, and not logged.
+
+use std::cell::RefCell;
+use std::fmt::Display;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use millrace_console::host::{HostError, User};
+use millrace_engine::codec::{Reader, Records};
+use millrace_engine::io::Env;
+use millrace_engine::types::{Nanos, NodeId};
+
+use crate::api::relay::{Processed, RELAY_CLIENT_ID, admit_plain, charge_plain};
+use crate::api::{Broker, RequestContext};
+use crate::cluster::connection::{NodeConnection, NodeErrorCause, broker_address};
+use crate::protocol::frame::{SIZE_BYTES, response_frame};
+use crate::protocol::messages::api_versions::ApiVersionsResponseApiKey;
+use crate::protocol::messages::{ApiVersionsResponse, MillraceConsoleRequest};
+use crate::protocol::{ApiKey, ErrorCode};
+
+/// The most idle connections of a shard to one broker.
+const IDLE_MAX: usize = 4;
+/// The timeout of the job ends a request earlier, and closes its connection.
+const REQUEST_TIMEOUT_MS: u64 = 60_000;
+/// How long not to connect again after TLS or SASL has failed, which both brokers log.
+const REJECTION_MS: u64 = 30_000;
+
+pub(super) struct OtherBrokers<E: Env> {
+    broker: Rc<Broker<E>>,
+    idle: RefCell<Vec<NodeConnection<E>>>,
+    /// The epoch of a broker's registration, the time of the next attempt, and the cause.
+    rejections: RefCell<Vec<(i64, Nanos, NodeErrorCause)>>,
+}
+
+impl<E: Env> OtherBrokers<E> {
+    pub(super) fn new(broker: Rc<Broker<E>>) -> Self {
+        Self { broker, idle: RefCell::default(), rejections: RefCell::default() }
+    }
+
+    pub(super) async fn inspect(&self, node: NodeId, query: Bytes) -> Result<Records, HostError> {
+        let connection = self.acquire(node).await?;
+        let request = MillraceConsoleRequest { payload: query, ..Default::default() };
+        let result = match connection.version_of(ApiKey::MillraceConsole) {
+            Some(_) => relay(&connection, node, &request).await,
+            None => Err(without_console(node, "does not report to the console")),
+        };
+        self.release(connection);
+        Ok(result?.payload)
+    }
+
+    /// Sends the request whose header `body` has read.
+    pub(super) async fn exchange(
+        &self,
+        node: NodeId,
+        user: &User,
+        context: &RequestContext,
+        body: Reader,
+    ) -> Result<Processed, HostError> {
+        let connection = self.acquire(node).await?;
+        let result = if context.header.api == ApiKey::ApiVersions {
+            known_versions(&connection, context)
+        } else if connection.version_of(ApiKey::MillraceConsole).is_some() {
+            let [written_name, java_name] = user.name_forms.clone().unwrap_or_default();
+            let request = MillraceConsoleRequest {
+                principal: Some(user.principal.as_str().into()),
+                written_name: written_name.into(),
+                java_name: java_name.into(),
+                address: user.address.to_string().into(),
+                payload: body.input().clone(),
+            };
+            relay(&connection, node, &request).await
+        } else {
+            self.send_plain(&connection, node, context, body).await
+        };
+        self.release(connection);
+        result
+    }
+
+    async fn send_plain(
+        &self,
+        connection: &NodeConnection<E>,
+        node: NodeId,
+        context: &RequestContext,
+        body: Reader,
+    ) -> Result<Processed, HostError> {
+        let frame = body.input().clone();
+        admit_plain(&self.broker, context, body).map_err(|code| match code {
+            ErrorCode::UnsupportedVersion => {
+                without_console(node, "cannot apply your ACLs to this request (use millrace-tools)")
+            }
+            _ => HostError::Denied(code, "the ACLs do not allow this".to_owned()),
+        })?;
+        let sent_bytes = frame.len();
+        let response = connection.call_encoded(&context.header, frame, REQUEST_TIMEOUT_MS).await;
+        let response = response.map_err(|cause| unavailable(node, &cause))?;
+        let pause_ms = charge_plain(&self.broker, context, sent_bytes + response.len());
+        Ok(Processed { payload: response.into(), pause_ms, memory: None })
+    }
+
+    async fn acquire(&self, node: NodeId) -> Result<NodeConnection<E>, HostError> {
+        let (image, env) = (self.broker.image(), self.broker.client.env());
+        let epoch = image.cluster.broker(node).filter(|it| !it.fenced).map(|it| it.epoch);
+        let (Some(cluster), Some(epoch)) = (&self.broker.config.cluster, epoch) else {
+            return Err(HostError::Unavailable(format!("broker {node} is down")));
+        };
+        let address =
+            broker_address(&image, cluster, node).map_err(|cause| unavailable(node, &cause))?;
+        if let Some(connection) = self.take_idle(&address.to_string()) {
+            return Ok(connection);
+        }
+        self.rejections.borrow_mut().retain(|(_, until, _)| env.now() < *until);
+        if let Some((.., cause)) = self.rejections.borrow().iter().find(|it| it.0 == epoch) {
+            return Err(unavailable(node, cause));
+        }
+        let (timeout_ms, security) = (cluster.connect_timeout_ms, &cluster.broker_security);
+        let connected =
+            NodeConnection::connect_with(env, &address, RELAY_CLIENT_ID, timeout_ms, security);
+        connected.await.map_err(|error| {
+            if matches!(error.cause, NodeErrorCause::Tls(_) | NodeErrorCause::Authentication(_)) {
+                let until = env.now().plus_ms(REJECTION_MS);
+                self.rejections.borrow_mut().push((epoch, until, error.cause.clone()));
+            }
+            unavailable(node, &error.cause)
+        })
+    }
+
+    /// Takes the connection that was used last, so that the other broker closes spare ones as idle.
+    fn take_idle(&self, address: &str) -> Option<NodeConnection<E>> {
+        let mut idle = self.idle.borrow_mut();
+        idle.retain(|it| !it.is_closed());
+        idle.iter().rposition(|it| it.node() == address).map(|at| idle.remove(at))
+    }
+
+    fn release(&self, connection: NodeConnection<E>) {
+        let mut idle = self.idle.borrow_mut();
+        if idle.iter().filter(|it| it.node() == connection.node()).count() < IDLE_MAX {
+            idle.push(connection);
+        }
+    }
+}
+
+async fn relay<E: Env>(
+    connection: &NodeConnection<E>,
+    node: NodeId,
+    request: &MillraceConsoleRequest,
+) -> Result<Processed, HostError> {
+    let response = connection.call(request, REQUEST_TIMEOUT_MS).await;
+    let response = response.map_err(|error| unavailable(node, &error.cause))?;
+    let (message, pause_ms) = (response.error_message, response.pause_ms.unsigned_abs().into());
+    match ErrorCode::from_code(response.error_code) {
+        Some(ErrorCode::None) => {
+            Ok(Processed { payload: response.payload, pause_ms, memory: None })
+        }
+        Some(ErrorCode::UnsupportedVersion) => {
+            Err(HostError::Unsupported(format!("broker {node}: {message}")))
+        }
+        _ => Err(unavailable(node, &message)),
+    }
+}
+
+/// Answers ApiVersions with what the broker offered when the connection was opened.
+fn known_versions<E: Env>(
+    connection: &NodeConnection<E>,
+    context: &RequestContext,
+) -> Result<Processed, HostError> {
+    let apis = connection.offered_versions().iter().map(|(api, &(min_version, max_version))| {
+        ApiVersionsResponseApiKey { api_key: api.code(), min_version, max_version }
+    });
+    let response = ApiVersionsResponse { api_keys: apis.collect(), ..Default::default() };
+    let frame = response_frame(&context.header, &response)
+        .map_err(|error| HostError::Unsupported(error.to_string()))?;
+    Ok(Processed { payload: frame.into_bytes().slice(SIZE_BYTES..).into(), ..Processed::default() })
+}
+
+fn unavailable(node: NodeId, cause: &dyn Display) -> HostError {
+    HostError::Unavailable(format!("broker {node}: {cause}"))
+}
+
+fn without_console(node: NodeId, consequence: &str) -> HostError {
+    HostError::Unsupported(format!(
+        "broker {node} runs Apache Kafka or an older millrace, which {consequence}"
+    ))
+}

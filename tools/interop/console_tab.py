@@ -1,6 +1,5 @@
 """Uses the web console in Chromium as a person would: by the labels and the text on the page."""
 
-import csv
 import json
 import time
 import urllib.parse
@@ -12,7 +11,7 @@ from check import Failed, expect
 
 SECONDS = 60
 PHONE_WIDTH = 360
-KEY_CODES = {"Enter": 13, "Escape": 27, "ArrowLeft": 37}
+KEY_CODES = {"Enter": 13, "Escape": 27}
 # A modal dialog makes the rest of the page unreachable.
 REACHABLE = "(document.querySelector('dialog[open]') ?? document.body)"
 UNNAMED_CONTROLS = """[...document.querySelectorAll('a, button, input, select, textarea')]
@@ -24,6 +23,11 @@ class ConsoleTab(Browser):
 
     def __init__(self, address: str) -> None:
         self.root = f"http://{address}/console/"
+
+    def __enter__(self) -> "ConsoleTab":
+        super().__enter__()
+        self.emulate("light")
+        return self
 
     def load(self, page: str = "", **query: Any) -> None:
         """Opens a link from outside the console."""
@@ -60,6 +64,11 @@ class ConsoleTab(Browser):
     def click(self, label: str, within: str = "") -> None:
         self.use(f"{within} :is(a, button, summary, [type=checkbox])", label, "it.click()")
 
+    def confirm(self, label: str) -> None:
+        """Submits a dialog, and waits until its change is made."""
+        self.click(label, "footer")
+        self.until("!document.querySelector('dialog')", "the dialog stays open")
+
     def fill(self, label: str, text: str) -> None:
         self.use("input, textarea", label, "it.select()")
         self.call("Input.insertText", text=text)
@@ -81,8 +90,8 @@ class ConsoleTab(Browser):
         self.value("document.querySelectorAll('main :is([aria-expanded=false], :not([open]) > summary)').forEach((it) => it.click())")
         self.settle()
 
-    def export(self, delimiter: str = ",") -> list[str]:
-        """Downloads the CSV file of the page, and returns its cells."""
+    def export(self) -> str:
+        """Downloads the CSV file of the page, and returns its text."""
         directory = Path(self.profile, f"download-{self.number}")
         self.call("Page.setDownloadBehavior", behavior="allow", downloadPath=str(directory))
         self.click("Export CSV")
@@ -90,8 +99,7 @@ class ConsoleTab(Browser):
         while not (files := [file for file in directory.glob("*.csv") if file.stat().st_size]):
             expect(time.monotonic() < deadline, "no CSV file was downloaded")
             time.sleep(0.1)
-        with files[0].open(newline="", encoding="utf-8-sig") as file:
-            return [cell for row in csv.reader(file, delimiter=delimiter) for cell in row]
+        return files[0].read_text(encoding="utf-8-sig")
 
     def audit(self) -> None:
         """Expects what must hold on every page. Violations of the content security policy are among the errors."""

@@ -4,9 +4,11 @@ import { Buffer } from "node:buffer";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 import process from "node:process";
+import { fileURLToPath, URL } from "node:url";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
+const HERE = fileURLToPath(new URL(".", import.meta.url));
 const FONT = "node_modules/@fontsource-variable/inter/files/inter-latin-wght-normal.woff2";
 
 /**
@@ -22,9 +24,9 @@ function licenses(files) {
   return texts.join("\n\n");
 }
 
-process.chdir(import.meta.dirname);
+process.chdir(HERE);
 const { outputFiles, metafile } = await build({
-  absWorkingDir: import.meta.dirname,
+  absWorkingDir: HERE,
   entryPoints: { console: "src/main.tsx" },
   outdir: "../assets",
   bundle: true,

@@ -5,7 +5,7 @@ import typescript from "typescript-eslint";
 const MARKUP = "/^(innerHTML|outerHTML|insertAdjacentHTML|dangerouslySetInnerHTML|srcdoc)$/";
 
 export default defineConfig(js.configs.recommended, typescript.configs.recommendedTypeChecked, {
-  languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
+  languageOptions: { parserOptions: { projectService: true } },
   rules: {
     "max-lines": ["error", 600],
     "max-lines-per-function": ["error", 70],

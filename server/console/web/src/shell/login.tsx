@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, post, SESSION_KEY } from "../api/client";
+import { ApiError, get, post, SESSION_KEY } from "../api/client";
 import type { Login, Session } from "../api/session";
 import { remember } from "../storage";
 import { announce, Button, Card, Failure, Form, Input, pageUrl, reloadAll, Segments, sentence } from "../ui";
@@ -34,6 +34,7 @@ export function LoginForm({ mechanisms }: { mechanisms: string[] }) {
     const login: Login = method === "token" ? { token: token.trim() } : { username, password };
     try {
       remember(SESSION_KEY, (await post<Session>("session/login", login)).key ?? "");
+      if ((await get<Session>("session")).principal === null) throw new Error("Allow cookies for this address, and log in again");
       reloadAll();
     } catch (cause) {
       setError(ApiError.from(cause));

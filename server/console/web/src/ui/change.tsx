@@ -75,6 +75,8 @@ export function ChangeDialog<R = Change>({ action, path, body, done, onDone, pre
       announce(done);
       onDone?.(result);
       reloadAll();
+      // This node may learn of the change a moment after the controller has confirmed it.
+      setTimeout(reloadAll, 1000);
     } catch (cause) {
       setFailure(ApiError.from(cause));
       retry();

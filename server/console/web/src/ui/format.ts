@@ -19,11 +19,11 @@ export const percent = ifKnown((share) => `${share < 0.1 ? Number((share * 100).
 export const plural = (value: number, noun: string, nouns = `${noun}s`) => `${count(value)} ${value === 1 ? noun : nouns}`;
 
 export const bytes = ifKnown((value) => {
-  for (const unit of ["B", "kB", "MB", "GB", "TB"]) {
-    if (Math.abs(value) < 999.5) return `${digits(value)} ${unit}`;
-    value /= 1000;
+  for (const unit of ["B", "KiB", "MiB", "GiB", "TiB"]) {
+    if (Math.abs(value) < 1023.5) return `${digits(value)} ${unit}`;
+    value /= 1024;
   }
-  return `${digits(value)} PB`;
+  return `${digits(value)} PiB`;
 });
 export const byteRate = ifKnown((value) => `${bytes(value)}/s`);
 

@@ -12,7 +12,13 @@ export interface PlotSource {
 
 const FONT = "11px Inter, system-ui, sans-serif";
 const SECONDS_STEPS = [0.25, 0.5, 1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21_600, 43_200];
-const DAYS_STEPS = Array.from({ length: 16 }, (_, power) => 86_400 * 2 ** power);
+const POWERS_OF_TWO = Array.from({ length: 60 }, (_, power) => 2 ** power);
+/** The distances between ticks that give round labels in units that are not decimal. */
+const STEPS = new Map<unknown, number[]>([
+  [format.seconds, [...SECONDS_STEPS, ...POWERS_OF_TWO.map((days) => days * 86_400)]],
+  [format.bytes, POWERS_OF_TWO],
+  [format.byteRate, POWERS_OF_TWO],
+]);
 const translucent = (rgb: string, alpha: number) => rgb.replace(")", `, ${alpha})`);
 
 function line(color: string, isFilled: boolean): uPlot.Series {
@@ -59,9 +65,9 @@ export function createPlot(host: HTMLElement, source: PlotSource, data: uPlot.Al
   };
   const valueAxis: uPlot.Axis = {
     ...axis,
-    ...(source.format === format.seconds && { incrs: [...SECONDS_STEPS, ...DAYS_STEPS] }),
-    size: 64,
-    space: 32,
+    ...(STEPS.has(source.format) && { incrs: STEPS.get(source.format) }),
+    size: 68,
+    space: 26,
     grid: { stroke: borderTopColor, width: 1 },
     values: (_plot, ticks) => ticks.map(source.format).map((label, index, labels) => (label === labels[index + 1] ? "" : label)),
   };
@@ -72,7 +78,7 @@ export function createPlot(host: HTMLElement, source: PlotSource, data: uPlot.Al
     padding: [8, 24, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, sync: { key: "time" }, points: { size: 7 } },
-    scales: { y: { range: (_plot, _min, max) => [0, max > 0 ? max * 1.15 : 1] } },
+    scales: { y: { range: (_plot, _min, max) => [0, Math.max(max * 1.15 || 1, source.format === format.millis ? 0 : 1)] } },
     axes: [timeAxis, valueAxis],
     series: [{}, ...source.colors.map((stroke, index) => line(stroke, index === 0))],
     hooks: { setCursor: [(plot) => source.onCursor(plot.cursor.idx ?? null)], draw: [(plot) => drawMarks(plot, source.marks(), color)] },

@@ -1,7 +1,8 @@
 // Reads a route of the API and keeps the result current.
 
-import { useEffect, useState } from "preact/hooks";
+import { useContext, useEffect, useState } from "preact/hooks";
 import { ApiError, get, type Params, queryString } from "../api/client";
+import { SessionContext } from "./session";
 import { Store, useStore } from "./store";
 
 export interface Query<T> {
@@ -19,7 +20,7 @@ interface Outcome<T> {
 }
 
 const TIMEOUT_MS = 40_000;
-const RETRY_MS = 5000;
+const POLL_MS = { min: 1000, max: 5000 };
 const reloads = new Store(0);
 
 /** The queries that show old data because their last request failed. */
@@ -37,10 +38,12 @@ export function pause(ms: number, signal: AbortSignal): Promise<void> {
 }
 
 /**
- * Polls `path`, or reads it until it succeeds if `everyMs` is 0. Requests never overlap, so a slow broker gets fewer of them.
+ * Polls `path`, or reads it until it succeeds if `intervalMs` is 0. Requests never overlap, so a slow broker gets fewer of them.
  * When only `params` change, the previous data stays until the response arrives.
  */
-export function useQuery<T>(path: string | null, params?: Params, everyMs = 5000): Query<T> {
+export function useQuery<T>(path: string | null, params?: Params, intervalMs?: number): Query<T> {
+  const sampleMs = useContext(SessionContext)?.sample_interval_ms ?? POLL_MS.max;
+  const everyMs = intervalMs ?? Math.min(POLL_MS.max, Math.max(POLL_MS.min, sampleMs));
   const [outcome, setOutcome] = useState<Outcome<T>>({});
   const [attempt, setAttempt] = useState(0);
   const url = (path ?? "") + queryString(params);
@@ -58,7 +61,7 @@ export function useQuery<T>(path: string | null, params?: Params, everyMs = 5000
         setOutcome((last) => (error.isTemporary && last.url === url ? { ...last, error } : { path, url, error }));
         if (!everyMs && !error.isTemporary) return;
       }
-      await pause(everyMs || RETRY_MS, signal);
+      await pause(everyMs || POLL_MS.max, signal);
     }
   }
 

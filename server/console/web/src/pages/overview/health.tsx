@@ -7,8 +7,8 @@ import {
   Badge, Command, Disclosure, Failure, format, groupUrl, Icon, Prose, sentence, Text, Time, topicUrl, useQuery, visible,
 } from "../../ui";
 
-const TONES = { checking: "info", healthy: "good", note: "info", warning: "warning", critical: "bad" } as const;
-const LABELS = { note: "Note", warning: "Warning", critical: "Critical" };
+const TONES = { checking: "info", healthy: "good", warning: "warning", critical: "bad" } as const;
+const LABELS = { warning: "Warning", critical: "Critical" };
 
 function headline(health: Health | undefined, problems: number): string {
   if (!health || health.status === "checking") return "Checking the cluster…";
@@ -26,9 +26,8 @@ export function HealthCard() {
   if (error && !health) return <Failure error={error} retry={reload} />;
 
   const tone = error ? "info" : TONES[health?.status ?? "checking"];
-  const problems = health?.findings.filter((finding) => finding.severity !== "note") ?? [];
-  const notes = health?.findings.filter((finding) => finding.severity === "note") ?? [];
-  const remarks = notes.length + (health?.not_checked.length ?? 0);
+  const problems = health?.findings ?? [];
+  const notes = health?.not_checked ?? [];
   return (
     <section class={`card health ${tone}`}>
       <header>
@@ -37,9 +36,8 @@ export function HealthCard() {
         {health?.checked_ms != null && <span class="hint">Checked <Time ms={health.checked_ms} /></span>}
       </header>
       {problems.map((finding) => <FindingRow finding={finding} />)}
-      <Disclosure summary={remarks ? format.plural(remarks, "note") : "About this check"}>
-        {notes.map((finding) => <FindingRow finding={finding} />)}
-        {health?.not_checked.map((text) => <p class="muted"><Prose text={sentence(text)} /></p>)}
+      <Disclosure summary={notes.length ? "What was not checked" : "About this check"}>
+        {notes.map((text) => <p class="muted"><Prose text={sentence(text)} /></p>)}
         {health && <Command text={health.command} />}
       </Disclosure>
     </section>

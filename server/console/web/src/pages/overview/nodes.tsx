@@ -37,7 +37,11 @@ export function Brokers({ brokers, expand }: { brokers: Broker[]; expand?: (brok
       {expand?.(broker)}
     </>
   );
-  return <Card title="Brokers"><Table label="Brokers" rows={brokers} columns={BROKER_COLUMNS} rowKey={({ id }) => id} expand={details} /></Card>;
+  return (
+    <Card title="Brokers">
+      <Table label="Brokers" rows={brokers} columns={BROKER_COLUMNS} rowKey={({ id }) => id} expand={details} />
+    </Card>
+  );
 }
 
 const usedShare = ({ total_bytes, free_bytes }: Disk) => (total_bytes && free_bytes !== null ? 1 - free_bytes / total_bytes : null);
@@ -68,7 +72,7 @@ function DiskChart({ broker, path }: Disk) {
   const query = useQuery<DiskHistory>("overview/disk-history", { broker, path, range_s: useRange() });
   return (
     <Loaded query={query}>
-      {(data) => <Chart title="Used space" times={data.times_ms} series={[{ label: path, values: data.used_bytes }]} format={format.bytes} />}
+      {(data) => <Chart title="Used" times={data.times_ms} series={[{ label: path, values: data.used_bytes }]} format={format.bytes} />}
     </Loaded>
   );
 }
@@ -97,8 +101,9 @@ const QUORUM_COLUMNS: Column<Quorum["nodes"][number]>[] = [
 
 export function QuorumCard() {
   const query = useQuery<Quorum>("overview/quorum");
+  const description = query.data && `Node ${query.data.leader} is the active controller in epoch ${query.data.epoch}.`;
   return (
-    <Card title="Controller quorum" description={query.data && `Node ${query.data.leader} is the active controller in epoch ${query.data.epoch}.`}>
+    <Card title="Controller quorum" description={description}>
       <Loaded query={query}>{({ nodes }) => <Table label="Controller quorum" rows={nodes} columns={QUORUM_COLUMNS} />}</Loaded>
     </Card>
   );

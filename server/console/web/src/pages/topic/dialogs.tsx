@@ -2,7 +2,9 @@
 
 import { useState } from "preact/hooks";
 import type { AddPartitions, CreateTopic, DeleteTopic, Topic } from "../../api/topics";
-import { Callout, ChangeButton, ChangeDialog, Disclosure, format, Input, navigate, pageUrl, Row, Select, Text, TextArea, topicUrl } from "../../ui";
+import {
+  Callout, ChangeButton, ChangeDialog, Disclosure, format, Input, navigate, pageUrl, Row, Select, Text, TextArea, topicUrl,
+} from "../../ui";
 
 const DAY_MS = 86_400_000;
 const RETENTIONS: [string, string][] = [
@@ -50,7 +52,7 @@ function CreateTopicDialog({ close }: { close: () => void }) {
       </Row>
       <Select label="Keep records" value={retention} onChange={setRetention} options={RETENTIONS} />
       <Disclosure summary="More settings">
-        <TextArea label="Settings" value={more} onChange={setMore} placeholder="min.insync.replicas=2" hint="One name=value on each line." />
+        <TextArea label="Settings" value={more} onChange={setMore} placeholder="min.insync.replicas=2" hint="One on each line." />
       </Disclosure>
       {incomplete && <Callout tone="neutral">The setting <Text mono value={incomplete} /> needs “=” and a value.</Callout>}
     </ChangeDialog>

@@ -27,7 +27,9 @@ const COLUMNS: Column<Setting>[] = [
     label: "Source",
     value: ({ source }) => SOURCES[source],
     render: ({ source }) =>
-      source === "default" ? <Muted>{SOURCES[source]}</Muted> : <Badge tone={source === "topic" ? "info" : "neutral"}>{SOURCES[source]}</Badge>,
+      source === "default"
+        ? <Muted>{SOURCES[source]}</Muted>
+        : <Badge tone={source === "topic" ? "info" : "neutral"}>{SOURCES[source]}</Badge>,
   },
 ];
 
@@ -40,10 +42,11 @@ export function Settings({ topic }: { topic: string }) {
       dialog={(close) => <SettingDialog topic={topic} setting={setting} close={close} />}
     />
   );
+  const columns = [...COLUMNS, { label: "", render: edit }];
   return (
     <Card>
       <Loaded query={query}>
-        {({ items }) => <Table tools label="Settings" rows={items} columns={[...COLUMNS, { label: "", render: edit }]} rowKey={(row) => row.name} />}
+        {({ items }) => <Table tools label="Settings" rows={items} columns={columns} rowKey={(row) => row.name} />}
       </Loaded>
     </Card>
   );

@@ -97,10 +97,9 @@ async fn accept(
         match connections.next(listener.accept()).await {
             Ok((stream, peer)) => {
                 let (router, tls) = (router.clone().layer(Extension(peer)), tls.clone());
-                let ends = Ends {
-                    peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
-                    local: stream.local_addr().ok().map(|it| it.ip().to_canonical()),
-                };
+                let mut ends =
+                    Ends { peer, local: stream.local_addr().ok().map(|it| it.ip().to_canonical()) };
+                ends.peer.set_ip(peer.ip().to_canonical());
                 // Otherwise the end of a large response over TLS can wait for a delayed acknowledgement.
                 stream.set_nodelay(true).unwrap_or_default();
                 let serve = |protection: Protection| async move {

@@ -39,6 +39,8 @@ STEPS: list[tuple[str, dict[str, Any], bool, list]] = [
 INVALID: list[tuple[str, dict[str, Any]]] = [
     ("users/set", {"name": "a", "password": "", "mechanisms": ["SCRAM-SHA-256"]}),
     ("users/set", {"name": "a", "password": "b", "mechanisms": ["PLAIN"]}),
+    ("users/set", {"name": "a" * 32_768, "password": "b", "mechanisms": ["SCRAM-SHA-256"]}),
+    ("acls/add", {**DENIAL, "host": "::1", "operations": ["ALL"]}),
     ("acls/set", {**RULE, "pattern_type": "ANY", "operations": []}), ("acls/add", {**RULE, "principal": "a", "operations": ["READ"]}),
     ("quotas/set", {"user": "a", "values": {"producer_byte_rate": -1}}), ("quotas/set", {"user": "a", "values": {"speed": 1}})]
 
@@ -74,6 +76,7 @@ def access(context: Context) -> None:
                 run_step(context, console, step, uses_command)
         for route, body in INVALID:
             expect_equal((body, refused(console.post, f"access/{route}", **body, preview=True).code), (body, "invalid"))
+        expect_equal(refused(console.post, "access/quotas/set", user="", values={"producer_byte_rate": 1}).code, "unconfirmed")
         console.post("access/acls/add", **RULE, operations=["READ"])
         everything = AclBindingFilter("ANY", None, "ANY", None, None, "ANY", "ANY")
         expect_equal(confluent.until(lambda: client.describe_acls(everything).result(30), "no ACL"),

@@ -4,7 +4,7 @@ use super::*;
 
 definitions! {
     "millrace.console.enable" Boolean "true" [Any] Medium supported
-        "Whether the admin port serves the web console at `/console/`. A broker without it still reports to the consoles of other brokers.";
+        "Whether the admin port serves the web console at `/console/`. A broker without it does not record its clients and their traffic, but the consoles of other brokers still reach its partitions and groups.";
     "millrace.console.read.only" Boolean "false" [Any] Medium supported
         "Whether this broker's console refuses every change, whatever the ACLs allow.";
     "millrace.console.hide.record.contents" Boolean "false" [Any] Medium supported

@@ -1,5 +1,7 @@
 //! ACLs. Those that differ only in their operation form one rule.
 
+use std::net::{IpAddr, Ipv6Addr};
+
 use millrace_admin::acls::{
     self, Acls, Entry, OPERATIONS, PATTERN_TYPES, PERMISSION_TYPES, Pattern, RESOURCE_TYPES,
     name_of,
@@ -134,11 +136,19 @@ impl Rule {
                 "A principal has the form User:alice, or User:* for all.",
             ));
         };
+        check_new_name("principal", &self.principal)?;
         check_new_name("name of the principal", name)?;
         check_new_name("name of the resource", &self.resource_name)?;
-        let address = self.host.split('/').next().unwrap_or_default();
-        if self.host != "*" && address.parse::<std::net::IpAddr>().is_err() {
+        let address = self.host.split(['/', '%']).next().unwrap_or_default();
+        if self.host != "*" && address.parse::<IpAddr>().is_err() {
             return Err(ApiError::invalid("The host must be an IP address, or * for all."));
+        }
+        // As in Kafka, any other spelling matches no client, so a denial would have no effect.
+        if let Ok(address) = self.host.parse::<Ipv6Addr>() {
+            let full = address.segments().map(|group| format!("{group:x}")).join(":");
+            if full != self.host {
+                return Err(ApiError::invalid(format!("In an ACL, write this address as {full}.")));
+            }
         }
         Ok(())
     }
@@ -153,11 +163,11 @@ impl Rule {
         }
         if is_denial && !removed.is_empty() {
             sentences.push(format!(
-                "This rule no longer denies {removed}, so other ACLs may allow that."
+                "This rule will no longer deny {removed}, so other ACLs may allow that."
             ));
         } else if !removed.is_empty() {
             sentences.push(format!(
-                "This rule no longer allows {removed}. Clients that depend on it fail at once."
+                "This rule will no longer allow {removed}. Clients that depend on it fail at once."
             ));
         }
         (!sentences.is_empty()).then(|| sentences.join(" "))
@@ -173,7 +183,10 @@ impl Rule {
             command = command.option(&flag(&self.permission_type, "-host"), &self.host);
         }
         for operation in operations {
-            command = command.option("--operation", &operation.replace('_', ""));
+            let words = operation.split('_').filter_map(|word| word.split_at_checked(1));
+            let name: String =
+                words.map(|(first, rest)| first.to_owned() + &rest.to_ascii_lowercase()).collect();
+            command = command.option("--operation", &name);
         }
         command = match self.resource_type.as_str() {
             "CLUSTER" => command.flag("--cluster"),

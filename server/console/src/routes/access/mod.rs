@@ -18,8 +18,14 @@ pub(super) const ROUTES: &[Route] = &[
     Route::post("access/quotas/set", quotas::set),
 ];
 
+/// Kafka's clients and brokers cannot read longer strings.
+const NAME_BYTES_MAX: usize = i16::MAX as usize;
+
 /// Brokers accept a pasted space as part of a new name, which then matches nothing.
 fn check_new_name(what: &str, name: &str) -> Result<(), ApiError> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(ApiError::invalid(format!("The {what} has more than {NAME_BYTES_MAX} bytes.")));
+    }
     if name.is_empty() || name.trim_ascii() != name {
         let message = format!("The {what} must not be empty, or begin or end with a space.");
         return Err(ApiError::invalid(message));

@@ -6,6 +6,7 @@ use millrace_protocol::messages::describe_client_quotas::ClientQuotaEntity;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::check_new_name;
 use crate::call::{Call, Reply};
 use crate::change::{Change, Command};
 use crate::error::ApiError;
@@ -76,6 +77,10 @@ pub(super) fn set(call: &Call<'_>) -> Result<Reply, ApiError> {
     if ops.is_empty() {
         return Err(ApiError::invalid("A quota needs at least one limit."));
     }
+    if !added.is_empty() {
+        let mut names = quota.names().into_iter().flatten().filter(|it| !it.is_empty());
+        names.try_for_each(|name| check_new_name("name", name))?;
+    }
     for (option, values) in [("--add-config", &added), ("--delete-config", &removed)] {
         if !values.is_empty() {
             command = command.option(option, &values.join(","));
@@ -88,6 +93,9 @@ pub(super) fn set(call: &Call<'_>) -> Result<Reply, ApiError> {
             removed.join(" and ")
         );
         change = change.loses(loss, if name.is_empty() { "default" } else { name });
+    } else if name.is_empty() {
+        let loss = "This is a default, which limits every client that has no more specific quota.";
+        change = change.loses(loss, "default");
     }
     let validate_only = !change.is_approved(call)?;
     quotas::alter(&mut call.admin(), entity, ops, validate_only)?;

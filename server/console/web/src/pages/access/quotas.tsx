@@ -20,7 +20,7 @@ function subject(entity: Entity): string {
 }
 
 const COLUMNS: Column<Quota>[] = [
-  { label: "Applies to", sort: "user", value: subject },
+  { label: "Applies to", sort: "user", wrap: true, value: subject },
   ...LIMITS.map(({ key, label, show }) => ({ label, format: show, value: (quota: Quota) => quota.values[key] ?? null })),
   {
     label: "",

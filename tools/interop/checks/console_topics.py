@@ -77,9 +77,11 @@ def expect_changes(context: Context, console: Console) -> None:
         expect_equal(refused(console.post, "topics/configure", name=TOPIC, settings={name: value}).code, "unconfirmed")
     run(context, console.post("topics/configure", name=TOPIC, settings=lossy, preview=True)["command"])
     expect_equal(own(), {"cleanup.policy": "compact,delete"})
-    console.post("topics/configure", name=TOPIC, settings={"cleanup.policy": None, "retention.ms": "604800000"})
-    expect_equal(console.post("topics/configure", name=TOPIC, settings={"retention.ms": None})["loss"], None)
+    console.post("topics/configure", name=TOPIC, settings={"cleanup.policy": None, "retention.bytes": "-1"})
+    expect_equal(console.post("topics/configure", name=TOPIC, settings={"retention.bytes": None})["loss"], None)
     expect_equal(own(), {})
+    [retention] = console.get("topics/settings", name=TOPIC, filter="retention.ms file")["items"]
+    expect_equal(retention["value"], "3600000")
 
 
 def expect_activity(context: Context, console: Console) -> None:
@@ -107,7 +109,8 @@ def expect_activity(context: Context, console: Console) -> None:
 @check("console: topics are changed, and shown with their traffic, clients and transactions", needs=confluent.NEEDS, **ONLY)
 def topics(context: Context) -> None:
     console = Console(f"127.0.0.1:{kafka_node.free_port()}")
-    with context.fresh({**TEST_SETTINGS, **SAMPLING, "millrace.admin.listener": console.address}) as context.broker:
+    settings = {**TEST_SETTINGS, **SAMPLING, "millrace.admin.listener": console.address, "log.retention.hours": 1}
+    with context.fresh(settings) as context.broker:
         expect_changes(context, console)
         expect_activity(context, console)
         for route, query in (("topics", {"sort": "x"}), ("topics", {"skip": -1}), ("overview/history", {"range_s": 0})):
@@ -124,7 +127,7 @@ def expect_refusals(admin: Console, alice: Console, bob: Console) -> None:
     for user in (alice, bob):
         expect_equal(refused(user.post, "topics/delete", name="secret", confirm="secret").status, 403)
     for _ in range(5):
-        found = [(it["client"]["principal"], it["count"], it["acl"]) for it in seen(admin, "denials", filter="secret describe", sort="principal")]
+        found = [(it["client"]["principal"], it["count"], it["acl"]) for it in seen(admin, "denials", filter="secret delete", sort="principal")]
         expect_equal([(user, count, bool(acl)) for user, count, acl in found], [("User:alice", 1, True), ("User:bob", 1, False)])
     expect_equal({(it["client"]["principal"], it["acl"]) for it in seen(alice, "denials")}, {("User:alice", None)})
     expect_equal([[it["limit"] for it in seen(user, "throttles")] for user in (admin, alice, bob)], [[10_000], [], [None]])

@@ -36,11 +36,11 @@ pub(super) struct VisibleTopic<'a> {
 /// A group with its lag in some topics.
 #[derive(Serialize)]
 pub(super) struct ReadingGroup<'a> {
-    name: &'a str,
-    kind: &'a str,
-    state: &'a str,
-    members: usize,
-    lag: Lag,
+    pub(super) name: &'a str,
+    pub(super) kind: &'a str,
+    pub(super) state: &'a str,
+    pub(super) members: usize,
+    pub(super) lag: Lag,
 }
 
 impl Visible {

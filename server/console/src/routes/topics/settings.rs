@@ -16,6 +16,9 @@ use crate::paging::{Column, Key, Paging, sorted};
 
 const TOPIC_RESOURCE: i8 = 2;
 const TOPIC_SOURCE: i8 = 1;
+/// As in Kafka, DescribeConfigs calls these defaults even if the file sets them in hours or minutes.
+const DEFAULTS_IN_HOURS: [(&str, &str); 3] =
+    [("retention.ms", "604800000"), ("segment.ms", "604800000"), ("segment.jitter.ms", "0")];
 
 /// Values by name. `null` removes the topic's own setting.
 pub(super) type NewSettings = serde_json::Map<String, Value>;
@@ -32,7 +35,7 @@ struct Setting {
     name: String,
     value: Option<String>,
     source: &'static str,
-    /// The value without the topic's own setting.
+    /// The value without the topic's own setting, if the broker reveals it.
     inherited: Option<String>,
     is_read_only: bool,
     documentation: Option<String>,
@@ -42,7 +45,10 @@ impl From<DescribeConfigsResponseConfig> for Setting {
     fn from(config: DescribeConfigsResponseConfig) -> Self {
         let value = config.value.map(String::from);
         let mut synonyms = config.synonyms.iter().filter(|it| it.source != TOPIC_SOURCE);
-        let inherited = synonyms.find_map(|it| in_topic_unit(&it.name, it.value.as_ref()?));
+        let inherited = synonyms.find_map(|it| it.value.as_deref()).map(str::to_owned);
+        let is_in_hours = DEFAULTS_IN_HOURS
+            .iter()
+            .any(|it| config.name == it.0 && value.as_deref() != Some(it.1));
         Self {
             name: config.name.into(),
             inherited: if config.config_source == TOPIC_SOURCE { inherited } else { value.clone() },
@@ -52,22 +58,13 @@ impl From<DescribeConfigsResponseConfig> for Setting {
                 2 => "broker",
                 3 => "cluster",
                 4 => "file",
+                _ if is_in_hours => "file",
                 _ => "default",
             },
             is_read_only: config.read_only,
             documentation: config.documentation.map(String::from),
         }
     }
-}
-
-/// Converts settings of the broker such as `log.retention.hours` to milliseconds.
-fn in_topic_unit(name: &str, value: &str) -> Option<String> {
-    let unit_ms = match name.rsplit('.').next() {
-        Some("hours") => 3_600_000,
-        Some("minutes") => 60_000,
-        _ => return Some(value.to_owned()),
-    };
-    Some(value.parse::<i64>().ok()?.saturating_mul(unit_ms).max(-1).to_string())
 }
 
 pub(super) fn list(call: &Call<'_>) -> Result<Reply, ApiError> {

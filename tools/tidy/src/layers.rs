@@ -262,7 +262,8 @@ pub const SERVER: &[Layer] = &[
         &["io", "record", "rpc", "shard", "types"],
     ),
     layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
-    layer("stages", &["limits"], &["codec", "shard", "types"]),
+    layer("activity", &["api", "metrics", "protocol", "stages"], &["metadata", "record", "types"]),
+    layer("stages", &["activity", "limits"], &["codec", "shard", "types"]),
     // `config` only for tests.
     layer("pacer", &["config"], &["io", "types"]),
     layer(
@@ -273,6 +274,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "api",
         &[
+            "activity",
             "error_mapping",
             "event",
             "memory_budget",
@@ -314,6 +316,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "net",
         &[
+            "activity",
             "api",
             "handshake_memory",
             "memory_budget",
@@ -345,6 +348,14 @@ pub const SERVER: &[Layer] = &[
         ],
         &["boot", "group", "io", "shard", "share", "text", "metadata", "types"],
     ),
+    layer(
+        "console",
+        &[
+            "activity", "admin", "api", "cluster", "config", "event", "metrics", "protocol",
+            "sasl", "stages",
+        ],
+        &["boot", "codec", "group", "io", "metadata", "shard", "types"],
+    ),
     // Generates documents from tables in the code.
     layer(
         "document",
@@ -362,6 +373,7 @@ pub const SERVER: &[Layer] = &[
             "cli",
             "cluster",
             "config",
+            "console",
             "controller",
             "fetch_sessions",
             "limits",

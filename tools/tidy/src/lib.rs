@@ -40,14 +40,24 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("server/security", "millrace_security", &[FORMATS, PROTOCOL]),
     ("server/version", "millrace_version", &[]),
     ("server/controller", "millrace_controller", &[FORMATS, PROTOCOL, "millrace-engine"]),
-    ("server", "millrace", &[FORMATS, PROTOCOL, SECURITY, VERSION, CONTROLLER, "millrace-engine"]),
+    (
+        "server",
+        "millrace",
+        &[FORMATS, PROTOCOL, SECURITY, VERSION, CONTROLLER, "millrace-console", "millrace-engine"],
+    ),
+    (
+        "server/console",
+        "millrace_console",
+        &[FORMATS, PROTOCOL, SECURITY, "millrace-admin", "millrace-client"],
+    ),
+    ("tools/admin", "millrace_admin", &[FORMATS, PROTOCOL, SECURITY, "millrace-client"]),
     ("tools/client", "millrace_client", &[FORMATS, PROTOCOL, SECURITY]),
     // The benchmark is a client, and knows nothing about the broker.
     ("bench", "millrace_bench", &[FORMATS, PROTOCOL, SECURITY, VERSION, "millrace-client"]),
     (
         "tools",
         "millrace_tools",
-        &[VERSION, CONTROLLER, "millrace-engine", "millrace", "millrace-client"],
+        &[VERSION, CONTROLLER, "millrace-engine", "millrace", "millrace-admin", "millrace-client"],
     ),
     ("tools/fuzz", "millrace_fuzz", &["millrace-engine", "millrace"]),
     ("tools/tidy", "millrace_tidy", &[]),

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes docs/use/console.png: the overview of a cluster of three with real clients, one of which stops reading."""
+"""Makes docs/use/console.png: the page of a group of real consumers that falls behind, gets more members, and then is stuck."""
 
 import argparse
 import json
@@ -15,33 +15,36 @@ import kafka_node
 import provision
 from check import Context
 from checks import confluent
-from cluster import CombinedCluster
 from console_tab import ConsoleTab
 
 from target import TEST_SETTINGS, Millrace
 
-RECORDS_PER_S = {"orders": 200, "payments": 100, "page-views": 700}
-GROUPS = {"billing": ["orders"], "fraud-detection": ["payments", "page-views"], "warehouse": list(RECORDS_PER_S)}
-TICK_S = 0.1
+TOPIC, GROUP = "orders", "billing"
+RECORDS_PER_S = 300
+# One consumer is too slow for the topic, and three catch up.
+CONSUMER_RECORDS_PER_S = 220
+# When each consumer starts and when it stops reading, as shares of the whole time.
+SCHEDULE = {"billing-1": (0, math.inf), "billing-2": (0.3, 0.62), "billing-3": (0.3, math.inf)}
 
 
-def run_clients(context: Context, stuck_after_s: float, stop: threading.Event) -> None:
+def run_clients(context: Context, seconds: int, stop: threading.Event) -> None:
     from confluent_kafka import Producer
-    producer = Producer({"bootstrap.servers": context.bootstrap, "client.id": "storefront", "linger.ms": 20, **confluent.QUIET})
+    producer = Producer({"bootstrap.servers": context.bootstrap, **confluent.QUIET})
     commits = {"enable.auto.commit": True, "auto.commit.interval.ms": 1000}
-    consumers = {group: confluent.consumer(context, group, **commits, **{"client.id": f"{group}-1"}) for group in GROUPS}
-    for group, consumer in consumers.items():
-        consumer.subscribe(GROUPS[group])
-    began = time.monotonic()
-    while not stop.wait(TICK_S):
-        age = time.monotonic() - began
-        for topic, rate in RECORDS_PER_S.items():
-            for _ in range(round(rate * TICK_S * (1 + math.sin(age / 14) / 4 + math.sin(age / 5) / 10))):
-                producer.produce(topic, json.dumps({"payload": random.randbytes(500).hex()}), f"customer-{random.randrange(10_000)}")
+    consumers = {}
+    began = last = time.monotonic()
+    while not stop.wait(0.5):
+        now = time.monotonic()
+        step, last, progress = now - last, now, (now - began) / seconds
+        for number in range(round(RECORDS_PER_S * step * (1 + math.sin(progress * 40) / 5))):
+            producer.produce(TOPIC, json.dumps({"cents": random.randrange(10_000)}), f"customer-{number}")
         producer.poll(0)
-        for group, consumer in consumers.items():
-            if group != "billing" or age < stuck_after_s:
-                consumer.consume(10_000, 0)
+        for name, (start, end) in SCHEDULE.items():
+            if start <= progress < end:
+                if name not in consumers:
+                    consumers[name] = confluent.consumer(context, GROUP, **commits, **{"client.id": name})
+                    consumers[name].subscribe([TOPIC])
+                consumers[name].consume(round(CONSUMER_RECORDS_PER_S * step), 0)
     producer.flush(10)
     for consumer in consumers.values():
         consumer.close()
@@ -49,21 +52,17 @@ def run_clients(context: Context, stuck_after_s: float, stop: threading.Event) -
 
 def capture(work: Path, seconds: int) -> None:
     address, stop = f"127.0.0.1:{kafka_node.free_port()}", threading.Event()
-    cluster = CombinedCluster(work, {**TEST_SETTINGS, "millrace.wal.bytes": 64 << 20, "millrace.console.sample.interval.ms": 2000})
-    cluster.brokers[1].overrides = {"millrace.admin.listener": address}
-    context = Context(Millrace, work, cluster)
-    with ConsoleTab(address) as tab, cluster:
-        admin = confluent.admin(context)
-        confluent.until(lambda: len(admin.list_topics(timeout=60).brokers) == 3, "brokers are missing", 60)
-        for topic in RECORDS_PER_S:
-            confluent.create(context, topic, 6, replicas=3)
-        clients = threading.Thread(target=run_clients, args=(context, seconds / 2, stop))
+    context = Context(Millrace, work)
+    settings = {**TEST_SETTINGS, "millrace.admin.listener": address, "millrace.console.sample.interval.ms": 2000}
+    with ConsoleTab(address) as tab, context.fresh(settings) as context.broker:
+        confluent.create(context, TOPIC, 6)
+        clients = threading.Thread(target=run_clients, args=(context, seconds, stop))
         clients.start()
         try:
             time.sleep(seconds)
-            tab.emulate("light", 1280, 700)
-            tab.load(range="5m")
-            tab.sees("attention", "Stuck")
+            tab.emulate("light", 1280, 740)
+            tab.load("group", name=GROUP, range="5m")
+            tab.sees("is stuck")
             tab.until("!!document.querySelector('canvas')", "no chart is drawn")
             tab.settle()
             tab.screenshot(provision.ROOT / "docs/use/console.png", whole=False)

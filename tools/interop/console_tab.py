@@ -11,7 +11,7 @@ from check import Failed, expect
 
 SECONDS = 60
 PHONE_WIDTH = 360
-KEY_CODES = {"Enter": 13, "Escape": 27}
+KEY_CODES = {"Enter": 13, "Escape": 27, "ArrowLeft": 37}
 # A modal dialog makes the rest of the page unreachable.
 REACHABLE = "(document.querySelector('dialog[open]') ?? document.body)"
 UNNAMED_CONTROLS = """[...document.querySelectorAll('a, button, input, select, textarea')]

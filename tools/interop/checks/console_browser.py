@@ -69,6 +69,9 @@ def find_the_stuck_consumer(tab: ConsoleTab) -> None:
     tab.sees("Consumer worker-2 on 127.0.0.1 is stuck", f"{RECORDS - STUCK_AT} records are waiting")
     expect("worker-1 on 127.0.0.1 is stuck" not in tab.text(), "a consumer without lag is called stuck")
     tab.until("document.querySelectorAll('canvas').length === 2", "the lag is not drawn")
+    tab.use(".plot", "Lag in records", "")
+    tab.press("ArrowLeft")
+    tab.until("!!document.querySelector('.chart header .hint')", "the keyboard does not move the cursor of a chart")
     tab.click("Rebalances")
     tab.sees("Consumer worker-3 on 127.0.0.1 left")
 
@@ -132,6 +135,20 @@ def incident(context: Context) -> None:
         miss_the_forbidden_topic(tab)
 
 
+def page_through_partitions(tab: ConsoleTab) -> None:
+    tab.click("Partitions")
+    tab.click("Add partitions")
+    tab.fill("New total", "52")
+    tab.fill("Type", "first")
+    tab.confirm("Add")
+    tab.click("Partition", "thead")
+    tab.click("Next")
+    tab.until("[...document.querySelectorAll('td:first-child')].map((it) => it.textContent).join() === '1,0'", "the last page is wrong")
+    expect_equal(len(tab.export().splitlines()), 1 + 52)
+    tab.fill("Filter", "absent")
+    tab.sees("Nothing matches")
+
+
 def manage_a_topic(context: Context, tab: ConsoleTab) -> None:
     tab.click("Create topic")
     tab.press("Escape")
@@ -153,6 +170,7 @@ def manage_a_topic(context: Context, tab: ConsoleTab) -> None:
     tab.fill("Type", "first")
     tab.confirm("Save")
     tab.sees("7200000 (2 h)")
+    page_through_partitions(tab)
     tab.click("Delete topic")
     tab.fill("Type", "first")
     tab.confirm("Delete")
@@ -186,6 +204,7 @@ def shell(context: Context) -> None:
         expect_equal(tab.value("location.search"), "?range=6h")
 
         tab.value("void Object.defineProperty(document, 'hidden', {value: true, configurable: true})")
+        tab.wait_for_frame()
         tab.events.clear()
         time.sleep(3)
         tab.wait_for_frame()

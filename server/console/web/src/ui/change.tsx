@@ -93,8 +93,8 @@ export function ChangeDialog<R = Change>({ action, path, body, done, onDone, pre
           <div class="stack" aria-busy={!isCurrent}>
             {preview?.(plan)}
             {plan.loss && <div role="alert"><Callout tone="warning">{visible(plan.loss)}</Callout></div>}
-            <Command text={plan.command} />
             {name !== null && <Input label={<>Type <code>{name}</code> to confirm</>} value={typed} onChange={setTyped} />}
+            <Command text={plan.command} />
           </div>
         )}
         {failure && failure.message !== error?.message && <Failure error={failure} />}

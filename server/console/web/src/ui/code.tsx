@@ -43,6 +43,7 @@ export function Command({ text, label = "The same on the command line" }: { text
     <div class="field">
       <span class="hint">{label}</span>
       <div class="code"><pre>{withWholeFlags(visibleLines(text))}</pre><CopyButton text={text} /></div>
+      {text.includes(" client.properties") && <p class="hint">client.properties is a file of yours with a client’s security settings.</p>}
     </div>
   );
 }

@@ -59,7 +59,8 @@ export function useQuery<T>(path: string | null, params?: Params, intervalMs?: n
         if (signal.aborted) return;
         const error = ApiError.from(cause);
         setOutcome((last) => (error.isTemporary && last.url === url ? { ...last, error } : { path, url, error }));
-        if (!everyMs && !error.isTemporary) return;
+        // Every denied request adds to the audit log, so only the user repeats one.
+        if (error.status === 403 || (!everyMs && !error.isTemporary)) return;
       }
       await pause(everyMs || POLL_MS.max, signal);
     }

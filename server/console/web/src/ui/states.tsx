@@ -49,7 +49,7 @@ export function Failure({ error: cause, retry }: { error: unknown; retry?: () =>
       <Callout
         tone={error.status === 403 || error.status === 404 ? "neutral" : "bad"}
         title={<Prose text={sentence(error.message)} />}
-        actions={retry && error.isTemporary && <Button onClick={retry}>Try again</Button>}
+        actions={retry && (error.isTemporary || error.status === 403) && <Button onClick={retry}>Try again</Button>}
       >
         {error.remedy && <Prose text={sentence(error.remedy)} />}
       </Callout>

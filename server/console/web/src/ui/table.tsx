@@ -11,7 +11,7 @@ import { type Column, Grid, type Layout, type Order } from "./grid";
 import { Icon } from "./icon";
 import { useDebounced, useQuery } from "./query";
 import { setParams, useParam } from "./router";
-import { Empty, Loaded, Notices } from "./states";
+import { Empty, Failure, Loaded, Notices } from "./states";
 import { sentence, Text } from "./text";
 
 export type { Column };
@@ -102,6 +102,7 @@ export function ServerTable<T>({ path, params, empty, actions, prefix = "", sort
     }
   }
 
+  if (query.error?.status === 403) return <Failure error={query.error} retry={query.reload} />;
   return (
     <>
       <Toolbar label={layout.label} {...{ filter, actions, onFilter }} onExport={query.data?.total ? exportAll : undefined} />

@@ -1,7 +1,6 @@
 // The sections of a page. Each tab is a link with a URL of its own.
 
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef } from "preact/hooks";
 import { pageUrl, useParam, usePath } from "./router";
 
 export interface Tab {
@@ -14,15 +13,10 @@ export function Tabs({ tabs }: { tabs: readonly Tab[] }) {
   const [id] = useParam("tab");
   const [name] = useParam("name");
   const path = usePath();
-  const bar = useRef<HTMLElement>(null);
   const active = tabs.find((tab) => tab.id === id) ?? tabs[0];
-  useEffect(() => {
-    const link = bar.current?.querySelector<HTMLElement>("[aria-current=page]");
-    if (link) bar.current?.scrollTo({ left: link.offsetLeft - bar.current.clientWidth / 3 });
-  }, [id]);
   return (
     <>
-      <nav class="tabs" aria-label="Sections" ref={bar}>
+      <nav class="tabs" aria-label="Sections">
         {tabs.map((tab, index) => (
           <a key={tab.id} href={pageUrl(path, { name: name || null, tab: index ? tab.id : null })} aria-current={tab === active && "page"}>
             {tab.label}

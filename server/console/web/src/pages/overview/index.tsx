@@ -64,7 +64,7 @@ function Totals({ overview }: { overview: Overview }) {
       <Stat
         label="Partitions"
         value={format.count(overview.partitions)}
-        hint={damage || (overview.partitions > 0 && "all in sync")}
+        hint={damage ? `${damage}, counting internal topics` : overview.partitions > 0 && "all in sync"}
         tone={offline ? "bad" : damage ? "warning" : undefined}
       />
       <Stat label="Brokers" value={`${up} of ${brokers.length}`} hint="reporting" tone={up < brokers.length ? "warning" : undefined} />

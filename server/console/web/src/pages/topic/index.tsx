@@ -35,7 +35,7 @@ export function TopicPage({ name }: { name: string }) {
       description={topic && (
         <>
           {format.plural(topic.partitions, "partition")} · {format.plural(topic.replication_factor, "replica")} ·
-          ID <Text mono value={query.data?.id} />
+          ID&nbsp;<Text mono value={query.data?.id} />
         </>
       )}
       actions={topic && <>{!tab && <RangePicker />}{!topic.is_internal && remove}</>}

@@ -38,7 +38,7 @@ export function Partitions({ topic }: { topic: Topic }) {
         path="topics/partitions"
         params={{ name: topic.name }}
         sort="partition"
-        columns={[...COLUMNS, { label: "", render: browse }]}
+        columns={[...COLUMNS, { label: "", render: browse, wide: true }]}
         rowKey={(row) => row.partition}
         actions={!topic.is_internal && add}
       />

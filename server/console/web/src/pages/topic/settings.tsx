@@ -17,14 +17,16 @@ function meaning(name: string, value: string | null): string | undefined {
 }
 
 const COLUMNS: Column<Setting>[] = [
-  { label: "Setting", value: ({ name }) => name, wrap: true },
+  { label: "Setting", value: ({ name }) => name, render: ({ name }) => name.split(/(?<=\.)/).map((word) => <>{word}<wbr /></>), wrap: true },
   {
     label: "Value",
+    wrap: true,
     value: ({ value }) => value,
     render: ({ name, value }) => <><Text mono value={value} /> {meaning(name, value) && <Muted>({meaning(name, value)})</Muted>}</>,
   },
   {
     label: "Source",
+    wide: true,
     value: ({ source }) => SOURCES[source],
     render: ({ source }) =>
       source === "default"

@@ -61,7 +61,7 @@ def reset(context: Context, console: Console, name: str, **request: Any) -> tupl
     _, tool, _, _, *flags, _ = shlex.split(preview["command"])
     lines = commands.command(context, tool, *flags, "--dry-run", "--export")[0].split()
     expect_equal([int(line.split(",")[-1]) for line in lines], offsets)
-    expect_equal(console.post("groups/reset", name=name, confirm=name, offsets=preview["offsets"], **request), preview)
+    expect_equal(console.post("groups/reset", name=name, confirm=name, offsets=preview["offsets"], **request), preview | {"adjusted": 0})
     return offsets, preview["skipped"], preview["read_again"]
 
 
@@ -74,7 +74,8 @@ def expect_stuck_consumers(context: Context, console: Console) -> None:
         expect_equal(stuck["member"], {"member_id": reader.memberid(), "instance_id": None, "client_id": "worker", "host": "127.0.0.1"})
         expect_equal((stuck["stuck"], stuck["stuck_records"]), ([{"topic": "orders", "partitions": [1]}], 7))
         rows = console.get("groups/partitions", name=name)["items"]
-        expect_equal([(it["offset"], it["lag"]["records"], it["owner"]) for it in rows], [(10, 0, stuck["member"]), (3, 7, stuck["member"])])
+        expect_equal([(it["offset"], it["lag"]["records"], it["owner"]) for it in rows],
+                     [(10, 0, stuck["member"]), (3, 7, stuck["member"])])
         eventually(lambda name=name: 7 in console.get("groups/history", name=name, range_s=60)["lag_records"], True)
         expect_equal(refused(console.post, "groups/reset", name=name, to="latest", preview=True).code, "group_active")
         expect_equal(refused(console.post, "groups/delete", name=name, confirm=name).code, "group_active")
@@ -144,7 +145,7 @@ def every_kind(context: Context) -> None:
         expect_equal(exchange(connection, "ListGroups", {})["Groups"], [])
 
 
-@check("console: groups hide forbidden topics on every node", needs=console_cluster.NEEDS, **ONLY)
+@check("console: groups hide forbidden topics on every node", needs=console_cluster.NEEDS, long=True, **ONLY)
 def forbidden_topics(context: Context) -> None:
     from confluent_kafka.admin import AclBinding
     with console_cluster.SecuredCluster(context, SAMPLING) as cluster:
@@ -170,7 +171,8 @@ def forbidden_topics(context: Context) -> None:
         expect_equal(alice.post("groups/reset", name=name, confirm=name, to="latest")["skipped"], 7)
 
         # A reset of a readable and an unreadable topic changes neither.
-        confluent.wait_for_all(cluster.admin.create_acls([AclBinding("TOPIC", "secret", "LITERAL", "User:alice", "*", "DESCRIBE", "ALLOW")]))
+        acl = AclBinding("TOPIC", "secret", "LITERAL", "User:alice", "*", "DESCRIBE", "ALLOW")
+        confluent.wait_for_all(cluster.admin.create_acls([acl]))
         for console in [cluster.console("alice", node) for node in cluster.brokers]:
             eventually(lambda console=console: console.get("groups/detail", name=name)["topics"], topics)
         expect_equal(refused(alice.post, "groups/reset", name=name, confirm=name, to="earliest").code, "forbidden")

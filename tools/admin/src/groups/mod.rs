@@ -65,19 +65,17 @@ impl GroupKind {
         }
     }
 
-    /// Describes a group of this kind. One of another kind is not found.
+    /// Describes a group of this kind, without retries. One of another kind is not found.
     pub fn describe(
         self,
         cluster: &mut Cluster,
         group: &str,
     ) -> Result<GroupDescription, RequestError> {
-        cluster.retry(|cluster| {
-            cluster.with_coordinator(group, |client| match self {
-                Self::Classic => consumer::describe_classic_group(client, group),
-                Self::Consumer => consumer::describe_consumer_group(client, group),
-                Self::Share => consumer::describe_share_group(client, group),
-                Self::Streams => client.describe_streams_group(group).map(streams::description),
-            })
+        cluster.with_coordinator(group, |client| match self {
+            Self::Classic => consumer::describe_classic_group(client, group),
+            Self::Consumer => consumer::describe_consumer_group(client, group),
+            Self::Share => consumer::describe_share_group(client, group),
+            Self::Streams => client.describe_streams_group(group).map(streams::description),
         })
     }
 

@@ -24,7 +24,7 @@ pub(super) fn describe_group(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<GroupDescription, RequestError> {
-    let mut group = GroupKind::Share.describe(cluster, name)?;
+    let mut group = cluster.retry(|cluster| GroupKind::Share.describe(cluster, name))?;
     group.members.sort_by(|one, other| one.id.as_str().cmp(other.id.as_str()));
     Ok(group)
 }

@@ -1,5 +1,7 @@
 //! Asks a group's coordinator, as the user, for the group's state and members.
 
+use std::time::Duration;
+
 use millrace_admin::groups::{GroupDescription, GroupKind};
 use millrace_client::request_error::RequestError;
 use millrace_protocol::ErrorCode;
@@ -10,6 +12,9 @@ use crate::error::ApiError;
 use crate::host::{Operation, Resource};
 use crate::monitor::Group;
 use crate::routes::visible::Visible;
+
+/// Short, because a page is most needed while a coordinator is down.
+const RETRY_TIME: Duration = Duration::from_millis(500);
 
 /// A group without the topics that the user may not describe.
 pub(super) struct Described<'a> {
@@ -32,7 +37,8 @@ impl<'a> Described<'a> {
         kinds.swap(0, likely.unwrap_or(0));
         let mut cluster = call.cluster();
         for kind in kinds {
-            let (mut description, refusal) = match kind.describe(&mut cluster, name) {
+            let found = cluster.retry_for(RETRY_TIME, |cluster| kind.describe(cluster, name));
+            let (mut description, refusal) = match found {
                 Ok(description) if description.state == "Dead" => continue,
                 Ok(description) => (description, None),
                 Err(error) if is_other_kind(&error) => continue,

@@ -10,11 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use self::described::{Described, not_found, require_describe};
 use super::Route;
-use super::visible::{Visible, range_s};
+use super::visible::{ReadingGroup, Visible, range_s};
 use crate::call::{Call, Reply};
 use crate::change::Change;
 use crate::error::ApiError;
-use crate::monitor::Lag;
 use crate::paging::{Column, Key, Page, Paging};
 
 pub(super) const ROUTES: &[Route] = &[
@@ -29,17 +28,8 @@ pub(super) const ROUTES: &[Route] = &[
 ];
 
 #[derive(Serialize)]
-struct GroupRow<'a> {
-    name: &'a str,
-    kind: &'a str,
-    state: &'a str,
-    members: usize,
-    lag: Lag,
-}
-
-#[derive(Serialize)]
 struct GroupList<'a> {
-    items: Vec<GroupRow<'a>>,
+    items: Vec<ReadingGroup<'a>>,
     total: usize,
     notices: &'a [String],
 }
@@ -53,7 +43,7 @@ struct DeleteGroup {
 fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
     let visible = Visible::of(call)?;
     let only_stuck = call.flag("stuck")?;
-    let rows = visible.groups().map(|group| GroupRow {
+    let rows = visible.groups().map(|group| ReadingGroup {
         name: &group.name,
         kind: &group.kind,
         state: &group.state,
@@ -61,7 +51,7 @@ fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
         lag: group.lag(&|topic| visible.topic(topic)),
     });
     let rows = rows.filter(|it| !only_stuck || (it.members > 0 && it.lag.stuck_partitions > 0));
-    let columns: &[Column<GroupRow<'_>>] = &[
+    let columns: &[Column<ReadingGroup<'_>>] = &[
         ("name", |it| Key::Text(it.name)),
         ("kind", |it| Key::Text(it.kind)),
         ("state", |it| Key::Text(it.state)),

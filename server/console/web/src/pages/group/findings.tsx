@@ -11,9 +11,10 @@ const FREQUENT_REBALANCES = 10;
 
 const waiting = (records: number) => format.plural(records, "record is waiting", "records are waiting");
 
-export function Progress({ group }: { group: Group }) {
+export function Progress({ group, events }: { group: Group; events: Rebalance[] }) {
   const { lag, members, stuck_members, unassigned_partitions } = group;
   const duration = (since: number | null) => format.seconds(since && (group.sampled_ms - since) / 1000);
+  const joinedAt = (id: string) => events.find(({ cause, member }) => cause === "joined" && member?.member_id === id)?.time_ms ?? 0;
   const others = group.stuck_member_count - stuck_members.length;
   const remedy = group.kind === "share"
     ? "Check whether the application still polls and acknowledges records."
@@ -23,7 +24,10 @@ export function Progress({ group }: { group: Group }) {
       <>
         {stuck_members.map(({ member, stuck, stuck_records, stuck_since_ms }, index) => (
           <Callout key={member.member_id} tone="bad" title={<>Consumer <Who member={member} /> is stuck</>}>
-            <p>It has made no progress in <Assigned topics={stuck} /> for {duration(stuck_since_ms)}, and {waiting(stuck_records)}.</p>
+            <p>
+              There has been no progress in <Assigned topics={stuck} /> for {duration(stuck_since_ms)}, and {waiting(stuck_records)}.
+              {joinedAt(member.member_id) > (stuck_since_ms ?? 0) && <> This consumer joined <Time ms={joinedAt(member.member_id)} />.</>}
+            </p>
             {index === 0 && <p>{remedy} An open transaction also holds back consumers that read only committed records.</p>}
           </Callout>
         ))}
@@ -44,7 +48,7 @@ export function Progress({ group }: { group: Group }) {
     );
   }
   if (group.state === "NotReady") {
-    return <Callout tone="bad" title="The application cannot start">Topics are missing or have the wrong size. Its log names them.</Callout>;
+    return <Callout tone="bad" title="The application cannot start">Its log names the missing or unsuitable topics.</Callout>;
   }
   if (unassigned_partitions && group.state === "Stable") {
     return (
@@ -55,7 +59,8 @@ export function Progress({ group }: { group: Group }) {
   }
   if (!lag.stuck_partitions) return null;
   const partitions = format.plural(lag.stuck_partitions, "partition");
-  return <Callout tone="bad" title={`The group has made no progress in ${partitions} for ${duration(lag.stuck_since_ms)}`}>{remedy}</Callout>;
+  const title = `The group has made no progress in ${partitions} for ${duration(lag.stuck_since_ms)}`;
+  return <Callout tone="bad" title={title}>{remedy}</Callout>;
 }
 
 export function Stability({ group: { name, kind, sampled_ms }, events }: { group: Group; events: Rebalance[] }) {

@@ -2,8 +2,8 @@
 
 import type { Group, GroupHistory, Rebalance } from "../../api/groups";
 import {
-  Card, ChangeButton, ChangeDialog, Chart, Columns, format, Loaded, navigate, Notices, Page, pageUrl, RangePicker, Stat, Stats, Tabs, Text,
-  useQuery, useRange,
+  Card, ChangeButton, ChangeDialog, Chart, Columns, format, Loaded, navigate, Notices, Page, pageUrl, RangePicker, Row, Stat, Stats, Tabs,
+  Text, useQuery, useRange,
 } from "../../ui";
 import { starts } from "./causes";
 import { Progress, Stability } from "./findings";
@@ -44,7 +44,6 @@ function Actions({ group }: { group: Group }) {
   );
   return (
     <>
-      <RangePicker />
       <ChangeButton label="Reset offsets" dialog={(close) => <ResetDialog group={group} close={close} />} />
       <ChangeButton label="Delete" dialog={deletion} />
     </>
@@ -58,7 +57,7 @@ function Details({ group }: { group: Group }) {
   const timeline = () => <Card><Loaded query={rebalances}>{({ items }) => <Rebalances events={items} kind={kind} />}</Loaded></Card>;
   return (
     <>
-      <Progress group={group} />
+      <Progress group={group} events={events} />
       <Stability group={group} events={events} />
       <Notices notices={group.notices} />
       <Figures group={group} />
@@ -92,6 +91,7 @@ function History({ name, events }: { name: string; events: Rebalance[] }) {
   return (
     <>
       <Notices notices={data?.notices} />
+      <Row><RangePicker /></Row>
       <Columns>
         <Chart {...shared} title="Lag in records" series={[{ label: "Lag", values: data?.lag_records }]} format={format.compact} />
         <Chart {...shared} title="Lag in time" series={[{ label: "Behind by", values: data?.lag_seconds }]} format={format.seconds} />

@@ -9,7 +9,7 @@ const TOPICS_MAX = 3;
 export function Who({ member }: { member: Identity }) {
   return (
     <>
-      <Text value={member.client_id || member.member_id} />
+      <Text mono value={member.client_id || member.member_id} />
       {member.instance_id && <> (instance <Text value={member.instance_id} />)</>} on <Text value={member.host} />
     </>
   );

@@ -35,7 +35,7 @@ function Preview({ offsets, skipped, read_again, adjusted }: Reset) {
         <Stat label="Records skipped" value={format.count(skipped)} tone={skipped ? "warning" : undefined} />
         <Stat label="Records read again" value={format.count(read_again)} />
       </Stats>
-      {adjusted > 0 && <Callout>The target is outside the log of {format.plural(adjusted, "partition")}, so the nearest end is used.</Callout>}
+      {adjusted > 0 && <Callout>The target is out of range in {format.plural(adjusted, "partition")}. The nearest end is used.</Callout>}
       <Table label="New offsets" rows={offsets} columns={COLUMNS} />
     </>
   );

@@ -24,7 +24,7 @@ export function catchUp({ records, catch_up_s, consumed_per_s, stuck_partitions 
 export const GROUP_COLUMNS: Column<ReadingGroup>[] = [
   { label: "Group", sort: "name", value: (row) => row.name, render: (row) => <GroupLink name={row.name} /> },
   { label: "Kind", sort: "kind", value: (row) => row.kind, wide: true },
-  { label: "State", sort: "state", value: (row) => row.state + (isStuck(row) ? ", stuck" : ""), render: (row) => <GroupState group={row} /> },
+  { label: "State", sort: "state", value: (row) => (isStuck(row) ? "Stuck" : row.state), render: (row) => <GroupState group={row} /> },
   { label: "Members", sort: "members", value: (row) => row.members, format: format.count, wide: true },
   { label: "Lag", sort: "lag_records", value: (row) => row.lag.records, format: format.count },
   { label: "Behind by", sort: "lag_seconds", value: (row) => row.lag.seconds, format: format.seconds, wide: true },

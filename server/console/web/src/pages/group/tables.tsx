@@ -53,6 +53,7 @@ const MEMBERS: Column<Member>[] = [
     value: (row) => row.assignment.map(({ topic, partitions }) => `${topic}:${partitions.join()}`).join(" "),
     render: (row) => (row.assignment.length ? <Assigned topics={row.assignment} /> : <Muted>No partitions</Muted>),
     wrap: true,
+    wide: true,
   },
   { label: "Lag", sort: "lag_records", value: (row) => row.lag_records, format: format.count },
 ];

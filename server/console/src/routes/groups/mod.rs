@@ -76,13 +76,13 @@ fn delete(call: &Call<'_>) -> Result<Reply, ApiError> {
     let group = Described::inactive(call, &name)?;
     let loss = match group.kind {
         GroupKind::Share => {
-            "The group loses its progress in all topics. New members start where `share.auto.offset.reset` says."
+            "The group loses its progress in all topics. New members start where share.auto.offset.reset says."
         }
         GroupKind::Streams => {
             "The group loses its committed offsets and its topology. Its internal topics are kept."
         }
         GroupKind::Classic | GroupKind::Consumer => {
-            "The group loses its committed offsets in all topics. New members start where their `auto.offset.reset` says."
+            "The group loses its committed offsets in all topics. New members start where their auto.offset.reset says."
         }
     };
     let change = Change::new(group.command(call, "--delete")).loses(loss, &name);

@@ -45,7 +45,7 @@ function Actions({ group }: { group: Group }) {
   return (
     <>
       <ChangeButton label="Reset offsets" dialog={(close) => <ResetDialog group={group} close={close} />} />
-      <ChangeButton label="Delete" dialog={deletion} />
+      <ChangeButton label="Delete" kind="danger" dialog={deletion} />
     </>
   );
 }

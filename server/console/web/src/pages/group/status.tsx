@@ -3,6 +3,8 @@
 import type { Lag, ReadingGroup } from "../../api/overview";
 import { Badge, type Column, format, GroupLink, type Tone } from "../../ui";
 
+/** A healthy consumer is behind by its commit interval. */
+const USUAL_LAG_S = 15;
 const TONES: Record<string, Tone> = { Stable: "good", Empty: "neutral", Dead: "neutral", NotReady: "bad" };
 
 const isStuck = ({ members, lag }: ReadingGroup) => members > 0 && lag.stuck_partitions > 0;
@@ -14,8 +16,9 @@ export function GroupState({ group }: { group: ReadingGroup }) {
   return <Badge tone={TONES[state] ?? "warning"}>{words}</Badge>;
 }
 
-export function catchUp({ records, catch_up_s, consumed_per_s, stuck_partitions }: Lag): string {
+export function catchUp({ records, seconds, catch_up_s, consumed_per_s, stuck_partitions }: Lag): string {
   if (records === 0) return "Caught up";
+  if (consumed_per_s && !stuck_partitions && seconds !== null && seconds < USUAL_LAG_S) return "Keeping up";
   if (catch_up_s !== null) return `In ${format.seconds(catch_up_s)}`;
   if (consumed_per_s === null) return format.UNKNOWN;
   return stuck_partitions || !consumed_per_s ? "No progress" : "Not gaining";

@@ -33,7 +33,8 @@ class SecuredCluster(CombinedCluster):
             "sasl.mechanism.inter.broker.protocol": "PLAIN", "sasl.mechanism.controller.protocol": "PLAIN",
             "listener.name.internal.plain.sasl.jaas.config": nodes, "listener.name.controller.plain.sasl.jaas.config": nodes,
             "listener.name.client.sasl.enabled.mechanisms": SCRAM, "listener.name.client.scram-sha-512.sasl.jaas.config": jaas(SCRAM),
-            "millrace.initial.scram.credentials": ",".join(f"{SCRAM}=[name={user},password={password(user)}]" for user in ("admin", *USERS)),
+            "millrace.initial.scram.credentials":
+                ",".join(f"{SCRAM}=[name={user},password={password(user)}]" for user in ("admin", *USERS)),
             "millrace.console.sample.interval.ms": 500, **(overrides or {})})
         self.internal_ports = {node: kafka_node.free_port() for node in self.brokers}
         self.admin_addresses = {node: f"127.0.0.1:{kafka_node.free_port()}" for node in self.brokers}

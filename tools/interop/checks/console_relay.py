@@ -67,7 +67,7 @@ def expect_not_served(connection: wire.Connection) -> None:
 def expect_guarded_api(cluster: SecuredCluster) -> None:
     offsets = wire.request(wire.LIST_OFFSETS, 7, wire.list_offsets_body(TOPIC, -1, 1), flexible=True)
     with internal(cluster, "node") as node, internal(cluster, "bob") as bob:
-        expect(is_offered(node, RELAY) and not is_offered(node, wire.string("app")), "ApiVersions shows the private API to the wrong client")
+        expect(is_offered(node, RELAY) and not is_offered(node, wire.string("app")), "the wrong client sees the private API")
         for what, connection, frame, code in (
                 ("a valid request", node, wrapped(offsets), 0),
                 ("a request without ClusterAction", bob, wrapped(offsets), CLUSTER_DENIED),
@@ -100,7 +100,8 @@ def connect_from(connection: Any, source: str) -> None:
 
 
 def expect_quota(cluster: SecuredCluster, alice: Console) -> None:
-    entry = wire.array([wire.string("user") + wire.string("alice")]) + wire.array([wire.string("producer_byte_rate") + struct.pack(">d?", 100, 0)])
+    entry = wire.array([wire.string("user") + wire.string("alice")])
+    entry += wire.array([wire.string("producer_byte_rate") + struct.pack(">d?", 100, 0)])
     with internal(cluster, "node") as node:
         node.call(ALTER_CLIENT_QUOTAS, 0, wire.array([entry]) + b"\0")
     for partition in (0, 1):

@@ -61,7 +61,8 @@ def expect_nothing_for_bob(cluster: SecuredCluster) -> None:
     bob = cluster.console("bob")
     expect("permission Describe" in healthy(bob)["not_checked"][0], "bob is not told what he lacks")
     expect(refused(bob.get, "rebalance/moves").status == 403, "bob sees moves")
-    confluent.wait_for_all(cluster.admin.create_acls([AclBinding("BROKER", "kafka-cluster", "LITERAL", "User:bob", "*", "DESCRIBE", "ALLOW")]))
+    acl = AclBinding("BROKER", "kafka-cluster", "LITERAL", "User:bob", "*", "DESCRIBE", "ALLOW")
+    confluent.wait_for_all(cluster.admin.create_acls([acl]))
     balance = confluent.until(lambda: (it := bob.get("rebalance"))["may_watch"] and it, "the ACL has no effect")
     expect(balance["run"] is None and not any(it["load"]["replicas"] for it in balance["brokers"]), f"bob sees {balance}")
     expect(bob.get("rebalance/moves")["total"] == 0, "bob sees the moves of a hidden topic")
@@ -70,7 +71,7 @@ def expect_nothing_for_bob(cluster: SecuredCluster) -> None:
         expect(error.status == 403 and "`" not in error.message, f"{route}: {error}")
 
 
-@check("console: a rebalance is planned, watched, cancelled and completed, and health finds a stuck group", **OURS)
+@check("console: a rebalance is planned, watched and cancelled, and health finds a stuck group", **OURS)
 def rebalance(context: Context) -> None:
     from confluent_kafka import TopicPartition
     with SecuredCluster(context, QUICK) as cluster:
@@ -98,10 +99,6 @@ def rebalance(context: Context) -> None:
         await_run(first, "cancelled")
         confluent.until(lambda: replicas(cluster) == {1: 6} and not throttles(cluster), "cancelling leaves something behind")
 
-        second.post("rebalance/start")
-        await_run(second, "done")
-        confluent.until(lambda: replicas(cluster) == {1: 2, 2: 2, 3: 2} and not throttles(cluster), lambda: replicas(cluster))
-
 
 @check("console: another node cancels or continues a rebalance, and health responds while a broker hangs", long=True, **OURS)
 def interruptions(context: Context) -> None:
@@ -118,12 +115,16 @@ def interruptions(context: Context) -> None:
         confluent.until(lambda: first.get("rebalance/moves")["total"], "nothing moves")
         cluster.brokers[3].kill()
         cluster.brokers[3].start()
-        finding(first, "brokers have a replication throttle", 120)
+        finding(first, "Brokers have a replication throttle", 120)
         expect(first.get("rebalance/moves")["throttle"] == 400_000, "the throttle that was left is not shown")
         confluent.until(lambda: not any(it["is_fenced"] for it in first.get("rebalance")["brokers"]), "broker 3 is not back", 60)
         first.post("rebalance/start", drain=1, confirm="1")
         expect("unregister" in await_run(first, "done")["notes"][-1], "the next steps are missing")
         confluent.until(lambda: replicas(cluster) == {2: 3, 3: 3} and not throttles(cluster), lambda: replicas(cluster))
+
+        first.post("rebalance/start")
+        await_run(first, "done")
+        confluent.until(lambda: replicas(cluster) == {1: 2, 2: 2, 3: 2} and not throttles(cluster), lambda: replicas(cluster))
 
         cluster.brokers[2].freeze()
         try:
@@ -151,10 +152,11 @@ def single_node(context: Context) -> None:
         console = Console(address)
         expect("SSL" in finding(console, "Certificates")["subjects"][0]["text"], "the listener is not named")
         confluent.create(context, TOPIC)
-        producer = Producer({"bootstrap.servers": context.bootstrap, "transactional.id": "slow", "transaction.timeout.ms": 600_000})
+        producer = Producer({"bootstrap.servers": context.bootstrap, "transactional.id": "slow", "transaction.timeout.ms": 600_000,
+                             **confluent.QUIET})
         producer.init_transactions(60)
         producer.begin_transaction()
-        producer.produce(TOPIC, b"open", timestamp=int(time.time() - 300) * 1000)
+        producer.produce(TOPIC, b"open")
         producer.flush(60)
         expect(finding(console, "Open transactions", 120)["subjects"][0]["topic"] == TOPIC, "the finding has no topic")
         expect(console.post("rebalance/plan")["moves_total"] == 0, "a single broker has something to move")

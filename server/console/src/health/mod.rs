@@ -24,7 +24,7 @@ const RUNNING_MAX: usize = 4;
 const WAIT: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The pause after a check for each topic, partition and group, and for each user. It bounds the share of a core that checks take.
-const PAUSE_PER_ITEM: Duration = Duration::from_micros(1_500);
+const PAUSE_PER_ITEM: Duration = Duration::from_millis(2);
 /// The verdict of a user who has not asked for this long is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use millrace_admin::admin::Admin;
 use millrace_admin::error::AdminError;
 use millrace_admin::reassignment::planner::{Goal, Move, Overrides};
 use millrace_admin::reassignment::requests;
@@ -17,7 +16,7 @@ use super::{MOVES_MAX, MoveRow};
 use crate::call::{Call, Reply};
 use crate::change::{Change, Command};
 use crate::error::ApiError;
-use crate::host::{Operation, Resource, THIS_BROKER};
+use crate::host::{Operation, Resource};
 
 /// A run on another node ends only when one of its moves is cancelled. If it was between two moves, it starts the next within this time.
 const NEXT_MOVE_WAIT: Duration = Duration::from_millis(1_200);
@@ -55,13 +54,13 @@ struct BrokerChange {
 
 pub(super) fn plan(call: &Call<'_>) -> Result<Reply, ApiError> {
     let task = task(call)?;
-    let plan = task.prepare(&mut Admin::through(call.cluster(), THIS_BROKER))?;
+    let plan = task.prepare(&mut call.admin())?;
     Change::new(command(call, &task)).reply_with(&outline(&plan))
 }
 
 pub(super) fn start(call: &Call<'_>) -> Result<Reply, ApiError> {
     let task = Task { execute: true, ..task(call)? };
-    let plan = task.prepare(&mut Admin::through(call.cluster(), THIS_BROKER))?;
+    let plan = task.prepare(&mut call.admin())?;
     let mut change = Change::new(command(call, &task).flag("--execute"));
     if let Some(id) = task.leaving {
         let loss = format!(
@@ -89,7 +88,7 @@ pub(super) fn cancel(call: &Call<'_>) -> Result<Reply, ApiError> {
         return change.reply();
     }
     call.console.rebalancer.stop()?;
-    let admin = &mut Admin::through(call.cluster(), THIS_BROKER);
+    let admin = &mut call.admin();
     for _ in 0..CANCEL_ROUNDS_MAX {
         Task::default().cancel(admin).map_err(without_names)?;
         sleep(NEXT_MOVE_WAIT);
@@ -139,7 +138,7 @@ fn task(call: &Call<'_>) -> Result<Task, ApiError> {
 
 fn command(call: &Call<'_>, task: &Task) -> Command {
     let mut command = match task.leaving {
-        Some(id) => Command::new(call, "decommission").flag(&id.to_string()),
+        Some(id) => Command::new(call, &format!("decommission {id}")),
         None => Command::new(call, "rebalance"),
     };
     if let Some(rate) = task.throttle {

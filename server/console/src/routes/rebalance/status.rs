@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::{MOVES_MAX, MoveRow};
 use crate::call::{Call, Reply};
 use crate::error::ApiError;
-use crate::host::{Operation, Resource, THIS_BROKER};
+use crate::host::{Operation, Resource};
 use crate::monitor::Snapshot;
 use crate::rebalancer::Run;
 use crate::routes::visible::Visible;
@@ -70,7 +70,7 @@ pub(super) fn balance(call: &Call<'_>) -> Result<Reply, ApiError> {
 }
 
 pub(super) fn moves(call: &Call<'_>) -> Result<Reply, ApiError> {
-    let admin = &mut Admin::through(call.cluster(), THIS_BROKER);
+    let admin = &mut call.admin();
     let moving = requests::list(admin)?;
     let snapshot = call.console.monitor.snapshot()?;
     let topics: Vec<_> = moving.keys().map(|it| it.topic.as_str()).collect();

@@ -52,12 +52,15 @@ export function PlanCard({ balance: { brokers, may_move, run } }: { balance: Bal
   const hasWork = plan && plan.moves_total + plan.in_progress > 0;
   const dialog = (close: () => void) => <StartDialog options={options} close={close} />;
   return (
-    <Card title="Plan" description={may_move ? "Nothing changes until you start it." : "To start it, you need Alter on the cluster."}>
+    <Card
+      title="Plan"
+      description={may_move ? "Nothing changes until you start it." : "To start it, you need Alter on the cluster."}
+      actions={may_move && <ChangeButton label="Start…" kind="primary" disabled={!hasWork} dialog={dialog} />}
+    >
       <Stack>
         <Form onSubmit={reload}>
           <Select label="Goal" value={drain} onChange={setDrain} options={[["", "Even out all brokers"], ...drains]} />
           <Button submit>Plan again</Button>
-          {may_move && <ChangeButton label="Start…" kind="primary" disabled={!hasWork} dialog={dialog} />}
         </Form>
         {plan ? <Summary plan={plan} /> : error ? <Failure error={error} /> : <Loading />}
         {(allow_single_rack || error?.message.includes("--allow-single-rack")) && (
@@ -103,7 +106,7 @@ function StartDialog({ options, close }: { options: Options; close: () => void }
   );
   return (
     <ChangeDialog<Plan> title={title} action="Start" path="rebalance/start" body={body} done="Started" preview={preview} onClose={close}>
-      <Input label="Throttle in MiB/s" hint="What each broker may send and receive for moves." type="number" value={rate} onChange={setRate} />
+      <Input label="Throttle in MiB/s" hint="For the moves of each broker." type="number" value={rate} onChange={setRate} />
       <Input label="Partitions at a time" type="number" value={count} onChange={setCount} />
     </ChangeDialog>
   );

@@ -33,7 +33,7 @@ export function Progress({ balance: { run, may_move } }: { balance: Balance }) {
     );
   }
   return (
-    <Card title="In progress" description={rate && `Throttled to ${rate} per broker.`} actions={may_move && <Cancel label="Cancel moves" />}>
+    <Card title="In progress" description={rate && `At most ${rate} per broker.`} actions={may_move && <Cancel label="Cancel moves" />}>
       <Stack>
         {failure}
         {run?.state === "failed" && <Ending run={run} />}

@@ -27,7 +27,7 @@ const columns = (isOneTopic: boolean): Column<TopicClient>[] => [
   { ...USER, wide: true },
   isOneTopic ? HOST : TOPIC,
   { label: "Role", sort: "role", value: (row) => ROLES[row.seen.role], wide: !isOneTopic },
-  { label: "Software", sort: "software_name", value: (row) => software(row.seen.client), wide: true },
+  { label: "Software", sort: "software_name", value: (row) => software(row.seen.client)?.replace(/-rdkafka-.*/, ""), wide: true },
   { label: "Traffic", sort: "bytes_per_s", value: (row) => row.seen.bytes_per_s, format: format.byteRate },
   { label: "Batch", sort: "batch_bytes", value: batchBytes, format: format.bytes, wide: true },
   { label: "Codec", sort: "compression", value: (row) => row.seen.compression.join(", ") || null, wide: true },

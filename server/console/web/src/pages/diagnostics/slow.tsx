@@ -9,10 +9,10 @@ const STAGES: Record<string, [string, string] | undefined> = {
   queued: ["Queue", "The request waited for earlier requests or for memory. The broker may be short of processor time."],
   admitted: ["Validation", "The broker checked the batches and added them to the log. Large or compressed batches take longer."],
   wal_write_started: ["Previous write", "The disk was still busy with the previous write."],
-  flushed: ["Disk flush", "The disk wrote and flushed the records. If this is often slow, check the disk and what else uses it."],
+  flushed: ["Flush and replication", "The disk flushed the records and, with acks=all, any other replicas fetched them."],
   read_tail: ["Read from memory", "The records were in memory. The broker may be short of processor time."],
   read_cold: ["Read from disk", "The consumer reads records that are no longer in memory."],
-  responded: ["Response", "The response waited for earlier responses of its connection or, with acks=all, for other replicas."],
+  responded: ["Response", "The response waited for earlier responses of its connection, or for processor time."],
 };
 /** A quicker request needs no explanation. */
 const SLOW_US = 20_000;
@@ -33,7 +33,7 @@ const COLUMNS: Column<SlowRequest>[] = [
 
 function details(row: SlowRequest) {
   const { stages, total_us, time_ms } = row.seen;
-  const parts = stages.filter((stage) => stage.duration_us).map((stage) => ({ label: label(stage.name), value: stage.duration_us / 1000 }));
+  const parts = stages.map((stage) => ({ label: label(stage.name), value: stage.duration_us / 1000 }));
   return (
     <>
       <Shares parts={parts} format={format.millis} />

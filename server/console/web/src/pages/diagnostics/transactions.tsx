@@ -1,7 +1,7 @@
 // The open transactions that hold back readers, and how to end them.
 
 import type { Transaction } from "../../api/diagnostics";
-import { Callout, Card, Code, type Column, Empty, Facts, format, ServerTable } from "../../ui";
+import { Callout, Card, type Column, Command, Empty, Facts, format, ServerTable } from "../../ui";
 import { timeColumn, TOPIC } from "./columns";
 
 const COLUMNS: Column<Transaction>[] = [
@@ -28,14 +28,14 @@ function details({ seen, check_command, abort_command }: Transaction) {
             It is ending, you may not describe its id, or it hangs. Run the second command only if the first one lists the transaction:
             otherwise it could be aborted here and committed in other partitions.
           </Callout>
-          <Code text={check_command} />
+          <Command label="Check whether it hangs" text={check_command} />
         </>
       ) : (
         <Callout tone="info" title="The coordinator aborts this transaction when its timeout has passed">
           This command aborts it now. Its records are discarded in all partitions, and its producer has to restart.
         </Callout>
       )}
-      <Code text={abort_command} />
+      <Command label="Abort the transaction" text={abort_command} />
     </>
   );
 }

@@ -5,7 +5,6 @@
 //! Later releases keep their paths and signatures (`docs/reference/rust-api.md`).
 //! The hidden modules are internal, and may change in any release.
 
-mod activity;
 mod admin;
 #[cfg_attr(doc, doc(hidden))]
 pub mod api;

@@ -12,13 +12,11 @@ use std::cell::Cell;
 
 use millrace_engine::codec::Str;
 use millrace_engine::shard::stages::AppendTimes;
-use millrace_engine::types::Nanos;
+use millrace_engine::types::{Nanos, TopicId};
 
 pub use fetch::{FETCH_STAGES, FetchHistograms, FetchTimes, FetchTrace};
 pub use histogram::Histogram;
 pub use slowest::{SlowProduce, SlowestRequests};
-
-use crate::activity::MainTopic;
 
 /// The stages of a Produce request in order. Each is named after the event that ends it.
 pub const PRODUCE_STAGES: [&str; 5] =
@@ -26,6 +24,15 @@ pub const PRODUCE_STAGES: [&str; 5] =
 
 /// Nanoseconds in each of [`PRODUCE_STAGES`].
 pub type StageTimes = [u64; PRODUCE_STAGES.len()];
+
+/// The topic with the most bytes of records in a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MainTopic {
+    /// Its ID.
+    pub id: TopicId,
+    /// The size of its records.
+    pub bytes: u64,
+}
 
 /// A Produce request whose batches are durable and whose response has not been sent yet.
 #[derive(Debug, Clone)]

@@ -17,6 +17,7 @@ use millrace_engine::rpc::ShardClient;
 use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::{Clock, NodeId};
 
+use super::activity::Activity;
 use super::api_error::ControllerUnavailable;
 use super::authorization::{AuditLog, Authorizer, configured_authorizer};
 use super::auto_create::Creations;
@@ -27,7 +28,6 @@ use super::relay::Reporter;
 use super::sasl::Authenticator;
 use super::share::ShareGroups;
 use super::transactions::TransactionRequests;
-use crate::activity::Activity;
 use crate::cluster::forwarding::Controllers;
 use crate::cluster::throttle::ReplicationThrottle;
 use crate::config::BrokerConfig;

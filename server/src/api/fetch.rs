@@ -22,9 +22,9 @@ use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadItem, ReadPart, Reader};
 use millrace_engine::types::{Nanos, TopicId, TopicPartition};
 
+use super::activity::{Role, Tally};
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
-use crate::activity::{Role, Tally};
 use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead};
 use crate::fetch_sessions::{

@@ -8,6 +8,7 @@
 //! request of the connection is read, so that pipelined requests keep their order. Transactional batches, and those after them,
 //! wait in a queue of the connection.
 
+pub(crate) mod activity;
 mod api_error;
 pub mod authorization;
 mod auto_create;

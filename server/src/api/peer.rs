@@ -8,12 +8,12 @@ use std::rc::Rc;
 use millrace_engine::codec::Str;
 use millrace_engine::types::Nanos;
 
+use super::activity::ConnectionActivity;
 use super::authorization::Grants;
 use super::produce::WaitingProduces;
 use super::quotas::Throttle;
 use super::sasl::SaslSession;
 use super::stage::Stage;
-use crate::activity::ConnectionActivity;
 
 /// The identity of a client, established by authentication. Its type is always `User`.
 #[derive(Debug, Clone, PartialEq, Eq)]

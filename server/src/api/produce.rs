@@ -23,9 +23,9 @@ use millrace_engine::types::{NodeId, TopicPartition, Uuid};
 
 pub use transactional::WaitingProduces;
 
+use super::activity::{Batch, Role, Tally};
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext, RequestError};
-use crate::activity::{Batch, Role, Tally};
 use crate::error_mapping::{ToErrorCode, record_errors};
 use crate::event::Slot;
 use crate::fanout::Scatter;

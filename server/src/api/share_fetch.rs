@@ -11,6 +11,7 @@ use millrace_engine::io::Env;
 use millrace_engine::metadata::quota_kind::QuotaKind;
 use millrace_engine::types::TopicPartition;
 
+use super::activity::{Role, Tally};
 use super::api_error::ApiError;
 use super::epoch_groups::check_rules;
 use super::grouping::by_topic;
@@ -21,7 +22,6 @@ use super::share::sessions::{
     self, CLOSING_EPOCH, OPENING_EPOCH, SessionChange, SessionKey, SessionView,
 };
 use super::{Broker, RequestContext};
-use crate::activity::{Role, Tally};
 use crate::limits::DELAYED_FETCH_MS_MAX;
 use crate::memory_budget::Reservation;
 use crate::metrics::SentRecords;

@@ -19,8 +19,7 @@ use millrace_engine::types::Nanos;
 use super::disconnect::CloseReason;
 use super::frame_memory::FrameMemory;
 use super::session::{NextStep, Session};
-use crate::activity;
-use crate::api::{self, Broker, Peer};
+use crate::api::{self, Broker, Peer, activity};
 use crate::event::{Event, race_woken};
 use crate::limits::{
     ACK_POLL_INTERVAL_MS, DIRECT_RECEIVE_BYTES, QUORUM_REQUEST_BYTES_MAX, SEND_BYTES,

@@ -2,8 +2,7 @@
 
 use millrace_engine::types::Nanos;
 
-use super::Histogram;
-use crate::activity::MainTopic;
+use super::{Histogram, MainTopic};
 
 /// The stages of a Fetch request in order. Each is named after the event that ends it. A request has either `read_tail` or
 /// `read_cold`.

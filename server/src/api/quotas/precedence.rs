@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_engine::metadata::access::{QuotaEntity, Quotas};
 use millrace_engine::metadata::quota_kind::{CLIENT_ID, QuotaKind, USER};
 
-use crate::activity::truncated;
+use crate::api::activity::truncated;
 
 /// Values by one part of an entity.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use millrace_console::report::{
 use millrace_engine::metadata::acl;
 
 use super::Part;
-use crate::activity::{Denied, Role, Rows, Throttled, Usage, truncated};
+use crate::api::activity::{Denied, Role, Rows, Throttled, Usage, truncated};
 use crate::protocol::ErrorCode;
 use crate::stages::{FETCH_STAGES, PRODUCE_STAGES};
 

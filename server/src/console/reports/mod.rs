@@ -15,10 +15,10 @@ use millrace_engine::types::{Clock, Nanos, TimestampMs, TopicPartition};
 use periodic::ShardState;
 pub(super) use topology::topology;
 
-use crate::activity::Rows;
 use crate::admin::AdminState;
 use crate::admin::queue::{UnreadRecords, describe_unread, list_partitions};
 use crate::api::Broker;
+use crate::api::activity::Rows;
 
 const PAUSE_NS: u64 = 100_000;
 const UNREAD_SLICE_ITEMS: usize = 1_024;

@@ -1,8 +1,8 @@
 //! What the clients of one shard do, for the console: the topics that they use, and how they are denied and throttled.
 //!
 //! A connection remembers the entry of its client, so a request costs a comparison of its client id and a search among topic IDs.
-//! No client displaces another one. Instead, the clients of one principal and host get no more rows once they have three times as many as are
-//! free, which leaves room for others. Rows expire, and sooner where they are scarce.
+//! No client displaces another one. Instead, the clients of one principal and host get no more rows once they have three times as many
+//! as are free, which leaves room for others. Rows expire, and sooner where they are scarce.
 
 mod rows;
 #[cfg(test)]
@@ -24,7 +24,7 @@ pub use usage::{Batch, Role, Slowest, Usage};
 
 use crate::api::{Peer, RequestContext};
 use crate::metrics::SentRecords;
-use crate::stages::CompletedRequest;
+use crate::stages::{CompletedRequest, MainTopic};
 
 /// Of all shards together. A client takes one row, and one for each topic, denial and throttle.
 const ROWS_MAX: usize = 32_768;
@@ -43,13 +43,6 @@ const SLICE_ROWS: usize = 512;
 /// The part of a client's text that is kept.
 pub fn truncated(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
-}
-
-/// The topic with the most bytes of records in a request.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct MainTopic {
-    id: TopicId,
-    bytes: u64,
 }
 
 /// What a connection remembers.

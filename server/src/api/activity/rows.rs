@@ -77,7 +77,7 @@ impl Rows {
         self.topics.binary_search_by_key(&(topic, role), |it| (it.topic, it.role))
     }
 
-    /// `take_row` is told whether the client is below its own limit.
+    /// The argument of `take_row` is whether the client is below its own limit.
     pub(super) fn usage(
         &mut self,
         topic: TopicId,

@@ -7,6 +7,7 @@ mod cli;
 mod client;
 mod clock;
 mod compare;
+mod console_viewer;
 mod exit_status;
 mod greedy_client;
 mod measure;

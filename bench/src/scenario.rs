@@ -26,8 +26,8 @@ scenarios! {
     "cluster", "cluster-app", "cluster-app-lz4", "cluster-app-moderate", "follower-reads",
     "ext4", "xfs", "replay-producers",
     "two-shards", "small-shards", "cloud-shards", "cloud-shards-16", "cloud-shards-max", "cloud-shards-16-max",
-    "pacing", "acls", "greedy-client",
-    "keyed-small", "partitions-1000", "catch-up", "retention", "slow-consumer",
+    "pacing", "acls", "greedy-client", "console-closed", "console-open",
+    "keyed-small", "partitions-1000", "catch-up", "retention", "slow-consumer", "console-pages",
     "kill", "disk-full", "soak",
 }
 

@@ -11,6 +11,7 @@ use crate::client::prepared_run::PreparedRun;
 use crate::client::read_position::start_positions;
 use crate::client::run_error::RunError;
 use crate::client::setup::{self, SetupError, Target, TopicSpec};
+use crate::console_viewer::{ConsoleViewer, OpenPages};
 use crate::exit_status::CommandError;
 use crate::greedy_client::{GreedyClient, GreedyClientError};
 use crate::measure::broker_process;
@@ -37,6 +38,8 @@ pub enum SessionError {
     Run(#[from] RunError),
     #[error(transparent)]
     GreedyClient(#[from] GreedyClientError),
+    #[error("--console: {0}")]
+    Console(String),
     #[error("prefilling the topic ended early: {0}")]
     Prefill(String),
     #[error("--baseline {path}: {source}")]
@@ -104,6 +107,10 @@ impl Session<'_> {
             let text = "--greedy-client needs a broker that this program starts, without --secure";
             return Err(SessionError::Usage(text.into()));
         }
+        if self.load.console != OpenPages::None && (self.is_shared || wire::is_secured()) {
+            let text = "--console needs a broker that this program starts, without --secure";
+            return Err(SessionError::Usage(text.into()));
+        }
         let spec = self.load.topic_spec();
         let target = setup::prepare(self.bootstrap, &spec, self.load.timeout)?;
         let measurement = self.run(&spec, &target, on_second);
@@ -139,7 +146,6 @@ impl Session<'_> {
             || broker_process::listening_pids(&target.nodes, &target.bootstrap),
             |pid| vec![pid],
         );
-        let broker_pid = broker_pids.first().copied();
         let writing_pids: &[u32] = if self.load.await_writes { &broker_pids } else { &[] };
         let written_before = if self.load.prefill.is_some() {
             await_postponed_writes(writing_pids)
@@ -153,7 +159,10 @@ impl Session<'_> {
             PreparedRun::new(self.load.client, &workload, target, &broker_pids, self.kafka_cache)?;
         let (clock, window_ns) = run.window();
         let stage_poller = StagePoller::start(target, clock, window_ns, workload.warmup_ns);
+        let viewer =
+            ConsoleViewer::start(target, self.load.console).map_err(SessionError::Console)?;
         let mut outcome = run.run(on_second);
+        viewer.map_or(Ok(()), ConsoleViewer::finish).map_err(SessionError::Console)?;
         greedy_client.map_or(Ok(()), GreedyClient::finish)?;
         outcome.stages = stage_poller.and_then(StagePoller::finish);
         outcome.other_clients_records = offsets.and_then(|before| {
@@ -165,10 +174,17 @@ impl Session<'_> {
                 written_bytes: after.saturating_sub(before),
                 acked_bytes: outcome.recorder.seconds.iter().map(|s| s.produced_bytes).sum(),
             });
+        let context = self.context(&workload, target, broker_pids);
+        let result = RunResult::new(context.clone(), &outcome);
+        Ok(Measurement { result, outcome, context })
+    }
+
+    fn context(&self, workload: &Workload, target: &Target, broker_pids: Vec<u32>) -> RunContext {
+        let broker_pid = broker_pids.first().copied();
         let truncate = |line: String| line.chars().take(400).collect();
-        let context = RunContext {
+        RunContext {
             command: std::env::args().collect(),
-            workload: self.load.workload_summary(&workload, target),
+            workload: self.load.workload_summary(workload, target),
             target: TargetSummary {
                 bootstrap: target.bootstrap.clone(),
                 cluster_id: target.cluster_id.clone(),
@@ -181,8 +197,6 @@ impl Session<'_> {
                 disk_limit: self.disk_limit,
             },
             broker_pids,
-        };
-        let result = RunResult::new(context.clone(), &outcome);
-        Ok(Measurement { result, outcome, context })
+        }
     }
 }

@@ -19,6 +19,7 @@ use crate::client::schedule::{RateStep, with_warmup};
 use crate::client::setup::{Target, TopicSpec};
 use crate::client::transaction;
 use crate::clock::Clock;
+use crate::console_viewer::OpenPages;
 use crate::units::parse::{self, Rate};
 use crate::wire::TOPIC_PREFIX;
 use crate::workload::{
@@ -173,6 +174,9 @@ pub struct LoadArgs {
     /// part of the results, except for the CPU time and the writes of the broker.
     #[arg(long, value_name = "QUOTA|none", default_value = "none", value_parser = parse_quota)]
     pub greedy_client: Quota,
+    /// Poll these pages of the web console as a browser does. With all, print how long each one takes.
+    #[arg(long, value_enum, value_name = "PAGES", default_value = "none")]
+    pub console: OpenPages,
     /// Seed for the sizes, keys and payloads.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,

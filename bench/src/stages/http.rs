@@ -10,6 +10,16 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 20;
 
 /// Returns the body of `http://address/path` if the status is 200, or a description of the error.
 pub fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
+    request(address, path, None, TIMEOUT)
+}
+
+/// Like [`get`], but posts `json` if there is any.
+pub fn request(
+    address: &str,
+    path: &str,
+    json: Option<&str>,
+    timeout: Duration,
+) -> Result<Vec<u8>, String> {
     let url = format!("http://{address}{path}");
     let failed = |error| match error {
         ureq::Error::Protocol(_) => format!(
@@ -19,14 +29,18 @@ pub fn get(address: &str, path: &str) -> Result<Vec<u8>, String> {
         error => format!("{url}: {error}"),
     };
     let config = Agent::config_builder()
-        .timeout_connect(Some(TIMEOUT))
-        .timeout_per_read(Some(TIMEOUT))
-        .timeout_per_write(Some(TIMEOUT))
+        .timeout_connect(Some(timeout))
+        .timeout_per_read(Some(timeout))
+        .timeout_per_write(Some(timeout))
         .http_status_as_error(false)
         .max_redirects(0)
         .proxy(None)
         .build();
-    let mut response = config.new_agent().get(&url).call().map_err(failed)?;
+    let response = match json {
+        Some(json) => config.new_agent().post(&url).content_type("application/json").send(json),
+        None => config.new_agent().get(&url).call(),
+    };
+    let mut response = response.map_err(failed)?;
     let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
     let body = body.map_err(failed)?;
     match response.status().as_u16() {

@@ -12,7 +12,7 @@ use super::window::StageWindow;
 use crate::client::setup::Target;
 use crate::clock::Clock;
 
-const ADMIN_LISTENER_SETTING: &str = "millrace.admin.listener";
+pub const ADMIN_LISTENER_SETTING: &str = "millrace.admin.listener";
 /// The broker keeps its slowest requests for a minute.
 const POLL_INTERVAL: Duration = Duration::from_secs(45);
 

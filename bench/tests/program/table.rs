@@ -101,3 +101,11 @@ fn headers_of_batches_do_not_count_at_a_constant_rate() {
     let megabytes: f64 = rows[0][2].trim_matches('*')[..4].parse().expect("a number");
     assert!(megabytes <= 0.01, "{rows:?}");
 }
+
+#[test]
+fn pages_of_the_console_respond_unless_it_is_off() {
+    let open = "[flags]\nconsole = 'overview'\n";
+    let off = format!("{open}millrace_override = 'millrace.console.enable=false'");
+    let (_, rows) = run_table("table-console", &[open, &off]);
+    assert!(!rows[0][4].is_empty() && rows[1][6].contains("--console"), "{rows:?}");
+}

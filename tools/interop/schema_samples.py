@@ -57,7 +57,8 @@ def avro(client: SchemaRegistryClient) -> Samples:
         "at": ({"type": "long", "logicalType": "timestamp-micros"}, datetime.datetime.fromisoformat(TIME), TIME),
     }
     kinds, value, shown = ({name: field[column] for name, field in fields.items()} for column in range(3))
-    text = json.dumps({"type": "record", "name": "Order", "namespace": "shop", "fields": [{"name": n, "type": t} for n, t in kinds.items()]})
+    text = json.dumps({"type": "record", "name": "Order", "namespace": "shop",
+                       "fields": [{"name": n, "type": t} for n, t in kinds.items()]})
     client.register_schema("city", Schema(CITY, "AVRO"))
     serialize = AvroSerializer(client, Schema(text, "AVRO", [SchemaReference("geo.City", "city", 1)]))
     answer = {"schema": text, "references": [{"name": "geo.City", "subject": "city", "version": 1}]}

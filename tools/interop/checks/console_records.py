@@ -13,7 +13,7 @@ from console_api import Console, refused
 
 from target import TEST_SETTINGS
 
-from . import confluent, console_cluster
+from . import confluent, console_cluster, wire
 
 OPTIONS = {"stage": FRESH, "targets": ("millrace",), "seconds": 240}
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -184,14 +184,22 @@ def bounds(context: Context) -> None:
 
 @check("console records: 10,000 partitions", needs=("venv",), long=True, **OPTIONS)
 def many_partitions(context: Context) -> None:
+    from confluent_kafka.admin import NewPartitions
     with started(context) as console:
-        confluent.create(context, "wide", 10_000)
-        written = write(producer(context), "wide", [{"key": str(n), "partition": n} for n in range(10_000)])
+        confluent.create(context, "wide", 5000)
+        admin = confluent.admin(context)
+        confluent.wait_for_all(admin.create_partitions([NewPartitions("wide", 10_000)]))
+        # librdkafka takes minutes to write to this many partitions.
+        with wire.Connection(context.broker.port, seconds=120) as connection:
+            for first in range(0, 10_000, 200):
+                for n in range(first, first + 200):
+                    connection.send(wire.request(0, 3, wire.produce_body("wide", wire.batch([str(n).encode()]), n)))
+                same({wire.produced(connection.receive()[1]) for _ in range(200)}, {(0, 0)})
         began = time.monotonic()
         page = console.post("records", topic="wide")
         context.note(f"the first page took {time.monotonic() - began:.2f} s, {page['unfinished_partitions']} partitions unfinished")
         same(len(page["items"]), 50)
-        same(sorted(places(browse(console, "wide", search="999", limit=10))), [it for it in written if "999" in str(it[0])])
+        same(sorted(places(browse(console, "wide", search="999", limit=10))), [(n, 0) for n in range(10_000) if "999" in str(n)])
 
 
 @check("console records: ACLs, and a broker that is down", needs=console_cluster.NEEDS, long=True, **OPTIONS)

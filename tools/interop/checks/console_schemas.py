@@ -1,5 +1,6 @@
 """The Records tab in a browser, and the schemas that the console gets from a mock registry."""
 
+import csv
 import json
 import ssl
 import struct
@@ -9,7 +10,7 @@ from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from check import Context, check, expect
+from check import Context, check
 from console_api import Console, refused
 from console_tab import ConsoleTab
 from credentials import Authority
@@ -86,7 +87,8 @@ def decoding(context: Context) -> None:
         tab.expand_all()
         tab.sees(*bad, *plain)
         same([json.loads(text) for text in tab.value(VALUES)[:len(samples)]], [json.loads(it["shown"]) for it in samples])
-        expect({"'=1+1", '{"text":"inner"}', plain["xxend"]["value"]} <= set(tab.export()), "the CSV file lacks records")
+        cells = {cell for row in csv.reader(tab.export().splitlines()) for cell in row}
+        same({"'=1+1", '{"text":"inner"}', plain["xxend"]["value"]} - cells, set())
         tab.audit()
 
 
@@ -105,7 +107,7 @@ def page(context: Context) -> None:
         tab.click("Send a record")
         tab.fill("Value", "by hand")
         tab.sees("'by hand' | millrace-tools console-producer")
-        tab.click("Send")
+        tab.click("Send", "footer")
         tab.sees("partition 0, offset 71", "by hand")
         tab.fill("Search", "k6")
         tab.press("Enter")

@@ -14,7 +14,7 @@ use millrace_formats::record::batches::RecordBatch;
 use millrace_formats::record::control::EndTransactionMarker;
 use millrace_protocol::messages::fetch::FetchResponsePartition;
 
-use super::lane::Lane;
+use super::reader::Reader;
 use super::row::{BATCH_BYTES_MAX, Detail, Row, Transaction};
 use super::search::Search;
 
@@ -35,7 +35,7 @@ pub(crate) struct Selection<'a> {
 pub(super) struct Merge<'a> {
     pub(super) selection: &'a Selection<'a>,
     /// Sorted by partition.
-    pub(super) lanes: Vec<Lane>,
+    pub(super) readers: Vec<Reader>,
     /// Sorted by rank.
     pub(super) rows: Vec<(i64, Row)>,
     pub(super) scanned_bytes: usize,
@@ -50,13 +50,20 @@ struct Batch<'a> {
 }
 
 impl<'a> Merge<'a> {
-    pub(super) fn new(selection: &'a Selection<'a>, lanes: Vec<Lane>) -> Self {
+    pub(super) fn new(selection: &'a Selection<'a>, readers: Vec<Reader>) -> Self {
         let deadline = now() + SCAN_TIME_MAX;
-        Self { selection, lanes, rows: Vec::new(), scanned_bytes: 0, deadline, has_advanced: false }
+        Self {
+            selection,
+            readers,
+            rows: Vec::new(),
+            scanned_bytes: 0,
+            deadline,
+            has_advanced: false,
+        }
     }
 
-    pub(super) fn lane_of(&self, partition: i32) -> Option<usize> {
-        self.lanes.binary_search_by_key(&partition, |lane| lane.partition).ok()
+    pub(super) fn reader_of(&self, partition: i32) -> Option<usize> {
+        self.readers.binary_search_by_key(&partition, |reader| reader.partition).ok()
     }
 
     /// Whether a bound is reached. Each page reads at least one batch, so that repeated requests come to an end.
@@ -66,8 +73,11 @@ impl<'a> Merge<'a> {
 
     /// Whether the partition may have further records for this page.
     pub(super) fn wants(&self, index: usize) -> bool {
-        let lane = &self.lanes[index];
-        !lane.is_closed && lane.failure.is_none() && lane.remaining() > 0 && self.admits(lane.rank)
+        let reader = &self.readers[index];
+        !reader.is_closed
+            && reader.failure.is_none()
+            && reader.remaining() > 0
+            && self.admits(reader.rank)
     }
 
     fn admits(&self, rank: i64) -> bool {
@@ -78,39 +88,48 @@ impl<'a> Merge<'a> {
     pub(super) fn take(&mut self, index: usize, mut fetched: FetchResponsePartition) -> bool {
         let bytes = fetched.records.take().unwrap_or_default().into_bytes();
         self.scanned_bytes += bytes.len();
-        let lane = &mut self.lanes[index];
-        let mut batches = batches(&bytes, fetched, lane);
-        let (unread, from) = (lane.unread(), lane.fetch_offset());
+        let reader = &mut self.readers[index];
+        let mut batches = batches(&bytes, fetched, reader);
+        let (unread, from) = (reader.unread(), reader.fetch_offset());
         let reached = batches.last().map_or(from, |last| last.header.next_offset());
         if reached <= from {
             return false;
         }
-        if lane.is_backward {
+        if reader.is_backward {
             // A log can only be fetched forward. What does not reach up to the position would leave a hole.
             if reached < unread.end {
-                lane.step = ((reached - from) / 2).max(1);
+                reader.step = ((reached - from) / 2).max(1);
                 return true;
             }
             let needed = batches.iter().filter(|it| it.header.first_offset_min() < unread.end);
-            let needed_bytes: i64 = needed.map(|it| it.bytes.len() as i64).sum();
-            let growth = i64::from(lane.fetch_bytes) * 3 / 4 / needed_bytes.max(1);
-            lane.step = lane.step.saturating_mul(growth.clamp(1, 16));
+            let sizes = needed.map(|it| it.bytes.len() as i64);
+            let needed_bytes: i64 = sizes.clone().sum();
+            // The next step aims to fill a fetch, but leaves room for the batch in which it begins.
+            let room = i64::from(reader.fetch_bytes) * 7 / 8 - sizes.max().unwrap_or(0);
+            let covered = unread.end.saturating_sub(batches[0].header.base_offset.min(from));
+            let fitting = if needed_bytes == 0 {
+                i64::MAX
+            } else {
+                covered.saturating_mul(room) / needed_bytes
+            };
+            reader.step = fitting.min(covered.saturating_mul(16)).max(1);
             batches.reverse();
         }
         for batch in &batches {
-            if !self.wants(index) || self.is_spent() {
+            // What a slow fetch has returned is still read, so only the bytes count here.
+            if !self.wants(index) || (self.has_advanced && self.scanned_bytes >= SCAN_BYTES_MAX) {
                 return true;
             }
             self.take_batch(index, batch);
         }
-        self.lanes[index].pass(from..reached.min(unread.end));
+        self.readers[index].pass(from..reached.min(unread.end));
         self.has_advanced = true;
         true
     }
 
     fn take_batch(&mut self, index: usize, batch: &Batch<'_>) {
-        let (header, lane) = (&batch.header, &self.lanes[index]);
-        let (unread, before) = (lane.unread(), lane.position);
+        let (header, reader) = (&batch.header, &self.readers[index]);
+        let (unread, before) = (reader.unread(), reader.position);
         if header.first_offset_min() >= unread.end {
             return;
         }
@@ -119,22 +138,23 @@ impl<'a> Merge<'a> {
             && let Err(cause) = self.take_records(index, batch, &mut offsets)
             && offsets.start < unread.end
         {
-            let lane = &self.lanes[index];
+            let reader = &self.readers[index];
             let (first, last) = (offsets.start.max(unread.start), offsets.end.min(unread.end) - 1);
-            let (partition, offset) = (lane.partition, if lane.is_backward { last } else { first });
+            let (partition, offset) =
+                (reader.partition, if reader.is_backward { last } else { first });
             self.offer(index, offset, header.max_timestamp, &|| {
                 let mut row = Row::of_batch(partition, offset, header);
                 row.problem = Some(format!("Offsets {first} to {last} cannot be shown: {cause}."));
                 row
             });
         }
-        let lane = &mut self.lanes[index];
+        let reader = &mut self.readers[index];
         // A marker has the time of the broker, and an empty batch may have none.
         if !header.is_control() && header.record_count > 0 {
-            lane.reach(header.max_timestamp);
+            reader.reach(header.max_timestamp);
         }
-        lane.pass(offsets);
-        self.has_advanced |= lane.position != before;
+        reader.pass(offsets);
+        self.has_advanced |= reader.position != before;
     }
 
     /// Corrects the first of `offsets`, which the headers of the old formats lack.
@@ -153,19 +173,19 @@ impl<'a> Merge<'a> {
         self.scanned_bytes += size.saturating_sub(bytes.len());
         let decoded = decoded.map_err(|error| error.to_string())?;
         offsets.start = decoded.header.base_offset;
-        let (selection, lane) = (self.selection, &self.lanes[index]);
-        let unread = lane.unread();
-        // It keeps one record more than the page holds. That one closes the lane.
+        let (selection, reader) = (self.selection, &self.readers[index]);
+        let unread = reader.unread();
+        // It keeps one record more than the page holds. That one closes the reader.
         let mut found = VecDeque::new();
         for content in decoded.records() {
             let content = content.map_err(|error| error.to_string())?;
-            let record = ConsumerRecord::new(lane.partition, header, &decoded, content);
+            let record = ConsumerRecord::new(reader.partition, header, &decoded, content);
             if !unread.contains(&record.offset)
                 || selection.search.as_ref().is_some_and(|search| !search.matches(&content))
             {
                 continue;
             }
-            if lane.is_backward {
+            if reader.is_backward {
                 found.truncate(selection.limit);
                 found.push_front(record);
             } else if found.len() <= selection.limit {
@@ -185,27 +205,31 @@ impl<'a> Merge<'a> {
     }
 
     fn offer(&mut self, index: usize, offset: i64, timestamp_ms: i64, row: &dyn Fn() -> Row) {
-        let lane = &mut self.lanes[index];
-        if lane.is_closed {
+        let reader = &mut self.readers[index];
+        if reader.is_closed {
             return;
         }
-        lane.reach(timestamp_ms);
-        let rank = lane.rank;
+        reader.reach(timestamp_ms);
+        let rank = reader.rank;
         if !self.admits(rank) {
-            return self.lanes[index].close_at(offset);
+            return self.readers[index].close_at(offset);
         }
         if self.rows.len() == self.selection.limit
             && let Some((_, last)) = self.rows.pop()
-            && let Some(other) = self.lane_of(last.partition)
+            && let Some(other) = self.reader_of(last.partition)
         {
-            self.lanes[other].close_at(last.offset);
+            self.readers[other].close_at(last.offset);
         }
         self.rows.insert(self.rows.partition_point(|(it, _)| *it <= rank), (rank, row()));
     }
 }
 
 /// The whole batches up to the first unreadable header, with the outcomes of their transactions.
-fn batches<'a>(bytes: &'a [u8], fetched: FetchResponsePartition, lane: &Lane) -> Vec<Batch<'a>> {
+fn batches<'a>(
+    bytes: &'a [u8],
+    fetched: FetchResponsePartition,
+    reader: &Reader,
+) -> Vec<Batch<'a>> {
     let mut batches = Vec::new();
     let aborted = fetched.aborted_transactions.unwrap_or_default();
     for (header, bytes, is_aborted) in FetchedBatches::new(bytes, aborted).flatten() {
@@ -213,7 +237,7 @@ fn batches<'a>(bytes: &'a [u8], fetched: FetchResponsePartition, lane: &Lane) ->
         let transaction = header.is_transactional().then_some(outcome);
         batches.push(Batch { header, bytes, transaction });
     }
-    if lane.is_stable() {
+    if reader.is_stable() {
         return batches;
     }
     // Here the broker lists no aborted transactions, so the next marker of each producer decides.

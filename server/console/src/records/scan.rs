@@ -15,8 +15,8 @@ use millrace_protocol::messages::fetch::{FetchRequest, FetchRequestPartition, Fe
 use serde::Serialize;
 
 use super::cursor::{Cursor, END};
-use super::lane::{Lane, Start};
 use super::merge::{Merge, SCAN_BYTES_MAX, SCAN_TIME_MAX, Selection};
+use super::reader::{Reader, Start};
 use super::row::Row;
 use crate::error::{ApiError, sentence};
 
@@ -57,7 +57,7 @@ pub(crate) struct Failure {
 struct Scan<'a> {
     cluster: Cluster,
     merge: Merge<'a>,
-    /// The lanes in the order of their turns.
+    /// The readers in the order of their turns.
     queue: VecDeque<usize>,
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn read(
             .remedy("Reload the records."));
     }
     let is_backward = cursor.map_or(start == Start::Newest, |cursor| cursor.is_backward);
-    let merge = Merge::new(selection, lanes(&cluster, selection, count, is_backward));
+    let merge = Merge::new(selection, readers(&cluster, selection, count, is_backward));
     let mut scan = Scan { cluster, merge, queue: VecDeque::new() };
     scan.place(start, cursor.map_or(&[], |cursor| &cursor.positions));
     scan.look_up(OffsetSpec::Latest);
@@ -103,10 +103,10 @@ pub(crate) fn read(
     scan.look_up(OffsetSpec::Earliest);
     scan.look_up(OffsetSpec::LastStable);
     let mut page = Page { scanned_offsets: scan.remaining(), ..Page::default() };
-    for lane in scan.merge.lanes.iter_mut().filter(|lane| !lane.is_backward) {
-        if let Some(position) = lane.position.as_mut().filter(|it| **it < lane.start_offset) {
-            page.deleted_offsets += cursor.map_or(0, |_| lane.start_offset - *position);
-            *position = lane.start_offset;
+    for reader in scan.merge.readers.iter_mut().filter(|reader| !reader.is_backward) {
+        if let Some(position) = reader.position.as_mut().filter(|it| **it < reader.start_offset) {
+            page.deleted_offsets += cursor.map_or(0, |_| reader.start_offset - *position);
+            *position = reader.start_offset;
         }
     }
     scan.merge.deadline = now() + SCAN_TIME_MAX;
@@ -114,14 +114,19 @@ pub(crate) fn read(
     Ok(scan.finish(page, Cursor { topic_id, is_backward, positions: Vec::new() }))
 }
 
-fn lanes(cluster: &Cluster, selection: &Selection<'_>, all: usize, is_backward: bool) -> Vec<Lane> {
+fn readers(
+    cluster: &Cluster,
+    selection: &Selection<'_>,
+    all: usize,
+    is_backward: bool,
+) -> Vec<Reader> {
     let mut is_chosen = vec![selection.partitions.is_empty(); all];
     selection.partitions.iter().for_each(|index| is_chosen[*index as usize] = true);
     let count = is_chosen.iter().filter(|it| **it).count();
-    let lane = |partition| {
+    let reader = |partition| {
         let named = NamedPartition::new(selection.topic, partition);
         let leader = cluster.last_metadata().leader(&named).ok();
-        Lane {
+        Reader {
             partition,
             leader: leader.map(|(node, _)| node.address.clone()).unwrap_or_default(),
             failure: leader.is_none().then(|| "There is no leader.".to_owned()),
@@ -129,25 +134,25 @@ fn lanes(cluster: &Cluster, selection: &Selection<'_>, all: usize, is_backward: 
             rank: i64::MIN,
             step: (selection.limit / count + 2) as i64,
             fetch_bytes: (FIRST_BYTES / count as i32).max(PARTITION_BYTES_MIN),
-            ..Lane::default()
+            ..Reader::default()
         }
     };
-    (0..all as i32).filter(|index| is_chosen[*index as usize]).map(lane).collect()
+    (0..all as i32).filter(|index| is_chosen[*index as usize]).map(reader).collect()
 }
 
 impl Scan<'_> {
     fn place(&mut self, start: Start, positions: &[(i32, i64)]) {
         for (partition, position) in positions {
-            if let Some(index) = self.merge.lane_of(*partition)
-                && self.merge.lanes[index].position.replace(*position).is_none()
+            if let Some(index) = self.merge.reader_of(*partition)
+                && self.merge.readers[index].position.replace(*position).is_none()
             {
                 self.queue.push_back(index);
             }
         }
-        let lanes = self.merge.lanes.iter_mut().enumerate();
-        for (index, lane) in lanes.filter(|(_, lane)| lane.position.is_none()) {
+        let readers = self.merge.readers.iter_mut().enumerate();
+        for (index, reader) in readers.filter(|(_, reader)| reader.position.is_none()) {
             self.queue.push_back(index);
-            lane.position = match start {
+            reader.position = match start {
                 Start::Newest if positions.is_empty() => Some(END),
                 // All records of a partition that was added after the first page are newer than that page.
                 Start::Newest | Start::Oldest => Some(0),
@@ -158,7 +163,7 @@ impl Scan<'_> {
     }
 
     fn remaining(&self) -> i64 {
-        self.merge.lanes.iter().map(Lane::remaining).fold(0, i64::saturating_add)
+        self.merge.readers.iter().map(Reader::remaining).fold(0, i64::saturating_add)
     }
 
     fn fail_broker(&mut self, address: &str, error: &RequestError) {
@@ -167,8 +172,8 @@ impl Scan<'_> {
         } else {
             sentence(&error.to_string())
         };
-        for lane in self.merge.lanes.iter_mut().filter(|lane| lane.leader == address) {
-            lane.failure = Some(message.clone());
+        for reader in self.merge.readers.iter_mut().filter(|reader| reader.leader == address) {
+            reader.failure = Some(message.clone());
         }
     }
 
@@ -176,8 +181,9 @@ impl Scan<'_> {
         let topic = self.merge.selection.topic;
         for node in self.cluster.last_metadata().nodes.clone() {
             let led =
-                self.merge.lanes.iter().filter(|it| it.leader == node.address && it.needs(spec));
-            let led: Vec<_> = led.map(|lane| NamedPartition::new(topic, lane.partition)).collect();
+                self.merge.readers.iter().filter(|it| it.leader == node.address && it.needs(spec));
+            let led: Vec<_> =
+                led.map(|reader| NamedPartition::new(topic, reader.partition)).collect();
             if led.is_empty() {
                 continue;
             }
@@ -186,29 +192,29 @@ impl Scan<'_> {
             });
             let found = found.map_err(|error| self.fail_broker(&node.address, &error));
             for (partition, offset) in found.unwrap_or_default() {
-                let Some(index) = self.merge.lane_of(partition.index) else { continue };
-                let lane = &mut self.merge.lanes[index];
+                let Some(index) = self.merge.reader_of(partition.index) else { continue };
+                let reader = &mut self.merge.readers[index];
                 match offset {
-                    Ok(offset) => lane.learn(spec, offset),
-                    Err(error) => lane.failure = Some(sentence(&error.to_string())),
+                    Ok(offset) => reader.learn(spec, offset),
+                    Err(error) => reader.failure = Some(sentence(&error.to_string())),
                 }
             }
         }
     }
 
-    /// Moves the lanes that share the next request to the end of the queue, and returns them.
+    /// Moves the readers that share the next request to the end of the queue, and returns them.
     fn next_turn(&mut self) -> Vec<usize> {
         let (mut turn, mut bytes) = (Vec::new(), 0);
         let merge = &self.merge;
         self.queue.retain(|index| {
-            let (lane, first) =
-                (&merge.lanes[*index], &merge.lanes[*turn.first().unwrap_or(index)]);
-            let joins = bytes + lane.fetch_bytes <= FETCH_BYTES_MAX
+            let (reader, first) =
+                (&merge.readers[*index], &merge.readers[*turn.first().unwrap_or(index)]);
+            let joins = bytes + reader.fetch_bytes <= FETCH_BYTES_MAX
                 && merge.wants(*index)
-                && lane.leader == first.leader
-                && lane.is_stable() == first.is_stable();
+                && reader.leader == first.leader
+                && reader.is_stable() == first.is_stable();
             if joins {
-                bytes += lane.fetch_bytes;
+                bytes += reader.fetch_bytes;
                 turn.push(*index);
             }
             !joins
@@ -220,13 +226,13 @@ impl Scan<'_> {
     /// Returns false if there is nothing left to fetch.
     fn fetch(&mut self) -> Result<bool, ApiError> {
         let turn = self.next_turn();
-        let lanes = &self.merge.lanes;
-        let Some(first) = turn.first().map(|index| &lanes[*index]) else { return Ok(false) };
+        let readers = &self.merge.readers;
+        let Some(first) = turn.first().map(|index| &readers[*index]) else { return Ok(false) };
         let partitions =
-            turn.iter().map(|index| &lanes[*index]).map(|lane| FetchRequestPartition {
-                partition: lane.partition,
-                fetch_offset: lane.fetch_offset(),
-                partition_max_bytes: lane.fetch_bytes,
+            turn.iter().map(|index| &readers[*index]).map(|reader| FetchRequestPartition {
+                partition: reader.partition,
+                fetch_offset: reader.fetch_offset(),
+                partition_max_bytes: reader.fetch_bytes,
                 ..Default::default()
             });
         let (topic, partitions) = (self.merge.selection.topic.into(), partitions.collect());
@@ -248,22 +254,22 @@ impl Scan<'_> {
         };
         let mut has_news = false;
         for fetched in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-            let Some(index) = self.merge.lane_of(fetched.partition_index) else { continue };
+            let Some(index) = self.merge.reader_of(fetched.partition_index) else { continue };
             if let Err(error) = check_error_code("reading", fetched.error_code, None) {
                 if error.code() == Some(ErrorCode::TopicAuthorizationFailed) {
                     return Err(may_not_read());
                 }
-                self.merge.lanes[index].failure = Some(sentence(&error.to_string()));
+                self.merge.readers[index].failure = Some(sentence(&error.to_string()));
                 has_news = true;
             } else {
                 has_news |= self.merge.take(index, fetched);
             }
         }
         for index in turn {
-            let lane = &mut self.merge.lanes[index];
-            lane.fetch_bytes = (lane.fetch_bytes * 4).min(FETCH_BYTES_MAX / 2);
+            let reader = &mut self.merge.readers[index];
+            reader.fetch_bytes = (reader.fetch_bytes * 4).min(FETCH_BYTES_MAX / 2);
             if !has_news {
-                lane.failure = Some(match response.throttle_time_ms {
+                reader.failure = Some(match response.throttle_time_ms {
                     0 => "The leader has returned no records in time.".to_owned(),
                     time => format!("You have exceeded a quota, and have to wait for {time} ms."),
                 });
@@ -275,16 +281,16 @@ impl Scan<'_> {
     fn finish(self, mut page: Page, mut cursor: Cursor) -> Page {
         let mut follow = Cursor { is_backward: false, positions: Vec::new(), ..cursor };
         for index in &self.queue {
-            let lane = &self.merge.lanes[*index];
-            cursor.positions.extend(lane.position.map(|position| (lane.partition, position)));
-            follow.positions.push((lane.partition, lane.end_offset.unwrap_or(END)));
+            let reader = &self.merge.readers[*index];
+            cursor.positions.extend(reader.position.map(|position| (reader.partition, position)));
+            follow.positions.push((reader.partition, reader.end_offset.unwrap_or(END)));
             page.unfinished_partitions += usize::from(self.merge.wants(*index));
         }
-        for lane in &self.merge.lanes {
-            let Some(message) = lane.failure.clone() else { continue };
+        for reader in &self.merge.readers {
+            let Some(message) = reader.failure.clone() else { continue };
             match page.failures.iter_mut().find(|failure| failure.message == message) {
-                Some(failure) => failure.partitions.push(lane.partition),
-                None => page.failures.push(Failure { partitions: vec![lane.partition], message }),
+                Some(failure) => failure.partitions.push(reader.partition),
+                None => page.failures.push(Failure { partitions: vec![reader.partition], message }),
             }
         }
         Page {

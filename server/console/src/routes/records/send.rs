@@ -26,7 +26,7 @@ struct Body {
     topic: String,
     partition: Option<i32>,
     key: Option<String>,
-    /// Required, so that nobody sends a tombstone by omission.
+    /// Required, so that a forgotten field does not send a tombstone.
     #[serde(deserialize_with = "Option::deserialize")]
     value: Option<String>,
     #[serde(default)]

@@ -89,10 +89,11 @@ function Progress({ feed, state, page }: { feed: Feed; state: FeedState; page: R
     page.unfinished_partitions && `One step reads at most ${bounds}, so the next one may find records that belong between these.`,
     state.trimmed && "The first rows have left the list.",
   ];
+  const toggle = () => (state.isLoading ? feed.stop() : feed.more(true));
   const action = search ? "Continue searching" : from === "newest" ? "Load older records" : "Load newer records";
   return (
     <Row>
-      {!isComplete && <Button onClick={() => (state.isLoading ? feed.stop() : feed.more(true))}>{state.isLoading ? "Stop" : action}</Button>}
+      {!isComplete && <Button onClick={toggle}>{state.isLoading ? "Stop" : action}</Button>}
       <span class="muted" role="status">{sentences.filter(Boolean).join(" ")}</span>
     </Row>
   );
@@ -111,7 +112,8 @@ function RecordTable({ rows, source, hasAll }: { rows: TopicRecord[]; source: So
   const value = (record: TopicRecord) => (
     <div class="record-line">
       {record.transaction !== "committed" && <TransactionBadge record={record} />}
-      {record.problem ? <><Badge tone="bad">Unreadable</Badge><Text value={record.problem} /></> : <Line {...{ source, record }} name="value" />}
+      {record.problem && <Badge tone="bad">Unreadable</Badge>}
+      {record.problem ? <Text value={record.problem} /> : <Line {...{ source, record }} name="value" />}
     </div>
   );
   const offset = (record: TopicRecord) => (

@@ -128,11 +128,12 @@ function ContentView({ label, file, part, content }: { label: string; file: stri
   const view = chosen ?? first;
   const [text, isAll] = useMemo(() => shown(content, view), [content, view]);
   const [id, isWhole] = [schemaId(part), content.bytes.length === part.size];
+  const size = (isWhole ? "" : `${format.bytes(content.bytes.length)} of `) + format.bytes(part.size);
   return (
-    <section class="record-part" aria-label={label}>
+    <section class="record-part" role="group" aria-label={label}>
       <Row>
         <strong>{label}</strong>
-        <Muted>{!isWhole && `${format.bytes(content.bytes.length)} of `}{format.bytes(part.size)}{content.schema && `, schema ${id}`}</Muted>
+        <Muted>{size}{content.schema && `, schema ${id}`}</Muted>
         {views.length > 1 && <Segments label="View" value={view} onChange={choose} options={views.map((it) => [it, it] as const)} />}
         {isWhole && <CopyButton text={isAll || view === "Schema" ? text : content.text} />}
         {isWhole && <Button kind="quiet" onClick={() => download(`${file}.bin`, content.bytes)}><Icon name="download" />Download</Button>}

@@ -16,7 +16,7 @@ pub(crate) enum Start {
 }
 
 #[derive(Default)]
-pub(super) struct Lane {
+pub(super) struct Reader {
     pub(super) partition: i32,
     /// The address of the leader.
     pub(super) leader: String,
@@ -36,7 +36,7 @@ pub(super) struct Lane {
     pub(super) failure: Option<String>,
 }
 
-impl Lane {
+impl Reader {
     /// Whether to ask the leader for this offset. A poll that finds nothing new needs only the end.
     pub(super) fn needs(&self, spec: OffsetSpec) -> bool {
         self.failure.is_none()

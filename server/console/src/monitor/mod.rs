@@ -1,10 +1,10 @@
 //! Samples all brokers, and keeps the latest snapshot and the history of the cluster. Nothing here is filtered by ACLs.
 
+mod archive;
 mod forecast;
 mod groups;
 mod history;
 mod inspector;
-mod journal;
 mod lag;
 mod pace;
 mod rates;
@@ -20,13 +20,13 @@ use std::time::{Duration, Instant};
 
 use millrace_client::clock;
 
+pub(crate) use self::archive::Event;
+use self::archive::{Archive, Events};
 pub(crate) use self::forecast::Trend;
 pub(crate) use self::groups::Group;
 use self::history::{Chart, History};
 pub(crate) use self::inspector::Answers;
 use self::inspector::{Inspector, LONG_WAIT, SHORT_WAIT};
-pub(crate) use self::journal::Event;
-use self::journal::{Events, Journal};
 pub(crate) use self::lag::Lag;
 use self::pace::Pace;
 pub(crate) use self::rates::Traffic;
@@ -53,7 +53,7 @@ pub(crate) struct Monitor {
     state: Lock<State>,
     changed: Condvar,
     history: Lock<History>,
-    journals: Lock<Journals>,
+    archives: Lock<Archives>,
 }
 
 /// Times count from `Monitor::started`.
@@ -71,18 +71,18 @@ struct State {
     is_stopped: bool,
 }
 
-struct Journals {
-    rebalances: Journal,
-    denials: Journal,
-    throttles: Journal,
+struct Archives {
+    rebalances: Archive,
+    denials: Archive,
+    throttles: Archive,
 }
 
-impl Default for Journals {
+impl Default for Archives {
     fn default() -> Self {
         Self {
-            rebalances: Journal::new(2 * MIB),
-            denials: Journal::new(MIB),
-            throttles: Journal::new(MIB),
+            rebalances: Archive::new(2 * MIB),
+            denials: Archive::new(MIB),
+            throttles: Archive::new(MIB),
         }
     }
 }
@@ -96,7 +96,7 @@ impl Monitor {
             state: Lock::default(),
             changed: Condvar::new(),
             history: Lock::default(),
-            journals: Lock::default(),
+            archives: Lock::default(),
         }
     }
 
@@ -184,7 +184,7 @@ impl Monitor {
 
     /// The newest is first.
     pub(crate) fn rebalances(&self, group: &str) -> Vec<Rebalance> {
-        self.journals.lock().rebalances.rebalances(group)
+        self.archives.lock().rebalances.rebalances(group)
     }
 
     /// Asks all brokers now.
@@ -195,14 +195,14 @@ impl Monitor {
     /// The denials or the throttles of the last day with their brokers, and what is missing.
     pub(crate) fn events(&self, query: &Query) -> Result<(Events, Vec<String>), ApiError> {
         let mut notices = self.archive(self.inspect(query)?);
-        let journals = self.journals.lock();
-        let journal =
-            if *query == Query::Denials { &journals.denials } else { &journals.throttles };
+        let archives = self.archives.lock();
+        let archive =
+            if *query == Query::Denials { &archives.denials } else { &archives.throttles };
         let since_ms = clock::unix_ms() - LISTED_MS;
-        if journal.dropped_ms > Some(since_ms) {
+        if archive.dropped_ms > Some(since_ms) {
             notices.push("The oldest rows of the users with the most rows are left out.".into());
         }
-        Ok((journal.since(since_ms), notices))
+        Ok((archive.since(since_ms), notices))
     }
 
     /// Keeps the denials and throttles of the answers, and returns their notices.
@@ -212,9 +212,9 @@ impl Monitor {
             denials.extend(answer.denials.into_iter().map(|it| (broker, Event::Denial(it))));
             throttles.extend(answer.throttles.into_iter().map(|it| (broker, Event::Throttle(it))));
         }
-        let mut journals = self.journals.lock();
-        journals.denials.add(denials);
-        journals.throttles.add(throttles);
+        let mut archives = self.archives.lock();
+        archives.denials.add(denials);
+        archives.throttles.add(throttles);
         answers.notices
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::journal::{Event, Events};
+use super::archive::{Event, Events};
 use super::snapshot::{Broker, Snapshot};
 use super::{Monitor, groups};
 use crate::error::ApiError;
@@ -47,7 +47,7 @@ impl<'a> Sampler<'a> {
         let mut now = Snapshot { time_ms, ..Snapshot::join(topology, answers, clock_s, before) };
         now.notices.extend(now.brokers.iter().filter_map(Broker::recording_notice));
         let rebalances = new_rebalances(&now, &self.recorded);
-        monitor.journals.lock().rebalances.add(rebalances);
+        monitor.archives.lock().rebalances.add(rebalances);
         let stuck_after_s =
             STUCK_AFTER_S.min(monitor.interval.as_secs_f64() * STUCK_AFTER_INTERVALS);
         groups::join(&mut now, before, stuck_after_s, &|it| monitor.inspector.ask(local, it, wait));

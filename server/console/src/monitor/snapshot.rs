@@ -110,7 +110,7 @@ impl Snapshot {
                 topic.traffic = Traffic::default();
             }
         }
-        // A broker that has been fenced all the time has served nobody.
+        // A broker that has been fenced all the time has served no client.
         if !broker.metadata.is_fenced || earlier.is_some_and(|it| !it.metadata.is_fenced) {
             self.load.traffic = self.load.traffic.plus(broker.load.traffic);
             self.load.connections = sum(self.load.connections, broker.load.connections);

@@ -227,7 +227,7 @@ fn pages_see_changes_at_once_although_a_broker_hangs() {
     let sampler = Arc::clone(&monitor);
     std::thread::Builder::new().spawn(move || sampler.run()).unwrap();
     clock::sleep(Duration::from_millis(50));
-    assert_eq!(brokers.world.lock().samples, 0, "nobody has looked");
+    assert_eq!(brokers.world.lock().samples, 0, "no page is open");
     for topic in 1..4 {
         brokers.world.lock().topic = topic;
         monitor.invalidate();

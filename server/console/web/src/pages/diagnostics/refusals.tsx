@@ -99,7 +99,7 @@ export function Throttles() {
         columns={THROTTLE_COLUMNS}
         rowKey={(row) => clientKey(row, row.seen.quota)}
         expand={throttleDetails}
-        empty={<Empty title="Nobody was throttled">A client that exceeds a quota appears here, with the quota and the delay.</Empty>}
+        empty={<Empty title="No client was throttled">A client that exceeds a quota appears here, with the quota and the delay.</Empty>}
       />
     </Card>
   );

@@ -18,7 +18,7 @@ pub(crate) enum Event {
 pub(super) type Events = Vec<(i32, Event)>;
 
 /// Events within a limit of memory. The groups or principals with the most events lose their oldest ones first.
-pub(super) struct Journal {
+pub(super) struct Archive {
     hasher: RandomState,
     /// Ordered by owner, and then the newest first.
     entries: Vec<Entry>,
@@ -37,7 +37,7 @@ struct Entry {
     event: Box<Event>,
 }
 
-impl Journal {
+impl Archive {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self { hasher: RandomState::new(), entries: Vec::new(), bytes_max, dropped_ms: None }
     }
@@ -147,15 +147,15 @@ mod tests {
         let event = |group: &str, time_ms| {
             (1, Event::Rebalance(group.into(), Rebalance { time_ms, ..Rebalance::default() }))
         };
-        let mut journal = Journal::new(10_000);
-        journal.add(vec![event("calm", 1), event("calm", 2)]);
-        journal.add(vec![event("calm", 2), event("calm", 3)]);
-        assert_eq!(journal.dropped_ms, None);
-        (4..=500).for_each(|time| journal.add(vec![event("busy", time)]));
+        let mut archive = Archive::new(10_000);
+        archive.add(vec![event("calm", 1), event("calm", 2)]);
+        archive.add(vec![event("calm", 2), event("calm", 3)]);
+        assert_eq!(archive.dropped_ms, None);
+        (4..=500).for_each(|time| archive.add(vec![event("busy", time)]));
         let times =
-            |group| journal.rebalances(group).iter().map(|it| it.time_ms).collect::<Vec<_>>();
+            |group| archive.rebalances(group).iter().map(|it| it.time_ms).collect::<Vec<_>>();
         assert_eq!(times("calm"), [3, 2, 1]);
         assert_eq!(times("busy")[..2], [500, 499]);
-        assert!(times("busy").len() < 50 && journal.dropped_ms > Some(450));
+        assert!(times("busy").len() < 50 && archive.dropped_ms > Some(450));
     }
 }

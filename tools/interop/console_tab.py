@@ -4,7 +4,7 @@ import json
 import time
 import urllib.parse
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from browser import Browser
 from check import Failed, expect
@@ -24,7 +24,7 @@ class ConsoleTab(Browser):
     def __init__(self, address: str) -> None:
         self.root = f"http://{address}/console/"
 
-    def __enter__(self) -> "ConsoleTab":
+    def __enter__(self) -> Self:
         super().__enter__()
         self.emulate("light")
         return self

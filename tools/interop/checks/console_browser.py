@@ -186,7 +186,7 @@ def empty_broker(context: Context) -> Any:
         yield tab
 
 
-@check("console: in Chromium, a new user creates a topic, sends a record, changes a setting and deletes the topic", **IN_BROWSER)
+@check("console: in Chromium, a new user creates a topic, sends a record, changes a setting and deletes the topic", long=True, **IN_BROWSER)
 def first_steps(context: Context) -> None:
     with empty_broker(context) as tab:
         tab.audit()

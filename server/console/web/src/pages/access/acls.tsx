@@ -27,7 +27,7 @@ const NEW_RULE: Rule = {
 };
 
 const words = (name: string) => name.charAt(0) + name.slice(1).toLowerCase().replaceAll("_", " ");
-const options = <T extends string>(names: T[]) => names.map((name) => [name, words(name)] as const);
+const options = <const T extends string>(names: T[]) => names.map((name) => [name, words(name)] as const);
 const permission = (rule: Rule) => <Badge tone={rule.permission_type === "DENY" ? "bad" : "good"}>{words(rule.permission_type)}</Badge>;
 
 const COLUMNS: Column<Rule>[] = [

@@ -98,7 +98,8 @@ impl<'a> Merge<'a> {
         if reader.is_backward {
             // A log can only be fetched forward. What does not reach up to the position would leave a hole.
             if reached < unread.end {
-                reader.step = ((reached - from) / 2).max(1);
+                // A broker may also stop early, as at the end of a segment, so the rest is tried next.
+                reader.step = (unread.end - reached).min((reached - from).saturating_mul(16));
                 return true;
             }
             let needed = batches.iter().filter(|it| it.header.first_offset_min() < unread.end);

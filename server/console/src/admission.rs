@@ -148,8 +148,14 @@ impl Admitted {
                 let user = self.valid_user()?.ok_or_else(login_required)?;
                 let call = Call::new(console, user.clone(), &request.query, body)?;
                 let result = (route.handler)(&call);
-                if route.kind == Kind::Change && !call.is_preview && result.is_ok() {
-                    console.monitor.invalidate();
+                match &result {
+                    _ if route.kind != Kind::Change || call.is_preview => {}
+                    Ok(_) => console.monitor.invalidate(),
+                    // The audit log lacks the changes that are denied before their first Kafka request.
+                    Err(error) if error.status == 403 => {
+                        tracing::warn!(user = ?user.principal, client = %user.address, route = route.path, "console change denied");
+                    }
+                    Err(_) => {}
                 }
                 Ok(Response::json(200, result?))
             }

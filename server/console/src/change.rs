@@ -90,8 +90,16 @@ pub(crate) fn quote(text: &str) -> String {
     if !text.is_empty() && !text.starts_with('=') && text.bytes().all(is_plain) {
         return text.to_owned();
     }
+    // A shell would cut the word there, so that the command could delete something else. This makes it fail.
+    if text.contains('\0') {
+        return "\"${NUL_IN_NAME:?cannot be passed to a command}\"".to_owned();
+    }
     if !text.contains(char::is_control) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
+        // Between quotes, fish takes a backslash before a quote or a backslash for an escape.
+        let is_ambiguous = text.ends_with('\\') || text.contains(r"\'") || text.contains(r"\\");
+        let backslash = if is_ambiguous { r"'\\'" } else { r"\" };
+        let parts: Vec<_> = text.split('\'').map(|it| it.replace('\\', backslash)).collect();
+        return format!("'{}'", parts.join(r"'\''"));
     }
     // A terminal acts on pasted control characters even between quotes.
     let byte = |it: u8| if is_plain(it) { char::from(it).into() } else { format!("\\{it:03o}") };
@@ -112,6 +120,7 @@ mod tests {
             let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
             assert_eq!(output.stdout, format!("[{text}]").as_bytes());
         }
+        assert_eq!(quote(r"a\';b"), r"'a'\\''\'';b'");
         assert_eq!(Command("x".into()).option("--group", "--all").0, "x --group=--all");
     }
 }

@@ -124,22 +124,26 @@ fn settings(config: &BrokerConfig, listener: &Listener, bound: SocketAddr) -> Se
     }
 }
 
-/// Checks where a request comes from, and the `host` that it names.
+/// Checks where a request comes from, and the `host` that it names. It `is_forwarded` if it has a header that proxies add.
 pub(super) fn check_reach(
     config: &BrokerConfig,
     listener_address: Option<IpAddr>,
     ends: Ends,
     host: Option<&str>,
+    is_forwarded: bool,
 ) -> Result<(), Refusal> {
     let is_remote = !ends.peer.ip().is_loopback();
+    // The sidecar of a service mesh connects from a loopback address to the address of the pod.
+    let is_proxied = is_forwarded || !ends.local.is_some_and(|it| it.is_loopback());
     let accepts = |bound: IpAddr| {
         Some(bound) == ends.local
             || (bound.is_unspecified() && (bound.is_ipv6() || ends.peer.is_ipv4()))
     };
-    let (code, message, remedy) = if is_remote && !config.console.has_remote_access {
+    let (code, message, remedy) = if (is_remote || is_proxied) && !config.console.has_remote_access
+    {
         (
             "local_only",
-            "The console accepts only browsers on the broker's own machine. The host of a container counts as another machine.",
+            "The console accepts only browsers on the broker's own machine. A proxy or the host of a container counts as another machine.",
             format!(
                 "Start the broker with {REMOTE_ACCESS}=true, or the container with -e KAFKA_MILLRACE_CONSOLE_REMOTE_ACCESS=true. \
                  A tunnel (ssh -L, kubectl port-forward) works without it."
@@ -188,6 +192,18 @@ mod tests {
     use crate::config::console::tests::config;
 
     #[test]
+    fn proxies_on_this_machine_need_consent() {
+        for (local, is_forwarded) in [([192, 0, 2, 1], false), ([127, 0, 0, 1], true)] {
+            let ends = Ends { peer: ([127, 0, 0, 6], 1).into(), local: Some(local.into()) };
+            for has_consent in [false, true] {
+                let config = config(&format!("{REMOTE_ACCESS}={has_consent}")).unwrap();
+                let checked = check_reach(&config, None, ends, Some("localhost"), is_forwarded);
+                assert_eq!(checked.is_ok(), has_consent, "{local:?}");
+            }
+        }
+    }
+
+    #[test]
     fn other_machines_need_consent_a_reachable_listener_tls_and_a_known_name() {
         let ends = Ends { peer: ([192, 0, 2, 9], 1).into(), local: Some([192, 0, 2, 1].into()) };
         let closed = "millrace.console.remote.access=false millrace.admin.remote.access=all";
@@ -205,7 +221,7 @@ mod tests {
             ("listeners=SASL_SSL://:1 millrace.admin.tls=true", "::", "broker", Ok(())),
         ] {
             let config = config(&format!("{REMOTE_ACCESS}=true {settings}")).unwrap();
-            let checked = check_reach(&config, bound.parse().ok(), ends, Some(host));
+            let checked = check_reach(&config, bound.parse().ok(), ends, Some(host), false);
             assert_eq!(checked.map_err(|it| it.code), expected, "{settings} {bound} {host}");
         }
     }

@@ -349,7 +349,10 @@ served! {
 #[must_use]
 pub fn permissions(api: ApiKey) -> &'static [Permission] {
     if api == ApiKey::MillraceConsole {
-        return &[(Operation::ClusterAction, ResourceType::Cluster)];
+        return &[
+            (Operation::ClusterAction, ResourceType::Cluster),
+            (Operation::Alter, ResourceType::Cluster),
+        ];
     }
     let index = SERVED.iter().position(|served| *served == api);
     index.and_then(|index| PERMISSIONS.get(index)).copied().unwrap_or_default()

@@ -24,6 +24,6 @@ from . import console_groups  # noqa: F401
 from . import console_access, console_session  # noqa: F401
 from . import console_records, console_schemas  # noqa: F401
 from . import console_rebalance  # noqa: F401
-from . import console_topics  # noqa: F401
+from . import console_permissions, console_topics  # noqa: F401
 from . import console_recording  # noqa: F401
 from . import console_browser, console_text  # noqa: F401

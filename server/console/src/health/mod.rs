@@ -146,7 +146,10 @@ fn start_check(call: &Call<'_>, latest: Arc<Latest>) -> Result<(), ApiError> {
     let user = call.user.clone();
     let work = move || {
         let mut report = surveyed::check(&host, &user, may_read_settings);
-        sampled::check(&monitor, &visible, &mut report);
+        let may_read = |topic: &str| {
+            host.permitted(&user, Operation::Read, Resource::Topic, &[topic]) == Ok(vec![true])
+        };
+        sampled::check(&monitor, &visible, &may_read, &mut report);
         *latest.lock() = Some(Arc::new(Verdict::new(&report, visible.cluster)));
     };
     sync::spawn("console-health", Box::new(work))

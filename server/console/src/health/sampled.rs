@@ -16,9 +16,15 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-pub(super) fn check(monitor: &Monitor, visible: &Visible, report: &mut Report) {
+/// `may_read` is Read on a topic, without which DescribeProducers reveals no transactions.
+pub(super) fn check(
+    monitor: &Monitor,
+    visible: &Visible,
+    may_read: &dyn Fn(&str) -> bool,
+    report: &mut Report,
+) {
     check_groups(visible, report);
-    check_transactions(monitor, visible, report);
+    check_transactions(monitor, visible, may_read, report);
     if visible.cluster {
         check_brokers(monitor, &visible.snapshot, report);
     }
@@ -50,7 +56,12 @@ fn check_groups(visible: &Visible, report: &mut Report) {
     }
 }
 
-fn check_transactions(monitor: &Monitor, visible: &Visible, report: &mut Report) {
+fn check_transactions(
+    monitor: &Monitor,
+    visible: &Visible,
+    may_read: &dyn Fn(&str) -> bool,
+    report: &mut Report,
+) {
     let mut logs =
         visible.snapshot.topics.iter().flat_map(|it| &it.partitions).filter_map(|it| it.log);
     if logs.all(|it| it.last_stable_offset >= it.high_watermark) {
@@ -61,7 +72,7 @@ fn check_transactions(monitor: &Monitor, visible: &Visible, report: &mut Report)
     for open in answers.by_broker.iter().flat_map(|it| &it.1.transactions) {
         let age_ms = open.started_ms.map_or(0, |it| visible.snapshot.time_ms.saturating_sub(it));
         // This is the default of transaction.timeout.ms.
-        if age_ms > MINUTE_MS && visible.topic(&open.topic) {
+        if age_ms > MINUTE_MS && visible.topic(&open.topic) && may_read(&open.topic) {
             let (topic, id, age) = (&open.topic, open.producer_id, show_time(age_ms));
             let item = format!("{topic}-{} (producer {id}, open for {age})", open.partition);
             report

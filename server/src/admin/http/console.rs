@@ -31,6 +31,8 @@ const LARGE_BODIES_MAX: usize = 4;
 const DISCARDED_BYTES_MAX: u64 = 16 << 20;
 /// Older connections are closed after a response, so that their time limit never interrupts a request.
 const REUSE_AGE_MAX: Duration = Duration::from_millis(ADMIN_CONNECTION_TIMEOUT_MS / 2);
+const PROXY_HEADERS: &[&str] =
+    &["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
 /// A status, a code, a message and a remedy.
 type Failure = (u16, &'static str, &'static str, &'static str);
@@ -116,7 +118,10 @@ impl Gateway {
             closing(convert(console_http::Response::refusal(path, status, code, message, remedy)))
         };
         let host = host(&head.headers, &head.uri);
-        let reach = check_reach(&self.broker.config, mount.listener_address, ends, host.as_deref());
+        let is_forwarded = PROXY_HEADERS.iter().any(|name| head.headers.contains_key(*name));
+        let config = &self.broker.config;
+        let reach =
+            check_reach(config, mount.listener_address, ends, host.as_deref(), is_forwarded);
         let console = match reach.and_then(|()| mount.console.clone()) {
             Ok(console) => console,
             Err(Refusal { code, message, remedy }) => return refuse((403, code, message, &remedy)),

@@ -54,6 +54,15 @@ pub(crate) const RELAYED: &[ApiKey] = &[
     ApiKey::AlterShareGroupOffsets,
 ];
 
+/// Those of [`RELAYED`] that change something.
+const CHANGES: &[ApiKey] = &[
+    ApiKey::Produce,
+    ApiKey::OffsetCommit,
+    ApiKey::DeleteGroups,
+    ApiKey::IncrementalAlterConfigs,
+    ApiKey::AlterShareGroupOffsets,
+];
+
 /// An error code, and a message for the user.
 pub(crate) type Refusal = (ErrorCode, String);
 
@@ -163,16 +172,26 @@ async fn answer<E: Env>(
     context: &RequestContext,
     request: MillraceConsoleRequest,
 ) -> Result<Processed, Refusal> {
-    broker.authorize(context, Operation::ClusterAction, Resource::Cluster).map_err(|code| {
-        (code, format!("{} lacks the permission ClusterAction", context.peer.principal()))
-    })?;
+    let require = |operation: Operation| {
+        broker.authorize(context, operation, Resource::Cluster).map_err(|code| {
+            let sender = context.peer.principal();
+            (code, format!("{sender} lacks the permission {operation:?} on the cluster"))
+        })
+    };
+    require(Operation::ClusterAction)?;
     let MillraceConsoleRequest { principal, written_name, java_name, address, payload } = request;
     let Some(name) = principal else {
         let payload = report(broker, payload).await?.into();
         return Ok(Processed { payload, ..Processed::default() });
     };
-    if !RELAYED.iter().any(|api| payload.starts_with(&api.code().to_be_bytes())) {
+    let Some(api) = RELAYED.iter().find(|api| payload.starts_with(&api.code().to_be_bytes()))
+    else {
         return Err((ErrorCode::UnsupportedVersion, "this request cannot be relayed".to_owned()));
+    };
+    // Unlike the listener of Envelope, this one may be open to clients. With ClusterAction, they can already read all records as
+    // followers, but only Alter would let them grant themselves the changes of any user.
+    if CHANGES.contains(api) {
+        require(Operation::Alter)?;
     }
     let Ok(address) = address.parse() else {
         return Err((ErrorCode::InvalidRequest, "the user's address is invalid".to_owned()));

@@ -38,7 +38,7 @@ definitions! {
     "millrace.admin.tls" Boolean "false" [Any] Low supported
         "Whether the admin port serves HTTPS instead of HTTP. It uses the settings `ssl.*`, and prefers those with the prefix `listener.name.millrace_admin.`.";
     "millrace.admin.users" Password null [Any] Low supported
-        "The users of the admin port, as `name:password` with commas between them. If it is set, everything but the probes needs HTTP Basic authentication.";
+        "The users of the admin port, as `name:password` with commas between them. If it is set, everything but the probes and a console with its own login needs HTTP Basic authentication.";
     "millrace.metrics.partitions.max" Int "10000" [AtLeast(1)] Low supported
         "How many partitions, groups and committed offsets have metrics of their own. If there are more, the rest is left out, the broker logs a warning, and `millrace_metrics_truncated` is 1.";
     "millrace.scrub.interval.ms" Long "86400000" [AtLeast(0)] Low supported

@@ -73,6 +73,13 @@ fn change(
     let removing = rule.command(call, "--remove", removed).flag("--force");
     let mut change = Change::new(match (added, removed) {
         ([], []) => return Err(ApiError::invalid("A new rule needs at least one operation.")),
+        // The command would trim the names, and so change another rule.
+        _ if [&rule.principal, &rule.host, &rule.resource_name]
+            .iter()
+            .any(|it| it.trim_ascii() != *it) =>
+        {
+            Command("# millrace-tools cannot select a name that begins or ends with a space".into())
+        }
         (_, []) => adding,
         ([], _) => removing,
         _ => Command(format!("{} &&\n{}", adding.0, removing.0)),

@@ -70,8 +70,10 @@ fn merged<T>(
     rows
 }
 
+/// Clients without a login share one principal, and ACLs can tell them apart only by their hosts.
 fn is_own(call: &Call<'_>, client: &Client) -> bool {
     client.principal.strip_prefix("User:") == Some(&call.user.principal)
+        && (call.user.principal != "ANONYMOUS" || client.host.parse() == Ok(call.user.address.ip()))
 }
 
 fn only_own(what: &str, operation: &str) -> String {

@@ -1,16 +1,20 @@
 //! Why a group has rebalanced.
 
+use millrace_admin::groups::GroupKind;
 use serde::Serialize;
 
-use super::described::require_describe;
+use super::described::{Described, require_describe};
 use super::detail::Identity;
 use crate::call::{Call, Reply};
 use crate::error::ApiError;
 use crate::host::{Operation, Resource};
 use crate::paging::{Column, Key, Paging};
+use crate::routes::visible::Visible;
 
 /// A reason of this length may have been truncated, by the client or by the coordinator. Bytes.
 const TRUNCATED_BYTES_MIN: usize = 252;
+const HIDDEN: Identity<'_> =
+    Identity { member_id: "…", instance_id: None, client_id: "…", host: "…" };
 
 #[derive(Serialize)]
 struct RebalanceRow<'a> {
@@ -24,7 +28,8 @@ struct RebalanceRow<'a> {
 pub(super) fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
     let name = call.required("name")?;
     require_describe(call, name)?;
-    let snapshot = call.console.monitor.snapshot()?;
+    let visible = Visible::of(call)?;
+    let (snapshot, is_hidden) = (&visible.snapshot, hides_members(call, &visible, name));
     let events = call.console.monitor.rebalances(name);
     let reasons = events.iter().filter_map(|event| event.client_reason.as_deref());
     let mut names: Vec<&str> = reasons.flat_map(words).flat_map(topic_names).collect();
@@ -36,11 +41,17 @@ pub(super) fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
         time_ms: event.time_ms,
         epoch: event.epoch,
         cause: &event.cause,
-        member: event.member.as_ref().map(|member| Identity {
-            member_id: &member.member_id,
-            instance_id: member.instance_id.as_deref(),
-            client_id: &member.client_id,
-            host: member.client_host.trim_start_matches('/'),
+        member: event.member.as_ref().map(|member| {
+            if is_hidden {
+                HIDDEN
+            } else {
+                Identity {
+                    member_id: &member.member_id,
+                    instance_id: member.instance_id.as_deref(),
+                    client_id: &member.client_id,
+                    host: member.client_host.trim_start_matches('/'),
+                }
+            }
         }),
         client_reason: (event.client_reason.as_deref())
             .map(|reason| redact(reason, &is_denied, &|name| snapshot.topic(name).is_some())),
@@ -50,6 +61,16 @@ pub(super) fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
         ("client_id", |it| it.member.map_or(Key::Unknown, |member| Key::Text(member.client_id))),
     ];
     Reply::json(&Paging::of(call)?.page(rows.collect(), columns)?)
+}
+
+/// Except for a classic group, Kafka describes members only to users who may describe all their topics.
+fn hides_members(call: &Call<'_>, visible: &Visible, name: &str) -> bool {
+    let sampled = visible.snapshot.group(name);
+    if visible.is_everything() || sampled.is_some_and(|it| it.kind == GroupKind::Classic.name()) {
+        return false;
+    }
+    sampled.is_some_and(|group| group.topics.iter().any(|it| !visible.topic(&it.name)))
+        || !Described::of(call, name).is_ok_and(|it| it.refusal.is_none())
 }
 
 fn is_in_name(character: char) -> bool {

@@ -258,7 +258,17 @@ pub async fn read_partition(
     partition: TopicPartition,
     offset: i64,
 ) -> Result<ReadPart, ReadError> {
-    let (leader_epoch, last_fetched_epoch, bytes_max) = (-1, -1, 1);
+    read_up_to(client, partition, offset, 1).await
+}
+
+/// As [`read_partition`], with as many batches as fit.
+pub async fn read_up_to(
+    client: &SimClient,
+    partition: TopicPartition,
+    offset: i64,
+    bytes_max: usize,
+) -> Result<ReadPart, ReadError> {
+    let (leader_epoch, last_fetched_epoch) = (-1, -1);
     let item = ReadItem {
         partition,
         offset,

@@ -11,7 +11,8 @@ use millrace_engine::topic_config::TopicConfig;
 
 use crate::broker::hard_links::sleep;
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, call_controller, read, run_broker, settings, stop,
+    LOG_DIR, SimClient, append, call_controller, partition, read, read_up_to, run_broker, settings,
+    stop,
 };
 
 const TOPICS: [&str; 2] = [SHARE_GROUP_STATE, "ordinary"];
@@ -81,7 +82,9 @@ fn backlog_gives_way_to_producers_but_not_to_acknowledgements() {
             sleep(&client, 1_000).await;
             for offset in 20..20 + BATCHES.cast_signed() {
                 append(&client, written, 10).await.unwrap();
-                assert!(read(&client, "ordinary", offset).await.unwrap().len() > 900_000);
+                let part =
+                    read_up_to(&client, partition(&client, "ordinary"), offset, 1 << 20).await;
+                assert_eq!(part.unwrap().next_offset, offset + 1);
             }
         });
         sim.disk_ops() - before

@@ -262,8 +262,7 @@ pub const SERVER: &[Layer] = &[
         &["io", "record", "rpc", "shard", "types"],
     ),
     layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
-    layer("activity", &["api", "metrics", "protocol", "stages"], &["metadata", "record", "types"]),
-    layer("stages", &["activity", "limits"], &["codec", "shard", "types"]),
+    layer("stages", &["limits"], &["codec", "shard", "types"]),
     // `config` only for tests.
     layer("pacer", &["config"], &["io", "types"]),
     layer(
@@ -274,7 +273,6 @@ pub const SERVER: &[Layer] = &[
     layer(
         "api",
         &[
-            "activity",
             "error_mapping",
             "event",
             "memory_budget",
@@ -316,7 +314,6 @@ pub const SERVER: &[Layer] = &[
     layer(
         "net",
         &[
-            "activity",
             "api",
             "handshake_memory",
             "memory_budget",
@@ -350,10 +347,7 @@ pub const SERVER: &[Layer] = &[
     ),
     layer(
         "console",
-        &[
-            "activity", "admin", "api", "cluster", "config", "event", "metrics", "protocol",
-            "sasl", "stages",
-        ],
+        &["admin", "api", "cluster", "config", "event", "metrics", "protocol", "sasl", "stages"],
         &["boot", "codec", "group", "io", "metadata", "shard", "types"],
     ),
     // Generates documents from tables in the code.

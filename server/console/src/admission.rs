@@ -147,13 +147,18 @@ impl Admitted {
             Target::Route(route) => {
                 let user = self.valid_user()?.ok_or_else(login_required)?;
                 let call = Call::new(console, user.clone(), &request.query, body)?;
-                let result = (route.handler)(&call);
-                match &result {
+                let mut result = (route.handler)(&call);
+                match &mut result {
                     _ if route.kind != Kind::Change || call.is_preview => {}
                     Ok(_) => console.monitor.invalidate(),
                     // The audit log lacks the changes that are denied before their first Kafka request.
                     Err(error) if error.status == 403 => {
                         tracing::warn!(user = ?user.principal, client = %user.address, route = route.path, "console change denied");
+                    }
+                    Err(error) if error.status == 503 => {
+                        console.monitor.invalidate();
+                        error.message +=
+                            " The change may still take effect, so check before you repeat it.";
                     }
                     Err(_) => {}
                 }

@@ -108,6 +108,8 @@ impl Health {
             + PAUSE_PER_ITEM * (items * (entries.len() + 1)) as u32;
         if symptoms != entry.symptoms {
             pause /= 4;
+            // The next check takes seconds if a broker hangs, and the page must not say "healthy" meanwhile.
+            entry.latest.lock().take_if(|it| it.findings.is_empty());
         }
         let is_due = entry.started.is_none_or(|it| it.elapsed() >= pause)
             && !entry.is_running()

@@ -43,13 +43,33 @@ fn check_groups(visible: &Visible, report: &mut Report) {
     let lags = visible.groups().map(|it| (it, it.lag(&|topic| visible.topic(topic))));
     for (group, lag) in sorted(lags.collect(), &|one, other| other.1.records.cmp(&one.1.records)) {
         let (name, records) = (&group.name, lag.records.unwrap_or(0).unsigned_abs());
+        if lag.beyond_end_partitions > 0 {
+            report
+                .add(Severity::Warning, GROUPS, "groups have committed offsets beyond the end of a log, and can miss new records")
+                .item_of(Subject::Group(name.clone()), name.clone())
+                .remedy("find out whether the log was truncated, then stop the consumers and reset their offsets");
+        }
         // A group without members may be a job that runs from time to time.
         if let Some(since_ms) = lag.stuck_since_ms.filter(|_| group.members > 0) {
             let time = show_time(visible.snapshot.time_ms - since_ms);
+            let (message, remedy) = if lag.held_partitions == lag.stuck_partitions {
+                (
+                    "groups wait for open transactions",
+                    "find the producer under Diagnostics, and let it commit or abort",
+                )
+            } else {
+                (
+                    "groups have members, but are stuck",
+                    "open the group to see which member has the stuck partitions, and read the log of that consumer",
+                )
+            };
             report
-                .add(Severity::Warning, GROUPS, "groups have members, but are stuck")
-                .item_of(Subject::Group(name.clone()), format!("{name} (lag {records}, stuck for {time})"))
-                .remedy("open the group to see which member has the stuck partitions, and read the log of that consumer");
+                .add(Severity::Warning, GROUPS, message)
+                .item_of(
+                    Subject::Group(name.clone()),
+                    format!("{name} (lag {records}, stuck for {time})"),
+                )
+                .remedy(remedy);
         } else if records > LAG_MAX {
             add_lagging(name, records, group.state == "Empty", LAG_MAX, report);
         }

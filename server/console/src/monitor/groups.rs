@@ -10,7 +10,7 @@ use super::snapshot::Snapshot;
 use crate::paging::sorted;
 use crate::report::{Query, TopicOffsets, UnreadOffsets};
 
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// Sends each query to its broker.
 pub(super) type Ask<'a> = &'a dyn Fn(&[(i32, Query)]) -> Vec<Outcome>;
@@ -77,8 +77,7 @@ impl Group {
         let read = &mut self.topics[at];
         for &(index, offset) in offsets {
             if let (Some(partition), Err(at)) = (topic.partition(index), read.position(index)) {
-                let log = partition.log.map(|it| (it.start_offset, it.high_watermark));
-                read.partitions.insert(at, PartitionLag::new(index, offset, log));
+                read.partitions.insert(at, PartitionLag::new(index, offset, partition.log));
             }
         }
     }
@@ -132,6 +131,11 @@ fn collect(now: &mut Snapshot, before: &Snapshot) -> Vec<Group> {
         }
     }
     let has_offline = now.topic(OFFSETS_TOPIC).is_some_and(|it| it.offline() > 0);
+    if has_offline {
+        now.notices.push(
+            "Groups may be missing, because partitions that store them have no leader.".to_owned(),
+        );
+    }
     for old in &before.groups {
         let missing = now.broker(old.coordinator).filter(|it| it.report.is_none());
         if missing.is_some_and(|it| has_offline || !it.metadata.is_fenced) {

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::report::Unread;
+use crate::report::{Replica, Unread};
 
 /// Rates are averaged over about this time, because consumers commit only every few seconds.
 const SMOOTHING_S: f64 = 30.0;
@@ -22,6 +22,10 @@ pub(crate) struct Lag {
     pub(crate) catch_up_s: Option<f64>,
     pub(crate) stuck_partitions: u32,
     pub(crate) stuck_since_ms: Option<i64>,
+    /// The stuck partitions in which the group waits at the start of an open transaction.
+    pub(crate) held_partitions: u32,
+    /// Those whose committed offset is beyond the end of the log.
+    pub(crate) beyond_end_partitions: u32,
     pub(crate) unknown_partitions: u32,
 }
 
@@ -34,6 +38,8 @@ pub(crate) struct PartitionLag {
     pub(crate) lag: Lag,
     /// The offset at which records have been waiting, and for how many seconds.
     waiting: Option<(i64, f64)>,
+    /// The unread offsets before the last stable one. Negative if the group has passed it.
+    stable_offsets: Option<i64>,
     /// The time that the rates cover.
     averaged_s: f64,
 }
@@ -63,6 +69,8 @@ impl Lag {
             total.stuck_since_ms =
                 total.stuck_since_ms.into_iter().chain(part.stuck_since_ms).min();
             total.stuck_partitions += part.stuck_partitions;
+            total.held_partitions += part.held_partitions;
+            total.beyond_end_partitions += part.beyond_end_partitions;
             total.unknown_partitions += part.unknown_partitions;
         }
         total.conclude();
@@ -82,23 +90,37 @@ impl Lag {
 }
 
 impl PartitionLag {
-    /// `log` has the start offset and the high watermark.
-    pub(super) fn new(partition: i32, offset: Option<i64>, log: Option<(i64, i64)>) -> Self {
-        let records =
-            offset.zip(log).map(|(at, (start, end))| end.saturating_sub(at.max(start)).max(0));
+    pub(super) fn new(partition: i32, offset: Option<i64>, log: Option<Replica>) -> Self {
+        let next = offset.zip(log).map(|(at, log)| (at.max(log.start_offset), log));
+        let records = next.map(|(at, log)| log.high_watermark.saturating_sub(at).max(0));
+        let stable_offsets = next.map(|(at, log)| log.last_stable_offset.saturating_sub(at));
+        let end_offset = log.map(|it| it.high_watermark);
         let lag = Lag { records, unknown_partitions: records.is_none().into(), ..Lag::default() };
-        Self { partition, offset, end_offset: log.map(|it| it.1), lag, ..Self::default() }
+        Self { partition, offset, end_offset, lag, stable_offsets, ..Self::default() }
     }
 
     pub(super) fn set_unread(&mut self, unread: Unread, now_ms: i64) {
+        // Many consumers commit the offset of the marker that follows their last record.
+        if self.stable_offsets == Some(1) && unread.markers > 0 {
+            self.stable_offsets = Some(0);
+        }
         let lag = &mut self.lag;
         lag.records = lag.records.map(|it| it.saturating_sub_unsigned(unread.markers).max(0));
         lag.seconds =
             unread.timestamp_ms.map(|it| now_ms.saturating_sub(it).max(0) as f64 / 1000.0);
     }
 
+    fn is_beyond_end_of(&self, sample: &Self) -> bool {
+        self.offset.zip(sample.end_offset).is_some_and(|(offset, end)| offset > end)
+    }
+
     /// Compares with the previous sample. `produced` is the rate since then.
     pub(super) fn follow(&mut self, before: &Self, produced: Option<f64>, timing: Timing) {
+        // Within a sample, the commit can be newer than the end. The end of a new leader can be behind for a moment.
+        let is_beyond_end = self.is_beyond_end_of(self)
+            && before.is_beyond_end_of(self)
+            && before.is_beyond_end_of(before);
+        self.lag.beyond_end_partitions = is_beyond_end.into();
         let lag = &mut self.lag;
         let moved = self.offset.zip(before.offset).map(|(new, old)| new.saturating_sub(old));
         if let Some((moved @ 0.., produced)) = moved.zip(produced) {
@@ -123,6 +145,7 @@ impl PartitionLag {
             && seconds >= timing.stuck_after_s
         {
             (lag.stuck_partitions, lag.consumed_per_s) = (1, Some(0.0));
+            lag.held_partitions = (self.stable_offsets == Some(0)).into();
             lag.stuck_since_ms = Some(timing.now_ms - (seconds * 1000.0) as i64);
         }
         lag.conclude();

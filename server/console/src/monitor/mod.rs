@@ -23,7 +23,7 @@ use millrace_client::clock;
 pub(crate) use self::archive::Event;
 use self::archive::{Archive, Events};
 pub(crate) use self::forecast::Trend;
-pub(crate) use self::groups::Group;
+pub(crate) use self::groups::{Group, OFFSETS_TOPIC};
 use self::history::{Chart, History};
 pub(crate) use self::inspector::Answers;
 use self::inspector::{Inspector, LONG_WAIT, SHORT_WAIT};
@@ -43,6 +43,8 @@ const WATCHED_FOR: Duration = Duration::from_secs(12);
 /// How long a page waits for a sample if the latest one is only old, and if it is missing or lacks a change.
 const STALE_WAIT: Duration = Duration::from_millis(850);
 const INVALID_WAIT: Duration = Duration::from_secs(5);
+/// A sample that is this late means that the sampler hangs, as on a disk that does not respond, or that it has panicked.
+const OVERDUE: Duration = Duration::from_secs(60);
 /// How long denials and throttles are listed.
 const LISTED_MS: i64 = 24 * 3_600_000;
 
@@ -161,6 +163,10 @@ impl Monitor {
             && let Some(left) = deadline.checked_sub(self.started.elapsed())
         {
             state = self.wait(state, left);
+        }
+        if now > state.sampled + state.pace.interval(self.interval, false) + OVERDUE {
+            return Err(ApiError::unavailable("This broker has stopped sampling the cluster.")
+                .remedy("Check its disks and its log, and open the console of another broker."));
         }
         state.latest.clone().unwrap_or_else(|| {
             Err(ApiError::unavailable("The console has no sample yet.").remedy("Try again."))

@@ -10,7 +10,7 @@ use crate::call::Call;
 use crate::change::Command;
 use crate::error::ApiError;
 use crate::host::{Operation, Resource};
-use crate::monitor::Group;
+use crate::monitor::{Group, OFFSETS_TOPIC};
 use crate::routes::visible::Visible;
 
 /// Short, because a page is most needed while a coordinator is down.
@@ -32,6 +32,12 @@ impl<'a> Described<'a> {
         require_describe(call, name)?;
         let visible = Visible::of(call)?;
         let sampled = visible.snapshot.group(name);
+        // The search for a coordinator would create that topic.
+        if sampled.is_none()
+            && call.console.host.topology()?.topics.iter().all(|it| it.name != OFFSETS_TOPIC)
+        {
+            return Err(not_found());
+        }
         let mut kinds = GroupKind::ALL;
         let likely = sampled.and_then(|group| kinds.iter().position(|it| it.name() == group.kind));
         kinds.swap(0, likely.unwrap_or(0));

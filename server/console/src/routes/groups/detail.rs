@@ -194,8 +194,10 @@ fn member_rows<'a>(group: &'a Described<'_>, rows: &[PartitionRow<'a>]) -> Vec<M
             append(&mut sum.assignment, row);
             let Some(records) = row.lag.records else { continue };
             sum.lag_records = Some(records.saturating_add(sum.lag_records.unwrap_or(0)));
-            // No single member is to blame for a partition that several share.
-            if row.lag.stuck_partitions > 0 && (group.kind != GroupKind::Share || row.owners == 1) {
+            // No single member is to blame for a partition that several share, or that a transaction holds back.
+            if row.lag.stuck_partitions > row.lag.held_partitions
+                && (group.kind != GroupKind::Share || row.owners == 1)
+            {
                 append(&mut sum.stuck, row);
                 sum.stuck_records = sum.stuck_records.saturating_add(records);
                 sum.stuck_since_ms = sum.stuck_since_ms.max(row.lag.stuck_since_ms);

@@ -26,6 +26,8 @@ export interface Lag {
   /** Partitions with unread records whose offset does not move. */
   stuck_partitions: number;
   stuck_since_ms: number | null;
+  held_partitions: number;
+  beyond_end_partitions: number;
   unknown_partitions: number;
 }
 

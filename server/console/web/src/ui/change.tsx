@@ -78,7 +78,9 @@ export function ChangeDialog<R = Change>({ action, path, body, done, onDone, pre
       // This node may learn of the change a moment after the controller has confirmed it.
       setTimeout(reloadAll, 1000);
     } catch (cause) {
-      setFailure(ApiError.from(cause));
+      const found = ApiError.from(cause);
+      const doubt = "The change may have taken effect, so check before you repeat it.";
+      setFailure(found.code === "unreachable" ? new ApiError(0, found.code, "The connection to the broker was lost", doubt) : found);
       retry();
     }
     setBusy(false);

@@ -1,7 +1,7 @@
 // What is wrong with a group, and who causes it.
 
 import type { Group, Rebalance } from "../../api/groups";
-import { Callout, format, groupUrl, Prose, Time } from "../../ui";
+import { Callout, format, groupUrl, pageUrl, Prose, Time } from "../../ui";
 import { explain, starts } from "./causes";
 import { Assigned, Who } from "./names";
 import { Headline } from "./rebalances";
@@ -57,10 +57,30 @@ export function Progress({ group, events }: { group: Group; events: Rebalance[] 
       </Callout>
     );
   }
-  if (!lag.stuck_partitions) return null;
+  if (lag.stuck_partitions === lag.held_partitions) return null;
   const partitions = format.plural(lag.stuck_partitions, "partition");
   const title = `The group has made no progress in ${partitions} for ${duration(lag.stuck_since_ms)}`;
   return <Callout tone="bad" title={title}>{remedy}</Callout>;
+}
+
+/** Causes that lie in the logs, and not in a consumer. */
+export function Obstacles({ group: { lag } }: { group: Group }) {
+  const { held_partitions: held, beyond_end_partitions: beyond } = lag;
+  const link = <a href={pageUrl("diagnostics", { tab: "transactions" })}>Find the producer</a>;
+  return (
+    <>
+      {held > 0 && (
+        <Callout tone="bad" title={`The group waits for an open transaction in ${format.plural(held, "partition")}`} actions={link}>
+          Consumers that read only committed records continue when its producer commits or aborts.
+        </Callout>
+      )}
+      {beyond > 0 && (
+        <Callout tone="warning" title={`The committed offset is beyond the end of the log in ${format.plural(beyond, "partition")}`}>
+          The group can miss new records. Find out whether the log was truncated, then reset the offsets.
+        </Callout>
+      )}
+    </>
+  );
 }
 
 export function Stability({ group: { name, kind, sampled_ms }, events }: { group: Group; events: Rebalance[] }) {

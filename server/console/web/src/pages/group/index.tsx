@@ -6,7 +6,7 @@ import {
   Text, useQuery, useRange,
 } from "../../ui";
 import { starts } from "./causes";
-import { Progress, Stability } from "./findings";
+import { Obstacles, Progress, Stability } from "./findings";
 import { Rebalances } from "./rebalances";
 import { ResetDialog } from "./reset";
 import { catchUp, GroupState } from "./status";
@@ -58,6 +58,7 @@ function Details({ group }: { group: Group }) {
   return (
     <>
       <Progress group={group} events={events} />
+      <Obstacles group={group} />
       <Stability group={group} events={events} />
       <Notices notices={group.notices} />
       <Figures group={group} />

@@ -16,7 +16,10 @@ export function GroupState({ group }: { group: ReadingGroup }) {
   return <Badge tone={TONES[state] ?? "warning"}>{words}</Badge>;
 }
 
-export function catchUp({ records, seconds, catch_up_s, consumed_per_s, stuck_partitions }: Lag): string {
+export function catchUp(lag: Lag): string {
+  const { records, seconds, catch_up_s, consumed_per_s, stuck_partitions } = lag;
+  if (lag.beyond_end_partitions) return "Beyond the end";
+  if (lag.unknown_partitions) return format.UNKNOWN;
   if (records === 0) return "Caught up";
   if (consumed_per_s && !stuck_partitions && seconds !== null && seconds < USUAL_LAG_S) return "Keeping up";
   if (catch_up_s !== null) return `In ${format.seconds(catch_up_s)}`;

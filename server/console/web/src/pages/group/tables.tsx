@@ -8,7 +8,7 @@ const stuckBadge = () => <> <Badge tone="bad">Stuck</Badge></>;
 
 function Owner({ owner, owners, lag }: GroupPartition) {
   if (!owner) return <Text value={null} />;
-  return <><Text value={owner.client_id} />{owners > 1 && ` and ${owners - 1} more`}{lag.stuck_partitions > 0 && stuckBadge()}</>;
+  return <><Text value={owner.client_id} />{owners > 1 && ` and ${owners - 1} more`}{lag.stuck_partitions > lag.held_partitions && stuckBadge()}</>;
 }
 
 function NextRecord({ topic, partition, offset, lag }: GroupPartition) {

@@ -14,7 +14,6 @@ use crate::config::BrokerConfig;
 use crate::config::admin::{ADMIN_TLS, TLS_NAME};
 use crate::config::console::{ALLOWED_HOSTS, LISTENER, REMOTE_ACCESS};
 use crate::config::listeners::{Endpoint, Listener};
-use crate::launch::Addresses;
 
 /// The console on the admin port.
 pub(crate) struct ConsoleMount {
@@ -47,7 +46,7 @@ impl ConsoleMount {
     pub(crate) fn new(
         config: &BrokerConfig,
         host: Arc<dyn Host>,
-        addresses: &Addresses,
+        addresses: &[(String, SocketAddr)],
         port: &AdminListener,
         connections_max: usize,
     ) -> Result<Self, String> {

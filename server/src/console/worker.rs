@@ -69,12 +69,12 @@ pub(super) struct BrokerState {
 
 /// What a quota pauses instead of a connection: the requests of a principal to one API of a broker. An administrator who has sent too
 /// many records can therefore still change the quota.
-type Lane = (String, NodeId, ApiKey);
+type PauseKey = (String, NodeId, ApiKey);
 
 pub(super) struct Worker<E: Env> {
     broker: Rc<Broker<E>>,
     others: OtherBrokers<E>,
-    pauses: RefCell<Vec<(Lane, Nanos)>>,
+    pauses: RefCell<Vec<(PauseKey, Nanos)>>,
 }
 
 impl<E: Env> Worker<E> {
@@ -144,8 +144,8 @@ impl<E: Env> Worker<E> {
         let header = RequestHeader::get(&mut body)
             .map_err(|error| HostError::Unsupported(error.to_string()))?;
         let node = self.destination(address, header.api)?;
-        let lane = (user.principal.clone(), node, header.api);
-        self.wait_for_quota(&lane).await?;
+        let key = (user.principal.clone(), node, header.api);
+        self.wait_for_quota(&key).await?;
         let peer = self.peer(user);
         let processed = if node == self.broker.node_id() {
             let result = relay::process(&self.broker, &peer, frame).await;
@@ -155,7 +155,7 @@ impl<E: Env> Worker<E> {
         };
         if processed.pause_ms > 0 {
             let until = self.broker.client.env().now().plus_ms(processed.pause_ms);
-            self.pauses.borrow_mut().push((lane, until));
+            self.pauses.borrow_mut().push((key, until));
         }
         Ok(processed.payload)
     }
@@ -174,14 +174,14 @@ impl<E: Env> Worker<E> {
         found.map(|it| it.id).ok_or_else(|| HostError::Unavailable("the broker is down".to_owned()))
     }
 
-    async fn wait_for_quota(&self, lane: &Lane) -> Result<(), HostError> {
+    async fn wait_for_quota(&self, key: &PauseKey) -> Result<(), HostError> {
         let env = self.broker.client.env();
         let now = env.now();
         self.pauses.borrow_mut().retain(|(_, until)| *until > now);
-        let until = self.pauses.borrow().iter().filter(|it| it.0 == *lane).map(|it| it.1).max();
+        let until = self.pauses.borrow().iter().filter(|it| it.0 == *key).map(|it| it.1).max();
         let Some(until) = until else { return Ok(()) };
         if until.ms_since(now) > PAUSE_MS_MAX {
-            let (node, seconds) = (lane.1, until.ms_since(now).div_ceil(1000));
+            let (node, seconds) = (key.1, until.ms_since(now).div_ceil(1000));
             return Err(HostError::Throttled(format!(
                 "you have exceeded your quota on broker {node} (try again in {seconds} s)"
             )));

@@ -149,7 +149,7 @@ def logins(context: Context) -> None:
         for user in (USERS[name] for name in ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")):
             expect(log_in(username=user, password=password(user))["principal"].endswith(user), f"{user} is somebody else")
         expect(log_in(token=site.issuer.token("otto"))["principal"].endswith("otto"), "the token is somebody else's")
-        known, unknown = (refused(log_in, username=user, password="wrong-secret") for user in ("sara", "nobody"))
+        known, unknown = (refused(log_in, username=user, password="wrong-secret") for user in ("sara", "stranger"))
         expect(known.status == 401 and known.message == unknown.message, f"{known} and {unknown}")
         expect(refused(log_in, token=site.issuer.token("otto", exp=int(time.time()) - 3600)).status == 401, "an expired token")
         metrics = Console(address).request("/metrics").body.decode().splitlines()

@@ -39,6 +39,8 @@ const LAUNCH: (&str, &str) = (
     "reads the allowed cores and waits for addresses before the shards start",
 );
 const ADMIN: (&str, &str) = ("server/src/admin/mod.rs", "the admin port has its own thread");
+const HTTP: (&str, &str) =
+    ("server/src/admin/http/", "uses the lock and the clock of tokio on the admin port's thread");
 const PROCESS: (&str, &str) =
     ("server/src/admin/process.rs", "reads /proc on the admin port's thread, which may block");
 const STORES: (&str, &str) = (
@@ -121,6 +123,7 @@ pub const BANS: &[BannedTokens] = &[
         scope: BROKER,
         except: &[
             ("server/security/src/tls/reloading.rs", "all threads use the same certificates"),
+            HTTP,
             TOKEN_CLIENT,
             ("server/security/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
             (
@@ -131,7 +134,12 @@ pub const BANS: &[BannedTokens] = &[
         instead: LOCKS,
     },
     BannedTokens { tokens: &["RwLock"], scope: BROKER, except: &[], instead: LOCKS },
-    BannedTokens { tokens: &["Instant", "::", "now"], scope: BROKER, except: &[IO], instead: TIME },
+    BannedTokens {
+        tokens: &["Instant", "::", "now"],
+        scope: BROKER,
+        except: &[IO, HTTP],
+        instead: TIME,
+    },
     BannedTokens {
         tokens: &["SystemTime", "::", "now"],
         scope: BROKER,

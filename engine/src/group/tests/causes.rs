@@ -28,7 +28,7 @@ fn leave(host: &mut Harness, member_id: &str, client_id: &str, reason: &str) {
 }
 
 #[test]
-fn leaving_is_told_from_removal_and_keeps_a_truncated_reason() {
+fn leaving_is_distinguished_from_removal_and_keeps_a_truncated_reason() {
     let mut host = Harness::new();
     let (a, b) = host.stable_two();
     leave(&mut host, &b, "b", &"é".repeat(1_000));

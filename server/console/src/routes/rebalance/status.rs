@@ -1,4 +1,4 @@
-//! What each broker holds, and the reassignments in progress, whoever has started them.
+//! What each broker holds, and the reassignments in progress, including those of other clients.
 
 use millrace_admin::admin::Admin;
 use millrace_admin::reassignment::planner::Move;

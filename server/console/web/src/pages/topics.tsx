@@ -23,7 +23,7 @@ export function TopicsPage() {
   const [internal, setInternal] = useParam("internal", "false");
   const withInternal = internal === "true";
   return (
-    <Page title="Topics" description="What is stored, how fast it grows, and who reads it." actions={<CreateTopicButton />}>
+    <Page title="Topics" description="What is stored, how fast it grows, and which groups read it." actions={<CreateTopicButton />}>
       <Card>
         <ServerTable
           label="Topics"

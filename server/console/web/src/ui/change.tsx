@@ -62,7 +62,7 @@ export function ChangeDialog<R = Change>({ action, path, body, done, onDone, pre
   const [isBusy, setBusy] = useState(false);
   const [failure, setFailure] = useState<ApiError>();
   useEffect(() => setFailure(undefined), [isCurrent]);
-  // Nobody can type a control character, so the name is compared as it is shown.
+  // Users cannot type a control character, so the name is compared as it is shown.
   const name = plan?.confirm == null ? null : visible(plan.confirm);
   const isReady = plan && isCurrent && !isBusy && (name === null || typed === name);
 

@@ -169,7 +169,8 @@ impl InProcess for AsUser {
             let code = match error {
                 HostError::Unavailable(text) => {
                     let source = io::Error::other(text);
-                    return RequestError::Io { address: address.into(), api, source };
+                    // The address is that of the inter-broker listener, which clients are not told.
+                    return RequestError::Io { address: "a broker".into(), api, source };
                 }
                 HostError::Unsupported(_) => ErrorCode::UnsupportedVersion,
                 HostError::Refused(_) => ErrorCode::SaslAuthenticationFailed,

@@ -68,6 +68,8 @@ encoded! {
         /// The coordinator of these groups can be another broker. A group and topic can occur several times.
         pub share_offsets: Vec<ShareOffsets>,
         pub certificates: Vec<Certificate>,
+        /// Whether `groups` may lack those of a coordinator that is loading.
+        pub is_loading_groups: bool,
     }
 
     /// When the key store or the trust store of a listener expires, whichever is first.
@@ -123,6 +125,8 @@ encoded! {
         pub offsets: Vec<TopicOffsets>,
         /// The oldest is first.
         pub rebalances: Vec<Rebalance>,
+        /// The partition of `__consumer_offsets` that stores it.
+        pub partition: i32,
     }
 
     /// Why a group has rebalanced.

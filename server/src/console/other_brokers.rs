@@ -1,8 +1,7 @@
-//! The console's connections to other brokers. Each carries one request at a time, and nothing else uses them. Failures are shown on
-//! the page, and not logged.
+//! The console's connections to other brokers. Each carries one request at a time, and nothing else uses them. Any user can see
+//! their errors, so these name no address and nothing about TLS or SASL.
 
 use std::cell::RefCell;
-use std::fmt::Display;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -29,8 +28,8 @@ const REJECTION_MS: u64 = 30_000;
 pub(super) struct OtherBrokers<E: Env> {
     broker: Rc<Broker<E>>,
     idle: RefCell<Vec<NodeConnection<E>>>,
-    /// The epoch of a broker's registration, the time of the next attempt, and the cause.
-    rejections: RefCell<Vec<(i64, Nanos, NodeErrorCause)>>,
+    /// The epoch of a broker's registration, and the time of the next attempt.
+    rejections: RefCell<Vec<(i64, Nanos)>>,
 }
 
 impl<E: Env> OtherBrokers<E> {
@@ -93,7 +92,7 @@ impl<E: Env> OtherBrokers<E> {
         })?;
         let sent_bytes = frame.len();
         let response = connection.call_encoded(&context.header, frame, REQUEST_TIMEOUT_MS).await;
-        let response = response.map_err(|cause| unavailable(node, &cause))?;
+        let response = response.map_err(|_cause| unanswered(node))?;
         let pause_ms = charge_plain(&self.broker, context, sent_bytes + response.len());
         Ok(Processed { payload: response.into(), pause_ms, memory: None })
     }
@@ -104,14 +103,13 @@ impl<E: Env> OtherBrokers<E> {
         let (Some(cluster), Some(epoch)) = (&self.broker.config.cluster, epoch) else {
             return Err(HostError::Unavailable(format!("broker {node} is down")));
         };
-        let address =
-            broker_address(&image, cluster, node).map_err(|cause| unavailable(node, &cause))?;
+        let address = broker_address(&image, cluster, node).map_err(|_cause| unanswered(node))?;
         if let Some(connection) = self.take_idle(&address.to_string()) {
             return Ok(connection);
         }
-        self.rejections.borrow_mut().retain(|(_, until, _)| env.now() < *until);
-        if let Some((.., cause)) = self.rejections.borrow().iter().find(|it| it.0 == epoch) {
-            return Err(unavailable(node, cause));
+        self.rejections.borrow_mut().retain(|(_, until)| env.now() < *until);
+        if self.rejections.borrow().iter().any(|it| it.0 == epoch) {
+            return Err(rejected(node));
         }
         let (timeout_ms, security) = (cluster.connect_timeout_ms, &cluster.broker_security);
         let connected =
@@ -119,9 +117,11 @@ impl<E: Env> OtherBrokers<E> {
         connected.await.map_err(|error| {
             if matches!(error.cause, NodeErrorCause::Tls(_) | NodeErrorCause::Authentication(_)) {
                 let until = env.now().plus_ms(REJECTION_MS);
-                self.rejections.borrow_mut().push((epoch, until, error.cause.clone()));
+                self.rejections.borrow_mut().push((epoch, until));
+                tracing::warn!(%error, "the console cannot connect to another broker");
+                return rejected(node);
             }
-            unavailable(node, &error.cause)
+            unanswered(node)
         })
     }
 
@@ -146,7 +146,7 @@ async fn relay<E: Env>(
     request: &MillraceConsoleRequest,
 ) -> Result<Processed, HostError> {
     let response = connection.call(request, REQUEST_TIMEOUT_MS).await;
-    let response = response.map_err(|error| unavailable(node, &error.cause))?;
+    let response = response.map_err(|_error| unanswered(node))?;
     let (message, pause_ms) = (response.error_message, response.pause_ms.unsigned_abs().into());
     match ErrorCode::from_code(response.error_code) {
         Some(ErrorCode::None) => {
@@ -155,7 +155,7 @@ async fn relay<E: Env>(
         Some(ErrorCode::UnsupportedVersion) => {
             Err(HostError::Unsupported(format!("broker {node}: {message}")))
         }
-        _ => Err(unavailable(node, &message)),
+        _ => Err(HostError::Unavailable(format!("broker {node}: {message}"))),
     }
 }
 
@@ -173,8 +173,14 @@ fn known_versions<E: Env>(
     Ok(Processed { payload: frame.into_bytes().slice(SIZE_BYTES..).into(), ..Processed::default() })
 }
 
-fn unavailable(node: NodeId, cause: &dyn Display) -> HostError {
-    HostError::Unavailable(format!("broker {node}: {cause}"))
+fn unanswered(node: NodeId) -> HostError {
+    HostError::Unavailable(format!("broker {node} does not answer"))
+}
+
+fn rejected(node: NodeId) -> HostError {
+    HostError::Unavailable(format!(
+        "this broker cannot connect to broker {node}, and its log says why"
+    ))
 }
 
 fn without_console(node: NodeId, consequence: &str) -> HostError {

@@ -8,7 +8,7 @@ from target import TEST_SETTINGS
 
 from . import confluent, console_cluster
 from .commands_json import expect_equal
-from .console_groups import ONLY, SAMPLING, VIEWS, eventually, fill
+from .console_groups import ONLY, SAMPLING, VIEWS, causes, eventually, fill, stall
 from .console_topics import DIAGNOSTICS, commit
 
 
@@ -78,3 +78,42 @@ def lost_quorum(context: Context) -> None:
             for node in others:
                 node.resume()
         expect("may still take effect" in error.message, f"the error is {error}")
+
+
+@check("console failures: a consumer without commits is named, and a new group has no past", needs=("venv",), long=True, **ONLY)
+def without_commits(context: Context) -> None:
+    console = Console(f"127.0.0.1:{kafka_node.free_port()}")
+    with context.fresh({**TEST_SETTINGS, **SAMPLING, "millrace.admin.listener": console.address}) as context.broker:
+        confluent.create(context, "orders", 3)
+        fill(context, "orders")
+        stall(context, "g", ["orders"]).close()
+        eventually(lambda: len(causes(console, "g")), 2)
+        eventually(lambda: 7 in console.get("groups/history", name="g", range_s=60)["lag_records"], True)
+        console.post("groups/delete", name="g", confirm="g")
+        reader = confluent.consumer(context, "g", **{"client.id": "silent"})
+        reader.subscribe(["orders"])
+        confluent.read(reader, 20, 60)
+        eventually(lambda: console.get("groups/detail", name="g")["uncommitted_partitions"], 2)
+        group = console.get("groups/detail", name="g")
+        expect_equal((group["first_uncommitted"]["owner"]["client_id"], group["stuck_members"]), ("silent", []))
+        expect_equal([it["lacks_commits"] for it in console.get("groups")["items"]], [True])
+        eventually(lambda: "No commits" in str(console.get("health")["not_checked"]), True)
+        reader.commit(asynchronous=False)
+        eventually(lambda: console.get("groups/detail", name="g")["uncommitted_partitions"], 0)
+        eventually(lambda: set(console.get("groups/history", name="g", range_s=180)["lag_records"]), {None, 0})
+        expect_equal(causes(console, "g"), [("joined", "silent", None)])
+        reader.close()
+
+
+@check("console failures: a group keeps its past when its coordinator fails", needs=console_cluster.NEEDS, long=True, **ONLY)
+def moved_group(context: Context) -> None:
+    with console_cluster.SecuredCluster(context, {**SAMPLING, "offsets.topic.replication.factor": 3}) as cluster:
+        confluent.create(context, "orders", 2, replicas=3)
+        fill(context, "orders")
+        stall(context, "g", ["orders"]).close()
+        old = confluent.until(lambda: cluster.console("admin").get("groups/detail", name="g")["coordinator"], "no group is sampled")
+        console = cluster.console("admin", old % 3 + 1)
+        eventually(lambda: len(causes(console, "g")), 2)
+        cluster.brokers[old].kill()
+        eventually(lambda: console.get("groups/detail", name="g")["coordinator"] != old, True)
+        expect_equal(len(causes(console, "g")), 2)

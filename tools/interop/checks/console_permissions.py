@@ -13,9 +13,9 @@ from .commands_json import expect_equal
 from .console_access import RULE
 from .console_cluster import NEEDS, SecuredCluster
 from .console_groups import ONLY, SAMPLING, causes, eventually, fill, stall
-from .console_relay import CLUSTER_DENIED, connect_from, internal, wrapped
+from .console_relay import CLUSTER_DENIED, TOPIC, connect_from, create_topic, internal, send, wrapped
 from .console_session import OPTIONS, SETTINGS, console_of
-from .secured import AUTHORIZER
+from .secured import AUTHORIZER, jaas, password
 
 DELETE_GROUPS = 42
 
@@ -90,3 +90,34 @@ def relayed_changes(context: Context) -> None:
             allow(context, ("BROKER", "kafka-cluster", "bob", "*", operation))
             eventually(functools.partial(relay, frames[0 if code else 1]), 0)
             expect_equal([relay(frame) for frame in frames], [0, code, code])
+
+
+@check("console: health forgets the lag in a topic as soon as its ACL is revoked", needs=("venv",), long=True, **ONLY)
+def revoked_acl(context: Context) -> None:
+    with context.fresh({**SETTINGS, **SAMPLING, **AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}) as context.broker:
+        console = console_of(context.broker)
+        confluent.create(context, "secret", 2)
+        confluent.create(context, "wide", 2000)  # A result now lasts for 4 s.
+        fill(context, "secret")
+        reader = stall(context, "g", ["secret"])
+        eventually(lambda: "lag 7" in str(console.get("health")), True)
+        allow(context, ("TOPIC", "secret", "other", "*", "ALL"))
+        eventually(lambda: console.get("topics", filter="secret")["total"], 0)
+        expect("lag 7" not in str(console.get("health")), "the lag in a forbidden topic is still shown")
+        reader.close()
+
+
+@check("console: only the log says why brokers cannot connect to each other", needs=NEEDS, long=True, **ONLY)
+def rejected_broker(context: Context) -> None:
+    cluster = SecuredCluster(context)
+    login = jaas("PLAIN", username="node", password="outdated", user_node=password("node"))
+    cluster.brokers[1].overrides["listener.name.internal.plain.sasl.jaas.config"] = login
+    with cluster:
+        create_topic(cluster)
+        alice = cluster.console("alice")
+        eventually(lambda: "log says why" in str(alice.get("overview")["notices"]), True)
+        eventually(lambda: bool(alice.get("health")["checked_ms"]), True)
+        shown = str([alice.get("health"), alice.get("diagnostics/clients"), send(alice, 1), alice.post("records", topic=TOPIC)])
+        expect(not any(word in shown for word in ("SASL", *(f":{port}" for port in cluster.internal_ports.values()))), shown)
+        lines = cluster.brokers[1].log.read_text().splitlines()
+        expect(any("console cannot connect" in line and "SASL" in line for line in lines), "the log lacks the cause")

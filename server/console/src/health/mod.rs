@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use millrace_client::clock::sleep;
 
 pub(crate) use self::verdict::Finding;
-use self::verdict::Verdict;
+use self::verdict::{Grants, Verdict};
 use crate::call::Call;
 use crate::error::ApiError;
 use crate::host::{Operation, Resource, User};
@@ -56,7 +56,7 @@ impl Health {
     pub(crate) fn verdict(&self, call: &Call<'_>) -> Result<Option<Arc<Verdict>>, ApiError> {
         let snapshot = call.console.monitor.snapshot()?;
         if let Some(latest) = self.claim_check(call, &snapshot) {
-            start_check(call, latest)?;
+            start_check(call, Grants::of(call, &snapshot)?, latest)?;
             let deadline = now() + WAIT;
             while self.is_checking(&call.user) && now() < deadline {
                 sleep(POLL_INTERVAL);
@@ -141,7 +141,7 @@ impl Entry {
     }
 }
 
-fn start_check(call: &Call<'_>, latest: Arc<Latest>) -> Result<(), ApiError> {
+fn start_check(call: &Call<'_>, grants: Grants, latest: Arc<Latest>) -> Result<(), ApiError> {
     let visible = Visible::of(call)?;
     let may_read_settings = call.may(Operation::DescribeConfigs, Resource::Cluster, "")?;
     let (host, monitor) = (Arc::clone(&call.console.host), Arc::clone(&call.console.monitor));
@@ -152,7 +152,7 @@ fn start_check(call: &Call<'_>, latest: Arc<Latest>) -> Result<(), ApiError> {
             host.permitted(&user, Operation::Read, Resource::Topic, &[topic]) == Ok(vec![true])
         };
         sampled::check(&monitor, &visible, &may_read, &mut report);
-        *latest.lock() = Some(Arc::new(Verdict::new(&report, visible.cluster)));
+        *latest.lock() = Some(Arc::new(Verdict::new(&report, grants)));
     };
     sync::spawn("console-health", Box::new(work))
         .map_err(|error| ApiError::unavailable(format!("The check cannot start: {error}.")))

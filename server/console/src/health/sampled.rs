@@ -49,6 +49,11 @@ fn check_groups(visible: &Visible, report: &mut Report) {
                 .item_of(Subject::Group(name.clone()), name.clone())
                 .remedy("find out whether the log was truncated, then stop the consumers and reset their offsets");
         }
+        if group.lacks_commits() {
+            let message =
+                "groups that are marked \"No commits\" have no known lag, so they may be stuck";
+            report.add(Severity::NotChecked, GROUPS, message);
+        }
         // A group without members may be a job that runs from time to time.
         if let Some(since_ms) = lag.stuck_since_ms.filter(|_| group.members > 0) {
             let time = show_time(visible.snapshot.time_ms - since_ms);

@@ -7,6 +7,7 @@ use serde::Serialize;
 use crate::call::Call;
 use crate::error::{ApiError, sentence};
 use crate::host::{Operation, Resource};
+use crate::monitor::Snapshot;
 
 const SUBJECTS_MAX: usize = 10;
 
@@ -15,7 +16,39 @@ pub(crate) struct Verdict {
     /// The most severe come first.
     pub(crate) findings: Vec<Finding>,
     pub(crate) not_checked: Vec<String>,
-    describes_cluster: bool,
+    grants: Grants,
+}
+
+/// What the ACLs allowed when a check began. Counts and sums also depend on topics and groups that no finding names.
+pub(super) struct Grants {
+    topics: Vec<String>,
+    groups: Vec<String>,
+    allowed: Vec<bool>,
+}
+
+impl Grants {
+    pub(super) fn of(call: &Call<'_>, snapshot: &Snapshot) -> Result<Self, ApiError> {
+        let topics = snapshot.topics.iter().map(|it| it.name.clone()).collect();
+        let groups = snapshot.groups.iter().map(|it| it.name.clone()).collect();
+        let names = Self { topics, groups, allowed: Vec::new() };
+        Ok(Self { allowed: names.allowed_now(call)?, ..names })
+    }
+
+    fn allowed_now(&self, call: &Call<'_>) -> Result<Vec<bool>, ApiError> {
+        let (cluster, mut allowed) = ([String::new()], Vec::new());
+        for (operation, resource, names) in [
+            (Operation::Describe, Resource::Cluster, &cluster[..]),
+            (Operation::DescribeConfigs, Resource::Cluster, &cluster[..]),
+            (Operation::Describe, Resource::Topic, &self.topics[..]),
+            (Operation::DescribeConfigs, Resource::Topic, &self.topics[..]),
+            (Operation::Read, Resource::Topic, &self.topics[..]),
+            (Operation::Describe, Resource::Group, &self.groups[..]),
+        ] {
+            let names: Vec<_> = names.iter().map(String::as_str).collect();
+            allowed.append(&mut call.permitted(operation, resource, &names)?);
+        }
+        Ok(allowed)
+    }
 }
 
 #[derive(Serialize)]
@@ -36,7 +69,7 @@ struct Subject {
 }
 
 impl Verdict {
-    pub(super) fn new(report: &Report, describes_cluster: bool) -> Self {
+    pub(super) fn new(report: &Report, grants: Grants) -> Self {
         let (mut findings, mut not_checked) = (Vec::new(), Vec::new());
         for found in report.findings() {
             // The causes of a failed check are left out, because they can name anything.
@@ -61,17 +94,17 @@ impl Verdict {
                 _ => not_checked.push(sentence(&found.message)),
             }
         }
-        Self { checked_ms: unix_ms(), findings, not_checked, describes_cluster }
+        Self { checked_ms: unix_ms(), findings, not_checked, grants }
     }
 
-    /// The ACLs may have changed since the check.
+    /// The ACLs may have changed since the check. A subject can be newer than the grants.
     pub(super) fn is_still_permitted(&self, call: &Call<'_>) -> Result<bool, ApiError> {
         let (mut topics, mut groups) = (Vec::new(), Vec::new());
         for subject in self.findings.iter().flat_map(|it| &it.subjects) {
             topics.extend(subject.topic.as_deref());
             groups.extend(subject.group.as_deref());
         }
-        Ok(call.may(Operation::Describe, Resource::Cluster, "")? == self.describes_cluster
+        Ok(self.grants.allowed_now(call)? == self.grants.allowed
             && !call.permitted(Operation::Describe, Resource::Topic, &topics)?.contains(&false)
             && !call.permitted(Operation::Describe, Resource::Group, &groups)?.contains(&false))
     }

@@ -68,6 +68,12 @@ impl Archive {
         found.collect()
     }
 
+    /// Removes the rebalances of the selected groups.
+    pub(super) fn forget(&mut self, is_selected: &dyn Fn(&str) -> bool) {
+        self.entries
+            .retain(|it| !matches!(&*it.event, Event::Rebalance(name, _) if is_selected(name)));
+    }
+
     pub(super) fn since(&self, time_ms: i64) -> Events {
         let recent = self.entries.iter().filter(|it| it.time_ms >= time_ms);
         recent.map(|it| (it.broker, Event::clone(&it.event))).collect()

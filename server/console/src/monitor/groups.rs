@@ -6,11 +6,13 @@ use millrace_formats::types::Uuid;
 
 use super::inspector::Outcome;
 use super::lag::{Lag, PartitionLag, Timing};
-use super::snapshot::Snapshot;
+use super::snapshot::{Broker, Snapshot};
 use crate::paging::sorted;
-use crate::report::{Query, TopicOffsets, UnreadOffsets};
+use crate::report::{GroupReport, Query, TopicOffsets, UnreadOffsets};
 
 pub(crate) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The highest epoch that the first member of a group of any kind causes.
+const FIRST_EPOCH_MAX: i32 = 2;
 
 /// Sends each query to its broker.
 pub(super) type Ask<'a> = &'a dyn Fn(&[(i32, Query)]) -> Vec<Outcome>;
@@ -18,10 +20,18 @@ pub(super) type Ask<'a> = &'a dyn Fn(&[(i32, Query)]) -> Vec<Outcome>;
 pub(crate) struct Group {
     pub(crate) name: String,
     pub(crate) kind: String,
-    /// `Unknown` while the coordinator is missing.
+    /// `Unknown` while the coordinator is missing or loading.
     pub(crate) state: String,
     pub(crate) members: usize,
     pub(crate) coordinator: i32,
+    /// The partition of `__consumer_offsets` that stores it.
+    partition: i32,
+    /// The sampler's clock when it first saw the group. This tells it from a deleted one of the same name.
+    pub(super) first_seen_s: f64,
+    /// Whether it has members, and has existed for long enough to have committed offsets.
+    pub(crate) is_commit_due: bool,
+    /// That of the last rebalance, or 0.
+    epoch: i32,
     /// Its sequence number and time.
     pub(super) last_rebalance: Option<(u64, i64)>,
     /// The topics in which the group has offsets, ordered by name.
@@ -42,12 +52,34 @@ impl Group {
         Lag::total(&mut self.topics.iter().filter(|it| is_selected(&it.name)).map(|it| it.lag))
     }
 
+    pub(crate) const fn lacks_commits(&self) -> bool {
+        self.is_commit_due && self.topics.is_empty()
+    }
+
     pub(crate) fn topic(&self, name: &str) -> Option<&GroupTopic> {
         self.topics.get(self.position(name).ok()?)
     }
 
     fn position(&self, topic: &str) -> Result<usize, usize> {
         self.topics.binary_search_by(|it| it.name.as_str().cmp(topic))
+    }
+
+    /// Whether it was deleted and created again between two samples, so that its epochs have started over.
+    fn is_replaced_by(&self, found: &GroupReport) -> bool {
+        found.rebalances.first().zip(self.last_rebalance).is_some_and(|(first, (_, last_ms))| {
+            first.time_ms > last_ms
+                && first.epoch < self.epoch
+                && first.epoch <= FIRST_EPOCH_MAX
+                && first.cause == "joined"
+                && found.kind == self.kind
+        })
+    }
+
+    /// Whether it can exist although no broker reports it.
+    fn is_out_of_sight(&self, now: &Snapshot) -> bool {
+        let log = now.topic(OFFSETS_TOPIC).and_then(|it| it.partition(self.partition));
+        let coordinator = now.broker(log.map_or(self.coordinator, |it| it.reporter));
+        coordinator.is_none_or(|it| it.report.is_none() || it.is_loading_groups())
     }
 
     fn add_offsets(&mut self, now: &Snapshot, offsets: &TopicOffsets) {
@@ -89,15 +121,22 @@ impl GroupTopic {
     }
 }
 
-/// Moves the groups from the reports into the snapshot.
-pub(super) fn join(now: &mut Snapshot, before: &Snapshot, stuck_after_s: f64, ask: Ask<'_>) {
-    let mut groups = collect(now, before);
+/// Moves the groups from the reports into the snapshot. Rates are those since `before`, which can be older than `latest`.
+pub(super) fn join(
+    now: &mut Snapshot,
+    before: &Snapshot,
+    latest: &Snapshot,
+    stuck_after_s: f64,
+    ask: Ask<'_>,
+) {
+    let mut groups = collect(now, latest);
     look_up_unread(now, &mut groups, ask);
     let timing =
         Timing { now_ms: now.time_ms, elapsed_s: now.clock_s - before.clock_s, stuck_after_s };
     let unseen = PartitionLag::default();
     for group in &mut groups {
-        let earlier = before.group(&group.name);
+        let earlier = before.group(&group.name).filter(|it| it.first_seen_s >= group.first_seen_s);
+        group.is_commit_due &= now.clock_s - group.first_seen_s >= stuck_after_s;
         for read in &mut group.topics {
             let topic = now.topic(&read.name);
             let earlier = earlier.and_then(|it| it.topic(&read.name)).filter(|it| it.id == read.id);
@@ -120,27 +159,39 @@ fn collect(now: &mut Snapshot, before: &Snapshot) -> Vec<Group> {
         let Some(report) = &mut now.brokers[index].report else { continue };
         shares.extend(take(&mut report.share_offsets));
         for found in take(&mut report.groups) {
-            let (name, kind, state) = (found.name, found.kind, found.state);
-            let (members, topics) =
-                (found.members as usize, Vec::with_capacity(found.offsets.len()));
-            let last_rebalance = found.rebalances.last().map(|it| (it.sequence, it.time_ms));
-            let mut group =
-                Group { name, kind, state, members, coordinator, last_rebalance, topics };
+            let old = before.group(&found.name).filter(|it| !it.is_replaced_by(&found));
+            let last = found.rebalances.last();
+            let mut group = Group {
+                is_commit_due: found.members > 0 && found.kind != "share",
+                name: found.name,
+                kind: found.kind,
+                state: found.state,
+                members: found.members as usize,
+                coordinator,
+                partition: found.partition,
+                first_seen_s: old.map_or(now.clock_s, |it| it.first_seen_s),
+                epoch: last.map_or(0, |it| it.epoch),
+                last_rebalance: last.map(|it| (it.sequence, it.time_ms)),
+                topics: Vec::with_capacity(found.offsets.len()),
+            };
             found.offsets.iter().for_each(|offsets| group.add_offsets(now, offsets));
             groups.push(group);
         }
     }
-    let has_offline = now.topic(OFFSETS_TOPIC).is_some_and(|it| it.offline() > 0);
-    if has_offline {
+    if now.brokers.iter().any(Broker::is_loading_groups) {
+        now.notices
+            .push("Groups may be missing, because a coordinator is loading or slow.".to_owned());
+    }
+    if now.topic(OFFSETS_TOPIC).is_some_and(|it| it.offline() > 0) {
         now.notices.push(
             "Groups may be missing, because partitions that store them have no leader.".to_owned(),
         );
     }
     for old in &before.groups {
-        let missing = now.broker(old.coordinator).filter(|it| it.report.is_none());
-        if missing.is_some_and(|it| has_offline || !it.metadata.is_fenced) {
+        if old.is_out_of_sight(now) {
             let (name, kind, state) = (old.name.clone(), old.kind.clone(), "Unknown".to_owned());
-            let mut group = Group { name, kind, state, topics: Vec::new(), ..*old };
+            let mut group =
+                Group { name, kind, state, topics: Vec::new(), is_commit_due: false, ..*old };
             group.add_unknown(now, old, old.kind != "share");
             groups.push(group);
         }

@@ -116,7 +116,7 @@ impl History {
                     lag.produced_per_s,
                 ];
                 let values = if lag.unknown_partitions == 0 { values } else { [None; 4] };
-                self.lag.record(self.key(topic.id.0, &group.name), &time, values);
+                self.lag.record(self.lag_key(group, topic.id), &time, values);
             }
         }
         for store in
@@ -154,7 +154,7 @@ impl History {
         is_selected: &dyn Fn(&str) -> bool,
     ) -> Chart {
         let topics = group.topics.iter().filter(|it| is_selected(&it.name));
-        let keys: Vec<_> = topics.map(|it| self.key(it.id.0, &group.name)).collect();
+        let keys: Vec<_> = topics.map(|it| self.lag_key(group, it.id)).collect();
         let names = ["lag_records", "lag_seconds", "consumed_per_s", "produced_per_s"];
         self.chart(&self.lag, &keys, &names, range_s)
     }
@@ -173,6 +173,10 @@ impl History {
         let grid = Grid::ending(self.now_s, KEPT_S, forecast::STEP_S);
         let points = self.disks.read(&[self.key(broker as u128, path)], grid);
         forecast::forecast(&points.iter().map(|it| it[0]).collect::<Vec<_>>(), total_bytes as f64)
+    }
+
+    fn lag_key(&self, group: &Group, topic: Uuid) -> u64 {
+        self.key(topic.0, &group.name) ^ group.first_seen_s.to_bits()
     }
 
     fn key(&self, id: u128, name: &str) -> u64 {

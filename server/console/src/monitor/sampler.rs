@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::archive::{Event, Events};
 use super::snapshot::{Broker, Snapshot};
-use super::{Monitor, groups};
+use super::{Group, Monitor, groups};
 use crate::error::ApiError;
 use crate::report::Query;
 
@@ -23,12 +23,20 @@ pub(super) struct Sampler<'a> {
     /// The last two samples in the history. One that comes too soon after the last is compared with the one before.
     recorded: Arc<Snapshot>,
     earlier: Arc<Snapshot>,
+    /// The last sample, whether it is in the history or not.
+    latest: Arc<Snapshot>,
     archived_s: f64,
 }
 
 impl<'a> Sampler<'a> {
     pub(super) fn new(monitor: &'a Monitor) -> Self {
-        Self { monitor, recorded: Arc::default(), earlier: Arc::default(), archived_s: 0.0 }
+        Self {
+            monitor,
+            recorded: Arc::default(),
+            earlier: Arc::default(),
+            latest: Arc::default(),
+            archived_s: 0.0,
+        }
     }
 
     /// `clock_s` is monotonic. `wait` limits the wait for each answer of another broker.
@@ -46,11 +54,17 @@ impl<'a> Sampler<'a> {
         let before = if is_recorded { &self.recorded } else { &self.earlier };
         let mut now = Snapshot { time_ms, ..Snapshot::join(topology, answers, clock_s, before) };
         now.notices.extend(now.brokers.iter().filter_map(Broker::recording_notice));
-        let rebalances = new_rebalances(&now, &self.recorded);
-        monitor.archives.lock().rebalances.add(rebalances);
+        let rebalances = new_rebalances(&now, &self.latest);
         let stuck_after_s =
             STUCK_AFTER_S.min(monitor.interval.as_secs_f64() * STUCK_AFTER_INTERVALS);
-        groups::join(&mut now, before, stuck_after_s, &|it| monitor.inspector.ask(local, it, wait));
+        groups::join(&mut now, before, &self.latest, stuck_after_s, &|it| {
+            monitor.inspector.ask(local, it, wait)
+        });
+        let is_new = |group: &Group| group.first_seen_s >= clock_s;
+        if now.groups.iter().any(is_new) {
+            monitor.archives.lock().rebalances.forget(&|name| now.group(name).is_some_and(is_new));
+        }
+        monitor.archives.lock().rebalances.add(rebalances);
         if clock_s - self.archived_s >= ARCHIVED_EVERY_S {
             self.archived_s = clock_s;
             for query in [Query::Denials, Query::Throttles] {
@@ -58,6 +72,7 @@ impl<'a> Sampler<'a> {
             }
         }
         let now = Arc::new(now);
+        self.latest = Arc::clone(&now);
         if is_recorded {
             monitor.history().record(self.recorded.clock_s, &now);
             self.earlier = std::mem::replace(&mut self.recorded, Arc::clone(&now));

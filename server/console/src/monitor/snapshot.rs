@@ -135,6 +135,10 @@ impl Snapshot {
         self.topics.get(self.topic_index(name)?)
     }
 
+    pub(crate) fn log(&self, topic: &str, partition: i32) -> Option<Replica> {
+        self.topic(topic)?.partition(partition)?.log
+    }
+
     pub(crate) fn group(&self, name: &str) -> Option<&Group> {
         self.groups.get(self.groups.binary_search_by(|it| it.name.as_str().cmp(name)).ok()?)
     }
@@ -146,6 +150,10 @@ impl Snapshot {
 }
 
 impl Broker {
+    pub(super) fn is_loading_groups(&self) -> bool {
+        self.report.as_ref().is_some_and(|it| it.is_loading_groups)
+    }
+
     pub(super) fn recording_notice(&self) -> Option<String> {
         let id = self.metadata.id;
         (!self.report.as_ref()?.is_recording).then(|| {

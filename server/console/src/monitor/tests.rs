@@ -21,6 +21,10 @@ struct World {
     topic: u128,
     epoch: i32,
     down: i32,
+    is_loading: bool,
+    is_deleted: bool,
+    /// The time and the epoch of the only rebalance.
+    joined: (i64, i32),
     written: [u64; 2],
     end: i64,
     committed: i64,
@@ -60,6 +64,12 @@ impl World {
             name: name.into(),
             kind: name.into(),
             offsets,
+            rebalances: vec![Rebalance {
+                time_ms: self.joined.0,
+                epoch: self.joined.1,
+                cause: "joined".into(),
+                ..Rebalance::default()
+            }],
             ..GroupReport::default()
         };
         let groups = vec![group("classic", vec![offsets.clone()]), group("share", Vec::new())];
@@ -69,7 +79,12 @@ impl World {
             is_recording: true,
             produce_latency: vec![Bucket { upper_ns: node as u64 * 1_000_000, count: written }],
             topics: vec![topic],
-            groups: if node == 1 { groups } else { Vec::new() },
+            is_loading_groups: self.is_loading,
+            groups: if node == 1 && !self.is_loading && !self.is_deleted {
+                groups
+            } else {
+                Vec::new()
+            },
             share_offsets: Vec::from_iter(
                 is_leader.then(|| ShareOffsets { group: "share".into(), offsets }),
             ),
@@ -236,4 +251,24 @@ fn pages_see_changes_at_once_although_a_broker_hangs() {
         assert!(snapshot.notices[0].contains("broker 2"), "{:?}", snapshot.notices);
     }
     monitor.stop();
+}
+
+#[test]
+fn history_of_a_group_outlasts_a_loading_coordinator_but_not_a_deletion() {
+    let (brokers, monitor) = cluster();
+    let mut sampler = Sampler::new(&monitor);
+    // The numbers of notices, rebalances and points with a lag.
+    let mut seen = |change: fn(&mut World)| {
+        let now = step(&brokers, &mut sampler, change);
+        let lag =
+            column(&monitor.lag_history(now.group("classic")?, 100, &|_| true), "lag_records");
+        let points = lag.iter().filter(|it| !it.is_null()).count();
+        Some((now.notices.len(), monitor.rebalances("classic").len(), points))
+    };
+    assert_eq!(seen(|it| it.joined = (1, 5)), Some((0, 1, 1)));
+    assert_eq!(seen(|it| it.is_loading = true), Some((1, 1, 1)));
+    assert_eq!(seen(|it| (it.is_loading, it.joined) = (false, (2, 6))), Some((0, 2, 2)));
+    assert_eq!(seen(|it| it.joined = (3, 1)), Some((0, 1, 1)));
+    assert_eq!(seen(|it| it.is_deleted = true), None);
+    assert_eq!(seen(|it| (it.is_deleted, it.joined) = (false, (4, 1))), Some((0, 1, 1)));
 }

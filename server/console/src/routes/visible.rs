@@ -41,6 +41,7 @@ pub(super) struct ReadingGroup<'a> {
     pub(super) state: &'a str,
     pub(super) members: usize,
     pub(super) lag: Lag,
+    pub(super) lacks_commits: bool,
 }
 
 impl Visible {
@@ -88,7 +89,14 @@ impl Visible {
     ) -> Vec<ReadingGroup<'_>> {
         let groups = self.groups().filter_map(|group| {
             let Group { name, kind, state, members, .. } = group;
-            Some(ReadingGroup { name, kind, state, members: *members, lag: lag(group)? })
+            Some(ReadingGroup {
+                name,
+                kind,
+                state,
+                members: *members,
+                lag: lag(group)?,
+                lacks_commits: group.lacks_commits(),
+            })
         });
         let rank =
             |it: &ReadingGroup<'_>| (it.lag.stuck_partitions > 0 && it.members > 0, it.lag.records);

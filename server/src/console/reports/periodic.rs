@@ -6,26 +6,34 @@ use millrace_console::report::{
     Answer, Bucket, GroupReport, Participant, Rebalance, Replica, Report, ShareOffsets,
     TopicOffsets, TopicReport,
 };
+use millrace_engine::group::call::ListCall;
+use millrace_engine::group::partition_for;
 use millrace_engine::group::stats::GroupStats;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
+use millrace_engine::shard::call::CoordinatorError;
 use millrace_engine::shard::inventory::PartitionStats;
-use millrace_engine::types::{Clock, NodeId, TopicId};
+use millrace_engine::types::{Clock, NodeId, TopicId, TopicPartition};
 
 use super::Part;
 use crate::admin::AdminState;
 use crate::admin::queue::{Inventory, take_inventory};
 use crate::api::Broker;
+use crate::event::race;
 use crate::metrics::SentRecords;
 use crate::stages::Histogram;
 
 /// The most groups, committed offsets or share partitions of a shard.
 const OFFSETS_MAX: usize = 200_000;
+/// A coordinator that takes longer to answer counts as loading.
+const LOADING_AFTER_MS: u64 = 200;
 
 pub(super) struct ShardState {
     node_id: NodeId,
     started: Clock,
     is_recording: bool,
+    is_loading_groups: bool,
     connections: u64,
     produce: Histogram,
     fetch: Histogram,
@@ -35,12 +43,14 @@ pub(super) struct ShardState {
 
 impl ShardState {
     pub(super) async fn take<E: Env>(broker: &Broker<E>) -> Box<Self> {
+        let is_loading_groups = is_loading_groups(broker).await;
         let inventory = take_inventory(broker, OFFSETS_MAX).await;
         let (stages, image) = (broker.stages.borrow(), broker.image());
         Box::new(Self {
             node_id: broker.node_id(),
             started: broker.started,
             is_recording: broker.activity.is_on(),
+            is_loading_groups,
             connections: broker.metrics.counters().totals().connections_open,
             produce: stages.produce.total.clone(),
             fetch: stages.fetch.total.clone(),
@@ -48,6 +58,30 @@ impl ShardState {
             inventory,
         })
     }
+}
+
+/// The inventory skips coordinators that are loading. They show only by making calls wait.
+async fn is_loading_groups<E: Env>(broker: &Broker<E>) -> bool {
+    let (client, image, env) = (&broker.client, broker.image(), broker.client.env());
+    let Some(topic) = image.topics.by_name(CONSUMER_OFFSETS) else { return false };
+    let ask = async {
+        for (partition, known) in (0..).zip(topic.partitions.iter()) {
+            let id = TopicPartition { topic_id: topic.id, partition };
+            if known.leader == broker.node_id() && client.owner(id) == client.shard() {
+                let nothing = ListCall { states: Vec::new(), types: vec![String::new()] };
+                if let Err(CoordinatorError::LoadInProgress) = client.call_group(id, nothing).await
+                {
+                    return true;
+                }
+            }
+        }
+        false
+    };
+    let timeout = async {
+        env.sleep_until(env.now().plus_ms(LOADING_AFTER_MS)).await;
+        true
+    };
+    race(ask, timeout).await
 }
 
 pub(super) fn join(node: Option<&AdminState>, parts: &[Part], answer: &mut Answer) {
@@ -77,7 +111,9 @@ pub(super) fn join(node: Option<&AdminState>, parts: &[Part], answer: &mut Answe
         fetch.merge(&state.fetch);
         report.connections += state.connections;
         add_topics(&part.image, state, &mut report.topics);
-        report.groups.extend(state.inventory.groups.iter().flatten().map(group));
+        let logs = part.image.topics.by_name(CONSUMER_OFFSETS).map_or(1, |it| it.partitions.len());
+        report.groups.extend(state.inventory.groups.iter().flatten().map(|it| group(it, logs)));
+        report.is_loading_groups |= state.is_loading_groups;
         add_share_offsets(&state.inventory, &mut report.share_offsets);
         answer.is_truncated |= state.inventory.has_more_groups
             || state.inventory.shares.progress().len() > OFFSETS_MAX;
@@ -126,7 +162,7 @@ fn replica(image: &MetadataImage, node_id: NodeId, stats: &PartitionStats) -> Op
     })
 }
 
-fn group(stats: &GroupStats) -> GroupReport {
+fn group(stats: &GroupStats, logs: usize) -> GroupReport {
     let offsets = stats.offsets.iter().map(|(topic, partitions)| TopicOffsets {
         topic: topic.to_string(),
         partitions: partitions.clone(),
@@ -151,6 +187,7 @@ fn group(stats: &GroupStats) -> GroupReport {
         members: stats.members.try_into().unwrap_or(u32::MAX),
         offsets: offsets.collect(),
         rebalances: rebalances.collect(),
+        partition: partition_for(&stats.group_id, logs as i32),
     }
 }
 

@@ -67,6 +67,9 @@ struct GroupSummary<'a> {
     stuck_member_count: usize,
     /// Partitions with unread records that no member is known to have.
     unassigned_partitions: usize,
+    /// Assigned partitions with records, but without a committed offset.
+    uncommitted_partitions: usize,
+    first_uncommitted: Option<&'a PartitionRow<'a>>,
     sampled_ms: i64,
     notices: Vec<&'a str>,
 }
@@ -84,6 +87,15 @@ pub(super) fn summary(call: &Call<'_>) -> Result<Reply, ApiError> {
     stuck_members.truncate(STUCK_MEMBERS_MAX);
     let knows_owners = refusal.is_none() && description.foreign.is_none();
     let unassigned = partitions.iter().filter(|it| it.owners == 0 && it.lag.records > Some(0));
+    let is_commit_due = group.sampled().is_some_and(|it| it.is_commit_due);
+    let mut uncommitted = partitions.iter().filter(|row| {
+        is_commit_due
+            && row.offset.is_none()
+            && visible
+                .snapshot
+                .log(row.topic, row.partition)
+                .is_some_and(|it| it.last_stable_offset > it.start_offset)
+    });
     let notices = refusal.iter().map(|error| &error.message).chain(&visible.snapshot.notices);
     Reply::json(&GroupSummary {
         name,
@@ -98,6 +110,8 @@ pub(super) fn summary(call: &Call<'_>) -> Result<Reply, ApiError> {
         stuck_members,
         stuck_member_count,
         unassigned_partitions: if knows_owners { unassigned.count() } else { 0 },
+        uncommitted_partitions: uncommitted.clone().count(),
+        first_uncommitted: uncommitted.next(),
         sampled_ms: visible.snapshot.time_ms,
         notices: notices.map(String::as_str).collect(),
     })
@@ -159,6 +173,8 @@ fn partition_rows<'a>(group: &'a Described<'_>) -> Vec<PartitionRow<'a>> {
             topic: &it.topic,
             partition: it.index,
             owner: Some(identity(member)),
+            end_offset:
+                group.visible.snapshot.log(&it.topic, it.index).map(|log| log.high_watermark),
             owners: 1,
             ..PartitionRow::default()
         }));

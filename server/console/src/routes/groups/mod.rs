@@ -49,6 +49,7 @@ fn list(call: &Call<'_>) -> Result<Reply, ApiError> {
         state: &group.state,
         members: group.members,
         lag: group.lag(&|topic| visible.topic(topic)),
+        lacks_commits: group.lacks_commits(),
     });
     let rows = rows.filter(|it| !only_stuck || (it.members > 0 && it.lag.stuck_partitions > 0));
     let columns: &[Column<ReadingGroup<'_>>] = &[

@@ -46,6 +46,8 @@ export interface Group extends ReadingGroup, Sampled {
   stuck_members: Member[];
   stuck_member_count: number;
   unassigned_partitions: number;
+  uncommitted_partitions: number;
+  first_uncommitted: GroupPartition | null;
 }
 
 /** GET groups/history?range_s= */

@@ -32,6 +32,8 @@ export interface Lag {
 }
 
 export interface ReadingGroup {
+  /** Only in lists. */
+  lacks_commits?: boolean;
   name: string;
   kind: string;
   state: string;

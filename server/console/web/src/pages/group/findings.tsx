@@ -1,7 +1,8 @@
 // What is wrong with a group, and who causes it.
 
-import type { Group, Rebalance } from "../../api/groups";
-import { Callout, format, groupUrl, pageUrl, Prose, Time } from "../../ui";
+import type { TopicClient } from "../../api/diagnostics";
+import type { Group, GroupPartition, Rebalance } from "../../api/groups";
+import { Callout, format, groupUrl, pageUrl, Prose, Time, useQuery } from "../../ui";
 import { explain, starts } from "./causes";
 import { Assigned, Who } from "./names";
 import { Headline } from "./rebalances";
@@ -61,6 +62,27 @@ export function Progress({ group, events }: { group: Group; events: Rebalance[] 
   const partitions = format.plural(lag.stuck_partitions, "partition");
   const title = `The group has made no progress in ${partitions} for ${duration(lag.stuck_since_ms)}`;
   return <Callout tone="bad" title={title}>{remedy}</Callout>;
+}
+
+/** Fetches name no group, and consumers fetch ahead of their work, so nothing proves that such a consumer is stuck. */
+export function Uncommitted({ first: { topic, partition, owner }, count }: { first: GroupPartition; count: number }) {
+  const { data } = useQuery<{ items: TopicClient[] }>("diagnostics/clients", { topic, filter: owner?.client_id });
+  if (!owner) return null;
+  const fetches = data?.items.some(({ seen: { client, role, bytes_per_s } }) =>
+    role === "consumer" && bytes_per_s > 0 && client.client_id === owner.client_id && client.host === owner.host);
+  return (
+    <Callout tone={fetches ? "info" : "warning"} title={<>Consumer <Who member={owner} /> holds a partition without a committed offset</>}>
+      <p>
+        There are records in <Assigned topics={[{ topic, partitions: [partition] }]} />
+        {count > 1 && ` and ${format.plural(count - 1, "more such partition")} of the group`}, but the lag is unknown.
+      </p>
+      <p>
+        {fetches
+          ? "A client with this id and host is fetching the topic. It may keep its offsets elsewhere, or only be filling its buffer."
+          : "Unless it keeps its offsets elsewhere or waits for new records, it may be stuck before its first commit: look in its log."}
+      </p>
+    </Callout>
+  );
 }
 
 /** Causes that lie in the logs, and not in a consumer. */

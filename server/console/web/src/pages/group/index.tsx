@@ -6,7 +6,7 @@ import {
   Text, useQuery, useRange,
 } from "../../ui";
 import { starts } from "./causes";
-import { Obstacles, Progress, Stability } from "./findings";
+import { Obstacles, Progress, Stability, Uncommitted } from "./findings";
 import { Rebalances } from "./rebalances";
 import { ResetDialog } from "./reset";
 import { catchUp, GroupState } from "./status";
@@ -51,20 +51,22 @@ function Actions({ group }: { group: Group }) {
 }
 
 function Details({ group }: { group: Group }) {
-  const { name, kind } = group;
+  const { name, kind, lag } = group;
   const rebalances = useQuery<{ items: Rebalance[] }>("groups/rebalances", { name, limit: 500 });
   const events = rebalances.data?.items ?? [];
+  const hasOffsets = lag.records !== null || lag.unknown_partitions > 0;
   const timeline = () => <Card><Loaded query={rebalances}>{({ items }) => <Rebalances events={items} kind={kind} />}</Loaded></Card>;
   return (
     <>
       <Progress group={group} events={events} />
+      {group.first_uncommitted && <Uncommitted first={group.first_uncommitted} count={group.uncommitted_partitions} />}
       <Obstacles group={group} />
       <Stability group={group} events={events} />
       <Notices notices={group.notices} />
       <Figures group={group} />
       <Tabs
         tabs={[
-          { id: "partitions", label: "Lag", render: () => <><History name={name} events={events} /><Partitions name={name} /></> },
+          { id: "partitions", label: "Lag", render: () => <>{hasOffsets && <History name={name} events={events} />}<Partitions name={name} /></> },
           { id: "members", label: "Members", render: () => <Members group={group} /> },
           { id: "rebalances", label: "Rebalances", render: timeline },
         ]}
@@ -76,11 +78,12 @@ function Details({ group }: { group: Group }) {
 function Figures({ group: { lag } }: { group: Group }) {
   const unit = lag.records === null ? "no offsets committed yet" : "unread records";
   const hint = lag.unknown_partitions ? `unknown in ${format.plural(lag.unknown_partitions, "partition")}` : unit;
+  const written = lag.produced_per_s === null ? "measured by commits" : `producers write ${format.rate(lag.produced_per_s)}`;
   return (
     <Stats>
       <Stat label="Lag" value={format.count(lag.records)} hint={hint} />
       <Stat label="Behind by" value={format.seconds(lag.seconds)} hint="age of the oldest unread record" />
-      <Stat label="Reading" value={format.rate(lag.consumed_per_s)} hint={`producers write ${format.rate(lag.produced_per_s)}`} />
+      <Stat label="Reading" value={format.rate(lag.consumed_per_s)} hint={written} />
       <Stat label="Catches up" value={catchUp(lag)} hint="at the current rates" />
     </Stats>
   );

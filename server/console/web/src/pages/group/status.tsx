@@ -13,6 +13,7 @@ export function GroupState({ group }: { group: ReadingGroup }) {
   const { state } = group;
   const words = state.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
   if (isStuck(group)) return <Badge tone="bad">Stuck{state !== "Stable" && `, ${words.toLowerCase()}`}</Badge>;
+  if (group.lacks_commits && state === "Stable") return <Badge tone="neutral">No commits</Badge>;
   return <Badge tone={TONES[state] ?? "warning"}>{words}</Badge>;
 }
 
@@ -24,7 +25,8 @@ export function catchUp(lag: Lag): string {
   if (consumed_per_s && !stuck_partitions && seconds !== null && seconds < USUAL_LAG_S) return "Keeping up";
   if (catch_up_s !== null) return `In ${format.seconds(catch_up_s)}`;
   if (consumed_per_s === null) return format.UNKNOWN;
-  return stuck_partitions || !consumed_per_s ? "No progress" : "Not gaining";
+  if (!consumed_per_s) return "No progress";
+  return stuck_partitions ? "Partly stuck" : "Not gaining";
 }
 
 export const GROUP_COLUMNS: Column<ReadingGroup>[] = [

@@ -13,7 +13,15 @@ from .commands_json import expect_equal
 from .console_access import RULE
 from .console_cluster import NEEDS, SecuredCluster
 from .console_groups import ONLY, SAMPLING, causes, eventually, fill, stall
-from .console_relay import CLUSTER_DENIED, TOPIC, connect_from, create_topic, internal, send, wrapped
+from .console_relay import (
+    CLUSTER_DENIED,
+    TOPIC,
+    connect_from,
+    create_topic,
+    internal,
+    send,
+    wrapped,
+)
 from .console_session import OPTIONS, SETTINGS, console_of
 from .secured import AUTHORIZER, jaas, password
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
-use super::{CALL_RECORDS_MAX, Random};
+use super::{CALL_RECORDS_MAX, Random, STRING_BYTES_MAX};
 use crate::metadata::acl::{self, AclFilter, Hosts};
 use crate::metadata::record::{AccessControlEntry, RemoveAccessControlEntry};
 use crate::types::Uuid;
@@ -85,7 +85,7 @@ fn validate(entry: &AccessControlEntry, level: i16) -> Result<(), ControllerErro
         "The principal needs a type and a name, such as User:alice."
     } else if [name, entry.principal.as_str(), host]
         .iter()
-        .any(|text| text.len() > i16::MAX as usize)
+        .any(|text| text.len() > STRING_BYTES_MAX)
     {
         "The resource name, the principal or the host is too long."
     } else if host.is_empty() {

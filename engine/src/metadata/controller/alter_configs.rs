@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::Controller;
 use super::call::{AlterConfigResult, ConfigChange, ConfigOp, ResourceChanges, ResourceValues};
 use super::cluster::configs;
 use super::error::ControllerError;
@@ -11,6 +10,7 @@ use super::min_isr::{self, MIN_ISR};
 use super::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use super::topic_name;
 use super::write_batch::WriteBatch;
+use super::{Controller, STRING_BYTES_MAX};
 use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError};
 use crate::metadata::configs::{ConfigMap, ConfigResource, ResourceKind};
 use crate::metadata::group_config::DEAD_LETTER_TOPIC;
@@ -18,9 +18,6 @@ use crate::metadata::record;
 use crate::topic_config::value::ConfigType;
 use crate::topic_config::{self, TopicConfig, TopicConfigError};
 use crate::types::NodeId;
-
-/// The maximum length of a value in UTF-16 code units, as in Kafka.
-const VALUE_CHARS_MAX: usize = 32_767;
 
 impl Controller {
     pub(super) fn incremental_alter_configs(
@@ -91,12 +88,17 @@ impl Controller {
         let changes = changes(&resource, &current)?;
         let mut values = (*current).clone();
         for (name, value) in &changes {
+            // A longer name that is already stored can still be deleted.
+            if name.len().max(resource.name.len()) > STRING_BYTES_MAX && !current.contains_key(name)
+            {
+                return Err(invalid("The name of the resource or configuration is too long."));
+            }
             match value {
                 None => values.remove(name),
-                Some(value) if value.encode_utf16().count() > VALUE_CHARS_MAX => {
+                Some(value) if value.len() > STRING_BYTES_MAX => {
                     let message = format!(
                         "The configuration value cannot be added because it exceeds the maximum \
-                        value size of {VALUE_CHARS_MAX} bytes."
+                        value size of {STRING_BYTES_MAX} bytes."
                     );
                     return Err(ControllerError::InvalidConfig(message));
                 }

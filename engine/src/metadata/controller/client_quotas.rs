@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::STRING_BYTES_MAX;
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
 use crate::metadata::access::QuotaEntity;
@@ -90,6 +91,9 @@ fn check_entity(entity: &QuotaEntity) -> Result<(), String> {
         }
         if name.as_deref() == Some("") {
             return Err(format!("Empty {kind} not supported"));
+        }
+        if name.as_ref().is_some_and(|name| name.len() > STRING_BYTES_MAX) {
+            return Err(format!("The name of the {kind} is too long"));
         }
     }
     if entity.contains_key(IP) && entity.len() > 1 {

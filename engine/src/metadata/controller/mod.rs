@@ -63,6 +63,8 @@ pub const CALL_RECORDS_MAX: usize = 10_000;
 /// The size of the record values in bytes that one call of a client can write, because they form
 /// one batch.
 pub const CALL_BYTES_MAX: usize = 7 * 1024 * 1024;
+/// The size of a string in a record, in bytes. Kafka cannot read a log that has a longer one.
+const STRING_BYTES_MAX: usize = 32_767;
 
 /// The static configuration of the controller.
 #[derive(Debug, Clone, PartialEq)]

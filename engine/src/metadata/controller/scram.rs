@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::STRING_BYTES_MAX;
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
 use crate::metadata::access::SCRAM_ITERATIONS;
@@ -39,6 +40,8 @@ pub(super) fn alter(
         let user = credential.name.to_string();
         let result = validate(batch, &user, credential.mechanism).and_then(|()| {
             let message = match credential.iterations {
+                // A longer name that is already stored can still be deleted.
+                _ if user.len() > STRING_BYTES_MAX => "Username is too long",
                 count if count < *SCRAM_ITERATIONS.start() => "Too few iterations",
                 count if count > *SCRAM_ITERATIONS.end() => "Too many iterations",
                 _ => return Ok(MetadataRecord::from(credential)),

@@ -4,6 +4,7 @@ mod calls;
 mod cluster;
 mod configs;
 mod features;
+mod long_names;
 mod model;
 
 use std::collections::BTreeMap;

@@ -1,8 +1,10 @@
 //! Signals that any thread can send to all shards: to shut down, that a disk has failed or is full, and to wake up. Also the rates that all
 //! shards of a broker share.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering, fence};
+use std::task::Waker;
 
 use crate::disk_health::DiskHealth;
 use crate::io::Wake;
@@ -284,11 +286,45 @@ pub struct ShardWakeUp {
     watchdog: Watchdog,
     notify: Notify,
     console: Notify,
+    foreign: Arc<ForeignWake>,
+    /// The tasks that have asked for a [`Self::foreign_waker`] since its last use.
+    foreign_waiters: RefCell<Vec<Waker>>,
+}
+
+struct ForeignWake {
+    is_pending: AtomicBool,
+    shard: ShardId,
+    wakers: Wakers,
+}
+
+impl std::task::Wake for ForeignWake {
+    fn wake(self: Arc<Self>) {
+        self.is_pending.store(true, Ordering::SeqCst);
+        self.wakers.wake(self.shard);
+    }
 }
 
 impl ShardWakeUp {
     pub(crate) fn new(shard: ShardId, watchdog: Watchdog) -> Self {
-        Self { shard, watchdog, notify: Notify::new(), console: Notify::new() }
+        let wakers = watchdog.wakers.clone();
+        Self {
+            shard,
+            watchdog,
+            notify: Notify::new(),
+            console: Notify::new(),
+            foreign: Arc::new(ForeignWake { is_pending: AtomicBool::new(false), shard, wakers }),
+            foreign_waiters: RefCell::default(),
+        }
+    }
+
+    /// Returns a waker with which any thread can wake `task` once. The task's own would not end the shard's sleep.
+    /// It wakes all tasks that wait in this way, so they should be few.
+    pub fn foreign_waker(&self, task: &Waker) -> Waker {
+        let mut waiters = self.foreign_waiters.borrow_mut();
+        if !waiters.iter().any(|waiter| waiter.will_wake(task)) {
+            waiters.push(task.clone());
+        }
+        Arc::clone(&self.foreign).into()
     }
 
     /// Waits until another thread wakes the shard, or returns at once if one has since the last call. At most one
@@ -307,6 +343,10 @@ impl ShardWakeUp {
         if self.watchdog.take_pending(self.shard) {
             self.notify.notify();
             self.console.notify();
+        }
+        let is_pending = &self.foreign.is_pending;
+        if is_pending.load(Ordering::Relaxed) && is_pending.swap(false, Ordering::SeqCst) {
+            self.foreign_waiters.take().into_iter().for_each(Waker::wake);
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::io::Wake;
+use crate::types::ShardId;
 
 /// The wakers of all shards.
 #[derive(Clone)]
@@ -11,6 +12,10 @@ pub(crate) struct Wakers(Arc<[Arc<dyn Wake>]>);
 impl Wakers {
     pub(crate) fn new(wakers: Vec<Arc<dyn Wake>>) -> Self {
         Self(wakers.into())
+    }
+
+    pub(crate) fn wake(&self, shard: ShardId) {
+        self.0[usize::from(shard)].wake();
     }
 
     pub(crate) fn wake_all(&self) {

@@ -63,7 +63,7 @@ fn state() -> MutexGuard<'static, LogLevels> {
 impl LogLevels {
     /// Of two directives for the same target, the later one counts.
     fn directives(&self) -> String {
-        let mut text = format!("{REQUESTS}=warn,{}", self.initial);
+        let mut text = format!("{REQUESTS}=warn,object_store=warn,{}", self.initial);
         for (name, targets) in LOGGERS {
             if let Some((_, level)) = self.changed.get(name) {
                 text.extend(targets.iter().map(|target| format!(",{target}={level}")));

@@ -30,6 +30,7 @@ GO_PROGRAMS = CACHE / "franz-go"
 PROMETHEUS = CACHE / "prometheus"
 SECCOMP_PROFILE = Path("/usr/share/containers/seccomp.json")
 HELM = CACHE / "helm" / "bin" / "helm"
+WEED = CACHE / "seaweedfs" / "bin" / "weed"
 KUBERNETES = CACHE / "kubernetes"
 CUSTOM_RESOURCES = CACHE / "custom-resources"
 RDKAFKA_BINARY = ROOT / "target" / "checked" / "rdkafka_application"
@@ -272,6 +273,12 @@ def helm():
     return HELM
 
 
+def seaweedfs():
+    """An S3 server."""
+    directory, version = WEED.parent.parent, "seaweedfs=4.18"
+    once(directory, version, lambda: conda(directory, version))
+
+
 def kubernetes():
     """The API server of Kubernetes with its database, and bubblewrap, which runs the containers of pods."""
     packages = ["kubernetes-server=1.34.3", "etcd", "bubblewrap"]
@@ -379,7 +386,7 @@ def containers():
         cgroup("memory")
 
 
-PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay,
+PARTS = {"containers": containers, "helm": helm, "kubernetes": kubernetes, "overlay": overlay, "seaweedfs": seaweedfs,
          "freezer": lambda: cgroup("freezer"), "loop": loop, "network": network, "jars": jars, "venv": venv, "kcat": kcat,
          "kafkajs": kafkajs, "rdkafka": rdkafka, "chromium": chromium, "prometheus": prometheus, "applications": applications,
          "go": go, "custom-resources": custom_resources, "openssl": lambda: package("openssl", "openssl")}

@@ -147,12 +147,30 @@ define_faults! {
     AdmitIneligibleReplica = "admit-ineligible-replica",
     /// The controller elects a replica that lacks committed records.
     ElectIncompleteReplica = "elect-incomplete-replica",
+    /// A remote segment counts as soon as its upload has started.
+    TrustUnfinishedUpload = "trust-unfinished-upload",
+    /// Remote segments count although an unclean election has abandoned their records.
+    IgnoreRemoteEpochs = "ignore-remote-epochs",
+    /// Objects are not deleted again after late requests have had their time.
+    DeleteObjectsOnce = "delete-objects-once",
+    /// The objects of a deleted topic stay in the store.
+    KeepDeletedTopic = "keep-deleted-topic",
+    /// Downloaded batches are considered valid regardless of their checksums.
+    SkipRemoteCrc = "skip-remote-crc",
+    /// A read from the store misses aborted transactions whose markers are in later segments.
+    MissLaterAborts = "miss-later-aborts",
     /// An acknowledgement of a share consumer is answered before it is stored.
     AnswerAcknowledgementEarly = "answer-acknowledgement-early",
     /// A share consumer acquires records that another one holds.
     AcquireHeldRecords = "acquire-held-records",
     /// A share partition that is loaded treats the offsets between its stored ranges as finished.
     SkipUnstoredRecords = "skip-unstored-records",
+    /// Local retention deletes segments of a tiered log that are not uploaded.
+    DeleteBeforeUpload = "delete-before-upload",
+    /// A tiered log starts at its first local segment after a restart.
+    ForgetRemoteStart = "forget-remote-start",
+    /// A follower that continues after a remote segment ignores its producer snapshot.
+    RebuildWithoutProducers = "rebuild-without-producers",
 }
 
 #[cfg(feature = "injected_faults")]

@@ -207,6 +207,8 @@ pub const UNINDEXED_SEGMENT_BYTES_MAX: u64 = bound(32 * 1024, 2 * 1024);
 
 /// How many partitions, groups and offsets a shard copies at a time for monitoring. This takes much less than a millisecond.
 pub const INVENTORY_SLICE_ITEMS: usize = bound(64, 4);
+/// A slice of the list of tiered logs ends once it has this many local segments.
+pub const TIERED_LIST_SEGMENTS: usize = bound(8_192, 64);
 
 /// An active segment that retention has rolled is deleted after this many milliseconds, when it is sealed.
 pub const ROLLED_SEGMENT_CHECK_MS: u64 = 1_000;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use millrace_controller::STATE_FILE;
@@ -101,6 +102,12 @@ impl PartitionFiles {
             .map_err(|error| format!("{PARTITION_METADATA}: {error}"))?;
         PartitionMetadata::from_text(&text)
             .map_err(|error| format!("{PARTITION_METADATA}: {error}"))
+    }
+
+    /// The offsets that only tiered storage has, if there are any.
+    pub(crate) fn remote_offsets(&self) -> Option<Range<Offset>> {
+        let start = self.metadata().ok().filter(|it| it.is_tiered)?.log_start.unwrap_or(0);
+        Some(start..*self.segments.keys().next()?).filter(|offsets| !offsets.is_empty())
     }
 
     /// Returns the topic id, or a description of the problem.

@@ -24,6 +24,7 @@ const COMPACTED: &str = "millrace.compacted";
 const TRANSACTION_INDEXES: &str = "millrace.txnindex";
 const GAPS_END: &str = "millrace.gaps.end";
 const LOG_START: &str = "millrace.log.start";
+const TIERED: &str = "millrace.tiered";
 
 /// Contents of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +43,8 @@ pub struct PartitionMetadata {
     pub gaps_end: Option<Offset>,
     /// The log start offset when this generation began, unless it was 0. Checkpoint files have it only later.
     pub log_start: Option<Offset>,
+    /// Whether the log may start before its first segment. `log_start` is kept up to date then.
+    pub is_tiered: bool,
     /// A change of the segment files that was started and may be incomplete.
     pub pending_change: Option<LogChange>,
 }
@@ -80,6 +83,7 @@ impl PartitionMetadata {
             has_transaction_indexes: false,
             gaps_end: None,
             log_start: None,
+            is_tiered: false,
             pending_change: None,
         }
     }
@@ -222,6 +226,9 @@ impl PartitionMetadata {
         if let Some(log_start) = self.log_start {
             line(LOG_START, &log_start);
         }
+        if self.is_tiered {
+            line(TIERED, &true);
+        }
         if self.has_transaction_indexes {
             line(TRANSACTION_INDEXES, &true);
         }
@@ -253,6 +260,7 @@ impl PartitionMetadata {
                 GENERATION => metadata.generation = parse(GENERATION, value)?,
                 REDO_START => metadata.redo_start = parse(REDO_START, value)?,
                 COMPACTED => metadata.is_compacted = parse(COMPACTED, value)?,
+                TIERED => metadata.is_tiered = parse(TIERED, value)?,
                 GAPS_END => metadata.gaps_end = Some(parse(GAPS_END, value)?),
                 LOG_START => metadata.log_start = Some(parse(LOG_START, value)?),
                 TRANSACTION_INDEXES => {

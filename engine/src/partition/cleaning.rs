@@ -38,7 +38,10 @@ impl<W> Partition<W> {
     /// compacted.
     #[must_use]
     pub fn dirty_log(&self, clean_offset: Option<Offset>, now_ms: TimestampMs) -> Option<DirtyLog> {
-        if !self.config.cleanup_policy.compact || self.unrecoverable_tail.is_some() {
+        if !self.config.cleanup_policy.compact
+            || self.unrecoverable_tail.is_some()
+            || self.tier.is_in_use()
+        {
             return None;
         }
         let log_start = self.offsets.log_start();

@@ -160,7 +160,7 @@ impl<W> Partition<W> {
     /// is returned even if it is larger.
     ///
     /// # Errors
-    /// If the offset is outside the log.
+    /// If the offset is outside the local part of the log.
     pub fn find(
         &self,
         offset: Offset,
@@ -179,6 +179,10 @@ impl<W> Partition<W> {
                 log_start_offset: self.offsets.log_start(),
                 log_end_offset: self.offsets.log_end(),
             });
+        }
+        if offset < self.local_start() {
+            let is_visible = offset < self.visible_end(isolation);
+            return if is_visible { Err(ReadError::MovedToRemote) } else { Ok(Found::End) };
         }
         let offset = match self.sealed.last() {
             Some(last) if offset < last.next_offset => offset,

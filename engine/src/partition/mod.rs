@@ -19,9 +19,11 @@ pub mod replacement;
 pub mod replication;
 pub mod retention;
 pub mod role;
+mod sealed;
 pub mod segment_checkpoint;
 #[cfg(test)]
 mod test_partition;
+pub mod tier;
 mod transactions;
 mod unreplicated;
 
@@ -35,6 +37,8 @@ use epochs::LeaderEpochs;
 use offsets::LogOffsets;
 use producers::ProducerStates;
 use role::Role;
+use sealed::SealedSegments;
+use tier::Tier;
 
 use crate::limits::UNREAD_MS;
 use crate::log::segment::{OpenSegment, SealedSegment};
@@ -60,6 +64,8 @@ pub struct RecoveredLog {
     pub producers: ProducerStates,
     /// Leader epochs.
     pub epochs: LeaderEpochs,
+    /// What is known of the remote part.
+    pub tier: Tier,
     /// See [`Partition::unrecoverable_tail`].
     pub unrecoverable_tail: Option<Offset>,
 }
@@ -77,6 +83,7 @@ impl RecoveredLog {
             active: OpenSegment::new(next_offset, append::index_rules(config)),
             producers: ProducerStates::default(),
             epochs: LeaderEpochs::default(),
+            tier: Tier::default(),
             unrecoverable_tail: None,
         }
     }
@@ -109,6 +116,8 @@ pub struct Partition<W> {
     pub producers: ProducerStates,
     /// Leader epochs.
     pub epochs: LeaderEpochs,
+    /// What is known of the remote part.
+    pub tier: Tier,
     /// Set if flushed records at the end of the log are unreadable: the log ended at this offset or later. Since the true end is
     /// unknown, nothing is appended or truncated until the partition has been repaired.
     pub unrecoverable_tail: Option<Offset>,
@@ -133,7 +142,7 @@ pub struct Partition<W> {
     /// Bytes of the segments that were rolled since the partition was opened. The active segment begins at this
     /// position of the log, see [`Partition::log_position`].
     rolled_bytes: u64,
-    sealed: Vec<SealedSegment>,
+    sealed: SealedSegments,
     /// Segments with records in memory, oldest first. The last one is active, the others are being sealed.
     open: VecDeque<OpenSegment>,
 }
@@ -177,11 +186,15 @@ impl<W> Partition<W> {
             active,
             mut producers,
             epochs,
+            tier,
             unrecoverable_tail,
         } = recovered;
         let end = active.next_offset;
         let start = log_start_offset.min(end);
-        let high_watermark = high_watermark.clamp(start, end);
+        // Only committed records are uploaded.
+        let first = sealed.first().map_or(active.base_offset, |first| first.base_offset);
+        let committed = if tier.is_on() { start.max(first) } else { start };
+        let high_watermark = high_watermark.clamp(committed, end);
         producers.advance(high_watermark);
         let unstable = producers.first_unstable_offset();
         let offsets = LogOffsets::new(start, high_watermark, end, unstable);
@@ -199,6 +212,7 @@ impl<W> Partition<W> {
             offsets,
             producers,
             epochs,
+            tier,
             unrecoverable_tail,
             acks: PendingAcks::default(),
             last_append: Nanos::default(),
@@ -210,7 +224,7 @@ impl<W> Partition<W> {
             replacing_from: None,
             reserved_bytes: 0,
             rolled_bytes: 0,
-            sealed,
+            sealed: SealedSegments::new(sealed),
             open: VecDeque::from([active]),
         }
     }

@@ -520,12 +520,18 @@ impl ProducerStates {
     }
 
     /// Removes producers that have written nothing for `expiration_ms` and have no open transaction
-    /// (`producer.id.expiration.ms`). Returns how many.
-    pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
+    /// (`producer.id.expiration.ms`), except for `kept`. Returns how many.
+    pub fn expire(
+        &mut self,
+        now: TimestampMs,
+        expiration_ms: i64,
+        kept: Option<ProducerId>,
+    ) -> usize {
         self.verifications.expire(now, expiration_ms);
         self.first_sequences.expire(now);
         let before = self.by_id.len();
-        self.by_id.retain(|_, producer| !producer.is_expired(now, expiration_ms));
+        self.by_id
+            .retain(|id, producer| kept == Some(*id) || !producer.is_expired(now, expiration_ms));
         before - self.by_id.len()
     }
 

@@ -195,8 +195,8 @@ fn expiry_spares_open_transactions() {
     let mut p = ProducerStates::default();
     append(&mut p, &header(0, 0, 1), 0).unwrap();
     append(&mut p, &transactional(8, 0, 0, 1), 1).unwrap();
-    assert_eq!(p.expire(1_000 + 99, 100), 0);
-    assert_eq!(p.expire(1_000 + 100, 100), 1);
+    assert_eq!(p.expire(1_000 + 99, 100, None), 0);
+    assert_eq!(p.expire(1_000 + 100, 100, None), 1);
     assert!(p.get(8).is_some());
     // What is forgotten may begin anywhere.
     assert_eq!(append(&mut p, &header(0, 77, 1), 2), Ok(SequenceCheck::New));
@@ -281,8 +281,8 @@ fn producers_that_copy_old_records_are_not_idle() {
     let batch = header(0, 0, 1);
     let (old, now) = (batch.max_timestamp, batch.max_timestamp + 10_000);
     p.update(&batch, 0, old, now);
-    assert_eq!(p.expire(now + 999, 1_000), 0);
-    assert_eq!(p.expire(now + 1_000, 1_000), 1);
+    assert_eq!(p.expire(now + 999, 1_000, None), 0);
+    assert_eq!(p.expire(now + 1_000, 1_000, None), 1);
 }
 
 #[test]

@@ -51,6 +51,12 @@ pub enum ReadError {
     /// Other replicas did not do the same in time.
     #[error("the other replicas did not respond in time")]
     TimedOut,
+    /// The offset is only in the remote tier.
+    #[error("the offset has moved to tiered storage")]
+    MovedToRemote,
+    /// The remote tier cannot be read at the moment.
+    #[error("tiered storage is not available")]
+    RemoteUnavailable,
 }
 
 /// The offset to look up (ListOffsets).

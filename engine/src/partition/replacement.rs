@@ -19,9 +19,7 @@ impl<W> Partition<W> {
 
     /// Puts a segment in the place of all sealed segments in its range.
     pub fn replace_segments(&mut self, new: SealedSegment) {
-        let from = self.sealed.partition_point(|old| old.base_offset < new.base_offset);
-        let to = self.sealed.partition_point(|old| old.next_offset <= new.next_offset);
-        self.sealed.splice(from..to, [new]);
+        self.sealed.replace(new);
         // Only the segments after it can still be in use.
         self.replacing_from = self.replacing_from.map(|_| new.next_offset);
     }

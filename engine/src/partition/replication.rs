@@ -168,7 +168,7 @@ impl<W> Partition<W> {
     /// What has to be done before this batch can be appended, if anything.
     fn obstacle(&self, header: &BatchHeader) -> Option<LogObstacle> {
         let end = self.offsets.log_end();
-        let is_empty = self.sealed.is_empty() && self.bytes() == 0;
+        let is_empty = self.sealed.is_empty() && self.bytes() == 0 && !self.has_remote_part();
         // Positions in a segment are relative to its base offset.
         let is_far = header.last_offset() - self.active().base_offset > i64::from(i32::MAX);
         if is_empty && (header.base_offset < end || is_far) {

@@ -8,14 +8,22 @@ use crate::types::{Offset, TimestampMs};
 
 impl<W> Partition<W> {
     /// Removes and returns the sealed segments that `retention.ms`, `retention.bytes` or the log start offset no
-    /// longer keep, oldest first. The log then starts after them. The caller deletes their files.
+    /// longer keep, oldest first. The log then starts after them, unless it is tiered. The caller deletes their files.
     pub fn take_expired_segments(&mut self, now_ms: TimestampMs) -> Vec<SealedSegment> {
         let count = self.count_expired(now_ms).min(self.count_deletable());
-        let expired: Vec<_> = self.sealed.drain(..count).collect();
-        if let Some(last) = expired.last() {
+        if let Some(last) = self.sealed[..count].last()
+            && !self.is_uploading()
+            && !self.has_remote_part()
+        {
             self.advance_log_start(last.next_offset);
         }
-        expired
+        let released = self.sealed.ending_by(self.tier.deletable_end()).len();
+        self.sealed.take_oldest(count.min(released))
+    }
+
+    /// Whether segments expire by `local.retention.*`, and stay in the log afterwards.
+    fn is_uploading(&self) -> bool {
+        self.tier.is_on() && !self.config.remote_log_copy_disable
     }
 
     /// Starts a new segment if retention keeps no record of the log, not even in the active segment, or if that is partly pruned.
@@ -26,7 +34,9 @@ impl<W> Partition<W> {
         // The file may have corrupt data after a lost end, which must not be sealed.
         let is_known = self.unrecoverable_tail.is_none();
         let is_pruned = self.is_active_segment_pruned();
-        let is_due = is_pruned || expired == self.sealed.len() + self.open.len();
+        // While uploads are behind, rolling would only make small segments.
+        let is_next = self.sealed.ending_by(self.tier.deletable_end()).len() == self.sealed.len();
+        let is_due = is_pruned || (is_next && expired == self.sealed.len() + self.open.len());
         if is_due && is_known && self.can_write() {
             self.roll();
         }
@@ -43,6 +53,13 @@ impl<W> Partition<W> {
     /// The number of segments at the start of the log that retention does not keep.
     fn count_expired(&self, now_ms: TimestampMs) -> usize {
         let config = &self.config;
+        let (retention_ms, retention_bytes) = if self.is_uploading() {
+            (config.local_retention_ms_max(), config.local_retention_bytes_max())
+        } else if config.cleanup_policy.delete {
+            (config.retention_ms, config.retention_bytes)
+        } else {
+            (-1, -1)
+        };
         let active = self.active().base_offset;
         let mut bytes = self.bytes();
         let open = self.open.iter().map(OpenSegment::to_sealed);
@@ -53,14 +70,12 @@ impl<W> Partition<W> {
             .take_while(|segment| {
                 let is_active = segment.base_offset == active;
                 let is_before_start = !is_active && segment.next_offset <= self.offsets.log_start();
-                let is_old = config.retention_ms >= 0
-                    && now_ms.saturating_sub(segment.newest_ms()) > config.retention_ms;
+                let is_old =
+                    retention_ms >= 0 && now_ms.saturating_sub(segment.newest_ms()) > retention_ms;
                 let excess = bytes.saturating_sub(segment.bytes);
-                let is_excess =
-                    u64::try_from(config.retention_bytes).is_ok_and(|max| excess >= max);
+                let is_excess = u64::try_from(retention_bytes).is_ok_and(|max| excess >= max);
                 bytes = excess;
-                let is_expired =
-                    is_before_start || (config.cleanup_policy.delete && (is_old || is_excess));
+                let is_expired = is_before_start || is_old || is_excess;
                 is_expired
                     && segment.next_offset <= self.offsets.high_watermark()
                     && self.replacing_from.is_none_or(|from| segment.base_offset < from)
@@ -73,7 +88,8 @@ impl<W> Partition<W> {
     /// because without any file the end of the log would be forgotten.
     fn count_deletable(&self) -> usize {
         let active = self.active();
-        let has_successor = active.has_file || active.bytes() > 0;
+        // Without a file, a tiered log would also lose its producers.
+        let has_successor = active.has_file || (active.bytes() > 0 && !self.tier.is_on());
         self.sealed.len().saturating_sub(usize::from(!has_successor))
     }
 

@@ -23,6 +23,7 @@ pub use super::replication::{
 };
 use super::stages::AppendTimes;
 use super::stats::ShardStats;
+use super::tiering::{RemoteRead, TieringCall, TieringReply};
 pub use crate::coordinator::CoordinatorError;
 use crate::coordinator::Token;
 use crate::group::stats::GroupStats;
@@ -149,6 +150,8 @@ typed_calls! {
     EstimateTimestamps(EstimateTimestamps) -> Vec<Option<TimestampMs>>,
     /// Counts transaction markers, for monitoring.
     CountMarkers(CountMarkers) -> Vec<usize>,
+    /// Works on tiered logs.
+    Tiering(Box<TieringCall>) -> Box<TieringReply>,
     /// Goes to a group coordinator of this shard.
     Group(CallGroup) -> Result<GroupReply, CoordinatorError>,
     /// Goes to a transaction coordinator of this shard.
@@ -459,6 +462,8 @@ pub struct ReadPart {
     pub diverging: Option<EpochEnd>,
     /// The replica that the consumer should read from instead of this one (KIP-392).
     pub preferred_replica: Option<NodeId>,
+    /// Set if there are no records because they have to be read from the remote tier.
+    pub remote: Option<Box<RemoteRead>>,
 }
 
 impl ReadPart {

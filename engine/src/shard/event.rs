@@ -9,6 +9,8 @@ use bytes::Bytes;
 use super::call::{Call, CallServer, Caller, Reply, ReplyTo};
 use super::commit::shared_wal::CommitMessage;
 use super::log_dir_moves::{CompleteCopy, StartedMove};
+use super::tiering::job::{TieringJob, TieringResult};
+use super::tiering::{LogVersion, Rebuild};
 use crate::compaction::LastRecord;
 use crate::compaction::settings::CleanerLimits;
 use crate::coordinator::{Markers, SendError, SendId};
@@ -128,6 +130,8 @@ pub enum Event {
     DirectoryRemoved(Result<(), StorageError>),
     /// All sealed segments have been verified.
     Scrubbed(ScrubSummary),
+    /// A job of this tiered log has ended.
+    Tiering(Box<(LogVersion, TieringResult)>),
     /// A job failed that has no event of its own.
     JobFailed(StorageError),
     /// A disk was found full, by this shard or another one.
@@ -351,6 +355,8 @@ pub enum Job {
     },
     /// Write the shard's file of segment checkpoints with this content.
     WriteSegmentCheckpoints(Bytes),
+    /// Work on the files of a tiered log.
+    Tiering(Box<TieringJob>),
 }
 
 /// The offset checkpoint files of a shard.
@@ -464,7 +470,7 @@ pub struct Open {
 }
 
 /// Removes the end of a log, or all of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Truncation {
     /// Base offset of the log's first segment.
     pub first_segment: Offset,
@@ -474,6 +480,8 @@ pub struct Truncation {
     pub is_restart: bool,
     /// Whether the next batch may follow a gap, because the leader's log was compacted.
     pub has_offset_gaps: bool,
+    /// With a restart: the remote segment after which the log continues.
+    pub rebuild: Option<Box<Rebuild>>,
 }
 
 /// A snapshot of the metadata to be written.

@@ -20,6 +20,7 @@ mod partitions;
 pub mod pending;
 pub mod replication;
 pub mod stats;
+pub mod tiering;
 mod timers;
 
 // Other modules need not know the folders.
@@ -63,6 +64,7 @@ use replica_changes::ReplicaChangeLog;
 use replication::{REPLICA_POSITIONS, REPLICATE, Replication};
 use scrub::{ScrubSettings, Scrubbing};
 use stages::Stages;
+use tiering::{PendingRaises, TieredLogs};
 use truncation::Truncations;
 
 use crate::coordinator::LoadId;
@@ -182,6 +184,7 @@ pub struct Shard {
     truncations: Truncations,
     moves: LogDirMoves,
     log_starts: LogStarts,
+    raises: PendingRaises,
     coordinators: Coordinators,
     /// Only on shard 0 of a single node.
     controller: Option<ControllerHost>,
@@ -293,6 +296,7 @@ impl Shard {
             truncations: Truncations::default(),
             moves: LogDirMoves::default(),
             log_starts: LogStarts::new(log_starts),
+            raises: PendingRaises::default(),
             coordinators: Coordinators::default(),
             controller: None,
             metadata_follower: None,
@@ -378,6 +382,7 @@ impl Shard {
             }
             Event::DirectoryRemoved(result) => self.on_directory_removed(result, effects),
             Event::Scrubbed(done) => self.on_scrubbed(now, done),
+            Event::Tiering(done) => TieredLogs::of(self, now, effects).on_result(done.0, done.1),
             Event::JobFailed(failure) => self.on_failure(&failure, effects),
             Event::DiskFull { is_own } => self.on_disk_full(now, is_own),
             Event::Tick => self.on_tick(now, effects),
@@ -439,6 +444,7 @@ impl Shard {
                 effects.push(caller.of(&call).with(self.estimate_timestamps(&call)));
             }
             Call::CountMarkers(call) => effects.push(caller.of(&call).with(self.markers(&call))),
+            Call::Tiering(call) => TieredLogs::of(self, now, effects).on_call(caller, *call),
             Call::Group(call) => self.on_group_call(now, caller, call, effects),
             Call::Transaction(call::CallTransaction { partition: log, call }) => {
                 self.call_coordinator::<TransactionCoordinator>(now, caller, log, call, effects);

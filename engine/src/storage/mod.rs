@@ -13,6 +13,7 @@ pub(crate) mod read;
 pub mod recovery;
 mod scheduler;
 mod sealed_files;
+mod tiering;
 mod transaction_indexes;
 pub mod write;
 
@@ -29,6 +30,7 @@ use read::index_cache::IndexCache;
 use read::read_ahead::ReadAhead;
 use read::read_cache::ReadCache;
 use read::read_queue::ReadQueue;
+pub use read::timestamp_search::search_batch;
 use scheduler::disk_pressure::DiskPressure;
 use scheduler::partition_dirs::PartitionDirs;
 pub use scheduler::run_jobs::QueuedJob;

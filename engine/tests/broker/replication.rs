@@ -1,6 +1,8 @@
 //! A leader and a follower on machines of their own, which crash at any time and take turns at leading. In the end both have the same
 //! log, byte by byte.
 
+mod tiered;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -110,8 +112,12 @@ async fn recovered_state(env: &SimEnv) -> RecoveredState {
 async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
     let recovered = recovered_state(&env).await;
     // Replicas apply retention at different times.
-    let config =
-        TopicConfig { segment_bytes: SEGMENT_BYTES, retention_ms: -1, ..TopicConfig::default() };
+    let config = TopicConfig {
+        segment_bytes: SEGMENT_BYTES,
+        retention_ms: -1,
+        has_store: true,
+        ..TopicConfig::default()
+    };
     let settings = ShardSettings {
         shard: 0,
         shards: 1,
@@ -158,7 +164,10 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
 
 impl Node {
     fn start(id: NodeId, sim: Sim, leadership: Leadership) -> Self {
-        let image = image(leadership);
+        Self::start_with(id, sim, image(leadership))
+    }
+
+    fn start_with(id: NodeId, sim: Sim, image: Arc<MetadataImage>) -> Self {
         let (env, update) = (sim.env(0), MetadataUpdate::initial(Arc::clone(&image)));
         let start = async move {
             let old = list_wal_files(&env, Path::new(DIR)).await.unwrap_or_default();
@@ -284,7 +293,7 @@ impl Node {
                     log.extend_from_slice(&records);
                 }
                 Fetched::OutOfRange { log_start_offset, .. } => position.offset = log_start_offset,
-                Fetched::Diverging(_) => unreachable!("no epoch is compared"),
+                other => unreachable!("{other:?}"),
             }
         }
     }

@@ -261,6 +261,7 @@ impl TestShard {
         let Job::Open(request) = &mut job else { unreachable!() };
         let first_segment = self.partition.first_segment();
         request.truncation = Some(Truncation {
+            rebuild: None,
             first_segment,
             end_offset,
             is_restart: false,

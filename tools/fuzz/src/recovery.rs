@@ -153,6 +153,7 @@ fn fuzz_partition(input: &[u8]) {
             .collect();
         let was_clean = flags & 2 != 0 && redo.is_empty();
         let truncation = (flags & 32 != 0).then(|| Truncation {
+            rebuild: None,
             first_segment: 0,
             end_offset: Offset::from(flags & 15),
             is_restart: flags & 64 != 0,

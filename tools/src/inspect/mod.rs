@@ -87,6 +87,9 @@ fn print_partition(files: &PartitionFiles, detail: Detail, out: &mut dyn Write) 
         Ok(id) => writeln!(out, "partition {}: topic id {id}", files.name())?,
         Err(error) => writeln!(out, "partition {}: {error}", files.name())?,
     }
+    if let Some(remote) = files.remote_offsets() {
+        writeln!(out, "  offsets {remote:?}: in tiered storage")?;
+    }
     for (&base, &bytes) in &files.segments {
         let name = LogFileName::live(base, FileKind::Log);
         writeln!(out, "  segment {name}: {}", quantity(bytes, "byte"))?;

@@ -128,6 +128,9 @@ pub(super) fn check(
         if from_wal > 0 {
             text += &format!(", {from_wal} of them only in the write-ahead log");
         }
+        if let Some(remote) = files.remote_offsets() {
+            text += &format!("; offsets {remote:?} are in tiered storage, and were not checked");
+        }
         report.ok(&name, &text)?;
     }
     Ok(())

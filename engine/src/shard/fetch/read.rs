@@ -16,6 +16,7 @@ use crate::shard::call::{
 };
 use crate::shard::event::{DiskRecords, Effect, Job, StorageError};
 use crate::shard::pending::CallItem;
+use crate::shard::tiering::RemoteRead;
 use crate::shard::{PartitionState, Shard};
 use crate::types::{Offset, TopicPartition};
 
@@ -140,7 +141,12 @@ impl Shard {
             Some(_) => return Ok(ItemRead::Done(part)),
             None => {}
         }
-        match partition.find(item.offset, item.bytes_max, needs_one, isolation)? {
+        let found = partition.find(item.offset, item.bytes_max, needs_one, isolation);
+        if matches!(found, Err(ReadError::MovedToRemote)) {
+            part.remote = Some(Box::new(RemoteRead::of(partition)));
+            return Ok(ItemRead::Done(part));
+        }
+        match found? {
             Found::Memory { records, next_offset } => {
                 part.set_records(records, next_offset, CHUNK_BYTES);
                 if isolation == Isolation::Committed {
@@ -180,6 +186,12 @@ impl Shard {
         let Some(disk_reads) = self.reads.context_mut(place.call) else { return };
         let Some(at) = disk_reads.iter().position(|read| read.slot == place.slot) else { return };
         let mut read = disk_reads.swap_remove(at);
+        let is_remote =
+            |log: &Partition<_>| log.tier.is_on() && read.item.offset < log.local_start();
+        if result.is_err() && self.partition(read.item.partition).is_some_and(is_remote) {
+            // On a full disk, local retention does not wait for readers.
+            return self.continue_read(place, read, effects);
+        }
         let result = match result {
             Ok(DiskRecords { slices, next_offset, .. })
                 if slices.is_empty()
@@ -203,7 +215,7 @@ impl Shard {
         self.complete_read(place, result, effects);
     }
 
-    /// Continues in the next segment, because compaction removed all records from the offset to the end of this one.
+    /// Plans a read again, because compaction or local retention has removed its records from the segment.
     fn continue_read(&mut self, place: CallItem, read: PendingDiskRead, effects: &mut Vec<Effect>) {
         let PendingDiskRead { item, needs_one, isolation, .. } = read;
         match self.read_item(&item, needs_one, isolation) {

@@ -6,6 +6,7 @@ use crate::limits::{IDLE_FREE_BYTES, IDLE_MS, ROLLED_SEGMENT_CHECK_MS};
 use crate::partition::append::Clock;
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::{Effect, Job};
+use crate::shard::tiering::TieredLogs;
 use crate::shard::timers::{Deadline, Timer};
 use crate::shard::{PartitionState, Shard};
 use crate::types::{LogId, Nanos, Offset, TopicPartition};
@@ -113,13 +114,13 @@ impl Shard {
         let expiration_ms = self.dynamic_settings.producer_expiration_ms;
         for state in self.partitions.values_mut() {
             if let PartitionState::Open(partition) = state {
-                partition.producers.expire(now.wall_ms, expiration_ms);
+                partition.expire_producers(now.wall_ms, expiration_ms);
             }
         }
     }
 
     /// Whether the partition is about to be handed over. On a full disk, that may have to wait until retention frees space.
-    fn must_keep_log(&self, id: TopicPartition) -> bool {
+    pub(in crate::shard) fn must_keep_log(&self, id: TopicPartition) -> bool {
         self.moves.is_closed(id) && !self.full_disk.blocks(id)
     }
 
@@ -152,14 +153,25 @@ impl Shard {
         if self.must_keep_log(id) {
             return;
         }
-        let Some(partition) = self.partition_mut(id) else { return };
-        let segments = partition.take_expired_segments(now.wall_ms);
-        self.announce_to_followers(id, effects);
-        let Some(partition) = self.partition(id).filter(|_| !segments.is_empty()) else { return };
-        tracing::info!(topic = %partition.topic, partition = id.partition, count = segments.len(),
-            log_start_offset = partition.offsets.log_start(), "deleting old segments");
-        let delay_ms = u64::try_from(partition.config.file_delete_delay_ms).unwrap_or_default();
-        let (dir, at) = (partition.dir.clone(), now.monotonic.plus_ms(delay_ms));
-        effects.push(Effect::Run(Job::DeleteSegments { dir, segments, at }));
+        delete_expired(self, now, id, effects);
+        TieredLogs::of(self, now, effects).save(id);
     }
+}
+
+/// Deletes the expired segments that need no further preparation.
+pub(in crate::shard) fn delete_expired(
+    shard: &mut Shard,
+    now: Clock,
+    id: TopicPartition,
+    effects: &mut Vec<Effect>,
+) {
+    let Some(partition) = shard.partition_mut(id) else { return };
+    let segments = partition.take_expired_segments(now.wall_ms);
+    shard.announce_to_followers(id, effects);
+    let Some(partition) = shard.partition(id).filter(|_| !segments.is_empty()) else { return };
+    tracing::info!(topic = %partition.topic, partition = id.partition, count = segments.len(),
+        log_start_offset = partition.offsets.log_start(), "deleting old segments");
+    let delay_ms = u64::try_from(partition.config.file_delete_delay_ms).unwrap_or_default();
+    let (dir, at) = (partition.dir.clone(), now.monotonic.plus_ms(delay_ms));
+    effects.push(Effect::Run(Job::DeleteSegments { dir, segments, at }));
 }

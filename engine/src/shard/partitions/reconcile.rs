@@ -8,7 +8,7 @@ use crate::log::file_names::directory_name;
 use crate::log::offset_checkpoint::{LogOffsets, merge_offsets};
 use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::configs::ResourceKind;
-use crate::metadata::controller::topic_name::SHARE_GROUP_STATE;
+use crate::metadata::controller::topic_name::{REMOTE_LOG_METADATA, SHARE_GROUP_STATE, can_tier};
 use crate::metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
 use crate::metadata::support::topic_refusal;
 use crate::metadata::topics::{PartitionImage, TopicImage};
@@ -16,6 +16,7 @@ use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition, RecoveredLog};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
 use crate::shard::event::{Effect, Job, Open, StorageError};
+use crate::shard::tiering::TieredLogs;
 use crate::shard::{PartitionState, Shard};
 use crate::topic_config::{CleanupPolicy, TopicConfig};
 use crate::types::{LogId, TopicPartition};
@@ -95,6 +96,7 @@ impl Shard {
         self.apply_topic_refusals(now, &before.configs, &delta, effects);
         // After the changes of leaders: with a lower `min.insync.replicas`, appends that wait may be complete.
         for id in reconfigured {
+            TieredLogs::of(self, now, effects).configure(id);
             self.configure_coordinator(id);
             let replicated = self.partition(id).filter(|partition| partition.followers().is_some());
             if let Some(earlier) = replicated.map(|partition| partition.offsets.high_watermark()) {
@@ -180,13 +182,18 @@ impl Shard {
         };
         let (mut config, errors) =
             TopicConfig::parse_lenient(overrides, &self.dynamic_settings.topic_defaults);
-        if let Some(refusal) = topic_refusal(&self.image.configs, topic) {
+        config.remote_storage_enable &= can_tier(topic);
+        // The default policy of the broker may have changed since tiering was turned on.
+        config.cleanup_policy.compact &= !config.is_tiered();
+        if let Some(refusal) = topic_refusal(&self.image.configs, topic, config.has_store) {
             tracing::error!("A TOPIC IS OFFLINE on this broker, because {refusal}");
             config.cleanup_policy = CleanupPolicy { compact: false, delete: false };
             return Arc::new(config);
         }
-        // The broker's `log.retention.bytes` would delete the only snapshots of idle groups.
-        if topic == SHARE_GROUP_STATE && !overrides.contains_key("retention.bytes") {
+        // The broker's `log.retention.bytes` would delete the only snapshots of idle groups, and the list of remote segments.
+        if [SHARE_GROUP_STATE, REMOTE_LOG_METADATA].contains(&topic)
+            && !overrides.contains_key("retention.bytes")
+        {
             config.retention_bytes = -1;
         }
         for error in errors {
@@ -279,7 +286,7 @@ impl Shard {
                 let mut opened =
                     Partition::replica(id, name, dir, config, high_watermark, *recovered);
                 let expiration_ms = self.dynamic_settings.producer_expiration_ms;
-                opened.producers.expire(now.wall_ms, expiration_ms);
+                opened.expire_producers(now.wall_ms, expiration_ms);
                 opened.apply_leadership(
                     self.settings.node_id,
                     now.monotonic,
@@ -328,6 +335,7 @@ impl Shard {
         self.unserved.set_served(id, is_served);
         self.replication.leader_changed(id);
         self.finish_truncation(now, id, effects);
+        TieredLogs::of(self, now, effects).configure(id);
         self.load_coordinator(now, id, effects);
         self.announce_to_followers(id, effects);
         self.resume_queued(now, waiting, effects);

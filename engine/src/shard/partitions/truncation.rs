@@ -75,8 +75,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let Some(first_segment) = self.partition(id).map(Partition::first_segment) else { return };
-        let truncation =
-            Truncation { first_segment, end_offset, is_restart: false, has_offset_gaps: false };
+        let truncation = Truncation { first_segment, end_offset, ..Truncation::default() };
         self.reopen_truncated(now, reply, id, truncation, effects);
     }
 
@@ -86,11 +85,19 @@ impl Shard {
         now: Clock,
         reply: Option<ReplyTo<TruncateLog>>,
         id: TopicPartition,
-        truncation: Truncation,
+        mut truncation: Truncation,
         effects: &mut Vec<Effect>,
     ) {
         let Some(image) = self.image.topics.partition(id).cloned() else { return };
         let Some(PartitionState::Open(mut partition)) = self.partitions.remove(&id) else { return };
+        if partition.has_remote_part()
+            && !truncation.is_restart
+            && truncation.end_offset < truncation.first_segment
+        {
+            // The producers at a remote offset are unknown. From the log start, the replica is rebuilt like a new one.
+            truncation.end_offset = truncation.end_offset.min(partition.offsets.log_start());
+            truncation.is_restart = true;
+        }
         self.moves.forget(id);
         self.commits.remove_partition(id);
         self.unload_coordinator(now, id, effects);
@@ -110,7 +117,7 @@ impl Shard {
 
     /// What the job that opens a partition has to remove.
     pub(super) fn pending_truncation(&self, id: TopicPartition) -> Option<Truncation> {
-        self.truncations.0.get(&id).map(|pending| pending.truncation)
+        self.truncations.0.get(&id).map(|pending| pending.truncation.clone())
     }
 
     /// The high watermark that a partition had before it was closed to be truncated.

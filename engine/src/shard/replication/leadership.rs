@@ -20,7 +20,8 @@ impl Shard {
         topic: &str,
         partition: &'a PartitionImage,
     ) -> Leadership<'a> {
-        let is_refused = topic_refusal(&self.image.configs, topic).is_some();
+        let has_store = self.dynamic_settings.topic_defaults.has_store;
+        let is_refused = topic_refusal(&self.image.configs, topic, has_store).is_some();
         Leadership {
             leader: if is_refused { NO_LEADER } else { partition.leader },
             leader_epoch: partition.leader_epoch,
@@ -41,7 +42,8 @@ impl Shard {
         let image = Arc::clone(&self.image);
         let topics = delta.configs.keys().filter(|resource| resource.kind == ResourceKind::TOPIC);
         for topic in topics.filter_map(|resource| image.topics.by_name(&resource.name)) {
-            let is_refused = |configs| topic_refusal(configs, &topic.name).is_some();
+            let has_store = self.dynamic_settings.topic_defaults.has_store;
+            let is_refused = |configs| topic_refusal(configs, &topic.name, has_store).is_some();
             if is_refused(before) == is_refused(&image.configs) {
                 continue;
             }

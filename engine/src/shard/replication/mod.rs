@@ -27,6 +27,7 @@ use crate::shard::event::{Effect, Job, Truncation};
 use crate::shard::opening::QueuedItem;
 use crate::shard::pending::CallItem;
 use crate::shard::query::QueryKind;
+use crate::shard::tiering::Rebuild;
 use crate::shard::{PartitionState, PendingAppend, Shard};
 use crate::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition};
 
@@ -64,6 +65,8 @@ pub enum Fetched {
     },
     /// The leader's log diverges from this replica's. Both have the records before this point (KIP-595).
     Diverging(EpochEnd),
+    /// The leader has the offset only in the remote tier, so the replica continues after a remote segment.
+    Tiered(Box<Rebuild>),
     /// The offset is outside the leader's log.
     OutOfRange {
         /// The leader's log start offset.
@@ -251,12 +254,7 @@ impl Shard {
             partition.acks.wait_for_leader(log_end, PendingAppend::Replication(queued.place));
             return None;
         }
-        let cut = |end_offset| Truncation {
-            first_segment,
-            end_offset,
-            is_restart: false,
-            has_offset_gaps: false,
-        };
+        let cut = |end_offset| Truncation { first_segment, end_offset, ..Truncation::default() };
         let truncation = match queued.item.fetched {
             // The leader has what this replica has lost.
             _ if partition.unrecoverable_tail.is_some() => Some(cut(log_end)),
@@ -272,7 +270,14 @@ impl Shard {
             Fetched::OutOfRange { log_start_offset: start, .. } if start > log_end => {
                 Some(Truncation { is_restart: true, ..cut(start) })
             }
-            Fetched::OutOfRange { .. } => None,
+            Fetched::Tiered(rebuild) if partition.tier.is_on() && rebuild.offset > log_end => {
+                if let Err(error) = rebuild.check(leader_epoch) {
+                    return Some(Err(error));
+                }
+                let start = cut(rebuild.log_start);
+                Some(Truncation { is_restart: true, rebuild: Some(rebuild), ..start })
+            }
+            Fetched::OutOfRange { .. } | Fetched::Tiered(_) => None,
         };
         let Some(truncation) = truncation.filter(|cut| {
             cut.is_restart || cut.end_offset < log_end || partition.unrecoverable_tail.is_some()
@@ -328,8 +333,13 @@ impl Shard {
                     *offset = end_offset;
                 }
                 let has_offset_gaps = obstacle == LogObstacle::OffsetGap;
-                let truncation =
-                    Truncation { first_segment, end_offset, is_restart, has_offset_gaps };
+                let truncation = Truncation {
+                    first_segment,
+                    end_offset,
+                    is_restart,
+                    has_offset_gaps,
+                    rebuild: None,
+                };
                 self.reopen_truncated(now, None, id, truncation, effects);
                 let resume = move |shard: &mut Self, now, effects: &mut _| {
                     let queued = QueuedReplication { item, place };

@@ -109,7 +109,10 @@ async fn search_segment<E: Env>(
 }
 
 /// Finds the first record of a batch that is not deleted and has at least the timestamp.
-async fn search_batch(
+///
+/// # Errors
+/// If its records are malformed.
+pub async fn search_batch(
     header: &BatchHeader,
     batch: &[u8],
     target: TimeTarget,

@@ -13,4 +13,5 @@ pub(crate) mod recover_log;
 pub mod segment_checkpoints;
 pub(crate) mod segment_scan;
 pub(crate) mod skip_corruption;
+mod tiered_log;
 pub(crate) mod transactions;

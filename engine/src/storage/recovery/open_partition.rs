@@ -14,6 +14,7 @@ use crate::partition::RecoveredLog;
 use crate::partition::append::index_rules;
 use crate::partition::epochs::{self, LeaderEpochs};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
+use crate::partition::tier::Tier;
 use crate::shard::event::{Open, StorageError, Truncation};
 use crate::storage::Storage;
 use crate::storage::corruption_error;
@@ -24,6 +25,7 @@ use crate::storage::recovery::generation::{StatedLog, begin_generation, log_star
 use crate::storage::recovery::kafka_swap::complete_kafka_swap;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::recover_log::group_by_segment;
+use crate::storage::recovery::tiered_log::{find_remote_start, rebuild_log, recovered_tier};
 use crate::storage::recovery::transactions::{IndexOrigin, TransactionIndexFiles};
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
@@ -112,8 +114,8 @@ async fn open_dir<E: Env>(
         // A killed process may have created files whose names are not durable yet.
         sync_dir(storage, dir).await?;
     }
-    if let Some(truncation) = open.truncation {
-        let Truncation { first_segment, end_offset, is_restart, has_offset_gaps } = truncation;
+    if let Some(truncation) = &open.truncation {
+        let Truncation { first_segment, end_offset, is_restart, has_offset_gaps, .. } = *truncation;
         metadata = match is_restart {
             true => metadata.begin_restart(end_offset),
             false => metadata.begin_truncation(first_segment, end_offset),
@@ -122,18 +124,15 @@ async fn open_dir<E: Env>(
         write_metadata(storage, dir, &metadata).await?;
     }
     remove_stale_files(storage, dir, &listing).await?;
-    let listing = match metadata.pending_change {
-        Some(LogChange::Truncate { end_offset }) => {
-            remove_truncated_segments(storage, dir, listing, end_offset).await?
+    let listing = remove_cut_files(storage, dir, &metadata, listing).await?;
+    let listing = match open.truncation.as_ref().and_then(|it| it.rebuild.as_deref()) {
+        Some(rebuild) => {
+            rebuild_log(storage, dir, &mut metadata, rebuild).await?;
+            list_files(storage, dir).await?
         }
-        Some(LogChange::Restart { .. }) => {
-            remove_stale_snapshots(storage, dir, &listing.snapshots, &BTreeSet::new(), Offset::MIN)
-                .await?;
-            let listing = DirListing { snapshots: BTreeSet::new(), ..listing };
-            remove_truncated_segments(storage, dir, listing, Offset::MIN).await?
-        }
-        _ => listing,
+        None => listing,
     };
+    let is_tiered = Tier::applies(&open.config, metadata.is_tiered);
     let permit = match listing.segments.is_empty() && open.redo.is_empty() {
         true => None,
         false => Some(storage.0.scan_permits.acquire_with_key(dir.incarnation).await),
@@ -141,6 +140,7 @@ async fn open_dir<E: Env>(
     let stated = StatedLog::new(&metadata, &open);
     let mut recovered = recover(storage, dir, &mut metadata, &listing, open, flushes).await?;
     drop(permit);
+    recovered.tier = recovered_tier(is_tiered, &metadata, &recovered);
     // If the end of the log is corrupt, nothing was cut yet. The next start tries again.
     if (metadata.pending_change.is_some() || stated.exceeds(&recovered))
         && recovered.unrecoverable_tail.is_none()
@@ -174,6 +174,11 @@ async fn recover<E: Env>(
         Some(LogChange::Restart { .. }) => None,
         _ => read_epochs(storage, dir).await?,
     };
+    let is_tiered = Tier::applies(&open.config, metadata.is_tiered);
+    let remote_start = match (is_tiered, stored_epochs.as_ref()) {
+        (true, known) => find_remote_start(storage, dir, metadata, log_start_offset, known).await?,
+        (false, _) => Offset::MAX,
+    };
     let first_offset = match end_offset_max {
         Offset::MAX => log_start_offset.unwrap_or(0).max(0),
         end_offset => end_offset,
@@ -195,6 +200,7 @@ async fn recover<E: Env>(
             segments: listing.transaction_indexes(),
         },
         epochs: stored_epochs.clone(),
+        remote_epochs: is_tiered.then(|| stored_epochs.clone().unwrap_or_default()),
         first_offset,
         end_offset_max,
         segment_checkpoint: open.segment_checkpoint.filter(|checkpoint| {
@@ -204,11 +210,8 @@ async fn recover<E: Env>(
         index_rules: index_rules(&open.config),
         gaps_end,
         needs_first_timestamps: open.config.cleanup_policy.compact,
-        epoch_max: match open.leader_epoch {
-            // The metadata log is opened before its leader epoch is known.
-            -1 => LeaderEpoch::MAX,
-            epoch => epoch,
-        },
+        // The metadata log is opened before its leader epoch is known.
+        epoch_max: if open.leader_epoch == -1 { LeaderEpoch::MAX } else { open.leader_epoch },
         is_strict,
         // No power failure precedes a truncation or a move.
         may_have_holes: storage.settings().may_have_holes
@@ -224,18 +227,14 @@ async fn recover<E: Env>(
         record_gaps_end(storage, dir, metadata, gaps_end.min(end).max(state.gaps_end)).await?;
     }
     let first = sealed.first().map_or(active.base_offset, |segment| segment.base_offset);
-    let log_start_offset = log_start_offset.unwrap_or(first).max(first).min(end);
+    let log_start_offset = log_start_offset.unwrap_or(0).max(first.min(remote_start)).min(end);
     state.epochs.truncate_end(end);
     state.epochs.truncate_start(log_start_offset);
     if open.is_leader && state.epochs.latest().is_none_or(|known| known.epoch < open.leader_epoch) {
         state.epochs.assign(open.leader_epoch, end);
     }
-    if stored_epochs.as_ref() != Some(&state.epochs) {
-        let is_optional = stored_epochs.is_some_and(|it| lacks_empty_epoch(it, &state.epochs, end));
-        write_epochs(storage, dir, &state.epochs, defers_flush.then_some(flushes))
-            .await
-            .or_else(|failure| (failure.is_full && is_optional).then_some(()).ok_or(failure))?;
-    }
+    let deferred = defers_flush.then_some(flushes);
+    update_epochs(storage, dir, stored_epochs, (&state.epochs, end), deferred).await?;
     let bases = sealed.iter().map(|segment| segment.base_offset).chain([active.base_offset]);
     remove_stale_snapshots(storage, dir, &listing.snapshots, &bases.collect(), end).await?;
     Ok(RecoveredLog {
@@ -247,6 +246,7 @@ async fn recover<E: Env>(
         active,
         producers: state.producers,
         epochs: state.epochs,
+        tier: Tier::default(),
         unrecoverable_tail,
     })
 }
@@ -306,6 +306,7 @@ async fn create_metadata<E: Env>(
     };
     let metadata = PartitionMetadata {
         is_compacted: open.config.cleanup_policy.compact,
+        is_tiered: open.config.is_tiered() && listing.segments.is_empty(),
         has_transaction_indexes: listing.segments.is_empty()
             && open.partition.topic_id != TopicId::METADATA_TOPIC,
         ..PartitionMetadata::new(open.partition.topic_id, generation)
@@ -380,6 +381,27 @@ fn are_names_durable(listing: &DirListing, checkpoint: Option<&SegmentCheckpoint
     let newest = listing.segments.last();
     listing.stale_files.is_empty()
         && checkpoint.is_some_and(|checkpoint| newest == Some(&checkpoint.segment))
+}
+
+/// Removes the files that a pending truncation or restart makes obsolete. Returns what is left.
+async fn remove_cut_files<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    metadata: &PartitionMetadata,
+    listing: DirListing,
+) -> Result<DirListing, StorageError> {
+    match metadata.pending_change {
+        Some(LogChange::Truncate { end_offset }) => {
+            remove_truncated_segments(storage, dir, listing, end_offset).await
+        }
+        Some(LogChange::Restart { .. }) => {
+            remove_stale_snapshots(storage, dir, &listing.snapshots, &BTreeSet::new(), Offset::MIN)
+                .await?;
+            let listing = DirListing { snapshots: BTreeSet::new(), ..listing };
+            remove_truncated_segments(storage, dir, listing, Offset::MIN).await
+        }
+        _ => Ok(listing),
+    }
 }
 
 /// Removes the segments that a truncation to `end_offset` removes completely, and the index files of the segment that it
@@ -495,6 +517,22 @@ async fn remove_stale_snapshots<E: Env>(
     Ok(())
 }
 
+/// Writes the epochs of a log that ends at `end`, unless they are stored.
+async fn update_epochs<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    stored: Option<LeaderEpochs>,
+    (current, end): (&LeaderEpochs, Offset),
+    deferred: Option<&Flushes>,
+) -> Result<(), StorageError> {
+    if stored.as_ref() == Some(current) {
+        return Ok(());
+    }
+    let is_optional = stored.is_some_and(|it| lacks_empty_epoch(it, current, end));
+    let written = write_epochs(storage, dir, current, deferred).await;
+    written.or_else(|failure| (failure.is_full && is_optional).then_some(()).ok_or(failure))
+}
+
 /// Whether `stored` only lacks an epoch that has no records yet. The log can then be read although the disk has no space for a new file,
 /// and the next recovery finds the epoch in its batches.
 fn lacks_empty_epoch(mut stored: LeaderEpochs, current: &LeaderEpochs, end: Offset) -> bool {
@@ -503,7 +541,7 @@ fn lacks_empty_epoch(mut stored: LeaderEpochs, current: &LeaderEpochs, end: Offs
     old.epoch < new.epoch && old.start_offset <= end && stored == *current
 }
 
-async fn write_epochs<E: Env>(
+pub(super) async fn write_epochs<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     current: &LeaderEpochs,
@@ -517,7 +555,7 @@ async fn write_epochs<E: Env>(
 }
 
 /// Reads the leader epochs. None if there is no file, or it cannot be parsed.
-async fn read_epochs<E: Env>(
+pub(crate) async fn read_epochs<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
 ) -> Result<Option<LeaderEpochs>, StorageError> {

@@ -50,6 +50,8 @@ pub struct RecoveryInput {
     pub transaction_indexes: TransactionIndexFiles,
     /// Leader epochs, if their file can be read.
     pub epochs: Option<LeaderEpochs>,
+    /// For a tiered log, the stored epochs. Those before its first segment cannot be rebuilt from batches.
+    pub remote_epochs: Option<LeaderEpochs>,
     /// See [`group_by_segment`].
     pub redo: RedoBySegment,
     /// Where the log begins if there are no segments.
@@ -313,11 +315,15 @@ impl<E: Env> Storage<E> {
             }
         }
         let scan_from = sealed.last().map(|segment| segment.next_offset);
-        let scan_from = scan_from.or(input.segments.first().copied()).unwrap_or(Offset::MIN);
+        // A tiered log without segments continues with the producers of its remote part.
+        let remote_end = input.remote_epochs.as_ref().map(|_| input.first_offset);
+        let first =
+            input.segments.first().copied().or(remote_end.filter(|_| input.redo.is_empty()));
+        let scan_from = scan_from.or(first).unwrap_or(Offset::MIN);
         let mut producers = ProducerStates::default();
         let mut producer_snapshot_offset = Offset::MIN;
         // A snapshot within a segment would hide the transactions that were aborted before it.
-        let is_base = |offset: &&Offset| input.segments.contains(offset);
+        let is_base = |offset: &&Offset| input.segments.contains(offset) || first == Some(**offset);
         for &offset in input.snapshots.range(..=scan_from).rev().filter(is_base) {
             if let Some(entries) = self.read_producer_snapshot(dir, offset).await? {
                 producers = self.load_producers(&entries);
@@ -334,11 +340,15 @@ impl<E: Env> Storage<E> {
             .or(input.segments.first().copied())
             .or(input.redo.keys().next().copied())
             .unwrap_or(input.first_offset);
-        let epochs = input.epochs.clone().unwrap_or_default();
+        let epochs = input.epochs.clone().unwrap_or_else(|| {
+            let mut remote = input.remote_epochs.clone().unwrap_or_default();
+            remote.truncate_end(next_offset);
+            remote
+        });
         let state = LogState {
             producers,
             producer_snapshot_offset,
-            checkpointed_epochs: epochs.clone(),
+            checkpointed_epochs: input.epochs.clone().unwrap_or_default(),
             epochs,
             epoch_max: input.epoch_max,
             ..LogState::offsets_only(next_offset)

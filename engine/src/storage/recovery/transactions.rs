@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::io::Env;
+use crate::log::index::IndexRules;
 use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
@@ -175,34 +176,35 @@ impl<E: Env> Storage<E> {
         log: &RecoveredSegments,
     ) -> Result<bool, StorageError> {
         let is_transactional = log.state.producers.has_transactions();
+        let rules = input.index_rules;
         let mut is_complete = true;
         // The producers at the end of the segment that was scanned last.
         let mut scanned = None;
         for (index, segment) in log.sealed.iter().enumerate() {
             let base = segment.base_offset;
-            let written = match self
-                .load_sealed_index(dir, input, segment, is_transactional)
-                .await?
-            {
-                IndexRepair::None => continue,
-                IndexRepair::CreateEmpty => {
-                    self.write_transaction_index(dir, base, &[], true).await
-                }
-                IndexRepair::Rebuild => {
-                    if scanned.is_none() {
-                        tracing::info!(dir = %dir.path.display(), offset = base,
-                            "reading segments to rebuild their transaction indexes");
+            let written =
+                match self.load_sealed_index(dir, input, segment, is_transactional).await? {
+                    IndexRepair::None => continue,
+                    IndexRepair::CreateEmpty => {
+                        self.write_transaction_index(dir, base, &[], true).await
                     }
-                    let earlier = log.sealed.get(..index).unwrap_or_default();
-                    let mut producers =
-                        self.producers_before(dir, input, (earlier, base), scanned.take()).await?;
-                    let aborted = self.scan_aborted(dir, input, segment, &mut producers).await?;
-                    dir.transaction_indexes.insert_unwritten(base, &aborted);
-                    let written = self.write_rebuilt(dir, segment, &aborted, &producers).await;
-                    scanned = Some((segment.next_offset, producers));
-                    written
-                }
-            };
+                    IndexRepair::Rebuild => {
+                        if scanned.is_none() {
+                            tracing::info!(dir = %dir.path.display(), offset = base,
+                            "reading segments to rebuild their transaction indexes");
+                        }
+                        let earlier = log.sealed.get(..index).unwrap_or_default();
+                        let mut producers = self
+                            .producers_before(dir, rules, (earlier, base), scanned.take())
+                            .await?;
+                        let aborted =
+                            self.scan_sealed(dir, rules, segment, &mut producers).await?.aborted;
+                        dir.transaction_indexes.insert_unwritten(base, &aborted);
+                        let written = self.write_rebuilt(dir, segment, &aborted, &producers).await;
+                        scanned = Some((segment.next_offset, producers));
+                        written
+                    }
+                };
             match written {
                 Err(failure) if failure.is_full => is_complete = false,
                 written => written?,
@@ -256,10 +258,10 @@ impl<E: Env> Storage<E> {
 
     /// The producers at `base`, which follows the `earlier` segments: from the latest snapshot or from `scanned`, and the batches
     /// after that.
-    async fn producers_before(
+    pub(crate) async fn producers_before(
         &self,
         dir: &PartitionDir,
-        input: &RecoveryInput,
+        rules: IndexRules,
         (earlier, base): (&[SealedSegment], Offset),
         mut scanned: Option<(Offset, ProducerStates)>,
     ) -> Result<ProducerStates, StorageError> {
@@ -276,23 +278,23 @@ impl<E: Env> Storage<E> {
             first = previous;
         };
         for segment in earlier.iter().skip(first) {
-            self.scan_aborted(dir, input, segment, &mut producers).await?;
+            self.scan_sealed(dir, rules, segment, &mut producers).await?;
         }
         Ok(producers)
     }
 
-    /// Replays a sealed segment, and returns the transactions that it aborts.
-    async fn scan_aborted(
+    /// Replays a sealed segment, and returns its indexes and the transactions that it aborts.
+    pub(crate) async fn scan_sealed(
         &self,
         dir: &PartitionDir,
-        input: &RecoveryInput,
+        rules: IndexRules,
         sealed: &SealedSegment,
         producers: &mut ProducerStates,
-    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+    ) -> Result<ScannedSegment<E::File>, StorageError> {
         let (base, next) = (sealed.base_offset, sealed.next_offset);
         let file = self.0.open_files.segment(dir, base).await?;
         let path = log_path(dir, base);
-        let mut segment = ScannedSegment::new(base, input.index_rules, next, path, file).await?;
+        let mut segment = ScannedSegment::new(base, rules, next, path, file).await?;
         let mut state = LogState {
             producers: std::mem::take(producers),
             producer_snapshot_offset: base,
@@ -305,11 +307,12 @@ impl<E: Env> Storage<E> {
         self.keep_aborted_in_corrupt_ranges(dir, &mut segment).await?;
         self.0.open_files.evict_segment(dir, base);
         *producers = state.producers;
-        Ok(segment.aborted)
+        segment.file = None;
+        Ok(segment)
     }
 
     /// Writes the files that keep the next start from scanning the segment again. `producers` are those at its end.
-    async fn write_rebuilt(
+    pub(crate) async fn write_rebuilt(
         &self,
         dir: &PartitionDir,
         segment: &SealedSegment,

@@ -32,6 +32,11 @@ impl LatestWinsQueue {
         QueuedWrite { acquire: self.semaphore.acquire(), sequence }
     }
 
+    /// Waits for the writes in the queue, and holds back later ones.
+    pub fn lock(&self) -> Acquire {
+        self.semaphore.acquire()
+    }
+
     /// Waits until earlier writes are done. Returns `None` if a later write makes this one unnecessary.
     pub async fn acquire(&self, write: QueuedWrite) -> Option<Permit> {
         let permit = write.acquire.await;

@@ -6,6 +6,7 @@ use crate::io::Env;
 use crate::partition::AppendError;
 use crate::record::convert::convert_produce;
 use crate::shard::event::{Conversion, ConvertedBatch, Event, Job, Open, StorageError};
+use crate::shard::tiering::job::TieringWork;
 use crate::storage::Storage;
 use crate::storage::integrity::scrub;
 use crate::storage::read::cold_read;
@@ -17,6 +18,7 @@ use crate::storage::scheduler::latest_wins_queue::QueuedWrite;
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::DirRemoval;
 use crate::storage::scheduler::semaphore::Acquire;
+use crate::storage::tiering;
 use crate::storage::write::checkpoint_files;
 use crate::storage::write::commit;
 use crate::storage::write::compact;
@@ -96,6 +98,17 @@ impl<E: Env> Storage<E> {
                 let dir = dirs.acquire(dir);
                 let turn = dir.segment_deletions.acquire();
                 OrderingToken::SegmentDeletion(dir, turn)
+            }
+            Job::Tiering(request) => {
+                let dir = dirs.acquire(&request.dir);
+                if matches!(request.work, TieringWork::Read(..)) {
+                    let access = dir.sealed_files.share();
+                    OrderingToken::SealedFiles(dir, access)
+                } else {
+                    // A deletion would rename the indexes and snapshots that the job needs.
+                    let turn = dir.segment_deletions.acquire();
+                    OrderingToken::SegmentDeletion(dir, turn)
+                }
             }
             Job::Open(open) if open.truncation.is_some() => {
                 // Nothing that was read or opened before may be used for the log that is left.
@@ -187,6 +200,13 @@ impl<E: Env> Storage<E> {
                 let result =
                     delete::delete_segments(self, (dir, turn), &segments, at, running).await;
                 result.err().map(Event::JobFailed)
+            }
+            (
+                Job::Tiering(request),
+                OrderingToken::SealedFiles(dir, turn) | OrderingToken::SegmentDeletion(dir, turn),
+            ) => {
+                let _turn = turn.await;
+                Some(Box::pin(tiering::run(self, &dir, *request)).await)
             }
             (Job::RemoveDirectory { at, .. }, OrderingToken::Removal(removal)) => {
                 delete::delete_partition(self, removal, at, running, emit).await;

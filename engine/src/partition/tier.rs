@@ -1,0 +1,232 @@
+//! The remote part of a log: the offsets from the log start to the first segment on this disk.
+//!
+//! The segments of a tiered log do not show where it starts, nor the leader epochs and producers of deleted records. A segment is therefore
+//! deleted only after a [`TierSave`] has put these into other files.
+
+use super::Partition;
+use super::epochs::LeaderEpochs;
+use crate::log::segment::SealedSegment;
+use crate::topic_config::TopicConfig;
+use crate::types::{Offset, TimestampMs};
+
+/// What a replica knows about the remote part of its log.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Tier {
+    is_on: bool,
+    changes: u32,
+    /// The log start in `partition.metadata`, if that says that the log is tiered.
+    stored_start: Option<Offset>,
+    /// The log start may be too low, because records were deleted without updating that file.
+    is_start_uncertain: bool,
+    /// The remote tier has the local records before this offset.
+    uploaded_end: Offset,
+    saved: SavedTier,
+    is_saving: bool,
+}
+
+/// What has to be durable before segments of a tiered log are deleted.
+#[derive(Debug)]
+pub struct TierSave {
+    /// Whether the log is tiered.
+    pub is_tiered: bool,
+    /// The log start.
+    pub log_start: Offset,
+    /// Whether `partition.metadata` has both already.
+    pub is_stored: bool,
+    /// The leader epochs.
+    pub epochs: LeaderEpochs,
+    /// The segments that are uploaded, from the first local one on.
+    pub uploaded: Vec<SealedSegment>,
+    /// Earlier saves have covered the segments before this offset.
+    pub saved_end: Offset,
+}
+
+/// The result of a [`TierSave`].
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SavedTier {
+    /// As in the request.
+    pub is_tiered: bool,
+    /// As in the request.
+    pub log_start: Offset,
+    /// Whether `partition.metadata` has both. On a full disk, segments are deleted without that.
+    pub is_stored: bool,
+    /// Recovery does not need the segments before this offset.
+    pub end: Offset,
+}
+
+impl Tier {
+    /// The state after recovery. `stored_start` is none unless `partition.metadata` says that the log is tiered.
+    #[must_use]
+    pub fn recovered(is_on: bool, stored_start: Option<Offset>, is_start_uncertain: bool) -> Self {
+        Self { is_on, stored_start, is_start_uncertain, ..Self::default() }
+    }
+
+    /// Whether a log is tiered under these settings. A broker without a store leaves a tiered log as it is.
+    #[must_use]
+    pub fn applies(config: &TopicConfig, was_tiered: bool) -> bool {
+        config.is_tiered() || (was_tiered && config.remote_storage_enable)
+    }
+
+    /// Whether the log is tiered.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Whether the log is tiered, or its files may still say so.
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        self.is_on || self.is_saving || self.stored_start.is_some()
+    }
+
+    /// How often tiering was turned on or off since the log was opened.
+    #[must_use]
+    pub fn changes(&self) -> u32 {
+        self.changes
+    }
+
+    /// The offset before which the remote tier has all local records.
+    #[must_use]
+    pub fn uploaded_end(&self) -> Offset {
+        self.uploaded_end
+    }
+
+    /// Whether a [`TierSave`] is running.
+    #[must_use]
+    pub fn is_saving(&self) -> bool {
+        self.is_saving
+    }
+
+    /// Ends the running save, which has no result if it failed. Returns whether it has made progress.
+    pub fn finish_save(&mut self, saved: Option<SavedTier>) -> bool {
+        self.is_saving = false;
+        let Some(saved) = saved else { return false };
+        let before = (self.stored_start, self.saved.end);
+        if saved.is_stored {
+            self.stored_start = saved.is_tiered.then_some(saved.log_start);
+        }
+        self.saved = saved;
+        before != (self.stored_start, saved.end)
+    }
+
+    /// The offset before which retention may delete local segments.
+    pub(super) fn deletable_end(&self) -> Offset {
+        if !self.is_on || inject_fault!(DeleteBeforeUpload) {
+            return Offset::MAX;
+        }
+        let start = self.stored_start.unwrap_or(0).max(self.saved.log_start);
+        self.uploaded_end.min(self.saved.end).max(start)
+    }
+}
+
+impl<W> Partition<W> {
+    /// The first offset that is served from this disk.
+    #[must_use]
+    pub fn local_start(&self) -> Offset {
+        let start = self.offsets.log_start();
+        if self.tier.is_on { start.max(self.first_segment()) } else { start }
+    }
+
+    /// Whether some records are only in the remote tier.
+    #[must_use]
+    pub fn has_remote_part(&self) -> bool {
+        self.local_start() > self.offsets.log_start()
+    }
+
+    /// The log start that neither a restart nor a clean election lowers.
+    #[must_use]
+    pub fn settled_start(&self) -> Offset {
+        let unstored = if self.tier.is_on { 0 } else { self.offsets.log_start() };
+        let own = self.tier.stored_start.unwrap_or(unstored);
+        let Some(followers) = self.followers() else { return own };
+        let in_sync = followers.iter().filter(|it| followers.in_sync().contains(&it.id));
+        in_sync.map(|follower| follower.log_start.max(0)).fold(own, Offset::min)
+    }
+
+    /// Turns tiering on or off as the settings say. Turning it off removes the remote part from the log.
+    pub fn apply_tier_config(&mut self) {
+        let is_on = Tier::applies(&self.config, self.tier.is_on);
+        if is_on != self.tier.is_on {
+            self.advance_log_start(self.local_start());
+            let changes = self.tier.changes.wrapping_add(1);
+            self.tier =
+                Tier { is_on, changes, uploaded_end: 0, is_start_uncertain: false, ..self.tier };
+        }
+    }
+
+    /// Notes which local records the remote tier has, and where its first segment begins.
+    pub fn confirm_uploaded(&mut self, uploaded_end: Offset, remote_start: Option<Offset>) {
+        self.tier.uploaded_end = uploaded_end;
+        if std::mem::take(&mut self.tier.is_start_uncertain) {
+            self.advance_log_start(self.local_start().min(remote_start.unwrap_or(Offset::MAX)));
+        }
+    }
+
+    /// Starts a save if one is due. A cleaning also writes `partition.metadata`, so the two exclude each other.
+    pub fn begin_tier_save(&mut self) -> Option<TierSave> {
+        if self.tier.is_saving || self.replacing_from.is_some() {
+            return None;
+        }
+        // A gap between remote segments would look like a lost one.
+        let end = self.first_open_segment();
+        self.sealed.close_gaps(end);
+        let (tier, log_start) = (self.tier, self.offsets.log_start());
+        let uploaded = self.sealed.ending_by(tier.uploaded_end);
+        let is_stored = tier.stored_start == tier.is_on.then_some(log_start);
+        let is_due =
+            !is_stored || uploaded.last().is_some_and(|last| last.next_offset > tier.saved.end);
+        let is_uncertain = tier.is_start_uncertain && self.has_remote_part();
+        if !is_due || is_uncertain {
+            return None;
+        }
+        self.tier.is_saving = true;
+        Some(TierSave {
+            is_tiered: tier.is_on,
+            log_start,
+            is_stored,
+            epochs: self.epochs.clone(),
+            uploaded: uploaded.to_vec(),
+            saved_end: tier.saved.end,
+        })
+    }
+
+    /// The local segments up to and including this one, if it can be uploaded.
+    #[must_use]
+    pub fn segments_through(&self, segment: &SealedSegment) -> Option<&[SealedSegment]> {
+        let segments = self.sealed.ending_by(segment.next_offset.min(self.offsets.last_stable()));
+        (segments.last() == Some(segment) && self.replacing_from.is_none()).then_some(segments)
+    }
+
+    /// Forgets idle producers. A restore from the remote tier has to know whether a log has had transactions, so a tiered log keeps one
+    /// producer that shows it.
+    pub fn expire_producers(&mut self, now_ms: TimestampMs, expiration_ms: i64) {
+        let newest = || {
+            let transactional = self.producers.iter().filter(|(_, it)| it.coordinator_epoch() >= 0);
+            transactional.max_by_key(|(_, it)| it.last_timestamp()).map(|(id, _)| id)
+        };
+        let kept = self.tier.is_on.then(newest).flatten();
+        self.producers.expire(now_ms, expiration_ms, kept);
+    }
+
+    /// Starts a new segment if the active one has waited too long for its upload. Returns whether it did.
+    pub fn roll_for_upload(&mut self, now_ms: TimestampMs) -> bool {
+        let Some(age_ms) = self.config.upload_roll_ms() else { return false };
+        let is_due = self.unrecoverable_tail.is_none()
+            && self.open.len() == 1
+            && self.unsealed_since_ms().is_some_and(|since| now_ms.saturating_sub(since) >= age_ms);
+        if is_due {
+            self.roll();
+        }
+        is_due
+    }
+
+    /// When the first record after the sealed segments was appended. For a recovered one, only its timestamp tells.
+    #[must_use]
+    pub fn unsealed_since_ms(&self) -> Option<TimestampMs> {
+        let oldest = self.open.front().filter(|segment| segment.bytes() > 0)?;
+        let appended = oldest.first_append_ms.unwrap_or(oldest.modified_ms);
+        let is_recovered = self.open.iter().map(|it| it.bytes()).sum::<u64>() > self.appended_bytes;
+        let stamped = oldest.first_timestamp.filter(|time| is_recovered && *time >= 0);
+        Some(stamped.map_or(appended, |time| time.min(appended)))
+    }
+}

@@ -1,0 +1,226 @@
+//! The calls with which tiered storage works on logs. They are all [`TypedCall`]s of a shard.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::log::segment::SealedSegment;
+use crate::log::transaction_index::AbortedTransaction;
+use crate::partition::epochs::LeaderEpochs;
+use crate::partition::offsets::LogOffsets;
+use crate::shard::call::{Call, Reply};
+use crate::shard::event::StorageError;
+use crate::topic_config::TopicConfig;
+use crate::typed_call::{TypedCall, typed_calls};
+use crate::types::{Generation, LeaderEpoch, Offset, TimestampMs, TopicPartition};
+
+/// Declares the calls, and lets callers send each of them straight to a shard.
+macro_rules! tiering_calls {
+    ($($Call:ident -> $Reply:ty,)+) => {
+        typed_calls! {
+            /// A call of tiered storage.
+            #[derive(Debug)]
+            pub enum TieringCall;
+            /// The reply to a [`TieringCall`].
+            #[derive(Debug)]
+            pub enum TieringReply;
+            $(#[doc = concat!("See [`", stringify!($Call), "`].")] $Call($Call) -> $Reply,)+
+        }
+
+        $(impl TypedCall<Call> for $Call {
+            type Reply = $Reply;
+
+            fn into_call(self) -> Call {
+                Call::Tiering(Box::new(TieringCall::$Call(self)))
+            }
+
+            fn wrap_reply(reply: $Reply) -> Reply {
+                Reply::Tiering(Box::new(TieringReply::$Call(reply)))
+            }
+
+            fn unwrap_reply(reply: Reply) -> $Reply {
+                let reply = <Box<TieringCall> as TypedCall<Call>>::unwrap_reply(reply);
+                <Self as TypedCall<TieringCall>>::unwrap_reply(*reply)
+            }
+        })+
+    };
+}
+
+tiering_calls! {
+    ListTieredLogs -> Vec<TieredLog>,
+    DescribeLog -> Result<Box<TieredLog>, TieredLogError>,
+    ExportSegment -> Result<SegmentExport, TieredLogError>,
+    ReadSegment -> Result<Bytes, TieredLogError>,
+    ConfirmUploaded -> Result<(), TieredLogError>,
+    RaiseLogStart -> Result<Offset, TieredLogError>,
+    FindAborted -> Result<LocalAborted, TieredLogError>,
+}
+
+/// A log as it was when it was described. Calls with an outdated version fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogVersion {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// Changes with each truncation.
+    pub generation: Generation,
+    /// The epoch of the current leader, which may be another broker.
+    pub leader_epoch: LeaderEpoch,
+    /// Changes when tiering is turned on or off.
+    pub tiering_changes: u32,
+}
+
+/// A call about a tiered log has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TieredLogError {
+    /// The log is not open on this shard, is busy, or differs from its description. The caller describes it again later.
+    #[error("the log has changed or is not available")]
+    Changed,
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+/// Describes the next open logs that are tiered or have `remote.log.delete.on.disable`, in order. An empty reply is the end.
+/// Also rolls their active segments if these have reached `millrace.tiering.roll.ms`.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ListTieredLogs {
+    /// The last partition of the previous reply.
+    pub after: Option<TopicPartition>,
+}
+
+/// Describes an open log, whether or not it is tiered.
+#[derive(Debug, Clone, Copy)]
+pub struct DescribeLog(pub TopicPartition);
+
+/// The description of a log.
+#[derive(Debug, Clone)]
+pub struct TieredLog {
+    /// Identifies the log in other calls.
+    pub version: LogVersion,
+    /// Name of the topic.
+    pub topic: Arc<str>,
+    /// Settings of the topic.
+    pub config: Arc<TopicConfig>,
+    /// Whether tiering is on. Otherwise the log has no remote part.
+    pub is_tiered: bool,
+    /// Whether this broker leads the partition.
+    pub is_leader: bool,
+    /// Whether the log has had transactional producers while it was tiered.
+    pub has_transactions: bool,
+    /// The offsets. The log start includes the remote part.
+    pub offsets: LogOffsets,
+    /// The first offset that is served from this disk. It is never below the log start.
+    pub local_start: Offset,
+    /// The log start that is durable here, and that all in-sync followers have adopted. Objects below it can be deleted.
+    pub settled_start: Offset,
+    /// The result of [`ConfirmUploaded`] so far, or 0.
+    pub uploaded_end: Offset,
+    /// The leader epochs from the log start on. They begin later if their file was lost.
+    pub epochs: LeaderEpochs,
+    /// The sealed segments, oldest first. After compaction, one may be empty or lack offsets at either end.
+    pub sealed: Vec<SealedSegment>,
+    /// Size of all local segments, including those that are not sealed.
+    pub local_bytes: u64,
+    /// When the first record after the sealed segments was appended, as far as that is known. None if there is no such record.
+    pub unsealed_since_ms: Option<TimestampMs>,
+}
+
+/// Returns the files that accompany a sealed segment, which has to end at or below the last stable offset. Missing ones are rebuilt.
+#[derive(Debug, Clone, Copy)]
+pub struct ExportSegment {
+    /// The log.
+    pub log: LogVersion,
+    /// One of [`TieredLog::sealed`].
+    pub segment: SealedSegment,
+}
+
+/// The files that accompany a segment, in Kafka's formats.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SegmentExport {
+    /// `.index`.
+    pub offset_index: Bytes,
+    /// `.timeindex`.
+    pub time_index: Bytes,
+    /// `.txnindex`, which is empty if the segment aborts no transaction.
+    pub transaction_index: Bytes,
+    /// `.snapshot` at the end of the segment.
+    pub producer_snapshot: Bytes,
+    /// The leader epochs from the log start to the end of the segment.
+    pub epochs: LeaderEpochs,
+}
+
+/// Reads the next piece of a sealed segment's file, past the caches. It is empty only at the end. Batches are not verified.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadSegment {
+    /// The log.
+    pub log: LogVersion,
+    /// One of [`TieredLog::sealed`].
+    pub segment: SealedSegment,
+    /// Position of the first byte.
+    pub position: u64,
+    /// Maximum size of the piece, which may be shorter.
+    pub bytes_max: usize,
+}
+
+/// Tells a replica what the remote tier has, and applies local retention. It replaces earlier confirmations, also higher ones.
+#[derive(Debug, Clone, Copy)]
+pub struct ConfirmUploaded {
+    /// The log.
+    pub log: LogVersion,
+    /// All local records before this offset are in finished remote segments of this replica's history.
+    pub uploaded_end: Offset,
+    /// The first offset of any finished remote segment. It bounds the start of a log that became tiered while this broker was stopped.
+    pub remote_start: Option<Offset>,
+}
+
+/// Raises the start of a log that this broker leads. The reply is [`TieredLog::settled_start`] after the write, which may be lower.
+#[derive(Debug, Clone, Copy)]
+pub struct RaiseLogStart {
+    /// The log.
+    pub log: LogVersion,
+    /// The new log start. It is limited to the high watermark.
+    pub offset: Offset,
+}
+
+/// Finds the aborted transactions that overlap with remote offsets and have their marker on this disk.
+#[derive(Debug, Clone)]
+pub struct FindAborted {
+    /// The log.
+    pub log: LogVersion,
+    /// The offsets that are read.
+    pub offsets: Range<Offset>,
+}
+
+/// The reply to [`FindAborted`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LocalAborted {
+    /// The transactions, in the order of their markers.
+    pub aborted: Vec<AbortedTransaction>,
+    /// Markers before this offset have to be looked up in the remote tier.
+    pub local_start: Offset,
+}
+
+/// What a reader needs whose offset is only in the remote tier.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteRead {
+    /// The log.
+    pub log: LogVersion,
+    /// The first offset that is served from this disk.
+    pub local_start: Offset,
+    /// See [`TieredLog::epochs`].
+    pub epochs: LeaderEpochs,
+}
+
+/// The state of a log at the end of a remote segment, from which a follower continues.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rebuild {
+    /// The leader's log start.
+    pub log_start: Offset,
+    /// The offset after the segment.
+    pub offset: Offset,
+    /// The segment's leader epochs, from the log start on.
+    pub epochs: LeaderEpochs,
+    /// The segment's `.snapshot`.
+    pub producer_snapshot: Bytes,
+}

@@ -19,12 +19,12 @@ mod copy_log;
 mod manifest;
 mod metadata;
 mod open_log;
-mod output;
+pub(crate) mod output;
 mod redo;
 mod restore;
 mod share_state;
 mod source;
-mod target;
+pub(crate) mod target;
 mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ use std::time::Duration;
 use millrace_engine::log::file_names::{METADATA_TOPIC, PartitionDirectoryName};
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::metadata::controller::topic_name::{
-    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
 use millrace_engine::types::{TimestampMs, TopicPartition};
 use rustix::process::{Resource, getrlimit};
@@ -153,7 +153,10 @@ impl Backup<'_> {
         self.copy_groups()?;
         self.copy_topics(|it| {
             ![TRANSACTION_STATE, CONSUMER_OFFSETS, SHARE_GROUP_STATE, METADATA_TOPIC].contains(&it)
+                && it != REMOTE_LOG_METADATA
         })?;
+        // It has to list the segments that local retention has deleted by now.
+        self.copy_topics(|topic| topic == REMOTE_LOG_METADATA)?;
         self.copy_metadata()?;
         // The cut would abort transactions that were committed before the backup.
         if self.lacks_decisions {

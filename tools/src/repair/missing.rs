@@ -8,7 +8,7 @@ use millrace_engine::boot::replace_file;
 use millrace_engine::log::file_names::{FileKind, LogFileName, METADATA_TOPIC};
 use millrace_engine::log::missing_partitions::MissingPartition;
 use millrace_engine::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-use millrace_engine::types::{Generation, LogId};
+use millrace_engine::types::{Generation, LogId, Offset};
 use millrace_engine::wal::replay::RedoByPartition;
 
 use super::Summary;
@@ -44,7 +44,17 @@ pub(super) fn repair_missing(
             writeln!(out, "{name}: {text}")?;
             continue;
         }
-        create_empty_log(&path, &missing, seed).map_err(|error| with_path(&path, &error))?;
+        // The records in tiered storage are not lost.
+        let stored = dir
+            .partitions
+            .iter()
+            .find(|files| files.path == path)
+            .and_then(|files| files.metadata().ok());
+        let tiered =
+            stored.filter(|it| it.is_tiered && it.topic_id == missing.log.partition.topic_id);
+        let remote_start = tiered.map(|metadata| log_start(dir, missing.log, &metadata));
+        create_empty_log(&path, &missing, remote_start, seed)
+            .map_err(|error| with_path(&path, &error))?;
         File::open(&dir.path)?.sync_all()?;
         writeln!(out, "{name}: created an empty log that continues at offset {end}")?;
         summary.repaired_ranges += 1;
@@ -68,13 +78,22 @@ fn without_segments(dir: &LogDirectory, redo: &RedoByPartition) -> Vec<MissingPa
 }
 
 /// The segment comes first, because its name holds the offset: without it, the new generation would start at 0.
-fn create_empty_log(path: &Path, missing: &MissingPartition, seed: u64) -> io::Result<()> {
+fn create_empty_log(
+    path: &Path,
+    missing: &MissingPartition,
+    remote_start: Option<Offset>,
+    seed: u64,
+) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let segment = LogFileName::live(missing.end_offset, FileKind::Log);
     File::create(path.join(segment.to_string()))?.sync_all()?;
     File::open(path)?.sync_all()?;
     // Redo records and checkpoints of the lost log do not apply to another generation. 0 is that of Kafka's logs.
     let generation = Generation::try_from(seed >> 32).unwrap_or_default() | 1;
-    let metadata = PartitionMetadata::new(missing.log.partition.topic_id, generation);
+    let metadata = PartitionMetadata {
+        is_tiered: remote_start.is_some(),
+        log_start: remote_start,
+        ..PartitionMetadata::new(missing.log.partition.topic_id, generation)
+    };
     replace_file(path, PARTITION_METADATA, metadata.to_text())
 }

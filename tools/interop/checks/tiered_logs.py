@@ -1,0 +1,112 @@
+"""The files of tiered logs: moves, Kafka's checkpoints and the offline tools keep the remote part."""
+
+import shutil
+import struct
+from pathlib import Path
+
+import object_store
+from check import FRESH, Context, check, expect
+
+from . import confluent, controllers
+from .backup import ALTER_REPLICA_LOG_DIRS
+from .confluent import until
+from .corruption import tools
+from .tiered_upload import SECONDS, SETTINGS, Topic
+from .wire import Connection, array, string
+
+OPTIONS = {"needs": ("venv",), "stage": FRESH, "targets": ("millrace",), "seconds": 400}
+UNTIERED = {"remote.storage.enable": "false"}
+ENABLE = {"remote.storage.enable": "true"}
+
+
+def settings(context: Context) -> dict:
+    return controllers.SETTINGS | object_store.directory(context.work / "bucket") | SETTINGS
+
+
+def tier_existing_topic(context: Context, log_dirs: list[Path]) -> tuple[Topic, Path]:
+    """Returns a topic with the offsets 5 to 40, of which those from 30 on are local, and its log directory."""
+    topic = Topic(context, None, "orders", UNTIERED)
+    topic.produce(4)
+    topic.alter(ENABLE)
+    [log_dir] = [each for each in log_dirs if (each / "orders-0").exists()]
+    until(lambda: topic.local(log_dir) == [30], "the uploaded segments stay on the disk", SECONDS)
+    topic.delete_records(5)
+    return topic, log_dir
+
+
+@check("tiered logs: the remote part survives a move to another log directory", **OPTIONS)
+def move(context: Context) -> None:
+    broker = context.broker = context.fresh(settings(context) | {"millrace.shards": 2, "millrace.wal.bytes": 32 << 20})
+    log_dirs = [broker.data / "first", broker.data / "second"]
+    broker.overrides["log.dirs"] = ",".join(map(str, log_dirs))
+    with broker:
+        topic, source = tier_existing_topic(context, log_dirs)
+        [target] = set(log_dirs) - {source}
+        with Connection(broker.port, 60) as connection:
+            topics = array([string(topic.name) + array([struct.pack(">i", 0)])])
+            connection.call(ALTER_REPLICA_LOG_DIRS, 1, array([string(str(target)) + topics]))
+        until(lambda: topic.local(target), "the partition does not move", SECONDS)
+        topic.produce(1)
+        until(lambda: topic.local(target) == [40], "uploads do not continue", SECONDS)
+        broker.kill()
+        broker.start()
+        topic.verify(5)
+
+
+@check("tiered logs: the remote part survives a backup, Kafka's files, and the repair of lost segments", **OPTIONS)
+def offline(context: Context) -> None:
+    with context.fresh(settings(context)) as context.broker:
+        broker, backup = context.broker, context.work / "backup"
+        topic, data = tier_existing_topic(context, [broker.data])
+        topic.verify(5)
+        tools(context, "backup", data, "--to", backup, code=0)
+        broker.stop()
+        for command in ("verify", "inspect"):
+            out = tools(context, command, data, code=0)
+            expect("offsets 5..30" in out and "in tiered storage" in out, f"{command}: {out}")
+        shutil.rmtree(data)
+        tools(context, "restore", backup, "--to", data, code=0)
+        broker.start()
+        topic.verify(5)
+        broker.stop()
+
+        # KAFKA-16146
+        expect("\norders 0 5\n" in (data / "log-start-offset-checkpoint").read_text(), "Kafka would not find the log start")
+        for file in data.glob("millrace-*"):
+            file.unlink()
+        for file in data.glob("*/partition.metadata"):
+            file.write_text("\n".join(file.read_text().splitlines()[:2]))
+        broker.overrides["millrace.tiering.roll.ms"] = 1000
+        broker.overrides["log.local.retention.ms"] = 1
+        broker.start()
+        topic.verify(5)
+        until(lambda: topic.local(data) == [40], "the last segment is not uploaded", SECONDS)
+        broker.stop()
+
+        for file in (data / "orders-0").iterdir():
+            if file.name != "partition.metadata":
+                file.unlink()
+        tools(context, "repair", data, "--accept-loss", code=0)
+        broker.start()
+        topic.produce(1)
+        topic.verify(5)
+
+
+@check("tiered logs: a formerly compacted log is uploaded with its gaps", **OPTIONS)
+def compacted(context: Context) -> None:
+    from confluent_kafka import Producer
+    with context.fresh(settings(context) | {"log.cleaner.backoff.ms": 50}) as context.broker:
+        topic = Topic(context, None, "orders", UNTIERED | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0})
+        producer = Producer({"bootstrap.servers": context.bootstrap, "batch.num.messages": 1, **confluent.QUIET})
+        kept = [3, 24, 25, 39, 40]
+        for offset in range(41):
+            producer.produce(topic.name, topic.value(offset), key=str(offset if offset in kept else 39))
+        expect(producer.flush(SECONDS) == 0, "records are still in flight")
+
+        def is_compacted() -> bool:
+            return confluent.read_partitions(context, topic.name, 1) == [[(offset, topic.value(offset)) for offset in kept]]
+        until(is_compacted, "the log is not compacted", SECONDS)
+        topic.alter(ENABLE | {"cleanup.policy": "delete"})
+        topic.wait_for_local_retention(context.broker.data)
+        # KAFKA-15388
+        expect(is_compacted(), "the remote records differ")

@@ -8,6 +8,8 @@
 
 #[cfg_attr(doc, doc(hidden))]
 pub mod backup;
+#[doc(hidden)]
+pub mod bucket_restore;
 mod chunks;
 #[cfg_attr(doc, doc(hidden))]
 pub mod compare;
@@ -17,6 +19,7 @@ pub mod directory;
 pub mod hand_over;
 #[cfg_attr(doc, doc(hidden))]
 pub mod inspect;
+mod markers;
 #[cfg_attr(doc, doc(hidden))]
 pub mod metadata;
 mod quantity;

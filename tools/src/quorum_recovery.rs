@@ -185,7 +185,7 @@ fn last_epoch(dir: &Path, loaded: &LoadedMetadata) -> LeaderEpoch {
 }
 
 /// Adds the margins.
-fn advance(image: &MetadataImage, epoch: LeaderEpoch) -> io::Result<MetadataImage> {
+pub(crate) fn advance(image: &MetadataImage, epoch: LeaderEpoch) -> io::Result<MetadataImage> {
     let exhausted = || io::Error::other("an offset or epoch is too high to be advanced");
     let next_epoch = |epoch: i32| epoch.checked_add(EPOCH_MARGIN).ok_or_else(exhausted);
     let next_offset = |offset: i64| offset.checked_add(OFFSET_MARGIN).ok_or_else(exhausted);

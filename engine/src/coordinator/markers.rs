@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::record::control::EndTransactionMarker;
-use crate::types::{ProducerEpoch, ProducerId};
+use crate::types::{ProducerEpoch, ProducerId, TimestampMs};
 
 /// A partition by the name of its topic, which is how transactions refer to it.
 pub type NamedPartition = (Arc<str>, i32);
@@ -26,6 +26,8 @@ pub struct Markers {
     pub end: EndTransactionMarker,
     /// The version of the protocol by which the transaction ended (KIP-890).
     pub transaction_version: i16,
+    /// When the coordinator decided the outcome. Every attempt of every coordinator has the same time.
+    pub decided_ms: Option<TimestampMs>,
     /// Where to write them. Sorted, and never empty.
     pub partitions: Vec<NamedPartition>,
 }

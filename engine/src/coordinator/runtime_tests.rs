@@ -56,7 +56,8 @@ impl TestCoordinator {
             let end = EndTransactionMarker { commit: true, coordinator_epoch: 1 };
             let producer = ProducerIdAndEpoch { id: producer_id, epoch: 0 };
             let partitions = vec![data_partition(*partition)];
-            let markers = Markers { producer, end, transaction_version: 0, partitions };
+            let markers =
+                Markers { producer, end, transaction_version: 0, decided_ms: None, partitions };
             actions.push(Action::Send { markers, token });
         }
     }

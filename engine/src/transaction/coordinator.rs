@@ -422,6 +422,7 @@ impl TransactionCoordinator {
             producer: transaction.producer,
             end: EndTransactionMarker { commit, coordinator_epoch: self.epoch },
             transaction_version: transaction.transaction_version,
+            decided_ms: Some(transaction.updated_ms),
             partitions: transaction.named_partitions(),
         };
         let token = Token(self.next_send);

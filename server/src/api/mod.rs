@@ -15,6 +15,7 @@ mod auto_create;
 pub mod context;
 mod epoch_groups;
 mod grouping;
+pub(crate) mod leader;
 pub(crate) mod on_controller;
 mod other_shards;
 mod peer;
@@ -116,6 +117,7 @@ use millrace_engine::io::Env;
 use millrace_engine::types::Nanos;
 
 use authorization::{Operation, Permission, ResourceType};
+pub(crate) use auto_create::create_for_broker;
 pub use context::{Broker, RequestContext};
 pub use describe_log_dirs::disk_space;
 pub use other_shards::serve_other_shards;
@@ -229,7 +231,7 @@ macro_rules! served {
     ) => {
         /// The APIs that the broker serves, in the order of their keys.
         pub const SERVED: &[ApiKey] =
-            &[$(ApiKey::$own_dispatch,)* $(messages::$request::API),*];
+            &[$(ApiKey::$own_dispatch,)* $(requests::$request::API),*];
 
         const PERMISSIONS: &[&[Permission]] = &[
             $(&[$((Operation::$own_operation, ResourceType::$own_resource)),*],)*
@@ -243,18 +245,24 @@ macro_rules! served {
         ) -> Result<ResponseFuture, RequestError> {
             let api = context.header.api;
             $(
-                if api == messages::$request::API {
-                    let request: messages::$request = decode_body(&context.header, reader)?;
+                if api == requests::$request::API {
+                    let request: requests::$request = decode_body(&context.header, reader)?;
                     return Ok(Box::pin(async move {
                         $(let mut $memory = consumer_memory(&broker, &context);)?
                         let response = $module::handle(&broker, &context, request $(, &mut $memory)?).await;
-                        respond::<E, messages::$request>(&broker, &context, response)$(.holding($memory))?
+                        respond::<E, requests::$request>(&broker, &context, response)$(.holding($memory))?
                     }));
                 }
             )*
             Err(RequestError::UnsupportedApi(api))
         }
     };
+}
+
+/// The types into which requests are decoded.
+mod requests {
+    pub(super) use super::messages::*;
+    pub(super) use super::transactions::marker_request::TimedMarkersRequest;
 }
 
 // Handler module, request type, and the permissions that the handler checks. They are those of Kafka. If an
@@ -287,7 +295,7 @@ served! {
         [Write TransactionalId, Write Topic, ClusterAction Cluster],
     add_offsets_to_txn AddOffsetsToTxnRequest [Write TransactionalId, Read Group],
     end_txn EndTxnRequest [Write TransactionalId],
-    write_txn_markers WriteTxnMarkersRequest [Alter Cluster, ClusterAction Cluster],
+    write_txn_markers TimedMarkersRequest [Alter Cluster, ClusterAction Cluster],
     txn_offset_commit TxnOffsetCommitRequest [Write TransactionalId, Read Group, Read Topic],
     describe_acls DescribeAclsRequest [Describe Cluster],
     create_acls CreateAclsRequest [Alter Cluster],

@@ -13,14 +13,14 @@ use millrace_engine::record::control::EndTransactionMarker;
 use millrace_engine::types::ProducerId;
 
 use super::authorization::{Operation, Resource};
+use super::transactions::marker_request::{TimedMarker, TimedMarkersRequest};
 use super::transactions::markers;
 use super::{Broker, RequestContext};
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::WriteTxnMarkersResponse;
 use crate::protocol::messages::write_txn_markers::{
-    WriteTxnMarkersRequestMarker, WriteTxnMarkersResponseMarker, WriteTxnMarkersResponsePartition,
-    WriteTxnMarkersResponseTopic,
+    WriteTxnMarkersResponseMarker, WriteTxnMarkersResponsePartition, WriteTxnMarkersResponseTopic,
 };
-use crate::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// Results by topic and partition. Markers of the same producer share them, because the response has nothing else to tell them apart.
 type ProducerResults = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
@@ -28,7 +28,7 @@ type ProducerResults = BTreeMap<Arc<str>, BTreeMap<i32, ErrorCode>>;
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
-    request: WriteTxnMarkersRequest,
+    request: TimedMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let authorized = broker.authorize_either(
         context,
@@ -58,7 +58,7 @@ pub(super) async fn handle<E: Env>(
     WriteTxnMarkersResponse { markers: by_producer.into_iter().map(marker_response).collect() }
 }
 
-fn to_markers(marker: WriteTxnMarkersRequestMarker) -> Markers {
+fn to_markers(marker: TimedMarker) -> Markers {
     let mut partitions = Vec::<NamedPartition>::new();
     for topic in marker.topics {
         let name = Arc::from(topic.name.as_str());
@@ -71,6 +71,7 @@ fn to_markers(marker: WriteTxnMarkersRequestMarker) -> Markers {
         producer: ProducerIdAndEpoch { id: marker.producer_id, epoch: marker.producer_epoch },
         end: EndTransactionMarker { commit, coordinator_epoch },
         transaction_version: marker.transaction_version.into(),
+        decided_ms: (marker.decided_ms >= 0).then_some(marker.decided_ms),
         partitions,
     }
 }

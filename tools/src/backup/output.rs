@@ -169,6 +169,6 @@ fn now() -> Instant {
 }
 
 #[expect(clippy::disallowed_methods, reason = "the tool has no shards")]
-pub(super) fn sleep(duration: Duration) {
+pub(crate) fn sleep(duration: Duration) {
     std::thread::sleep(duration);
 }

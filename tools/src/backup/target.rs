@@ -18,7 +18,7 @@ const MARKER_TEXT: &str =
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Directories that were empty, and have the marker with which no broker starts.
-pub(super) struct Targets(Vec<PathBuf>);
+pub(crate) struct Targets(pub Vec<PathBuf>);
 
 impl Targets {
     /// Creates the directories if necessary, and marks them. None of them may be within another one, or within one of `sources`.
@@ -54,14 +54,19 @@ impl Targets {
         Ok(())
     }
 
-    /// Empties the directories again after a failure. Returns the error to report.
-    pub fn discard(&self, error: &io::Error) -> io::Error {
+    /// Removes everything, and the markers last.
+    pub fn empty(&self) -> io::Result<()> {
         let empty = |dir: &PathBuf| {
             for path in entries(dir)?.iter().filter(|path| !path.ends_with(RESTORE_MARKER)) {
                 if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
             }
             sync_dir(dir)
         };
+        self.0.iter().try_for_each(empty).and_then(|()| self.release())
+    }
+
+    /// Empties the directories again after a failure. Returns the error to report.
+    pub fn discard(&self, error: &io::Error) -> io::Error {
         let is_out_of_descriptors =
             error.to_string().ends_with(&io::Error::from(Errno::MFILE).to_string());
         let remedy = match error.kind() {
@@ -73,7 +78,7 @@ impl Targets {
             }
             _ => "",
         };
-        let rest = match self.0.iter().try_for_each(empty).and_then(|()| self.release()) {
+        let rest = match self.empty() {
             Ok(()) => "",
             Err(_) => " (the target has incomplete files: delete them)",
         };
@@ -81,7 +86,7 @@ impl Targets {
     }
 }
 
-fn check_unused(paths: &[PathBuf], sources: &[PathBuf]) -> io::Result<()> {
+pub(crate) fn check_unused(paths: &[PathBuf], sources: &[PathBuf]) -> io::Result<()> {
     let refusal = |text: String| Err(io::Error::new(ErrorKind::InvalidInput, text));
     for (index, path) in paths.iter().enumerate() {
         let others = paths.iter().enumerate().filter(|(other, _)| *other != index);

@@ -11,16 +11,17 @@ use millrace_engine::io::join_all::join_all;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::types::{NodeId, ProducerId};
 
+use super::marker_request::{TimedMarker, TimedMarkersRequest};
 use super::{by_topic, markers};
 use crate::api::Broker;
 use crate::cluster::request_queue::BatchedRequest;
 use crate::event::race;
 use crate::limits::MARKER_LEADER_CHECK_INTERVAL_MS;
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::WriteTxnMarkersResponse;
 use crate::protocol::messages::write_txn_markers::{
-    WriteTxnMarkersRequestMarker, WriteTxnMarkersRequestTopic, WriteTxnMarkersResponseTopic,
+    WriteTxnMarkersRequestTopic, WriteTxnMarkersResponseTopic,
 };
-use crate::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// Delivers markers until the shard stops.
 pub async fn deliver_markers<E: Env>(broker: Rc<Broker<E>>) {
@@ -48,8 +49,10 @@ pub(super) async fn attempt<E: Env>(broker: &Broker<E>, markers: &Markers) -> Ve
         }
     }
     let Markers { producer, end, transaction_version, .. } = *markers;
+    // A restore from the bucket needs the same timestamp in all markers of a transaction.
+    let decided_ms = markers.decided_ms.filter(|_| broker.config.topic_defaults.has_store);
     let sends = by_leader.into_iter().map(|(leader, partitions)| async move {
-        let markers = Markers { producer, end, transaction_version, partitions };
+        let markers = Markers { producer, end, transaction_version, decided_ms, partitions };
         let errors = match leader {
             ..0 => None,
             _ if leader == broker.node_id() => Some(markers::write(broker, &markers).await),
@@ -112,13 +115,14 @@ async fn send<E: Env>(
     markers: &Markers,
 ) -> Option<Vec<ErrorCode>> {
     let topic = |name, partition_indexes| WriteTxnMarkersRequestTopic { name, partition_indexes };
-    let item = WriteTxnMarkersRequestMarker {
+    let item = TimedMarker {
         producer_id: markers.producer.id,
         producer_epoch: markers.producer.epoch,
         transaction_result: markers.end.commit,
         topics: by_topic(&markers.partitions, topic),
         coordinator_epoch: markers.end.coordinator_epoch,
         transaction_version: i8::try_from(markers.transaction_version).unwrap_or(i8::MAX),
+        decided_ms: markers.decided_ms.unwrap_or(-1),
     };
     let queues = &broker.transaction_requests.markers;
     let topics = queues.send(&broker.client, &broker.config, node, item).await?;
@@ -152,8 +156,8 @@ async fn leader_changed<E: Env, T>(
     }
 }
 
-impl BatchedRequest for WriteTxnMarkersRequest {
-    type Item = WriteTxnMarkersRequestMarker;
+impl BatchedRequest for TimedMarkersRequest {
+    type Item = TimedMarker;
     type ItemResult = Vec<WriteTxnMarkersResponseTopic>;
     type Key = ProducerId;
 
@@ -166,6 +170,7 @@ impl BatchedRequest for WriteTxnMarkersRequest {
     }
 
     fn results(
+        &self,
         response: WriteTxnMarkersResponse,
     ) -> Result<Vec<(ProducerId, Self::ItemResult)>, String> {
         Ok(response.markers.into_iter().map(|marker| (marker.producer_id, marker.topics)).collect())

@@ -20,9 +20,9 @@ pub fn write<E: Env>(
     broker: &Broker<E>,
     markers: &Markers,
 ) -> impl Future<Output = Vec<ErrorCode>> + use<E> {
-    let Markers { producer, end, transaction_version, ref partitions } = *markers;
-    let now_ms = broker.client.env().wall_ms();
-    let batch = end_transaction_batch(producer.id, producer.epoch, now_ms, end);
+    let Markers { producer, end, transaction_version, decided_ms, ref partitions } = *markers;
+    let timestamp = decided_ms.unwrap_or_else(|| broker.client.env().wall_ms());
+    let batch = end_transaction_batch(producer.id, producer.epoch, timestamp, end);
     let batch = batch.expect("a marker fits into a batch");
     let image = broker.image();
     let replicas: Vec<_> =

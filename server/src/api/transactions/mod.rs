@@ -4,6 +4,7 @@
 //! `marker_delivery` takes those of this broker's coordinators to the leaders of their partitions.
 
 pub(super) mod marker_delivery;
+pub(super) mod marker_request;
 pub(super) mod markers;
 #[cfg(test)]
 mod tests;
@@ -13,14 +14,14 @@ use millrace_engine::codec::Str;
 use millrace_engine::coordinator::NamedPartition;
 
 use crate::cluster::request_queue::RequestQueues;
-use crate::protocol::messages::{AddPartitionsToTxnRequest, WriteTxnMarkersRequest};
+use crate::protocol::messages::AddPartitionsToTxnRequest;
 
 /// What a shard sends to other brokers. Each API has its own connections, because a coordinator may hold a verification until markers
 /// have been written.
 #[derive(Default)]
 pub(super) struct TransactionRequests {
     verifications: RequestQueues<AddPartitionsToTxnRequest>,
-    markers: RequestQueues<WriteTxnMarkersRequest>,
+    markers: RequestQueues<marker_request::TimedMarkersRequest>,
 }
 
 /// Groups partitions by topic, as requests list them.

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use millrace_engine::log::file_names::{FileKind, LogFileName};
-use millrace_engine::record::batch::{BatchHeader, stamp_leader};
+use millrace_engine::record::batch::BatchHeader;
 use millrace_engine::record::builder::{BatchOptions, BatchTooLarge, single_record};
 use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::record::layout::HEADER_BYTES;
@@ -17,6 +17,7 @@ use millrace_engine::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Tim
 use super::logs::Log;
 use super::tails::Tail;
 use crate::backup::output::Output;
+use crate::markers::{abort_instead, join_batches};
 
 /// The changes of one log.
 #[derive(Default)]
@@ -95,10 +96,7 @@ impl Edits {
     }
 
     fn append(&self, file: &File, (first, epoch): (Offset, LeaderEpoch)) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        for (offset, batch) in (first..).zip(&self.appended) {
-            bytes.extend(stamped(batch.clone(), offset, epoch)?);
-        }
+        let bytes = join_batches(self.appended.iter().cloned(), first, epoch)?;
         file.write_all_at(&bytes, file.metadata()?.len())
     }
 }
@@ -110,31 +108,5 @@ fn revoke(file: &File, position: u64) -> io::Result<()> {
     let header = BatchHeader::parse(&head).map_err(io::Error::other)?;
     let mut old = vec![0; header.size_bytes()];
     file.read_exact_at(&mut old, position)?;
-    let unknown =
-        || io::Error::other(format!("the marker at position {position} has an unknown format"));
-    let end = EndTransactionMarker::from_batch(&header, &old).ok_or_else(unknown)?;
-    let abort = EndTransactionMarker { commit: false, ..end };
-    let new = end_transaction_batch(
-        header.producer_id,
-        header.producer_epoch,
-        header.max_timestamp,
-        abort,
-    );
-    let new = stamped(new, header.base_offset, header.partition_leader_epoch)?;
-    if new.len() != old.len() {
-        return Err(unknown());
-    }
-    file.write_all_at(&new, position)
-}
-
-fn stamped(
-    batch: Result<Bytes, BatchTooLarge>,
-    offset: Offset,
-    epoch: LeaderEpoch,
-) -> io::Result<Vec<u8>> {
-    let mut batch = batch.map_err(io::Error::other)?.to_vec();
-    if let Some(head) = batch.first_chunk_mut() {
-        stamp_leader(head, offset, epoch);
-    }
-    Ok(batch)
+    file.write_all_at(&abort_instead(&header, &old)?, position)
 }

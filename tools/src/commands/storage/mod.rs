@@ -1,10 +1,11 @@
-//! `kafka-storage`, and the recovery of a quorum.
+//! `kafka-storage`, the recovery of a quorum, and the restore from a bucket.
 
 pub(super) mod argument_files;
 mod format;
 mod info;
 pub(super) mod lookup;
 pub(super) mod release;
+mod restore;
 pub(super) mod voters;
 
 use std::io;
@@ -12,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use millrace::config::ConfigErrors;
 use millrace::config::storage::StorageConfig;
 use millrace_client::clock::unix_ms;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
@@ -49,6 +51,8 @@ enum Action {
         #[arg(long)]
         execute: bool,
     },
+    /// Shows what the bucket of tiered storage has. With --execute, builds a node of a new cluster from it.
+    Restore(restore::RestoreArgs),
 }
 
 #[derive(Args)]
@@ -68,6 +72,7 @@ impl StorageArgs {
             }
             Action::Info(arg) => return Ok(info::print(&load_config(&arg.config)?.dirs, out)?),
             Action::Format(args) => args.run(out)?,
+            Action::Restore(args) => args.run(out)?,
             Action::Lookup(lookup) => lookup.run(out)?,
             Action::RecoverQuorum { config, execute } => recover(&config.config, *execute, out)?,
         }
@@ -91,10 +96,12 @@ fn recover(config: &Path, execute: bool, out: &mut Output<'_>) -> Result<(), Com
 }
 
 fn load_config(path: &Path) -> Result<StorageConfig, CommandError> {
-    StorageConfig::load(path).or_else(|errors| {
-        let problems: Vec<_> = errors.problems.iter().map(ToString::to_string).collect();
-        invalid(problems.join("; "))
-    })
+    StorageConfig::load(path).map_err(config_error)
+}
+
+fn config_error(errors: ConfigErrors) -> CommandError {
+    let problems: Vec<_> = errors.problems.iter().map(ToString::to_string).collect();
+    CommandError::Invalid(problems.join("; "))
 }
 
 /// Reads the configuration of a controller.

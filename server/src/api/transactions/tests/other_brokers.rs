@@ -125,6 +125,7 @@ fn markers_for_another_broker_share_a_request_and_failures_are_reported() {
             producer: ProducerIdAndEpoch { id, epoch: 1 },
             end: EndTransactionMarker { commit: true, coordinator_epoch: 0 },
             transaction_version: 2,
+            decided_ms: None,
             partitions: ["deleted", TOPIC, OTHER_TOPIC].map(|name| (Arc::from(name), 0)).into(),
         };
         for (answer, is_done) in [

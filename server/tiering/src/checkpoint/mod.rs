@@ -1,0 +1,240 @@
+//! Saves what a restore from the bucket needs besides the segments.
+//!
+//! All brokers take part in the same rounds without any messages, because the time of a round is a multiple of the interval. They look at
+//! their logs a margin after that time. If their clocks differ by less, each transaction that was decided up to the time of the round has
+//! all its records below the ends that they save. `tools/src/bucket_restore/cut.rs` builds on that.
+
+pub mod format;
+mod group_offsets;
+#[cfg(test)]
+mod tests;
+mod thinning;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_engine::io::join_all::join_all;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::bootstrap::store_implied_features;
+use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::metadata::controller::offsets_topic::PARTITIONS_IN_USE_PREFIX;
+use millrace_engine::metadata::controller::topic_name::{
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, TRANSACTION_STATE, is_internal,
+};
+use millrace_engine::metadata::image_builder::ImageBuilder;
+use millrace_engine::metadata::record::MetadataRecord;
+use millrace_engine::metadata::topics::TopicImage;
+use millrace_engine::shard::tiering::DescribeLog;
+use millrace_engine::types::{TimestampMs, TopicPartition};
+use millrace_store::StoreError;
+
+use self::format::{Checkpoint, Content, ObjectName, SavedLog, SavedMetadata, SavedTopic};
+use self::group_offsets::GroupOffsets;
+use crate::host::Urgency;
+use crate::{Host, Tiering, TieringError, ownership};
+
+/// The margin is half of the interval, up to this.
+const MARGIN_MS_MAX: i64 = 10_000;
+/// Old objects are deleted after this many writes.
+const WRITES_PER_THINNING: u64 = 16;
+const DESCRIPTIONS_IN_FLIGHT: usize = 64;
+/// Settings of brokers with one of these in their names stay out of the bucket.
+const SECRET_WORDS: [&str; 8] =
+    ["password", "secret", "jaas", "key", "token", "credential", "rsm.", "rlmm."];
+
+#[derive(Clone, Copy)]
+struct Round {
+    time_ms: TimestampMs,
+    margin_ms: i64,
+}
+
+struct Saver {
+    tiering: Rc<Tiering>,
+    folder: String,
+    /// What this broker has written last.
+    image: Arc<MetadataImage>,
+    checkpoint: Bytes,
+    groups: BTreeMap<TopicPartition, GroupOffsets>,
+    writes_until_thinning: u64,
+}
+
+/// Runs the rounds until the broker stops.
+pub(crate) async fn run(tiering: Rc<Tiering>) {
+    let host = Rc::clone(&tiering.host);
+    let interval_ms = host.settings().checkpoint_interval_ms.cast_signed().max(1);
+    let margin_ms = (interval_ms / 2).min(MARGIN_MS_MAX);
+    let mut saver = Saver {
+        folder: format::folder(&tiering.config.key_prefix, host.cluster_id()),
+        tiering,
+        image: Arc::default(),
+        checkpoint: Bytes::new(),
+        groups: BTreeMap::new(),
+        writes_until_thinning: 0,
+    };
+    // The logs are still opening. The metadata also tell a repeated restore that this node has run.
+    if let Err(error) = saver.save_metadata(host.wall_ms() - margin_ms).await {
+        tracing::debug!(%error, "cannot save the metadata in the bucket yet");
+    }
+    let (mut last, mut is_failing) = ((host.wall_ms() - margin_ms).div_euclid(interval_ms), false);
+    while !host.is_stopping() {
+        let due_ms = host.wall_ms() - margin_ms;
+        let index = due_ms.div_euclid(interval_ms);
+        if index == last {
+            host.sleep_ms((interval_ms - due_ms.rem_euclid(interval_ms)).unsigned_abs()).await;
+            continue;
+        }
+        // The offsets would be ahead of a clock that was set back, and would miss tombstones after a long outage.
+        if std::mem::replace(&mut last, index) > index || is_failing {
+            saver.groups.clear();
+        }
+        let result = saver.save(Round { time_ms: index * interval_ms, margin_ms }).await;
+        if let Err(error) = &result {
+            saver.tiering.stats.borrow_mut().checkpoints.errors += 1;
+            if !is_failing && !host.is_stopping() {
+                tracing::warn!(%error, "cannot write a checkpoint to the bucket: a restore would use an older one");
+            }
+        }
+        is_failing = result.is_err();
+    }
+}
+
+impl Saver {
+    async fn save(&mut self, round: Round) -> Result<(), TieringError> {
+        let host = Rc::clone(&self.tiering.host);
+        self.save_metadata(round.time_ms).await?;
+        let image = Arc::clone(&self.image);
+        let has_transactions = image.topics.by_name(TRANSACTION_STATE).is_some();
+        let mut checkpoint = Checkpoint { has_transactions, ..Checkpoint::default() };
+        let mut coordinators = Vec::new();
+        for topic in image.topics.iter() {
+            checkpoint
+                .topics
+                .push(SavedTopic { id: topic.id, partitions: topic.partitions.len() as i32 });
+            if &*topic.name == CONSUMER_OFFSETS {
+                coordinators = describe(&*host, topic).await;
+            } else if !is_internal(&topic.name) && &*topic.name != REMOTE_LOG_METADATA {
+                checkpoint.logs.extend(describe(&*host, topic).await);
+            }
+        }
+        let groups =
+            group_offsets::read(&*host, std::mem::take(&mut self.groups), &coordinators, round)
+                .await;
+        let previous = std::mem::take(&mut self.checkpoint);
+        let encode = move || {
+            checkpoint.groups =
+                groups.iter().map(|(id, it)| it.save(id.partition, round.time_ms)).collect();
+            format::encode(&checkpoint).map(|bytes| (bytes != previous, bytes, groups))
+        };
+        let (has_changed, bytes, groups) = host.compute(Urgency::Background, encode).await??;
+        // A cut through transactions needs every leader, also one that is idle.
+        if has_changed || has_transactions {
+            self.write(Content::Checkpoint, round.time_ms, bytes.clone()).await?;
+        }
+        (self.checkpoint, self.groups) = (bytes, groups);
+        if self.writes_until_thinning == 0 {
+            self.thin().await?;
+        }
+        self.tiering.stats.borrow_mut().checkpoints.count += 1;
+        Ok(())
+    }
+
+    async fn save_metadata(&mut self, time_ms: TimestampMs) -> Result<(), TieringError> {
+        let host = Rc::clone(&self.tiering.host);
+        // A leader that was replaced before the time of the round must not save the end of its log.
+        host.barrier().await?;
+        let (image, node_id) = (host.image(), host.node_id());
+        let (new, old) = (Arc::clone(&image), Arc::clone(&self.image));
+        let encode = move || {
+            if new.provenance == old.provenance || new.is_same_state(&old) {
+                return Ok(None);
+            }
+            let public = without_secrets(&store_implied_features(&new, node_id))?;
+            format::encode(&SavedMetadata::new(&public, time_ms)?).map(Some)
+        };
+        if let Some(bytes) = host.compute(Urgency::Background, encode).await?? {
+            self.write(Content::Metadata, image.provenance.offset, bytes).await?;
+        }
+        self.image = image;
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        content: Content,
+        number: i64,
+        bytes: Bytes,
+    ) -> Result<(), TieringError> {
+        let (tiering, size) = (&self.tiering, bytes.len() as u64);
+        let name = ObjectName { content, number, broker: tiering.host.node_id() };
+        ownership::ensure(tiering).await?;
+        tiering.store.put(&name.key(&self.folder), vec![bytes]).await?;
+        tiering.stats.borrow_mut().checkpoints.bytes += size;
+        self.writes_until_thinning = self.writes_until_thinning.saturating_sub(1);
+        Ok(())
+    }
+
+    async fn thin(&mut self) -> Result<(), TieringError> {
+        let tiering = &self.tiering;
+        let names = ObjectName::list(&*tiering.store, &self.folder).await?;
+        let obsolete =
+            tiering.host.compute(Urgency::Background, move || thinning::obsolete(&names)).await?;
+        if !obsolete.is_empty() {
+            ownership::ensure(tiering).await?;
+            tiering
+                .store
+                .delete(obsolete.iter().map(|name| name.key(&self.folder)).collect())
+                .await?;
+        }
+        self.writes_until_thinning = WRITES_PER_THINNING;
+        Ok(())
+    }
+}
+
+/// The open logs of a topic that this broker leads.
+async fn describe(host: &dyn Host, topic: &TopicImage) -> Vec<SavedLog> {
+    let mut logs = Vec::new();
+    for some in topic.partitions.chunks(DESCRIPTIONS_IN_FLIGHT) {
+        let calls =
+            some.iter().filter(|it| it.leader == host.node_id()).map(|partition| async move {
+                let id = TopicPartition { topic_id: topic.id, partition: partition.index };
+                let log = host.call(host.owner(id), DescribeLog(id)).await.ok()?;
+                (log.is_leader && log.version.leader_epoch == partition.leader_epoch).then(|| {
+                    SavedLog {
+                        topic_id: topic.id,
+                        partition: partition.index,
+                        leader_epoch: partition.leader_epoch,
+                        start: log.offsets.log_start(),
+                        end: log.offsets.log_end(),
+                        has_transactions: log.has_transactions,
+                        epochs: if log.is_tiered {
+                            log.epochs.to_text().into()
+                        } else {
+                            Bytes::new()
+                        },
+                    }
+                })
+            });
+        logs.extend(join_all(calls).await.into_iter().flatten());
+    }
+    logs
+}
+
+/// Also leaves out all settings of single brokers, because key stores are useless without their passwords.
+fn without_secrets(image: &MetadataImage) -> Result<Arc<MetadataImage>, StoreError> {
+    let is_secret = |record: &MetadataRecord| match record {
+        // This name ends with a random id, which may contain any word.
+        MetadataRecord::Config(it) if it.name.starts_with(PARTITIONS_IN_USE_PREFIX) => false,
+        MetadataRecord::Config(it) if it.resource_type == ResourceKind::BROKER.0 => {
+            !it.resource_name.is_empty()
+                || SECRET_WORDS.iter().any(|word| it.name.to_lowercase().contains(word))
+        }
+        other => matches!(other, MetadataRecord::DelegationToken(_)),
+    };
+    let mut builder = ImageBuilder::new(&MetadataImage::default());
+    for record in image.to_records().into_iter().filter(|record| !is_secret(record)) {
+        builder.apply(record).map_err(|error| StoreError::corrupt(error.to_string()))?;
+    }
+    Ok(builder.finish(image.provenance).image)
+}

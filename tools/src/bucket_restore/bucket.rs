@@ -1,0 +1,216 @@
+//! Reads the objects of a bucket.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use millrace_engine::codec::Message;
+use millrace_engine::io::join_all::join_all;
+use millrace_engine::log::file_names::validate_topic_name;
+use millrace_engine::types::{TopicId, Uuid};
+use millrace_store::format::{
+    CHECKSUMS_BYTES, Checksum, Indexes, MANIFEST_BYTES_MAX, Manifest, ObjectKeys, SegmentName,
+};
+use millrace_store::{ErrorKind, Store, StoreClient, StoreConfig, StoreError};
+use millrace_tiering::catalog::RemoteSegment;
+use millrace_tiering::checkpoint::format::{self, ObjectName};
+
+use super::plan::Plan;
+use super::report::Report;
+use crate::quantity::quantity;
+
+const OBJECT_BYTES_MAX: u64 = 1 << 30;
+const MANIFESTS_IN_FLIGHT: usize = 64;
+/// A stray key must not create billions of partitions.
+const PARTITIONS: Range<i32> = 0..1_000_000;
+
+type Result<T> = std::result::Result<T, StoreError>;
+
+pub(super) struct Bucket {
+    pub store: StoreClient,
+    pub config: StoreConfig,
+}
+
+/// The complete segments of a topic, of any history.
+#[derive(Default)]
+pub(super) struct FoundTopic {
+    pub name: String,
+    pub partitions: BTreeMap<i32, Vec<RemoteSegment>>,
+}
+
+/// A segment whose manifest has been read.
+pub(super) struct OpenSegment<'a> {
+    store: &'a dyn Store,
+    pub keys: ObjectKeys,
+    pub manifest: Manifest,
+}
+
+impl Bucket {
+    pub fn folder(&self, cluster_id: &str) -> String {
+        format::folder(&self.config.key_prefix, cluster_id)
+    }
+
+    pub fn plan_key(&self, cluster_id: &str) -> String {
+        self.folder(cluster_id) + "plan"
+    }
+
+    pub async fn plan(&self, cluster_id: &str) -> Result<Option<Plan>> {
+        self.read(&self.plan_key(cluster_id)).await
+    }
+
+    /// What the brokers of a cluster have written, oldest first.
+    pub async fn names(&self, cluster_id: &str) -> Result<Vec<ObjectName>> {
+        ObjectName::list(&self.store, &self.folder(cluster_id)).await
+    }
+
+    pub async fn read<M: Message>(&self, key: &str) -> Result<Option<M>> {
+        let object = if_found(self.store.get(key, OBJECT_BYTES_MAX).await)?;
+        object.map(|it| format::decode(&it.bytes).map_err(with_key(key))).transpose()
+    }
+
+    pub fn keys(&self, name: &SegmentName) -> Result<ObjectKeys> {
+        name.keys(&self.config.key_prefix, &[])
+    }
+
+    pub async fn open(&self, name: &SegmentName) -> Result<OpenSegment<'_>> {
+        let keys = self.keys(name)?;
+        let object = self.store.get(&keys.manifest, MANIFEST_BYTES_MAX).await?;
+        let manifest = Manifest::decode(&object.bytes).map_err(with_key(&keys.manifest))?;
+        Ok(OpenSegment { store: &self.store, keys, manifest })
+    }
+
+    /// Lists the bucket, and reads every manifest.
+    pub async fn find_segments(
+        &self,
+        report: &mut Report,
+    ) -> Result<BTreeMap<TopicId, FoundTopic>> {
+        let prefix = &self.config.key_prefix;
+        let folder = prefix.trim_end_matches(|c| c != '/');
+        let (mut names, mut sizes) = (BTreeMap::<Uuid, SegmentName>::new(), BTreeMap::new());
+        format::for_each_object(&self.store, folder, |object| {
+            if let Some(name) = SegmentName::of_key(prefix, &object.key)
+                && validate_topic_name(&name.topic).is_ok()
+                && PARTITIONS.contains(&name.partition)
+            {
+                names.insert(name.id, name);
+                sizes.insert(object.key, object.size);
+            }
+        })
+        .await?;
+        let (mut topics, mut incomplete) = (BTreeMap::<TopicId, FoundTopic>::new(), Vec::new());
+        for some in names.into_values().collect::<Vec<_>>().chunks(MANIFESTS_IN_FLIGHT) {
+            for (name, found) in
+                some.iter().zip(join_all(some.iter().map(|name| self.describe(name, &sizes))).await)
+            {
+                match found {
+                    Ok(Some(segment)) => {
+                        let topic = topics.entry(name.topic_id).or_default();
+                        topic.name.clone_from(&name.topic);
+                        topic.partitions.entry(name.partition).or_default().push(segment);
+                    }
+                    Ok(None) => incomplete.push(self.keys(name)?.log),
+                    Err(error) if error.kind == ErrorKind::Corrupt => {
+                        report.losses.push(error.message)
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        if let Some(first) = incomplete.first() {
+            let count = quantity(incomplete.len(), "segment");
+            report.warnings.push(format!(
+                "the bucket keeps the unused objects of {count} without a manifest, such as {first}"
+            ));
+        }
+        Ok(topics)
+    }
+
+    /// None if the segment was being uploaded or deleted.
+    async fn describe(
+        &self,
+        name: &SegmentName,
+        sizes: &BTreeMap<String, u64>,
+    ) -> Result<Option<RemoteSegment>> {
+        let opened =
+            if_found(self.open(name).await)?.filter(|it| sizes.contains_key(&it.keys.manifest));
+        let Some(OpenSegment { keys, manifest, .. }) = opened else { return Ok(None) };
+        for (key, size) in
+            [(&keys.log, manifest.chunks.stored_bytes()), (&keys.indexes, indexes_bytes(&manifest))]
+        {
+            if sizes.get(key) != Some(&size) {
+                return Err(StoreError::corrupt(format!(
+                    "{key} is missing, or does not have {size} bytes"
+                )));
+            }
+        }
+        let is_own =
+            manifest.segment.as_ref().is_some_and(|it| it.name == *name && !it.epochs.is_empty());
+        match RemoteSegment::from_manifest(&manifest)
+            .filter(|it| is_own && (0..it.end).contains(&it.start))
+        {
+            None => {
+                Err(StoreError::corrupt(format!("{} does not describe its segment", keys.manifest)))
+            }
+            segment => Ok(segment),
+        }
+    }
+}
+
+impl OpenSegment<'_> {
+    /// Downloads and verifies the indexes. Kafka's uploads have no checksums.
+    pub async fn indexes(&self) -> Result<Indexes<Bytes>> {
+        let size = indexes_bytes(&self.manifest);
+        if size > OBJECT_BYTES_MAX {
+            return Err(self.corrupt("its indexes are too large"));
+        }
+        let all = self.store.get_range(&self.keys.indexes, 0..size).await?;
+        let indexes =
+            self.manifest.indexes.clone().map(|it| all.slice(it.start as usize..it.end as usize));
+        match if_found(self.store.get(&self.keys.checksums, CHECKSUMS_BYTES).await)? {
+            Some(sums) if Indexes::<Checksum>::decode(&sums.bytes) != Ok(indexes.checksums()) => {
+                Err(self.corrupt("its indexes have other checksums"))
+            }
+            _ => Ok(indexes),
+        }
+    }
+
+    /// The size of the pieces that [`Self::piece`] returns.
+    pub fn piece_bytes(&self) -> u64 {
+        self.manifest.chunks.compressed_chunk_bytes().unwrap_or(4 << 20)
+    }
+
+    /// The positions of all pieces.
+    pub fn pieces(&self) -> impl Iterator<Item = u64> + use<> {
+        (0..self.manifest.chunks.segment_bytes()).step_by(self.piece_bytes() as usize)
+    }
+
+    pub async fn piece(&self, position: u64) -> Result<Bytes> {
+        let span = self.manifest.chunks.span(position..position + self.piece_bytes());
+        let stored = self.store.get_range(&self.keys.log, span.stored.clone()).await?;
+        span.decode(stored).map_err(|error| self.corrupt(error))
+    }
+
+    pub fn corrupt(&self, reason: impl std::fmt::Display) -> StoreError {
+        let key = &self.keys.manifest;
+        StoreError::corrupt(format!(
+            "a segment is corrupt: {reason} (to restore without it, remove {key})"
+        ))
+    }
+}
+
+fn indexes_bytes(manifest: &Manifest) -> u64 {
+    let mut end = 0;
+    manifest.indexes.clone().map(|range| end = range.end.max(end));
+    end
+}
+
+fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn with_key(key: &str) -> impl Fn(StoreError) -> StoreError {
+    move |error| StoreError::new(error.kind, format!("{key}: {error}"))
+}

@@ -1,0 +1,232 @@
+//! Derives the metadata of the new cluster from the saved ones and from the segments that are newer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::bootstrap::unsupported_features;
+use millrace_engine::metadata::configs::ResourceKind;
+use millrace_engine::metadata::controller::internal_topics::remote_log_metadata;
+use millrace_engine::metadata::controller::topic_name::{
+    REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
+};
+use millrace_engine::metadata::image_builder::ImageBuilder;
+use millrace_engine::metadata::record::{self, MetadataRecord};
+use millrace_engine::metadata::support::is_tiered;
+use millrace_engine::metadata::topics::DIRECTORY_UNASSIGNED;
+use millrace_engine::types::{NodeId, TimestampMs, TopicId};
+use millrace_tiering::checkpoint::format::SavedMetadata;
+
+use super::bucket::FoundTopic;
+use super::checkpoints::Latest;
+use super::report::Report;
+use super::{Restore, Result, refuse};
+use crate::directory::random_uuid;
+use crate::quorum_recovery::advance;
+
+const TIERING: &str = "remote.storage.enable";
+/// The replication factor of a topic that no checkpoint has.
+const REPLICAS_GUESSED: usize = 3;
+
+struct Builder {
+    image: ImageBuilder,
+    brokers: Vec<NodeId>,
+    /// The index of the broker that leads the next new assignment.
+    next_leader: usize,
+}
+
+pub(super) fn derive(
+    restore: &Restore<'_>,
+    saved: &SavedMetadata,
+    found: &BTreeMap<TopicId, FoundTopic>,
+    latest: &Latest,
+    report: &mut Report,
+) -> Result<MetadataImage> {
+    let old = saved.image()?;
+    if let Some(feature) = unsupported_features(&old).first() {
+        return refuse(format!(
+            "this release does not support {feature}: use that of the old cluster"
+        ));
+    }
+    let replicas = old.topics.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.replicas);
+    let old_brokers: BTreeSet<_> = replicas.copied().collect();
+    let brokers: BTreeSet<_> = match (&restore.options.brokers[..], restore.config.node_id) {
+        (chosen, own) if restore.is_single_node() && chosen.iter().all(|id| *id == own) => {
+            [own].into()
+        }
+        _ if restore.is_single_node() => {
+            return refuse("--brokers names other nodes, but this is a single node");
+        }
+        ([], _) if old_brokers.is_empty() => return refuse("name the brokers with --brokers"),
+        ([], _) => old_brokers.clone(),
+        (chosen, _) => chosen.iter().copied().collect(),
+    };
+    report.brokers = brokers.iter().copied().collect();
+    let image = ImageBuilder::new(&MetadataImage { cluster: Default::default(), ..(*old).clone() });
+    let mut new = Builder { image, brokers: report.brokers.clone(), next_leader: 0 };
+    for topic in old.topics.iter() {
+        for partition in &topic.partitions {
+            let mut replicas = partition.replicas.clone();
+            replicas.retain(|id| !partition.removing_replicas.contains(id));
+            if brokers != old_brokers {
+                replicas = new.assign(replicas.len());
+            }
+            new.set_partition(topic.id, partition.index, replicas, partition.leader_epoch)?;
+        }
+    }
+    let mut found: Vec<_> = found.iter().collect();
+    found.sort_by_cached_key(|(_, topic)| upload_times(topic).min());
+    for (id, topic) in found {
+        let is_new = !latest.older_topics.contains(id)
+            && upload_times(topic).all(|time| time >= saved.time_ms);
+        let warning = new.add_uploads(*id, topic, is_new, saved.time_ms)?;
+        report
+            .warnings
+            .extend(warning.map(|text| format!("topic {} with id {id} {text}", topic.name)));
+    }
+    if old.topics.by_name(SHARE_GROUP_STATE).is_some() {
+        report.warnings.push(
+            "share groups lose their progress, and begin at share.auto.offset.reset".to_owned(),
+        );
+    }
+    [TRANSACTION_STATE, SHARE_GROUP_STATE].iter().try_for_each(|name| new.remove(name))?;
+    let (catalog, id) = (remote_log_metadata(&restore.settings.metadata_topic), random_uuid());
+    new.create(&catalog.name, id)?;
+    new.grow(
+        id,
+        catalog.partitions,
+        catalog.replication_factor.try_into().unwrap_or(REPLICAS_GUESSED),
+    )?;
+    for (name, value) in &catalog.configs {
+        new.configure(&catalog.name, name, value.as_deref())?;
+    }
+    // The old cluster may have used leader epochs and producer ids that it has not saved.
+    Ok(advance(new.image.image(), 0)?)
+}
+
+/// Whether brokers write the records of a topic.
+pub(super) fn is_of_brokers(topic: &str) -> bool {
+    is_internal(topic) || topic == REMOTE_LOG_METADATA
+}
+
+fn upload_times(topic: &FoundTopic) -> impl Iterator<Item = TimestampMs> {
+    topic.partitions.values().flatten().map(|segment| segment.changed_ms)
+}
+
+impl Builder {
+    /// Makes the metadata agree with the segments of a topic. Returns what the operator should know about it.
+    fn add_uploads(
+        &mut self,
+        id: TopicId,
+        found: &FoundTopic,
+        is_new: bool,
+        saved_ms: TimestampMs,
+    ) -> io::Result<Option<&'static str>> {
+        let (image, name) = (self.image.image(), found.name.as_str());
+        let was_turned_on = upload_times(found).all(|time| time >= saved_ms);
+        let (warning, replicas) = match image
+            .topics
+            .by_id(id)
+            .map(|it| it.replication_factor().unsigned_abs().into())
+        {
+            Some(replicas) if is_tiered(&image.configs, name) => (None, replicas),
+            Some(replicas) if was_turned_on => (
+                Some(
+                    "became tiered after the last checkpoint, and gets unlimited retention: check its settings",
+                ),
+                replicas,
+            ),
+            None if is_new && !is_of_brokers(name) => {
+                self.create(name, id)?;
+                let text = "is newer than the last checkpoint, and gets unlimited retention: check its settings and its number of partitions";
+                (Some(text), REPLICAS_GUESSED)
+            }
+            _ => {
+                return Ok(Some(
+                    "was deleted or is no longer tiered: its objects stay in the bucket, unused",
+                ));
+            }
+        };
+        if warning.is_some() {
+            for (setting, value) in [
+                (TIERING, "true"),
+                ("cleanup.policy", "delete"),
+                ("retention.ms", "-1"),
+                ("retention.bytes", "-1"),
+            ] {
+                self.configure(name, setting, Some(value))?;
+            }
+        }
+        let count = found.partitions.keys().next_back().map_or(0, |last| last + 1);
+        let has_grown = self.grow(id, count, replicas)?;
+        Ok(
+            warning
+                .or(has_grown
+                    .then_some("got partitions after the last checkpoint: check their number")),
+        )
+    }
+
+    fn apply(&mut self, record: impl Into<MetadataRecord>) -> io::Result<()> {
+        self.image.apply(record.into()).map_err(io::Error::other)
+    }
+
+    fn remove(&mut self, name: &str) -> io::Result<()> {
+        let id = self.image.image().topics.id_of(name);
+        id.map_or(Ok(()), |topic_id| self.apply(record::RemoveTopic { topic_id }))
+    }
+
+    /// Replaces an older topic with that name.
+    fn create(&mut self, name: &str, topic_id: TopicId) -> io::Result<()> {
+        self.remove(name)?;
+        self.apply(record::Topic { name: name.into(), topic_id })
+    }
+
+    fn configure(&mut self, topic: &str, name: &str, value: Option<&str>) -> io::Result<()> {
+        let (resource_type, value) = (ResourceKind::TOPIC.0, value.map(Into::into));
+        self.apply(record::Config {
+            resource_type,
+            resource_name: topic.into(),
+            name: name.into(),
+            value,
+        })
+    }
+
+    /// Returns whether the topic had fewer partitions.
+    fn grow(&mut self, id: TopicId, partitions: i32, replicas: usize) -> io::Result<bool> {
+        let known = self.image.image().topics.by_id(id).map_or(0, |it| it.partitions.len() as i32);
+        for index in known..partitions {
+            let replicas = self.assign(replicas);
+            self.set_partition(id, index, replicas, 0)?;
+        }
+        Ok(known < partitions)
+    }
+
+    fn assign(&mut self, replicas: usize) -> Vec<NodeId> {
+        let (first, count) = (self.next_leader, self.brokers.len());
+        self.next_leader = (first + 1) % count;
+        self.brokers.iter().cycle().skip(first).take(replicas.clamp(1, count)).copied().collect()
+    }
+
+    /// To the controller, a new broker looks like one that has crashed. It elects such a broker only if that was the last leader.
+    fn set_partition(
+        &mut self,
+        topic_id: TopicId,
+        partition_id: i32,
+        replicas: Vec<NodeId>,
+        leader_epoch: i32,
+    ) -> io::Result<()> {
+        let isr: Vec<_> = replicas.iter().take(1).copied().collect();
+        let has_elr = self.image.image().features.has_eligible_leader_replicas();
+        self.apply(record::Partition {
+            topic_id,
+            partition_id,
+            directories: vec![DIRECTORY_UNASSIGNED; replicas.len()],
+            last_known_elr: has_elr.then(|| isr.clone()),
+            replicas,
+            isr,
+            leader_epoch,
+            partition_epoch: 0,
+            ..record::Partition::default()
+        })
+    }
+}

@@ -1,0 +1,199 @@
+//! Builds the directories of a new cluster from the bucket of a lost one.
+//!
+//! The first node takes the bucket over, makes a plan, and stores it there. Every node then writes its part of that plan, so all replicas
+//! are identical. Nothing that the old cluster wrote is changed until the new one runs.
+
+mod bucket;
+mod checkpoints;
+mod cut;
+mod directories;
+mod history;
+mod metadata;
+mod partition;
+mod plan;
+mod planner;
+pub mod report;
+mod rewrite;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::time::Duration;
+
+use millrace::config::BrokerConfig;
+use millrace_engine::types::{NodeId, TimestampMs, Uuid};
+use millrace_store::{Condition, StoreClient, StoreError, Version};
+use millrace_tiering::ownership::Owner;
+use millrace_tiering::settings::TieringSettings;
+
+use self::bucket::Bucket;
+use self::plan::Plan;
+use self::planner::Draft;
+use self::report::Report;
+use crate::backup::output::sleep;
+
+/// A cluster that has written a checkpoint within this many intervals counts as running.
+const SILENT_INTERVALS_MIN: i64 = 3;
+
+/// What the operator has chosen. Only the first node uses it.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// The brokers of the new cluster. Empty for those of the old one.
+    pub brokers: Vec<NodeId>,
+    /// Topics that do not hold the cut back, and so may lack parts of transactions.
+    pub partial_topics: Vec<String>,
+    /// Whether to continue despite [`Report::losses`].
+    pub accepts_loss: bool,
+    /// Whether to take the bucket from a cluster that seems to run.
+    pub takes_over: bool,
+    /// The current time.
+    pub now_ms: TimestampMs,
+}
+
+/// Why a restore has stopped.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The operator has to decide or correct something.
+    #[error("{0}")]
+    Refused(String),
+    /// A request to the store has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A file cannot be written.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+type Result<T> = std::result::Result<T, RestoreError>;
+
+fn refuse<T>(text: impl Into<String>) -> Result<T> {
+    Err(RestoreError::Refused(text.into()))
+}
+
+/// The restore of one node.
+pub struct Restore<'a> {
+    config: &'a BrokerConfig,
+    settings: TieringSettings,
+    bucket: Bucket,
+    options: Options,
+}
+
+impl<'a> Restore<'a> {
+    /// Prepares the client of the store.
+    pub fn new(config: &'a BrokerConfig, options: Options) -> Result<Self> {
+        let Some(tiering) = &config.tiering else {
+            return refuse(millrace::config::tiering::refusal(config).map_or_else(
+                || "the configuration has no bucket: set remote.log.storage.system.enable and rsm.config.*".to_owned(),
+                |problem| problem.to_string(),
+            ));
+        };
+        let bucket =
+            Bucket { store: StoreClient::start(&tiering.store)?, config: tiering.store.clone() };
+        Ok(Self { config, settings: tiering.settings, bucket, options })
+    }
+
+    /// Finds out what a restore would do, and changes nothing.
+    pub async fn examine(&self) -> Result<Report> {
+        Ok(Draft::new(self, &self.owner().await?.0).await?.report)
+    }
+
+    /// Writes the directories of this node for the cluster `id`. Returns `None` if it has them already.
+    pub async fn execute(&self, id: Uuid) -> Result<Option<Report>> {
+        let (id, node_id) = (&id.to_string(), self.config.node_id);
+        if directories::prepare(self.config, id)? {
+            return Ok(None);
+        }
+        let plan = self.bucket.plan(id).await?;
+        let ((owner, version), written) = (self.owner().await?, self.bucket.names(id).await?);
+        // A node may be late for its cluster, but it must not take one that has run back to its beginning.
+        let is_used = match &plan {
+            Some(plan) => {
+                owner.cluster_id != *id
+                    || written.iter().any(|it| [plan.founder, it.broker].contains(&node_id))
+            }
+            None => !written.is_empty(),
+        };
+        if is_used {
+            return refuse(format!(
+                "the cluster id {id} has been used: to replace a disk, start the node with an empty one; to restore all nodes, \
+                 take a new id from `storage random-uuid`"
+            ));
+        }
+        let plan = match plan {
+            Some(plan) => plan,
+            None => self.make_plan(owner, version, id).await?,
+        };
+        if self.is_single_node() && (plan.founder != node_id || plan.brokers != [node_id]) {
+            return refuse(format!(
+                "the restore {id} is for other nodes, but this is a single node: take a new id"
+            ));
+        }
+        directories::write(self.config, id, &plan)?;
+        Ok(Some(serde_json::from_slice(&plan.report).map_err(io::Error::other)?))
+    }
+
+    fn is_single_node(&self) -> bool {
+        self.config.cluster.is_none() && self.config.controller.is_none()
+    }
+
+    async fn owner(&self) -> Result<(Owner, Version)> {
+        let Bucket { store, config } = &self.bucket;
+        match Owner::read(store, &config.key_prefix).await? {
+            Some(owner) => Ok(owner),
+            None => refuse(format!(
+                "no cluster of millrace owns {}: check the bucket and rsm.config.key.prefix",
+                config.location()
+            )),
+        }
+    }
+
+    /// The cluster to restore: the owner, unless that is a restore which has ended before it had a plan.
+    async fn source<'o>(&self, owner: &'o Owner) -> Result<&'o str> {
+        let id = &owner.cluster_id;
+        let has_begun =
+            !self.bucket.names(id).await?.is_empty() || self.bucket.plan(id).await?.is_some();
+        Ok(owner.restored_from.as_deref().filter(|_| !has_begun).unwrap_or(id))
+    }
+
+    async fn make_plan(&self, mut owner: Owner, version: Version, id: &str) -> Result<Plan> {
+        if self.config.controller.is_none() && !self.is_single_node() {
+            return refuse("restore a controller first, with the same --cluster-id");
+        }
+        let Bucket { store, config } = &self.bucket;
+        if owner.cluster_id != id {
+            // A restore that cannot succeed leaves the bucket to its owner.
+            let Report { source_cluster_id: source, checkpoint_ms, .. } =
+                self.accepted_draft(&owner).await?.report;
+            let age_ms = self.options.now_ms.saturating_sub(checkpoint_ms);
+            let is_recent =
+                age_ms / SILENT_INTERVALS_MIN < self.settings.checkpoint_interval_ms.cast_signed();
+            if is_recent && source == owner.cluster_id && !self.options.takes_over {
+                return refuse(format!(
+                    "cluster {source} may still run, because its last checkpoint is {} s old: stop it and wait, or add --take-over",
+                    age_ms / 1000
+                ));
+            }
+            store.check().await?;
+            (owner.cluster_id, owner.restored_from) = (id.to_owned(), Some(source));
+            owner.write(store, &config.key_prefix, Condition::Matches(version)).await?;
+        }
+        sleep(Duration::from_millis(owner.lease_ms));
+        let plan = self.accepted_draft(&owner).await?.commit(self, id).await?;
+        match self.owner().await?.0.cluster_id {
+            other if other != id => {
+                refuse(format!("another restore has taken the bucket over, for cluster {other}"))
+            }
+            _ => Ok(plan),
+        }
+    }
+
+    async fn accepted_draft(&self, owner: &Owner) -> Result<Draft> {
+        let draft = Draft::new(self, owner).await?;
+        match draft.report.losses.first().filter(|_| !self.options.accepts_loss) {
+            Some(loss) => refuse(format!(
+                "{loss}: run without --execute to see all losses, and add --accept-loss to continue"
+            )),
+            None => Ok(draft),
+        }
+    }
+}

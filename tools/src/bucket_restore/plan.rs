@@ -1,0 +1,37 @@
+//! The object that a restore stores in the folder of the new cluster.
+
+use bytes::Bytes;
+use millrace_engine::message;
+use millrace_engine::types::{NodeId, TimestampMs, Uuid};
+use millrace_tiering::checkpoint::format::{SavedGroups, SavedLog, SavedMetadata};
+
+/// The broker in the manifests of segments that a restore has rewritten. They count only if a plan has them.
+pub(super) const REWRITER: NodeId = -1;
+
+message! {
+    /// The first state of the new cluster. It also serves as its first checkpoint.
+    pub struct Plan(0..=0, flexible 0..) {
+        /// The controller that gets the metadata.
+        founder: NodeId,
+        brokers: Vec<NodeId>,
+        cut_ms: TimestampMs,
+        metadata: SavedMetadata,
+        logs: Vec<PlannedLog>,
+        groups: Vec<SavedGroups>,
+        /// JSON.
+        report: Bytes,
+    }
+
+    /// The content of each replica of a partition.
+    pub struct PlannedLog {
+        /// The part in the bucket, with the first leader epoch of the new cluster.
+        remote: SavedLog,
+        is_tiered: bool,
+        /// The ids of its remote segments, sorted.
+        segments: Vec<Uuid>,
+        /// The producer snapshot at the end of the remote part.
+        producers: Bytes,
+        /// The local segment that follows.
+        batches: Bytes,
+    }
+}

@@ -1,0 +1,249 @@
+//! Decides on the content of the new cluster, and stores that as the plan.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use millrace_engine::group::record::{StoredOffset, offset_record};
+use millrace_engine::io::join_all::join_all;
+use millrace_engine::log::file_names::directory_name;
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
+use millrace_engine::metadata::support::is_tiered;
+use millrace_engine::partition::epochs::LeaderEpochs;
+use millrace_engine::record::builder::{BatchOptions, single_record};
+use millrace_engine::types::{TimestampMs, TopicPartition};
+use millrace_store::{Condition, ErrorKind, Store};
+use millrace_tiering::catalog::metadata_partition;
+use millrace_tiering::checkpoint::format::{self, SavedGroups, SavedLog, SavedMetadata};
+use millrace_tiering::ownership::Owner;
+
+use super::checkpoints::{Checkpoints, Groups, id_of};
+use super::cut::Cut;
+use super::partition::Partition;
+use super::plan::{Plan, PlannedLog};
+use super::report::Report;
+use super::{Restore, Result, metadata, refuse};
+use crate::markers::join_batches;
+
+const PARTITIONS_IN_FLIGHT: usize = 8;
+/// The operator has to accept a cut that is further behind the last checkpoint.
+const CUT_AGE_MS_MAX: i64 = 24 * 3_600_000;
+
+/// The keys and values for the partitions of an internal topic.
+type Records = BTreeMap<i32, Vec<(Option<Bytes>, Option<Bytes>)>>;
+
+/// A plan for which nothing has been written yet.
+pub(super) struct Draft {
+    pub report: Report,
+    image: MetadataImage,
+    partitions: Vec<Partition>,
+    groups: Vec<SavedGroups>,
+}
+
+impl Draft {
+    pub async fn new(restore: &Restore<'_>, owner: &Owner) -> Result<Self> {
+        let (bucket, source) = (&restore.bucket, restore.source(owner).await?);
+        let mut report = Report { source_cluster_id: source.to_owned(), ..Report::default() };
+        let checkpoints = Checkpoints::list(bucket, source).await?;
+        let saved = checkpoints.metadata(&mut report).await?;
+        let mut latest = checkpoints.latest(saved.time_ms, &mut report).await?;
+        let found = bucket.find_segments(&mut report).await?;
+        if checkpoints.plan.is_none() && owner.restored_from.is_some() && owner.cluster_id == source
+        {
+            let key = bucket.plan_key(source);
+            report.losses.push(format!(
+                "{key} is missing, so the segments that an earlier restore has rewritten are lost"
+            ));
+        }
+        let image = metadata::derive(restore, &saved, &found, &latest, &mut report)?;
+        let mut partitions = Vec::new();
+        for topic in image.topics.iter().filter(|it| !metadata::is_of_brokers(&it.name)) {
+            partitions.extend(topic.partitions.iter().map(|it| {
+                let saved =
+                    latest.logs.remove(&TopicPartition { topic_id: topic.id, partition: it.index });
+                Partition::new(topic, it, is_tiered(&image.configs, &topic.name), saved)
+            }));
+        }
+        let mut draft = Self { report, image, partitions, groups: Vec::new() };
+        let earlier = checkpoints.plan.iter().flat_map(|plan| &plan.logs);
+        let earlier: BTreeMap<_, _> = earlier.map(|log| (id_of(&log.remote), log)).collect();
+        draft
+            .for_each_tiered(async |it| {
+                let found = found
+                    .get(&it.id.topic_id)
+                    .and_then(|topic| topic.partitions.get(&it.id.partition));
+                it.choose_segments(
+                    bucket,
+                    found.map_or(&[], Vec::as_slice),
+                    earlier.get(&it.id).copied(),
+                )
+                .await
+            })
+            .await?;
+        let mut cut = draft.begin_cut(&restore.options.partial_topics)?;
+        checkpoints.for_each_round(|time_ms, round| cut.consider(time_ms, round)).await?;
+        let cut_ms = cut.time_ms.unwrap_or(-1);
+        draft.for_each_tiered(async |it| it.find_late_commits(bucket, cut_ms).await).await?;
+        draft.report.cut_ms = cut_ms;
+        draft.describe(&cut, &latest.groups);
+        draft.choose_offsets(&cut, latest.groups);
+        Ok(draft)
+    }
+
+    async fn for_each_tiered(
+        &mut self,
+        each: impl AsyncFn(&mut Partition) -> Result<()>,
+    ) -> Result<()> {
+        for some in self.partitions.chunks_mut(PARTITIONS_IN_FLIGHT) {
+            let results =
+                join_all(some.iter_mut().filter(|it| it.is_tiered).map(|it| each(it))).await;
+            results.into_iter().collect::<Result<()>>()?;
+        }
+        Ok(())
+    }
+
+    fn begin_cut(&self, partial: &[String]) -> Result<Cut> {
+        if let Some(name) = partial.iter().find(|name| self.image.topics.by_name(name).is_none()) {
+            return refuse(format!("--partial-transactions names the unknown topic {name}"));
+        }
+        let counts = |topic: &str| partial.iter().all(|name| name != topic);
+        let counted = self.partitions.iter().filter(|it| it.is_tiered && counts(&it.topic));
+        Ok(Cut {
+            unproved: counted.map(|it| (it.id, it.stable_end())).collect(),
+            offsets_topic: self
+                .image
+                .topics
+                .id_of(CONSUMER_OFFSETS)
+                .filter(|_| counts(CONSUMER_OFFSETS)),
+            ..Cut::default()
+        })
+    }
+
+    fn describe(&mut self, cut: &Cut, groups: &Groups) {
+        let report = &mut self.report;
+        self.partitions.iter().for_each(|partition| partition.describe(report));
+        report.warnings.dedup();
+        let name = |id: TopicPartition| {
+            Some(directory_name(&self.image.topics.by_id(id.topic_id)?.name, id.partition))
+        };
+        report.cut_limited_by = cut.limited_by.and_then(name);
+        let has_effect = report.partitions.iter().any(|it| it.aborted_transactions > 0)
+            || groups.values().flatten().any(|it| it.is_transactional);
+        if has_effect && report.checkpoint_ms.saturating_sub(report.cut_ms) > CUT_AGE_MS_MAX {
+            let cause = report.cut_limited_by.as_deref().unwrap_or("missing checkpoints");
+            report.losses.push(format!("the transactions of more than a day are aborted because of {cause} (see --partial-transactions)"));
+        }
+    }
+
+    /// An offset beyond the end of its partition would skip the records that are written next.
+    fn choose_offsets(&mut self, cut: &Cut, latest: Groups) {
+        let partitions: BTreeMap<_, _> = self.partitions.iter().map(|it| (it.id, it)).collect();
+        for (partition, offsets) in latest {
+            let mut offsets = cut.roll_back(partition, offsets);
+            offsets.retain_mut(|it| {
+                let topic = self
+                    .image
+                    .topics
+                    .id_of(&it.topic)
+                    .filter(|id| it.topic_id.is_zero() || *id == it.topic_id);
+                let id = topic.map(|topic_id| TopicPartition { topic_id, partition: it.partition });
+                let Some(log) = id.and_then(|id| partitions.get(&id)) else { return false };
+                let end = log.chain.offsets.end;
+                self.report.lowered_offsets += usize::from(it.offset > end);
+                (it.offset, it.is_transactional) = (it.offset.min(end), false);
+                true
+            });
+            self.report.group_offsets += offsets.len();
+            self.groups.push(SavedGroups { partition, is_exact: true, offsets });
+        }
+    }
+
+    /// Rewrites segments, and stores the plan. Returns that of another node if it was faster.
+    pub async fn commit(mut self, restore: &Restore<'_>, cluster_id: &str) -> Result<Plan> {
+        let (bucket, now_ms) = (&restore.bucket, restore.options.now_ms);
+        self.for_each_tiered(async |it| it.rewrite(bucket).await).await?;
+        let (mut logs, mut catalog) = (Vec::new(), Records::new());
+        let count = restore.settings.metadata_topic.partitions.unsigned_abs() as usize;
+        for partition in &self.partitions {
+            logs.push(partition.plan(now_ms)?);
+            let records =
+                partition.catalog_values(now_ms).into_iter().map(|value| (None, Some(value)));
+            catalog.entry(metadata_partition(partition.id, count)).or_default().extend(records);
+        }
+        logs.extend(self.internal_logs(REMOTE_LOG_METADATA, &catalog, now_ms)?);
+        logs.extend(self.internal_logs(CONSUMER_OFFSETS, &self.offset_records(now_ms)?, now_ms)?);
+        let plan = Plan {
+            founder: restore.config.node_id,
+            brokers: self.report.brokers.clone(),
+            cut_ms: self.report.cut_ms,
+            metadata: SavedMetadata::new(&self.image, now_ms)?,
+            logs,
+            groups: self.groups,
+            report: serde_json::to_vec(&self.report).map_err(io::Error::other)?.into(),
+        };
+        let key = bucket.plan_key(cluster_id);
+        match bucket.store.put_if(&key, format::encode(&plan)?, Condition::Absent).await {
+            Ok(_) => Ok(plan),
+            Err(error) if error.kind == ErrorKind::Conflict => {
+                Ok(bucket.read(&key).await?.ok_or(error)?)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The groups have no members, so their offsets would expire at once with their old times.
+    fn offset_records(&self, now_ms: TimestampMs) -> io::Result<Records> {
+        let mut records = Records::new();
+        for groups in &self.groups {
+            for it in &groups.offsets {
+                let value = StoredOffset {
+                    offset: it.offset,
+                    leader_epoch: -1,
+                    metadata: it.metadata.to_string(),
+                    committed_ms: now_ms,
+                    expires_ms: None,
+                    topic_id: it.topic_id,
+                };
+                let record =
+                    offset_record(now_ms, (&it.group, &it.topic, it.partition), Some(&value))
+                        .map_err(io::Error::other)?;
+                records.entry(groups.partition).or_default().push((record.key, record.value));
+            }
+        }
+        Ok(records)
+    }
+
+    fn internal_logs(
+        &self,
+        topic: &str,
+        records: &Records,
+        now_ms: TimestampMs,
+    ) -> io::Result<Vec<PlannedLog>> {
+        let mut logs = Vec::new();
+        let Some(topic) = self.image.topics.by_name(topic) else { return Ok(logs) };
+        for partition in &topic.partitions {
+            let Some(records) = records.get(&partition.index).filter(|it| !it.is_empty()) else {
+                continue;
+            };
+            let batches = records.iter().map(|(key, value)| {
+                single_record(BatchOptions::default(), now_ms, key.as_deref(), value.as_deref())
+            });
+            let (leader_epoch, mut epochs) = (partition.leader_epoch, LeaderEpochs::default());
+            epochs.assign(leader_epoch, 0);
+            let epochs = epochs.to_text().into();
+            logs.push(PlannedLog {
+                remote: SavedLog {
+                    topic_id: topic.id,
+                    partition: partition.index,
+                    leader_epoch,
+                    epochs,
+                    ..SavedLog::default()
+                },
+                batches: join_batches(batches, 0, leader_epoch)?.into(),
+                ..PlannedLog::default()
+            });
+        }
+        Ok(logs)
+    }
+}

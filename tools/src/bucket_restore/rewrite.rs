@@ -1,0 +1,172 @@
+//! Turns the commit markers after the cut into abort markers, in copies of their segments. No record moves.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use millrace_engine::limits::BATCH_BYTES_MAX;
+use millrace_engine::log::scan::{ScanRules, ScannedBatch, SegmentScanner};
+use millrace_engine::log::transaction_index::{AbortedTransaction, sort_by_marker};
+use millrace_engine::partition::producer_snapshot;
+use millrace_engine::partition::producers::{EndedTransaction, ProducerStates};
+use millrace_engine::record::control::EndTransactionMarker;
+use millrace_engine::types::{Offset, TimestampMs};
+use millrace_store::format::{ChunkIndex, Manifest, SegmentName, SegmentSummary, compress_chunk};
+use millrace_store::{ObjectWriter, Store};
+use millrace_tiering::catalog::RemoteSegment;
+
+use super::Result;
+use super::bucket::{Bucket, OpenSegment};
+use super::history::Chain;
+use super::plan::REWRITER;
+use crate::markers::abort_instead;
+
+/// The new markers of a segment, by their position.
+type Patches = BTreeMap<u64, (Vec<u8>, AbortedTransaction)>;
+
+/// The commits of a partition that come after the cut.
+#[derive(Default)]
+pub(super) struct LateCommits {
+    /// By the offset of the marker.
+    pub transactions: BTreeMap<Offset, AbortedTransaction>,
+    /// By the index in the chain. Segments overlap, so a marker may be in several.
+    pub segments: BTreeMap<usize, Patches>,
+    producers: ProducerStates,
+    next_offset: Offset,
+}
+
+/// The producers at the end of a segment.
+pub(super) async fn read_producers(bucket: &Bucket, name: &SegmentName) -> Result<ProducerStates> {
+    let segment = bucket.open(name).await?;
+    let entries = producer_snapshot::decode(&segment.indexes().await?.producer_snapshot);
+    let mut producers = ProducerStates::default();
+    producers.load(&entries.map_err(|error| segment.corrupt(error))?);
+    Ok(producers)
+}
+
+impl LateCommits {
+    /// Reads the chain from its first segment with a timestamp after the cut.
+    pub async fn find(
+        bucket: &Bucket,
+        chain: &Chain,
+        name: impl Fn(&RemoteSegment) -> SegmentName,
+        cut_ms: TimestampMs,
+    ) -> Result<Self> {
+        let mut late = Self::default();
+        let Some(first) = chain.segments.iter().position(|(it, _)| it.max_timestamp > cut_ms)
+        else {
+            return Ok(late);
+        };
+        let before = chain.segments[..first].iter().rposition(|(it, end)| it.end == *end);
+        if let Some((segment, end)) = before.map(|index| &chain.segments[index]) {
+            (late.producers, late.next_offset) =
+                (read_producers(bucket, &name(segment)).await?, *end);
+        }
+        for (index, (segment, end)) in
+            chain.segments.iter().enumerate().skip(before.map_or(0, |it| it + 1))
+        {
+            let opened = bucket.open(&name(segment)).await?;
+            let rules = ScanRules {
+                first_offset: segment.start,
+                position: 0,
+                batch_bytes_max: BATCH_BYTES_MAX,
+                has_offset_gaps: true,
+            };
+            let (mut scanner, mut result) = (SegmentScanner::new(rules), Ok(()));
+            for position in opened.pieces() {
+                let is_intact = scanner.feed(&opened.piece(position).await?, |batch| {
+                    if result.is_ok() && batch.header.base_offset < *end {
+                        result = late.replay(index, &batch, cut_ms);
+                    }
+                });
+                if !is_intact {
+                    break;
+                }
+            }
+            result.map_err(|error| opened.corrupt(error))?;
+            let scanned = scanner.finish();
+            if scanned.position != u64::from(segment.bytes) || scanned.next_offset > segment.end {
+                return Err(opened
+                    .corrupt(format!("it is unreadable at position {}", scanned.position))
+                    .into());
+            }
+        }
+        Ok(late)
+    }
+
+    fn replay(
+        &mut self,
+        index: usize,
+        batch: &ScannedBatch<'_>,
+        cut_ms: TimestampMs,
+    ) -> io::Result<()> {
+        let header = batch.header;
+        if header.base_offset >= self.next_offset {
+            self.next_offset = header.next_offset();
+            let ended = self
+                .producers
+                .replay(header, EndTransactionMarker::from_batch(header, batch.bytes));
+            let late = ended.filter(|it| !it.aborted && header.max_timestamp > cut_ms);
+            let entry = late.and_then(|it| EndedTransaction { aborted: true, ..it }.index_entry());
+            self.transactions.extend(entry.map(|it| (it.last_offset, it)));
+        }
+        if let Some(entry) = self.transactions.get(&header.base_offset) {
+            let marker = abort_instead(header, batch.bytes)?;
+            self.segments.entry(index).or_default().insert(batch.position, (marker, *entry));
+        }
+        Ok(())
+    }
+}
+
+/// Uploads a changed copy of a segment under a new name.
+pub(super) async fn copy(
+    bucket: &Bucket,
+    from: &SegmentName,
+    to: SegmentName,
+    patches: &Patches,
+) -> Result<()> {
+    let (old, keys) = (bucket.open(from).await?, bucket.keys(&to)?);
+    let mut indexes = old.indexes().await?;
+    let aborted = AbortedTransaction::parse_index(&indexes.transaction.unwrap_or_default());
+    let mut aborted = aborted.ok_or_else(|| old.corrupt("its transaction index is malformed"))?;
+    aborted.extend(patches.values().map(|(_, entry)| *entry));
+    sort_by_marker(&mut aborted);
+    indexes.transaction = Some(AbortedTransaction::encode_index(&aborted).into());
+    let writer = ObjectWriter::new(&bucket.store, keys.log, bucket.config.part_bytes);
+    let chunks = copy_batches(&old, patches, writer).await?;
+    bucket.store.put(&keys.checksums, vec![indexes.checksums().encode()]).await?;
+    let (pieces, indexes) = indexes.join();
+    bucket.store.put(&keys.indexes, pieces).await?;
+    let segment =
+        old.manifest.segment.map(|it| SegmentSummary { name: to, broker: REWRITER, ..it });
+    Ok(bucket
+        .store
+        .put(&keys.manifest, vec![Manifest { chunks, indexes, segment }.encode()?])
+        .await?)
+}
+
+async fn copy_batches(
+    old: &OpenSegment<'_>,
+    patches: &Patches,
+    mut writer: ObjectWriter<'_>,
+) -> Result<ChunkIndex> {
+    let (chunks, mut sizes) = (&old.manifest.chunks, Vec::new());
+    let is_compressed = chunks.compressed_chunk_bytes().is_some();
+    let mut changes =
+        patches.iter().flat_map(|(position, (marker, _))| (*position..).zip(marker)).peekable();
+    for start in old.pieces() {
+        let mut piece = Vec::from(old.piece(start).await?);
+        while let Some((position, byte)) =
+            changes.next_if(|(position, _)| *position < start + old.piece_bytes())
+        {
+            piece[(position - start) as usize] = *byte;
+        }
+        let stored = if is_compressed { compress_chunk(&piece)? } else { piece.into() };
+        sizes.push(stored.len() as u32);
+        writer.write(stored).await?;
+    }
+    writer.finish().await?;
+    Ok(match is_compressed {
+        true => ChunkIndex::compressed(old.piece_bytes() as u32, chunks.segment_bytes(), &sizes),
+        false => chunks.clone(),
+    })
+}

@@ -20,6 +20,7 @@ pub const BROKER: &[&str] = &[
     "server/protocol/src/",
     "server/security/src/",
     "server/src/",
+    "server/tiering/src/",
 ];
 const IO: (&str, &str) = ("engine/src/io/", "the abstraction of the operating system");
 const STOP: (&str, &str) =

@@ -124,7 +124,7 @@ pub const ENGINE: &[Layer] = &[
         ],
         &[],
     ),
-    layer("wakers", &["io"], &[]),
+    layer("wakers", &["io", "types"], &[]),
     layer("disk_health", &["shard", "wakers"], &[]),
     layer("quota_usage", &["types"], &[]),
     layer("signals", &["disk_health", "io", "quota_usage", "types", "wakers"], &[]),
@@ -241,10 +241,31 @@ pub const SERVER: &[Layer] = &[
             "types",
         ],
     ),
+    layer(
+        "fanout",
+        &["error_mapping", "protocol"],
+        &["rpc", "group", "io", "metadata", "shard", "share", "transaction", "typed_call", "types"],
+    ),
+    layer("tiering_calls", &[], &["io", "rpc", "shard", "types"]),
+    layer(
+        "remote_reads",
+        &["fanout", "limits", "tiering_calls"],
+        &["io", "metadata", "rpc", "shard", "types"],
+    ),
     // Speaks Kafka's protocol to other nodes.
     layer(
         "cluster",
-        &["config", "event", "limits", "protocol", "repeated_warnings", "sasl", "tls_stream"],
+        &[
+            "config",
+            "event",
+            "limits",
+            "protocol",
+            "repeated_warnings",
+            "sasl",
+            "tls_stream",
+            "remote_reads",
+            "tiering_calls",
+        ],
         // `boot` for the hook that lets the broker join the cluster.
         // `record` and `topic_config` only for tests, which start a follower.
         &["boot", "codec", "io", "metadata", "record", "rpc", "shard", "topic_config", "types"],
@@ -258,18 +279,13 @@ pub const SERVER: &[Layer] = &[
     layer("fetch_sessions", &["limits", "protocol"], &["codec", "types"]),
     layer(
         "fetch_reader",
-        &["limits", "memory_budget", "stages"],
+        &["limits", "memory_budget", "stages", "event", "remote_reads"],
         &["io", "record", "rpc", "shard", "types"],
     ),
     layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
     layer("stages", &["limits"], &["codec", "shard", "types"]),
     // `config` only for tests.
     layer("pacer", &["config"], &["io", "types"]),
-    layer(
-        "fanout",
-        &["error_mapping", "protocol"],
-        &["rpc", "group", "io", "metadata", "shard", "share", "transaction", "typed_call", "types"],
-    ),
     layer(
         "api",
         &[
@@ -289,6 +305,8 @@ pub const SERVER: &[Layer] = &[
             "protocol",
             "sasl",
             "stages",
+            "remote_reads",
+            "tiering_calls",
         ],
         &[
             // Only for tests, which start a simulated broker.
@@ -350,6 +368,11 @@ pub const SERVER: &[Layer] = &[
         &["admin", "api", "cluster", "config", "event", "metrics", "protocol", "sasl", "stages"],
         &["boot", "codec", "group", "io", "metadata", "shard", "types"],
     ),
+    layer(
+        "tiering",
+        &["api", "cluster", "protocol", "tiering_calls"],
+        &["io", "metadata", "shard", "typed_call", "types"],
+    ),
     // Generates documents from tables in the code.
     layer(
         "document",
@@ -380,6 +403,7 @@ pub const SERVER: &[Layer] = &[
             "supervisor",
             "tls",
             "tls_stream",
+            "tiering",
         ],
         &[
             "boot",
@@ -416,6 +440,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
     DependentCrate {
         crate_dir: "tools",
         engine: &[
+            "message",
             "boot",
             "rpc",
             "codec",

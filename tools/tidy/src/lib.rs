@@ -40,10 +40,22 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     ("server/security", "millrace_security", &[FORMATS, PROTOCOL]),
     ("server/version", "millrace_version", &[]),
     ("server/controller", "millrace_controller", &[FORMATS, PROTOCOL, "millrace-engine"]),
+    ("server/store", "millrace_store", &[FORMATS]),
+    ("server/tiering", "millrace_tiering", &[FORMATS, STORE, "millrace-client", "millrace-engine"]),
     (
         "server",
         "millrace",
-        &[FORMATS, PROTOCOL, SECURITY, VERSION, CONTROLLER, "millrace-console", "millrace-engine"],
+        &[
+            FORMATS,
+            PROTOCOL,
+            SECURITY,
+            VERSION,
+            CONTROLLER,
+            STORE,
+            TIERING,
+            "millrace-console",
+            "millrace-engine",
+        ],
     ),
     (
         "server/console",
@@ -57,9 +69,18 @@ const CRATES: &[(&str, &str, &[&str])] = &[
     (
         "tools",
         "millrace_tools",
-        &[VERSION, CONTROLLER, "millrace-engine", "millrace", "millrace-admin", "millrace-client"],
+        &[
+            VERSION,
+            CONTROLLER,
+            STORE,
+            TIERING,
+            "millrace-engine",
+            "millrace",
+            "millrace-admin",
+            "millrace-client",
+        ],
     ),
-    ("tools/fuzz", "millrace_fuzz", &["millrace-engine", "millrace"]),
+    ("tools/fuzz", "millrace_fuzz", &[STORE, TIERING, "millrace-engine", "millrace"]),
     ("tools/tidy", "millrace_tidy", &[]),
     (
         "tools/releases/api",
@@ -71,6 +92,8 @@ const CONTROLLER: &str = "millrace-controller";
 const FORMATS: &str = "millrace-formats";
 const PROTOCOL: &str = "millrace-protocol";
 const SECURITY: &str = "millrace-security";
+const STORE: &str = "millrace-store";
+const TIERING: &str = "millrace-tiering";
 const VERSION: &str = "millrace-version";
 
 static TREE: LazyLock<SourceTree> = LazyLock::new(SourceTree::read);

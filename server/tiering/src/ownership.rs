@@ -1,0 +1,150 @@
+//! The object that names the only cluster that may write below `key.prefix`.
+//!
+//! A broker that has read its own cluster id there may write for the duration of a lease. A restore replaces the object, and then
+//! waits for that long.
+
+use std::cell::{Cell, RefCell};
+
+use bytes::Bytes;
+use millrace_engine::types::Nanos;
+use millrace_store::{Condition, ErrorKind, Store, StoreError, Version};
+use serde::{Deserialize, Serialize};
+
+use crate::slots::Slots;
+use crate::{Tiering, TieringError};
+
+const LEASE_MS_MIN: u64 = 3_000;
+const LEASE_MS_MAX: u64 = 30_000;
+/// For this long after a failed renewal, callers get its error without another request.
+const RETRY_MS: u64 = 1_000;
+const OBJECT_BYTES_MAX: u64 = 4_096;
+
+/// The content of the object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Owner {
+    /// The cluster that may write.
+    pub cluster_id: String,
+    /// The cluster from which a restore has taken the prefix.
+    pub restored_from: Option<String>,
+    /// A broker starts no write later than this after it began to read the object.
+    pub lease_ms: u64,
+}
+
+impl Owner {
+    /// Reads the owner of `prefix`, if it has one.
+    ///
+    /// # Errors
+    /// The store has failed, or the object is malformed.
+    pub async fn read(
+        store: &dyn Store,
+        prefix: &str,
+    ) -> Result<Option<(Self, Version)>, StoreError> {
+        let key = key(prefix);
+        let object = match store.get(&key, OBJECT_BYTES_MAX).await {
+            Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
+            other => other?,
+        };
+        let mut owner: Self = serde_json::from_slice(&object.bytes).map_err(|error| {
+            StoreError::corrupt(format!(
+                "{key} is malformed: {error} (delete it if no other cluster uses this prefix)"
+            ))
+        })?;
+        owner.lease_ms = owner.lease_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX);
+        Ok(Some((owner, object.version)))
+    }
+
+    /// Makes this the owner of `prefix`. The previous owner may write until its lease has passed.
+    ///
+    /// # Errors
+    /// The store has failed, or `condition` does not hold.
+    pub async fn write(
+        &self,
+        store: &dyn Store,
+        prefix: &str,
+        condition: Condition,
+    ) -> Result<(), StoreError> {
+        let json = serde_json::to_vec(self).expect("strings and numbers are valid JSON");
+        store.put_if(&key(prefix), Bytes::from(json), condition).await.map(drop)
+    }
+}
+
+/// The lease of this broker.
+#[derive(Default)]
+pub(crate) struct Ownership {
+    /// Why the last renewal has failed.
+    problem: RefCell<Option<TieringError>>,
+    /// Until then, the result of the last renewal holds.
+    valid_until: Cell<Nanos>,
+    renewals: Slots,
+}
+
+/// Checks that this broker may write to the store now, and claims a prefix that has no owner.
+///
+/// # Errors
+/// The owner cannot be read, or is another cluster. The latter lasts until the broker restarts.
+pub(crate) async fn ensure(tiering: &Tiering) -> Result<(), TieringError> {
+    let (host, lease) = (&tiering.host, &tiering.ownership);
+    let _slot = lease.renewals.take_one_of(1).await;
+    if host.now() >= lease.valid_until.get() {
+        let renewed = renew(tiering).await;
+        lease.valid_until.set(match &renewed {
+            Ok(end) => *end,
+            Err(TieringError::NotOwner(reason)) => {
+                tracing::error!("this broker uploads and deletes no remote segments: {reason}");
+                Nanos::NEVER
+            }
+            Err(_) => host.now().plus_ms(RETRY_MS),
+        });
+        let problem = renewed.err();
+        tiering.stats.borrow_mut().store_problem = problem.as_ref().map(ToString::to_string);
+        lease.problem.replace(problem);
+    }
+    lease.problem.borrow().clone().map_or(Ok(()), Err)
+}
+
+/// Returns the end of a new lease.
+async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
+    let (host, store, prefix) = (&tiering.host, &*tiering.store, &tiering.config.key_prefix);
+    let mut began = host.now();
+    let mut found = Owner::read(store, prefix).await?;
+    if found.is_none() {
+        let lease_ms = host.settings().task_interval_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX);
+        let claim =
+            Owner { cluster_id: host.cluster_id().to_owned(), restored_from: None, lease_ms };
+        if let Err(error) = claim.write(store, prefix, Condition::Absent).await
+            && error.kind != ErrorKind::Conflict
+        {
+            return Err(error.into());
+        }
+        began = host.now();
+        found = Owner::read(store, prefix).await?;
+    }
+    match found.map(|(owner, _)| owner) {
+        Some(owner) if owner.cluster_id != host.cluster_id() => {
+            Err(refusal(&owner, host.cluster_id(), &tiering.config.location()))
+        }
+        Some(owner) if host.now() < began.plus_ms(owner.lease_ms) => {
+            Ok(began.plus_ms(owner.lease_ms))
+        }
+        _ => {
+            let message = format!("the store did not return {} in time", key(prefix));
+            Err(StoreError::new(ErrorKind::Unavailable, message).into())
+        }
+    }
+}
+
+fn refusal(owner: &Owner, own_id: &str, location: &str) -> TieringError {
+    let remedy = if owner.restored_from.as_deref() == Some(own_id) {
+        "it was restored from this one, so move the clients there"
+    } else {
+        "use another bucket or rsm.config.key.prefix"
+    };
+    TieringError::NotOwner(format!(
+        "{location} belongs to another cluster, {}, and not to {own_id} ({remedy})",
+        owner.cluster_id.escape_debug()
+    ))
+}
+
+fn key(prefix: &str) -> String {
+    format!("{prefix}millrace/owner.json")
+}

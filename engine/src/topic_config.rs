@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+mod tiering;
 pub mod value;
 
 use crate::record::batch::TimestampType;
@@ -82,7 +83,7 @@ pub enum TopicConfigError {
         /// The maximum lag in milliseconds.
         max_ms: i64,
     },
-    /// Tiered storage is not supported.
+    /// The broker has no store for tiered storage.
     #[error(
         "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage."
     )]
@@ -195,7 +196,12 @@ macro_rules! topic_settings {
         pub struct TopicConfig {$(
             #[doc = concat!("`", $name, "`: ", $doc)]
             pub $field: $type,
-        )+}
+        )+
+            /// Whether the broker has a store for tiered storage.
+            pub has_store: bool,
+            /// `millrace.tiering.roll.ms` of the broker; negative for no limit.
+            pub tiering_roll_ms: i64,
+        }
 
         /// All topic settings in alphabetical order.
         pub const DEFINITIONS: &[TopicConfigDef] = &[$(TopicConfigDef {
@@ -211,7 +217,7 @@ macro_rules! topic_settings {
 
         impl Default for TopicConfig {
             fn default() -> Self {
-                Self {$($field: default_of($name),)+}
+                Self {$($field: default_of($name),)+ has_store: false, tiering_roll_ms: -1}
             }
         }
 
@@ -244,7 +250,6 @@ macro_rules! topic_settings {
     (@why ($why:expr)) => { Some($why) };
 }
 
-const NO_TIERED_STORAGE: &str = "tiered storage is not supported";
 const CONTROLLERS: &str = "only the controllers of a cluster use it";
 const ALLOCATED_IN_STEPS: &str = "segment files are always allocated in large steps";
 const FLUSHED_BEFORE_ACK: &str =
@@ -297,10 +302,10 @@ topic_settings! {
         [Validator::ThrottledReplicas] []
         "The replicas with throttled replication on the leader side, as `partition:broker` pairs or `*`.";
     local_retention_bytes: i64 = "local.retention.bytes" Long "-2"
-        [Validator::AtLeast(-2)] ["log.local.retention.bytes" Same] (NO_TIERED_STORAGE)
+        [Validator::AtLeast(-2)] ["log.local.retention.bytes" Same]
         "The local size limit of a partition with tiered storage; -2 means `retention.bytes`.";
     local_retention_ms: i64 = "local.retention.ms" Long "-2"
-        [Validator::AtLeast(-2)] ["log.local.retention.ms" Same] (NO_TIERED_STORAGE)
+        [Validator::AtLeast(-2)] ["log.local.retention.ms" Same]
         "The local retention time with tiered storage; -2 means `retention.ms`.";
     max_compaction_lag_ms: i64 = "max.compaction.lag.ms" Long "9223372036854775807"
         [Validator::AtLeast(1)] ["log.cleaner.max.compaction.lag.ms" Same]
@@ -339,14 +344,14 @@ topic_settings! {
         [Validator::AtLeast(-1)] ["log.remote.copy.lag.ms" Same] internal
         "With tiered storage, the age at which a segment is copied.";
     remote_log_copy_disable: bool = "remote.log.copy.disable" Boolean "false"
-        [Validator::Any] [] (NO_TIERED_STORAGE)
+        [Validator::Any] []
         "Whether tiered storage stops copying segments to the remote tier.";
     remote_log_delete_on_disable: bool = "remote.log.delete.on.disable" Boolean "false"
-        [Validator::Any] [] (NO_TIERED_STORAGE)
-        "Whether disabling tiered storage for the topic deletes its remote data.";
+        [Validator::Any] []
+        "Allows setting `remote.storage.enable` back to `false`, which deletes the remote records.";
     remote_storage_enable: bool = "remote.storage.enable" Boolean "false"
-        [Validator::Any] [] (NO_TIERED_STORAGE)
-        "Whether the topic uses tiered storage. `true` is rejected.";
+        [Validator::Any] []
+        "Whether the topic uses tiered storage. The brokers need a store, and the topic must not be compacted.";
     retention_bytes: i64 = "retention.bytes" Long "-1"
         [Validator::Any] ["log.retention.bytes" Same]
         "The size at which the oldest segments of a partition are deleted; -1 is no limit.";
@@ -433,7 +438,7 @@ impl TopicConfig {
             // Of the two, this one keeps more records.
             config.max_compaction_lag_ms = min_ms;
         }
-        if config.remote_storage_enable {
+        if config.remote_storage_enable && !config.has_store {
             errors.push(TopicConfigError::TieredStorage);
         }
         (config, errors)

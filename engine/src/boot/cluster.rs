@@ -257,8 +257,8 @@ impl ClusterMetadata {
         });
         let dynamic =
             settings.broker_config.settings(&BrokerOverrides::of(&image.configs, node_id));
-        let (log_dirs, cordoned) = (log_dirs.clone(), &dynamic.cordoned_log_dirs);
-        self.assignments = Some(DirAssignments::new(node_id, log_dirs, image, moved, cordoned));
+        self.assignments =
+            Some(DirAssignments::new(node_id, log_dirs.clone(), image, moved, &dynamic));
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use super::{BootError, EngineSettings};
 use crate::io::Env;
 use crate::log::file_names::directory_name;
 use crate::metadata::MetadataImage;
+use crate::metadata::broker_config::BrokerOverrides;
 use crate::metadata::delta::MetadataUpdate;
 use crate::metadata::support::{self, Refusal};
 use crate::metadata::topics::DIRECTORY_LOST;
@@ -28,8 +29,8 @@ fn access_refusal(settings: &EngineSettings, image: &MetadataImage) -> Option<Re
     support::access_refusal(image).filter(|_| !settings.broker_config.has_authorizer())
 }
 
-/// Refuses a replica whose first records may be in the remote tier only. Opening it would advance its log start offset, and Kafka
-/// deletes the remote segments before that offset.
+/// Without a store, refuses a replica whose first records may be in the remote tier only. Opening it would advance its log start offset,
+/// and a later leader deletes the remote segments before that offset.
 ///
 /// A replica that is recorded as lost was refused while millrace ran, and has all of its records. Kafka would have reported its directory.
 async fn check_tiered_replicas<E: Env>(
@@ -37,8 +38,10 @@ async fn check_tiered_replicas<E: Env>(
     settings: &EngineSettings,
     image: &MetadataImage,
 ) -> Result<(), BootError> {
-    for topic in image.topics.iter() {
-        let Some(refusal) = support::tiering_refusal(&image.configs, &topic.name) else { continue };
+    if settings.broker_config.settings(&BrokerOverrides::default()).topic_defaults.has_store {
+        return Ok(());
+    }
+    for topic in image.topics.iter().filter(|it| support::is_tiered(&image.configs, &it.name)) {
         let replicas = topic.partitions.iter().filter(|partition| {
             partition.directory_on(settings.node_id).is_some_and(|dir| dir != DIRECTORY_LOST)
         });
@@ -49,7 +52,7 @@ async fn check_tiered_replicas<E: Env>(
                     .await
                     .is_ok_and(|id| id == Some(topic.id))
                 {
-                    return Err(refusal.into());
+                    return Err(Refusal::TieredStorage { topic: topic.name.to_string() }.into());
                 }
             }
         }

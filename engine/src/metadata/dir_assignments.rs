@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::broker_config::DynamicSettings;
 use super::configs::ResourceKind;
 use super::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic, TopicChange};
 use super::image::MetadataImage;
@@ -23,6 +24,7 @@ use crate::types::{NodeId, TopicPartition, Uuid};
 pub struct DirAssignments {
     node_id: NodeId,
     log_dirs: LogDirs,
+    has_store: bool,
     unrecorded: BTreeMap<TopicPartition, Assignment>,
     /// Directories that were chosen for replicas which this broker does not have yet.
     preferred: BTreeMap<TopicPartition, Uuid>,
@@ -48,7 +50,7 @@ struct Assignment {
 
 impl DirAssignments {
     /// Assigns the replicas in the first metadata after a start. `moved` are those that were found in another directory than recorded, or
-    /// in [`DIRECTORY_LOST`] if their records are known to be missing. `cordoned` are the indexes of directories that get no new replicas.
+    /// in [`DIRECTORY_LOST`] if their records are known to be missing.
     ///
     /// A replica that was found nowhere gets a directory now only if it was never created. If any directory is unavailable, the replica
     /// might be there, so it stays offline.
@@ -58,15 +60,17 @@ impl DirAssignments {
         log_dirs: LogDirs,
         image: &MetadataImage,
         moved: &BTreeMap<TopicPartition, Uuid>,
-        cordoned: &[usize],
+        settings: &DynamicSettings,
     ) -> Self {
-        let online = log_dirs.uncordoned(log_dirs.available().collect(), cordoned);
+        let online =
+            log_dirs.uncordoned(log_dirs.available().collect(), &settings.cordoned_log_dirs);
         let mut loads = LogDirLoads::new(&image.topics);
         moved.values().for_each(|dir| loads.add(*dir));
         let needs_choice = Self::needs_choice(&log_dirs, image);
         let lost = moved.iter().filter(|(_, dir)| **dir == DIRECTORY_LOST);
         let lost = lost.map(|(at, _)| *at).collect();
-        let mut assignments = Self { node_id, log_dirs, lost, ..Self::default() };
+        let has_store = settings.topic_defaults.has_store;
+        let mut assignments = Self { node_id, log_dirs, has_store, lost, ..Self::default() };
         for of in image.topics.iter_by_id().flat_map(partitions_of) {
             let Some(recorded) = of.partition.directory_on(node_id) else { continue };
             let log_dirs = &assignments.log_dirs;
@@ -232,7 +236,8 @@ impl DirAssignments {
     /// Notes that a replica is in the directory `actual`, and what the controllers have to learn.
     fn assign(&mut self, image: &MetadataImage, of: PartitionOfTopic<'_>, actual: Uuid) {
         let recorded = of.partition.directory_on(self.node_id);
-        let is_refused = support::topic_refusal(&image.configs, &of.topic.name).is_some();
+        let is_refused =
+            support::topic_refusal(&image.configs, &of.topic.name, self.has_store).is_some();
         let wanted = if is_refused { DIRECTORY_LOST } else { actual };
         // The report that brings a replica back elects no leader, because the controllers still judge by the earlier directory. The next does.
         let broker = image.cluster.broker(self.node_id);

@@ -1,11 +1,13 @@
 //! Where replicas are placed, and what the broker reports to the controllers.
 
 use super::*;
+use crate::metadata::broker_config::FixedBrokerConfig;
 use crate::metadata::features::METADATA_VERSION;
 use crate::metadata::image::Provenance;
 use crate::metadata::image_builder::ImageBuilder;
 use crate::metadata::record::{self, MetadataRecord};
 use crate::metadata::topics::DIRECTORY_UNASSIGNED;
+use crate::topic_config::TopicConfig;
 
 const TOPIC: Uuid = Uuid(700);
 /// The log directories of broker 1.
@@ -14,6 +16,11 @@ const ELSEWHERE: Uuid = Uuid(900);
 
 /// The broker epoch of the running process.
 const NEW_EPOCH: i64 = 20;
+
+fn cordoned(dirs: &[usize]) -> DynamicSettings {
+    let defaults = FixedBrokerConfig::new(TopicConfig::default()).0;
+    DynamicSettings { cordoned_log_dirs: dirs.to_vec(), ..defaults }
+}
 
 fn at(partition: i32) -> TopicPartition {
     TopicPartition { topic_id: TOPIC, partition }
@@ -57,8 +64,13 @@ fn dirs_of(image: &MetadataImage) -> Vec<Uuid> {
 
 #[test]
 fn new_replicas_are_spread_until_the_metadata_name_their_directories() {
-    let mut assignments =
-        DirAssignments::new(1, log_dirs(), &MetadataImage::default(), &BTreeMap::new(), &[]);
+    let mut assignments = DirAssignments::new(
+        1,
+        log_dirs(),
+        &MetadataImage::default(),
+        &BTreeMap::new(),
+        &cordoned(&[]),
+    );
     let mut records = topic();
     records.extend((0..4).map(|index| created(index, DIRECTORY_UNASSIGNED, &[1, 2])));
     let first = fold(&MetadataImage::default(), records);
@@ -107,7 +119,8 @@ fn a_directory_can_be_chosen_before_there_is_a_replica() {
     };
     let first =
         fold(&MetadataImage::default(), topic().into_iter().chain((0..3).map(elsewhere)).collect());
-    let mut assignments = DirAssignments::new(1, log_dirs(), &first.image, &BTreeMap::new(), &[]);
+    let mut assignments =
+        DirAssignments::new(1, log_dirs(), &first.image, &BTreeMap::new(), &cordoned(&[]));
     (0..3).for_each(|index| assignments.prefer(at(index), DIRS[1]));
     assignments.prefer(at(9), DIRS[1]);
     assert_eq!(assignments.preferred.len(), 3, "there is no partition 9");
@@ -132,7 +145,7 @@ fn cordoned_directories_get_replicas_only_if_there_are_no_others() {
     let records =
         topic().into_iter().chain((0..3).map(|index| created(index, DIRECTORY_UNASSIGNED, &[1])));
     let image = fold(&MetadataImage::default(), records.collect()).image;
-    let assignments = DirAssignments::new(1, dirs, &image, &BTreeMap::new(), &[0]);
+    let assignments = DirAssignments::new(1, dirs, &image, &BTreeMap::new(), &cordoned(&[0]));
     assert_eq!(dirs_of(assignments.published()), [DIRS[1]; 3]);
 }
 
@@ -155,7 +168,8 @@ fn replicas_are_found_again_after_a_start() {
         ([Some(DIRS[0]), None], [DIRS[1], DIRS[1], DIRECTORY_UNASSIGNED, lost, lost]),
     ] {
         let log_dirs = LogDirs::new(1, ids.to_vec());
-        let mut assignments = DirAssignments::new(1, log_dirs, &first.image, &moved, &[]);
+        let mut assignments =
+            DirAssignments::new(1, log_dirs, &first.image, &moved, &cordoned(&[]));
         assert_eq!(dirs_of(assignments.published()), expected);
         let published = assignments.apply(first.clone(), &DIRS);
         assert_eq!(dirs_of(&published.image), expected, "the first update changes nothing");
@@ -181,7 +195,8 @@ fn a_replica_on_a_lost_disk_begins_again_when_another_broker_has_the_records() {
     };
     for (ids, expected) in [(DIRS.map(Some), DIRS[0]), ([Some(DIRS[0]), None], lost)] {
         let log_dirs = LogDirs::new(1, ids.to_vec());
-        let mut assignments = DirAssignments::new(1, log_dirs, &first.image, &BTreeMap::new(), &[]);
+        let mut assignments =
+            DirAssignments::new(1, log_dirs, &first.image, &BTreeMap::new(), &cordoned(&[]));
         assert_eq!(dirs_of(assignments.published()), [lost]);
         assignments.set_broker_epoch(NEW_EPOCH);
         let next = fold(&first.image, vec![registered(NEW_EPOCH), elected.clone().into()]);
@@ -219,7 +234,8 @@ impl Started {
     fn new(records: Vec<MetadataRecord>, moved: &[(TopicPartition, Uuid)]) -> Self {
         let first = fold(&MetadataImage::default(), topic().into_iter().chain(records).collect());
         let moved = moved.iter().copied().collect();
-        let mut assignments = DirAssignments::new(1, log_dirs(), &first.image, &moved, &[]);
+        let mut assignments =
+            DirAssignments::new(1, log_dirs(), &first.image, &moved, &cordoned(&[]));
         drop(assignments.apply(first.clone(), &DIRS));
         Self { assignments, image: first.image }
     }
@@ -300,4 +316,6 @@ fn a_replica_of_a_refused_topic_is_reported_as_lost_until_it_is_accepted_again()
     assert_eq!(broker.apply(tiered("false")), (DIRS[1], Some(DIRS[1])));
     assert_eq!(broker.apply(vec![report(DIRS[1])]), (DIRS[1], Some(DIRS[1])), "until it leads");
     assert_eq!(broker.apply(vec![elected(1, &[1])]), (DIRS[1], None));
+    broker.assignments.has_store = true;
+    assert_eq!(broker.apply(tiered("true")), (DIRS[1], None));
 }

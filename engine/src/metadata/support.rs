@@ -6,13 +6,14 @@
 //! |---|---|---|
 //! | [`broker_refusal`] | it does not start | it stops |
 //! | [`access_refusal`] | it does not start | it serves no client and is fenced, until the cause is gone |
-//! | [`topic_refusal`] | it does not start on a replica that Kafka may have tiered | the replicas neither lead nor follow, until the cause is gone |
+//! | [`topic_refusal`] | without a store, it does not start on a replica that may be tiered | the replicas neither lead nor follow, until the cause is gone |
 //! | [`assignor_refusal`] | it starts | the heartbeats of that group fail, until the cause is gone |
 
 pub mod table;
 
 use super::broker_config::{BrokerOverrides, DynamicBrokerConfig};
 use super::configs::Configs;
+use super::controller::topic_name;
 use super::group_config::STICKY;
 use super::{MetadataImage, bootstrap};
 use crate::topic_config::value::{ConfigValue, ConfigValueError};
@@ -34,10 +35,10 @@ pub enum Refusal {
         /// The number of entries.
         count: usize,
     },
-    /// A topic has `remote.storage.enable=true`.
+    /// A topic has `remote.storage.enable=true`, and the broker has no store.
     #[error(
-        "topic {topic} uses tiered storage, which millrace does not support: keep its replicas on brokers of Apache Kafka \
-         (kafka-reassign-partitions), or have Kafka set remote.storage.enable=false, which deletes the remote records"
+        "topic {topic} uses tiered storage, but this broker has no store that it can use: configure the bucket with rsm.config.* \
+         and correct the warnings about these settings (docs/operate/tiered-storage.md), or keep its replicas on other brokers"
     )]
     TieredStorage {
         /// The topic.
@@ -100,22 +101,24 @@ pub fn access_refusal(image: &MetadataImage) -> Option<Refusal> {
 
 /// Why the replicas of a topic must neither lead nor follow, nor delete records.
 #[must_use]
-pub fn topic_refusal(configs: &Configs, topic: &str) -> Option<Refusal> {
+pub fn topic_refusal(configs: &Configs, topic: &str, has_store: bool) -> Option<Refusal> {
+    if !has_store && is_tiered(configs, topic) {
+        return Some(Refusal::TieredStorage { topic: topic.to_owned() });
+    }
     let invalid = |(name, text): (&String, &String)| {
         let definition = topic_config::definition(name)?;
         let error = definition.parse(text).err().filter(|_| needs_valid_value(definition))?;
         Some(Refusal::TopicSetting { topic: topic.to_owned(), error })
     };
-    tiering_refusal(configs, topic).or_else(|| configs.get_topic(topic)?.iter().find_map(invalid))
+    configs.get_topic(topic)?.iter().find_map(invalid)
 }
 
-/// The refusal of a topic if it uses tiered storage.
+/// Whether the settings of a topic ask for tiered storage.
 #[must_use]
-pub fn tiering_refusal(configs: &Configs, topic: &str) -> Option<Refusal> {
-    let text = configs.get_topic(topic)?.get(REMOTE_STORAGE_ENABLE)?;
-    let value = topic_config::definition(REMOTE_STORAGE_ENABLE)?.parse(text);
-    (value == Ok(ConfigValue::Boolean(true)))
-        .then(|| Refusal::TieredStorage { topic: topic.to_owned() })
+pub fn is_tiered(configs: &Configs, topic: &str) -> bool {
+    let text = configs.get_topic(topic).and_then(|values| values.get(REMOTE_STORAGE_ENABLE));
+    let value = text.and_then(|it| topic_config::definition(REMOTE_STORAGE_ENABLE)?.parse(it).ok());
+    value == Some(ConfigValue::Boolean(true)) && topic_name::can_tier(topic)
 }
 
 /// Why a streams group with this `streams.assignor.name` must not be served.

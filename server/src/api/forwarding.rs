@@ -15,9 +15,7 @@ use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::call::{
     AlterConfigResult, AlterConfigs, ConfigOp, IncrementalAlterConfigs,
 };
-use millrace_engine::metadata::controller::topic_name::{
-    CONSUMER_OFFSETS, SHARE_GROUP_STATE, SHARE_GROUP_STATE_IS_FIXED,
-};
+use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, OF_FIXED_SIZE};
 use millrace_engine::metadata::controller::{
     Controller, ControllerCall, ControllerReply, ControllerSettings,
 };
@@ -323,9 +321,7 @@ impl Forwarded for CreatePartitionsRequest {
         let of_offsets = "Partitions cannot be added to __consumer_offsets in a cluster: groups would lose their \
             offsets when a Kafka broker restarts. Reassign its partitions to spread the load.";
         let mut results = Vec::new();
-        for (name, reason) in
-            [(CONSUMER_OFFSETS, of_offsets), (SHARE_GROUP_STATE, SHARE_GROUP_STATE_IS_FIXED)]
-        {
+        for (name, reason) in [(CONSUMER_OFFSETS, of_offsets)].into_iter().chain(OF_FIXED_SIZE) {
             if self.topics.extract_if(.., |topic| topic.name == name).count() > 0 {
                 let error = ApiError::with_message(ErrorCode::InvalidPartitions, reason);
                 results.push(create_partitions::response(name, error));

@@ -14,7 +14,7 @@ use super::{Controller, STRING_BYTES_MAX};
 use crate::metadata::broker_config::{BrokerOverrides, ConfigUpdates, ResourceConfigError};
 use crate::metadata::configs::{ConfigMap, ConfigResource, ResourceKind};
 use crate::metadata::group_config::DEAD_LETTER_TOPIC;
-use crate::metadata::record;
+use crate::metadata::{record, support};
 use crate::topic_config::value::ConfigType;
 use crate::topic_config::{self, TopicConfig, TopicConfigError};
 use crate::types::NodeId;
@@ -221,8 +221,10 @@ impl Controller {
         errors.retain(|error| !may_tier || *error != TopicConfigError::TieredStorage);
         let result = match errors.first() {
             Some(error) => Err(error.to_string()),
-            None if may_tier => configs::check_tiering(batch.image(), topic, &config),
-            None => Ok(()),
+            None if config.remote_storage_enable && !topic_name::can_tier(topic) => {
+                Err("An internal topic cannot use remote storage.".to_owned())
+            }
+            None => config.check_tiering(support::is_tiered(&batch.image().configs, topic)),
         };
         result.map_err(ControllerError::InvalidConfig)
     }

@@ -7,7 +7,7 @@ use super::call::NewPartitions;
 use super::create_topics::no_leader_error;
 use super::error::ControllerError;
 use super::offsets_topic::OffsetsTopic;
-use super::topic_name::{SHARE_GROUP_STATE, SHARE_GROUP_STATE_IS_FIXED};
+use super::topic_name::OF_FIXED_SIZE;
 use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment};
 use crate::metadata::placement::LogDirLoads;
@@ -62,8 +62,8 @@ impl Controller {
                 requested.name, requested.count
             )));
         }
-        if requested.name == SHARE_GROUP_STATE {
-            return Err(ControllerError::InvalidPartitions(SHARE_GROUP_STATE_IS_FIXED.to_owned()));
+        if let Some(&(_, why)) = OF_FIXED_SIZE.iter().find(|(name, _)| requested.name == *name) {
+            return Err(ControllerError::InvalidPartitions(why.to_owned()));
         }
         let additional = requested.count - count;
         if i64::from(additional) > CALL_PARTITIONS_MAX {

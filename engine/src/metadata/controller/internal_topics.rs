@@ -1,7 +1,9 @@
 //! The internal topics, which the broker creates when they are first needed.
 
 use super::call::NewTopic;
-use super::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use super::topic_name::{
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 
 /// The configuration of an internal topic, from settings such as `offsets.topic.num.partitions`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,4 +66,20 @@ pub fn share_group_state(topic: &InternalTopicConfig) -> NewTopic {
         ("segment.bytes", topic.segment_bytes.to_string()),
     ];
     new_topic(SHARE_GROUP_STATE, topic, &configs)
+}
+
+/// `__remote_log_metadata`, the topic that lists the segments in tiered storage. No default of the brokers may remove its records.
+#[must_use]
+pub fn remote_log_metadata(topic: &InternalTopicConfig) -> NewTopic {
+    let configs = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("compression.type", "producer".to_owned()),
+        ("min.insync.replicas", topic.min_insync_replicas.to_string()),
+        ("remote.storage.enable", "false".to_owned()),
+        ("retention.bytes", "-1".to_owned()),
+        ("retention.ms", "-1".to_owned()),
+        ("segment.bytes", topic.segment_bytes.to_string()),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ];
+    new_topic(REMOTE_LOG_METADATA, topic, &configs)
 }

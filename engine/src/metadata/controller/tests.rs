@@ -6,6 +6,7 @@ mod configs;
 mod features;
 mod long_names;
 mod model;
+mod tiering;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -9,9 +9,20 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic of the progress of share groups (KIP-932).
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
-/// Why that topic keeps its size: the number of partitions determines where a state is stored.
-pub const SHARE_GROUP_STATE_IS_FIXED: &str = "Partitions cannot be added to __share_group_state: share groups would lose \
-    their progress. Reassign its partitions to spread the load.";
+/// The topic that lists the segments in tiered storage (KIP-405).
+pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
+/// Topics whose number of partitions determines where a record is stored, with the message for a client that adds some.
+pub const OF_FIXED_SIZE: [(&str, &str); 2] = [
+    (
+        SHARE_GROUP_STATE,
+        "Partitions cannot be added to __share_group_state: share groups would lose their progress. Reassign its \
+         partitions to spread the load.",
+    ),
+    (
+        REMOTE_LOG_METADATA,
+        "Partitions cannot be added to __remote_log_metadata: brokers would no longer find the remote segments.",
+    ),
+];
 /// The name of the metadata log, which no topic can have.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
@@ -19,6 +30,12 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
+}
+
+/// Whether `remote.storage.enable` applies to the topic. As in Kafka, the broker's own topics stay local.
+#[must_use]
+pub fn can_tier(name: &str) -> bool {
+    !is_internal(name) && name != REMOTE_LOG_METADATA
 }
 
 /// Validates the name of a topic, which becomes part of file names and metric names.

@@ -105,7 +105,7 @@ const FILES: &[Row] = &[
     (&["bootstrap.checkpoint"],
         Honoured("It only seeds an empty metadata log. A single node begins one with the features and the SCRAM users of \
                   `kafka-storage format`.")),
-    (&["remote-log-index-cache"], NoEffect("It caches indexes of tiered topics, which are refused.")),
+    (&["remote-log-index-cache"], NoEffect("The broker caches the indexes of remote segments in memory.")),
     (&[ANY_OTHER], NoEffect("It is left as it is.")),
 ];
 
@@ -115,7 +115,7 @@ const TOPIC_SETTINGS: &[Row] = &[
        "message.timestamp.type", "min.insync.replicas"],
         HonouredOrRefused("With a value that is invalid in Kafka 4.3, the topic is refused.")),
     (&["remote.storage.enable"],
-        Refused("With `true`, the topic is refused. The broker does not start on a replica that Kafka may have tiered.")),
+        HonouredOrRefused("A broker without a store refuses a tiered topic, and does not start on one of its replicas.")),
     (&["compression.type", "compression.gzip.level", "compression.lz4.level", "compression.zstd.level", "file.delete.delay.ms",
        "index.interval.bytes", "max.message.bytes", "message.timestamp.after.max.ms", "message.timestamp.before.max.ms",
        "min.cleanable.dirty.ratio", "segment.bytes", "internal.segment.bytes", "segment.index.bytes", "segment.jitter.ms", "segment.ms",
@@ -129,7 +129,7 @@ const TOPIC_SETTINGS: &[Row] = &[
     (&["unclean.leader.election.enable"], NoEffect("Only controllers use it.")),
     (&["local.retention.bytes", "local.retention.ms", "remote.log.copy.disable", "remote.log.delete.on.disable",
        "remote.copy.lag.bytes", "remote.copy.lag.ms"],
-        NoEffect("They apply only to tiered topics, which are refused.")),
+        Honoured("They apply only to tiered topics.")),
     (&[ANY_OTHER], NoEffect("It is logged. Kafka 4.4 ignores it too.")),
 ];
 
@@ -160,8 +160,9 @@ const BROKER_SETTINGS: &[Row] = &[
     (&["ssl.*"],
         HonouredOrRefused("Where TLS is used, the broker does not start with a store that is not PEM, \
                            PKCS12 or JKS, or without a version and a cipher suite that it has. The same holds for dynamic values.")),
-    (&["remote.*", "log.local.retention.*", "log.remote.*", "follower.fetch.last.tiered.offset.enable"],
-        NoEffect("They apply only to tiered topics, which are refused.")),
+    (&["remote.log.*.manager.class.name", "rsm.config.*", "rlmm.config.*"],
+        HonouredOrRefused("With another plugin than Aiven's and Kafka's topic for the metadata, or with a value that it cannot honour, \
+                           the broker has no store, and so refuses tiered topics.")),
     (&["group.*.assignors"], HonouredOrRefused("The broker does not start with an assignor that is not Kafka's.")),
     (&["group.share.persister.class.name", "group.share.dlq.manager.class.name"],
         Refused("The broker does not start with another class than Kafka's default.")),

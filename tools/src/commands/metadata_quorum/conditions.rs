@@ -10,8 +10,8 @@ use millrace_client::blocking_client::BlockingClient;
 use millrace_client::cluster::Cluster;
 use millrace_client::request_error::{RequestError, check_error_code};
 use millrace_engine::log::file_names::METADATA_TOPIC;
+use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::features::KRAFT_VERSION;
-use millrace_engine::metadata::{MetadataImage, support};
 use millrace_engine::record::control::{Voter, VoterEndpoint, VoterKey};
 use millrace_engine::types::NodeId;
 use millrace_tools::hand_over::Product;
@@ -290,8 +290,5 @@ impl Conditions<'_> {
                 image.access.tokens.len()
             ));
         }
-        let mut topics = image.topics.iter();
-        let tiered = topics.find_map(|topic| support::tiering_refusal(&image.configs, &topic.name));
-        problems.extend(tiered.map(|refusal| refusal.to_string()));
     }
 }

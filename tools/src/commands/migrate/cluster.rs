@@ -40,6 +40,8 @@ pub(super) struct Facts {
     pub acl_count: usize,
     /// Whether the brokers may be older than Kafka 4.0.
     pub predates_kafka_4: bool,
+    /// Any topic that uses tiered storage.
+    pub tiered_topic: Option<String>,
 }
 
 pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
@@ -72,7 +74,7 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Facts {
     check_clients(survey, report);
     let message = "there is no JMX, records are flushed before they are acknowledged, and some details differ";
     report.add(Severity::Differs, CLUSTER, message).remedy("read docs/concepts/differences.md");
-    Facts { nodes, acl_count: count_acls(survey, report), predates_kafka_4 }
+    Facts { nodes, acl_count: count_acls(survey, report), predates_kafka_4, tiered_topic: None }
 }
 
 /// Returns metadata with these features, unless the cluster uses ZooKeeper.

@@ -74,8 +74,8 @@ impl MigrateArgs {
 }
 
 fn check(survey: &mut Survey<'_>, mut nodes: Vec<NodeSettings>, report: &mut Report) {
-    let facts = cluster::check(survey, report);
-    topics::check(survey, report);
+    let mut facts = cluster::check(survey, report);
+    facts.tiered_topic = topics::check(survey, report);
     let mut described = Vec::new();
     for (id, entries) in survey.broker_configs() {
         described.extend(report.or_fail(SETTINGS, entries).map(|it| Described::new(id, &it)));

@@ -185,6 +185,7 @@ impl NodeSettings {
             return;
         };
         self.check_stores(&config, report);
+        self.check_tiering(&config, facts, report);
         self.check_layout(&config, facts, report);
         if let Some(described) = described {
             dynamic::check(config, described, report);
@@ -238,7 +239,9 @@ impl NodeSettings {
             let severity = if is_guess { Severity::CheckFailed } else { Severity::Refused };
             report.add(severity, SETTINGS, problem).item(&self.label);
         }
-        for notice in notices.iter().filter(|it| {
+        let of_store = config.as_ref().and_then(config::tiering::refusal);
+        let guess = of_store.filter(|it| self.is_unknown(&it.key)).map(|it| it.key);
+        for notice in notices.iter().filter(|it| guess.as_ref() != Some(&it.key)).filter(|it| {
             self.values.contains_key(&it.key) || !self.placeholders.contains_key(&it.key)
         }) {
             let severity =
@@ -296,6 +299,28 @@ impl NodeSettings {
         }
     }
 
+    /// Whether the node may have a value of this setting that is not known here.
+    fn is_unknown(&self, key: &str) -> bool {
+        self.placeholders.contains_key(key)
+            || (self.text.is_none() && definitions::find(key).is_none())
+    }
+
+    fn check_tiering(&self, config: &BrokerConfig, facts: &Facts, report: &mut Report) {
+        let lacks_store = config.has_broker() && config.tiering.is_none();
+        let Some(topic) = facts.tiered_topic.clone().filter(|_| lacks_store) else { return };
+        let (severity, message) = match config::tiering::refusal(config) {
+            Some(problem) if self.is_unknown(&problem.key) => (
+                Severity::CheckFailed,
+                format!(
+                    "topic {topic} is tiered, and the settings of the store are hidden: run this command on the node, with --config"
+                ),
+            ),
+            Some(problem) => (Severity::Refused, format!("topic {topic} is tiered, but {problem}")),
+            None => (Severity::Refused, Refusal::TieredStorage { topic }.to_string()),
+        };
+        report.add(severity, SETTINGS, message).item(&self.label);
+    }
+
     /// The broker decides these from its directories, which a running Kafka node has as its settings say.
     fn check_layout(&self, config: &BrokerConfig, facts: &Facts, report: &mut Report) {
         let mut add = |severity, message: String| {
@@ -345,6 +370,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn tiered_topics_need_a_store_that_millrace_can_use() {
+        let enabled = ("remote.log.storage.system.enable", Some("true"));
+        let plugin = ("remote.log.storage.manager.class.name", Some("example.Other"));
+        let root = "rsm.config.storage.root";
+        for (settings, expected) in [
+            (vec![], [true, false]),
+            (vec![enabled, plugin, (root, None)], [true, false]),
+            (vec![enabled, (root, None)], [false, true]),
+            (vec![enabled, (root, Some("/store"))], [false, false]),
+        ] {
+            let all = settings.iter().copied().chain([("log.dirs", Some("/data"))]);
+            let of_file =
+                all.map(|(key, value)| (key.to_owned(), value.map(str::to_owned))).collect();
+            let described =
+                Described { id: 1, of_file, own: Values::new(), default: Values::new() };
+            let tiered_topic = Some("orders".to_owned());
+            let facts =
+                Facts { nodes: [1].into(), acl_count: 0, predates_kafka_4: false, tiered_topic };
+            let mut report = Report::default();
+            NodeSettings::of_broker(&described).check(None, &facts, &mut report);
+            let found = [Severity::Refused, Severity::CheckFailed].map(|it| report.has(it));
+            assert_eq!(found, expected, "{settings:?}");
+        }
+    }
+
+    #[test]
     fn scram_on_kafka_3_has_a_warning_about_old_clients() {
         for (mechanism, predates_kafka_4, warns) in
             [("SCRAM-SHA-512", true, true), ("SCRAM-SHA-512", false, false), ("PLAIN", true, false)]
@@ -352,7 +403,8 @@ mod tests {
             let of_file = [("sasl.enabled.mechanisms".into(), Some(mechanism.into()))].into();
             let described =
                 Described { id: 1, of_file, own: Values::new(), default: Values::new() };
-            let facts = Facts { nodes: [1].into(), acl_count: 0, predates_kafka_4 };
+            let facts =
+                Facts { nodes: [1].into(), acl_count: 0, predates_kafka_4, tiered_topic: None };
             let mut report = Report::default();
             NodeSettings::of_broker(&described).check(None, &facts, &mut report);
             assert_eq!(report.has(Severity::Warning), warns, "{mechanism} {predates_kafka_4}");

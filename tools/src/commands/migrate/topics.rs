@@ -10,18 +10,23 @@ use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::{Config, MetadataRecord};
 use millrace_engine::metadata::support::table::{self, Handling, Kind};
-use millrace_engine::metadata::support::topic_refusal;
+use millrace_engine::metadata::support::{is_tiered, topic_refusal};
 
 const TOPICS: &str = "topics";
 /// It has no effect on a broker, but controllers of both products honour it.
 const OF_CONTROLLERS: &str = "unclean.leader.election.enable";
 
-pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) {
+/// Returns a topic that uses tiered storage, if there is one.
+pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) -> Option<String> {
     let dirs = survey.log_dirs();
     survey.check_hidden_topics(&dirs, TOPICS, report);
     let names: Vec<_> = survey.metadata.topics.keys().cloned().collect();
-    let read = survey
-        .topic_configs(&names, None, &mut |topic, entries| check_topic(&topic, &entries, report));
+    let mut tiered = None;
+    let read = survey.topic_configs(&names, None, &mut |topic, entries| {
+        if check_topic(&topic, &entries, report) {
+            tiered = Some(topic);
+        }
+    });
     report.or_fail(TOPICS, read);
     for (name, topic) in survey.metadata.topics.iter().filter(|_| survey.brokers.len() > 1) {
         if topic.partitions.iter().any(|it| it.replica_nodes.len() == 1) {
@@ -35,9 +40,11 @@ pub(super) fn check(survey: &mut Survey<'_>, report: &mut Report) {
                 .remedy("raise their replication factor with `millrace-tools rebalance`");
         }
     }
+    tiered
 }
 
-fn check_topic(topic: &str, entries: &ConfigEntries, report: &mut Report) {
+/// Returns whether the topic is tiered. The settings of each broker decide whether it has a store.
+fn check_topic(topic: &str, entries: &ConfigEntries, report: &mut Report) -> bool {
     let mut builder = ImageBuilder::new(&MetadataImage::default());
     for entry in entries.iter().filter(|it| it.config_source == ConfigSource::Topic as i8) {
         let applied = builder.apply(MetadataRecord::Config(Config {
@@ -54,7 +61,7 @@ fn check_topic(topic: &str, entries: &ConfigEntries, report: &mut Report) {
         };
         report.add(Severity::NoEffect, TOPICS, format!("{}: {reason}", entry.name)).item(topic);
     }
-    if let Some(refusal) = topic_refusal(&builder.image().configs, topic) {
+    if let Some(refusal) = topic_refusal(&builder.image().configs, topic, true) {
         report.add(Severity::Refused, TOPICS, refusal).item(topic);
     }
     let batch_bytes = config_value(entries, "max.message.bytes").and_then(|it| it.parse().ok());
@@ -64,6 +71,7 @@ fn check_topic(topic: &str, entries: &ConfigEntries, report: &mut Report) {
         let remedy = "keep partitions with a larger one on Kafka (docs/concepts/differences.md#records-and-topics)";
         report.add(Severity::Differs, TOPICS, message).item(topic).remedy(remedy);
     }
+    is_tiered(&builder.image().configs, topic)
 }
 
 #[cfg(test)]
@@ -75,7 +83,7 @@ mod tests {
     #[test]
     fn settings_of_a_topic_get_the_verdict_of_the_broker() {
         for (name, value, expected) in [
-            ("remote.storage.enable", "true", Some(Severity::Refused)),
+            ("remote.storage.enable", "true", None),
             ("remote.storage.enable", "false", None),
             ("cleanup.policy", "archive", Some(Severity::Refused)),
             ("max.message.bytes", "200000000", Some(Severity::Differs)),
@@ -89,7 +97,8 @@ mod tests {
                 ..Default::default()
             };
             let mut report = Report::default();
-            check_topic("orders", &vec![entry], &mut report);
+            let is_tiered = check_topic("orders", &vec![entry], &mut report);
+            assert_eq!(is_tiered, (name, value) == ("remote.storage.enable", "true"));
             assert!(expected.map_or(report.headline().is_none(), |it| report.has(it)), "{name}");
         }
     }

@@ -1,0 +1,67 @@
+//! The rules for tiered topics.
+
+use super::*;
+use crate::metadata::configs::ResourceKind;
+use crate::metadata::controller::call::{AlterConfigs, ResourceValues};
+
+const ENABLED: (&str, Option<&str>) = ("remote.storage.enable", Some("true"));
+
+fn with_store(is_embedded: bool) -> Harness {
+    let mut host = Harness::new();
+    Arc::make_mut(&mut host.controller.topic_defaults).has_store = true;
+    host.create(with_configs(topic("a", 1, 1), &[ENABLED])).unwrap();
+    host.controller.is_embedded = is_embedded;
+    host
+}
+
+#[test]
+fn single_node_without_a_store_refuses_tiered_topics() {
+    let mut host = Harness::new();
+    host.create(topic("__remote_log_metadata", 1, 1)).unwrap();
+    let error = host.create(with_configs(topic("a", 1, 1), &[ENABLED])).unwrap_err();
+    assert!(
+        error.starts_with("InvalidConfig: Tiered Storage functionality is disabled"),
+        "{error}"
+    );
+}
+
+#[test]
+fn internal_topics_stay_local() {
+    for name in ["__remote_log_metadata", "__share_group_state"] {
+        let result = with_store(true).create(with_configs(topic(name, 1, 1), &[ENABLED]));
+        assert_eq!(
+            result.unwrap_err(),
+            "InvalidConfig: An internal topic cannot use remote storage."
+        );
+    }
+}
+
+#[test]
+fn both_kinds_of_controller_apply_the_rules_of_kafka() {
+    for (is_enabled, settings, is_valid) in [
+        (true, "retention.ms=-1 local.retention.ms=1", true),
+        (true, "retention.ms=5 local.retention.ms=5 remote.copy.lag.ms=5", true),
+        (true, "retention.ms=5 local.retention.ms=6", false),
+        (true, "retention.bytes=5 local.retention.bytes=-1", false),
+        (true, "retention.bytes=5 remote.copy.lag.bytes=6", false),
+        (true, "local.retention.ms=5 remote.copy.lag.ms=6", false),
+        (true, "cleanup.policy=", true),
+        (true, "cleanup.policy=compact,delete", false),
+        (true, "remote.log.copy.disable=true", true),
+        (true, "remote.log.copy.disable=true local.retention.bytes=5", false),
+        (false, "", false),
+        (false, "remote.storage.enable=false", false),
+        (false, "remote.log.delete.on.disable=true retention.ms=5 local.retention.ms=6", true),
+    ] {
+        for is_embedded in [true, false] {
+            let values = settings.split(' ').filter_map(|pair| pair.split_once('='));
+            let values = values.map(|(name, value)| (name, Some(value)));
+            let values: Vec<_> = values.chain(is_enabled.then_some(ENABLED)).collect();
+            let NewTopic { name, configs: values, .. } = with_configs(topic("a", 1, 1), &values);
+            let resources = vec![ResourceValues { kind: ResourceKind::TOPIC.0, name, values }];
+            let results =
+                with_store(is_embedded).call(AlterConfigs { resources, validate_only: false });
+            assert_eq!(results[0].result.is_ok(), is_valid, "{settings}: {results:?}");
+        }
+    }
+}

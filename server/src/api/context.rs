@@ -40,6 +40,7 @@ use crate::metrics::{Counters, Metrics};
 use crate::pacer::Pacer;
 use crate::protocol::RequestHeader;
 use crate::stages::StageMetrics;
+use crate::tiering_calls::HostedTiering;
 
 /// The broker, as seen by the request handlers of one shard. The thread of a controller has one too, whose client has no shards.
 pub struct Broker<E: Env> {
@@ -74,6 +75,7 @@ pub struct Broker<E: Env> {
     /// Reports to the consoles of other brokers.
     pub(crate) reporter: OnceCell<Reporter>,
     pub(crate) share: ShareGroups,
+    pub(crate) tiering: HostedTiering,
     pub(super) transaction_requests: TransactionRequests,
     /// The memory for requests of other brokers while clients hold all other memory for requests.
     pub request_reserve: MemoryBudget,
@@ -102,7 +104,7 @@ impl<E: Env> Broker<E> {
     ) -> Self {
         let shards = client.shards().max(1);
         let sessions_max = config.fetch.sessions_max.div_ceil(u32::from(shards));
-        let memory_bytes = config.millrace.memory_bytes / u64::from(shards);
+        let memory_bytes = config.shard_memory_bytes() / u64::from(shards);
         let response_bytes = memory_bytes / RESPONSE_MEMORY_DIVISOR;
         let has_followers = config.cluster.is_some();
         let sessions = FetchSessions::new(usize::try_from(sessions_max).unwrap_or(usize::MAX));
@@ -139,6 +141,7 @@ impl<E: Env> Broker<E> {
             creations: RefCell::default(),
             reporter: OnceCell::new(),
             share: ShareGroups::default(),
+            tiering: HostedTiering::default(),
             transaction_requests: TransactionRequests::default(),
             request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
             response_memory: ResponseMemory::new(

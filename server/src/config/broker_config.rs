@@ -21,6 +21,7 @@ use super::pin_cores::pin_cores;
 use super::sasl::{self, SaslConfig};
 use super::settings::Settings;
 use super::share::{self, ShareSettings};
+use super::tiering::{self, TieringConfig};
 use super::tls::{self, TlsConfig};
 use super::transactions::{self, TransactionsConfig};
 use super::verification::VerificationConfig;
@@ -81,6 +82,8 @@ pub struct BrokerConfig {
     pub transactions: TransactionsConfig,
     /// The verification of transactional writes.
     pub verification: VerificationConfig,
+    /// Tiered storage; `None` without a store.
+    pub tiering: Option<TieringConfig>,
     /// The metadata log.
     pub metadata: MetadataConfig,
     /// `log.retention.check.interval.ms`.
@@ -331,7 +334,7 @@ impl BrokerConfig {
         let connections_per_ip_overrides = per_ip_overrides(&settings, problems);
         let dir_count = log_dirs.as_ref().map_or(1, Vec::len);
         let millrace = millrace(&settings, environment, dir_count, notices, problems);
-        let (log_dirs, topic_defaults, millrace) = (log_dirs?, topic_defaults?, millrace?);
+        let (log_dirs, mut topic_defaults, millrace) = (log_dirs?, topic_defaults?, millrace?);
         let cordoned = cordoned_log_dirs(&settings, &log_dirs, problems);
 
         let s = &settings;
@@ -349,6 +352,7 @@ impl BrokerConfig {
             tls,
             sasl,
             authorizer,
+            tiering: tiering::read(s, &mut topic_defaults, notices),
             topic_defaults: Arc::new(topic_defaults),
             network: NetworkConfig {
                 request_bytes_max: usize::try_from(s.count("socket.request.max.bytes"))

@@ -214,7 +214,10 @@ const WARM_UP: &str = "as in Kafka, no warm-up tasks are assigned";
 const TELEMETRY: &str = "client metrics (KIP-714) are not implemented";
 const TESTS: &str = "the setting exists for Kafka's tests";
 const THREADS: &str = "each shard has a single thread, see `millrace.shards`";
-const TIERED: &str = "tiered storage is not implemented";
+const REMOTE_MEMORY: &str = "reads from the store share a part of `millrace.memory.bytes`";
+const REMOTE_RETRIES: &str = "each round of uploads retries what has failed";
+const REMOTE_METADATA: &str =
+    "the broker itself writes `__remote_log_metadata`, on the inter-broker listener";
 const TOKENS: &str = "delegation tokens are not implemented yet";
 const QUORUM_COMMIT: &str = "the active controller batches concurrent changes automatically";
 const ELECTION_BACKOFF: &str =
@@ -351,12 +354,8 @@ pub const UNSUPPORTED_SETTINGS: &[(&str, &str)] = &[
 const REMOVED: &str = "removed in Kafka 4.0";
 
 /// Prefixes of unsupported settings, with the reason.
-pub const UNSUPPORTED_PREFIXES: &[(&str, &str)] = &[
-    ("confluent.", "it is specific to Confluent Platform"),
-    ("rlmm.config.", TIERED),
-    ("rsm.config.", TIERED),
-    ("zookeeper.ssl.", REMOVED),
-];
+pub const UNSUPPORTED_PREFIXES: &[(&str, &str)] =
+    &[("confluent.", "it is specific to Confluent Platform"), ("zookeeper.ssl.", REMOVED)];
 
 /// All settings, by area.
 pub fn all() -> impl Iterator<Item = &'static Definition> {

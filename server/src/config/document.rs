@@ -23,7 +23,8 @@ const INTRODUCTION: &str = "\
 
 millrace reads the same `server.properties` as Apache Kafka 4.3, with the same names, defaults and checks, apart from
 [a few differences](../concepts/differences.md#settings). It also accepts the settings that Kafka 4.4 added, but lists them only where
-they are set. Three of them have an effect. `max.decompressed.message.bytes`, of a broker or a topic, limits the size of each record in a
+they are set. These have an effect: [`remote.copy.lag.*`](../operate/tiered-storage.md#topics) delays uploads.
+`max.decompressed.message.bytes`, of a broker or a topic, limits the size of each record in a
 compressed batch that a producer sends. `sasl.oauthbearer.allow.unverified.audience` and `sasl.oauthbearer.allow.unverified.issuer` let a
 listener accept tokens without an expected audience or issuer.
 
@@ -221,7 +222,7 @@ fn settings_without_effect() -> String {
     }
     let of_topics = topic_config::DEFINITIONS.iter().filter(|def| !def.internal);
     let of_topics = of_topics.filter_map(|def| Some((def.no_effect?, def.name))).collect();
-    let accepted = "**Topic settings** are accepted too, except `remote.storage.enable=true`.";
+    let accepted = "**Topic settings** are accepted too.";
     text + &table_of_reasons(accepted, of_topics)
 }
 

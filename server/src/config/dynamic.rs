@@ -18,7 +18,7 @@ use super::definitions::{self, Definition, Status};
 use super::log_cleaner::cleaner_settings;
 use super::quotas::LISTENER_LIMITS;
 use super::settings::listener_setting;
-use super::{BrokerConfig, client_metrics, group_settings, sasl, tls};
+use super::{BrokerConfig, client_metrics, group_settings, sasl, tiering, tls};
 
 /// Where Kafka allows a setting to change, apart from `server.properties`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -260,8 +260,10 @@ impl DynamicBrokerConfig for ServerProperties {
         overrides: &BrokerOverrides,
     ) -> Result<(), String> {
         let values = || changes.iter().filter_map(|(name, text)| Some((name, text.as_ref()?)));
-        let is_fixed =
-            |name: &str| find(name).is_some() && update_mode(name) == UpdateMode::ReadOnly;
+        let is_fixed = |name: &str| {
+            (find(name).is_some() || tiering::is_of_plugin(&self.0.settings, name))
+                && update_mode(name) == UpdateMode::ReadOnly
+        };
         let fixed: Vec<&str> =
             values().map(|(name, _)| name.as_str()).filter(|name| is_fixed(name)).collect();
         if !fixed.is_empty() {

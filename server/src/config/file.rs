@@ -6,7 +6,7 @@ use millrace_engine::text::escape::is_unprintable;
 
 use super::properties::{self, PropertiesError, Property};
 use super::settings::Settings;
-use super::{Notice, Problem, definitions};
+use super::{Notice, Problem, definitions, tiering};
 use crate::user_file::visible_text;
 
 /// Settings whose values may contain any character. Without an invisible one, a path would name another directory.
@@ -73,7 +73,9 @@ pub(super) fn check_understood(
         let warning = Notice::warning(name, "the file contains no settings");
         return Ok((name != "/dev/null").then_some(warning));
     }
-    let unknown: BTreeSet<&str> = settings.unknown().map(|(key, _)| key).collect();
+    let unknown = settings.unknown().map(|(key, _)| key);
+    let unknown: BTreeSet<&str> =
+        unknown.filter(|key| !tiering::is_of_plugin(settings, key)).collect();
     if properties.iter().any(|property| !unknown.contains(property.key.as_str())) {
         return Ok(None);
     }

@@ -48,6 +48,7 @@ pub mod share;
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;
 mod suggest;
+pub mod tiering;
 pub mod tls;
 pub mod transactions;
 mod verification;

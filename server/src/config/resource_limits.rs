@@ -115,7 +115,7 @@ impl ResourceLimits {
         if config.settings.is_explicit(MEMORY) || bytes >= config.millrace.memory_bytes {
             return None;
         }
-        config.millrace.memory_bytes = bytes;
+        config.set_memory_bytes(bytes);
         config.settings.set_default(MEMORY, ConfigValue::Long(bytes.cast_signed()));
         let (used, limit) = (bytes / MIB, self.memory_bytes / MIB);
         Some(Notice::info(

@@ -15,7 +15,7 @@ use super::dynamic;
 use super::jaas_source::JaasFile;
 use super::properties::Property;
 use super::suggest::nearest;
-use super::{Notice, Problem};
+use super::{Notice, Problem, tiering};
 use crate::deprecated::{self, Place};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -69,12 +69,18 @@ pub(super) fn read(properties: &[Property], overrides: &[(String, String)]) -> P
         written.into_iter().map(|(key, (value, _))| (key, value)).collect();
     values.extend(overrides.iter().map(|(key, value)| (read.current_name(key), value.as_str())));
 
+    let mut unknown = Vec::new();
     for (key, text) in values {
         match definitions::find(key) {
             Some(definition) => read.apply(definition, key, text),
-            None => read.apply_unknown(key, text),
+            None => unknown.push((key, text)),
         }
     }
+    // These come last, because defined settings name the prefixes of plugins.
+    for (key, text) in unknown {
+        read.apply_unknown(key, text);
+    }
+    tiering::enable_by_store(&mut read.settings);
     read.settings.unify_broker_id();
     read.note_other_modes();
     read
@@ -147,7 +153,8 @@ impl ParsedSettings {
             return self.notices.push(Notice::warning("[hidden]", message));
         }
         self.settings.unknown.insert(key.to_owned(), text.to_owned());
-        if super::authorizer::SETTINGS.contains(&key) {
+        if super::authorizer::SETTINGS.contains(&key) || tiering::is_of_plugin(&self.settings, key)
+        {
             return;
         }
         let outside = definitions::UNSUPPORTED_SETTINGS.iter().find(|(name, _)| *name == key);

@@ -39,8 +39,8 @@ macro_rules! kafka_apis {
 
 kafka_apis! {
     0 Produce 3 13 "the response is sent when the batch is on disk, also with `acks=1`";
-    1 Fetch 4 18 "there is no tiered storage";
-    2 ListOffsets 1 11 "there is no tiered storage";
+    1 Fetch 4 18 "";
+    2 ListOffsets 1 11 "";
     3 Metadata 0 13 "";
     8 OffsetCommit 2 10 "";
     9 OffsetFetch 1 10 "all offsets of a group are returned once, however often they are requested";

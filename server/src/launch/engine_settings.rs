@@ -23,8 +23,9 @@ use crate::limits::{CACHE_MEMORY_DIVISOR, REQUEST_MEMORY_DIVISOR, RESPONSE_MEMOR
 pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses) -> EngineSettings {
     let (millrace, cluster) = (&config.millrace, config.cluster.as_ref());
     let bytes = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
-    let pool_bytes = millrace.memory_bytes - request_memory_bytes(config);
-    let cache_bytes = millrace.memory_bytes / CACHE_MEMORY_DIVISOR;
+    let memory_bytes = config.shard_memory_bytes();
+    let pool_bytes = memory_bytes - request_memory_bytes(config);
+    let cache_bytes = memory_bytes / CACHE_MEMORY_DIVISOR;
     // Indexes, read-ahead, and records that wait to be copied to the read cache.
     let caches = 2 + u64::from(millrace.read_cache_bytes > 0);
     EngineSettings {
@@ -40,7 +41,7 @@ pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses)
         cores: shard_cores(config),
         io_backend: forced_backend(config).unwrap_or_default(),
         memory_bytes: bytes(
-            pool_bytes - millrace.memory_bytes / RESPONSE_MEMORY_DIVISOR - caches * cache_bytes,
+            pool_bytes - memory_bytes / RESPONSE_MEMORY_DIVISOR - caches * cache_bytes,
         ),
         cache_bytes: bytes(cache_bytes),
         read_cache_bytes: bytes(millrace.read_cache_bytes),
@@ -198,7 +199,7 @@ fn allowed_cores(status: &str) -> Vec<usize> {
 
 /// The part of `millrace.memory.bytes` for requests in flight, for all shards together.
 pub(super) fn request_memory_bytes(config: &BrokerConfig) -> u64 {
-    let part = config.millrace.memory_bytes / REQUEST_MEMORY_DIVISOR;
+    let part = config.shard_memory_bytes() / REQUEST_MEMORY_DIVISOR;
     config.network.queued_bytes_max.map_or(part, |bytes| bytes.min(part * 2))
 }
 

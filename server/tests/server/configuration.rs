@@ -11,6 +11,8 @@ mod files;
 mod group_effects;
 mod host;
 mod sasl;
+mod tiering;
+mod tiering_effects;
 mod token_effects;
 mod topic_defaults;
 
@@ -364,8 +366,8 @@ fn questionable_settings_cause_warnings() {
             "super.users: every client has full access, because authorizer.class.name is not set",
         ),
         (
-            "remote.log.storage.system.enable=true",
-            "remote.log.storage.system.enable: millrace does not support this Kafka setting: tiered storage is not implemented",
+            "metric.reporters=a.B",
+            "metric.reporters: millrace does not support this Kafka setting: metrics are available at `millrace.admin.listener`",
         ),
         (
             "ssl.keystore.password=x",

@@ -4,7 +4,7 @@ use millrace_formats::config_providers::PROVIDERS;
 
 use crate::config::settings::listener_setting;
 use crate::config::suggest::nearest;
-use crate::config::{authorizer, definitions, dynamic};
+use crate::config::{authorizer, definitions, dynamic, tiering};
 use crate::deprecated::{self, Place};
 use crate::sasl::Mechanism;
 
@@ -72,6 +72,7 @@ pub(super) fn is_understood(key: &str) -> bool {
         })
         || authorizer::SETTINGS.contains(&key)
         || key.starts_with(PROVIDERS)
+        || tiering::has_default_prefix(key)
         || deprecated::replacement(Place::Setting, key).is_some()
         || definitions::UNSUPPORTED_SETTINGS.iter().any(|(name, _)| *name == key)
         || definitions::UNSUPPORTED_PREFIXES.iter().any(|(prefix, _)| key.starts_with(prefix))

@@ -81,9 +81,9 @@ definitions! {
         "Minimum time that a record remains uncompacted.";
     "log.cleaner.max.compaction.lag.ms" Long "9223372036854775807" [AtLeast(1)] Medium supported
         "Maximum time that a record can remain uncompacted.";
-    "log.local.retention.ms" Long "-2" [AtLeast(-2)] Medium unsupported TIERED
+    "log.local.retention.ms" Long "-2" [AtLeast(-2)] Medium supported
         "With tiered storage, how long segments are kept on local disk.";
-    "log.local.retention.bytes" Long "-2" [AtLeast(-2)] Medium unsupported TIERED
+    "log.local.retention.bytes" Long "-2" [AtLeast(-2)] Medium supported
         "With tiered storage, how many bytes of a partition are kept on local disk.";
     "producer.id.expiration.ms" Int "86400000" [AtLeast(1)] Low supported
         "How long a partition remembers an idle idempotent producer.";

@@ -35,8 +35,8 @@ definitions! {
         "Whether a replica that is not in sync may become leader if no other is available, which can lose records.";
     "unclean.leader.election.interval.ms" Long "300000" [AtLeast(1)] Medium controller CONTROLLERS internal
         "How often the controller checks for partitions that need an unclean leader election.";
-    "follower.fetch.last.tiered.offset.enable" Boolean "false" [Any] Medium unsupported TIERED
-        "Whether a new follower starts replication at the last tiered offset.";
+    "follower.fetch.last.tiered.offset.enable" Boolean "false" [Any] Medium cluster SINGLE_BROKER
+        "Whether an empty follower of a tiered topic copies only what is not uploaded yet, instead of all local records.";
     "client.quota.callback.class" Class null [Any] Low refused CLASSES
         "Java class that computes client quotas.";
     "quota.window.num" Int "11" [AtLeast(1)] Low supported

@@ -449,7 +449,7 @@ fn settings_without_effect_can_be_changed_at_run_time() {
             ("listener.name.sasl_plaintext.sasl.login.refresh.buffer.seconds", "1"),
             ("listener.name.sasl_plaintext.num.network.threads", "1"),
             ("metric.reporters", "a.B"),
-            ("remote.fetch.max.wait.ms", "1"),
+            ("remote.log.manager.follower.thread.pool.size", "1"),
         ] {
             assert_eq!(
                 client.alter("1", name, Some(value)).await,

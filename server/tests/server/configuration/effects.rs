@@ -9,10 +9,11 @@ use millrace_engine::topic_config;
 use super::cluster_effects::CLUSTER;
 use super::console_effects::CONSOLE;
 use super::group_effects::GROUPS;
+use super::tiering_effects::{TIERED_TOPICS, TIERING};
 use super::token_effects::{TOKENS, Test};
 
 /// The broker settings that set the defaults of topics. The effect of a default is that of the topic setting.
-const DEFAULTS: Test = (
+pub const DEFAULTS: Test = (
     "server/tests/server/configuration/topic_defaults.rs",
     "broker_settings_are_the_defaults_of_topics",
 );
@@ -563,9 +564,10 @@ fn every_supported_setting_has_a_test_of_its_effect() {
         topic_config::DEFINITIONS.iter().filter(|def| !def.internal && def.no_effect.is_none());
     let mut problems = check(
         &of_brokers.map(|definition| definition.name).collect(),
-        &[BROKER, GROUPS, TOKENS, CLUSTER, CONSOLE].concat(),
+        &[BROKER, GROUPS, TOKENS, CLUSTER, CONSOLE, TIERING].concat(),
     );
-    problems.extend(check(&of_topics.map(|def| def.name).collect(), TOPIC));
+    problems
+        .extend(check(&of_topics.map(|def| def.name).collect(), &[TOPIC, TIERED_TOPICS].concat()));
     assert!(
         problems.is_empty(),
         "server/tests/server/configuration/effects.rs does not match the settings and tests:\n  {}",

@@ -1,0 +1,95 @@
+//! What tiered storage has done on one broker, for metrics, `health` and the console.
+
+use std::collections::BTreeMap;
+
+use millrace_engine::types::{Offset, TopicPartition};
+
+/// Counters since the start of the process, and the current state.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TieringStats {
+    /// Segments that were uploaded.
+    pub uploads: Transfers,
+    /// Requests to the store for records, manifests and indexes.
+    pub downloads: Transfers,
+    /// Remote segments that were deleted.
+    pub deletions: Transfers,
+    /// Checkpoints that were written for a restore.
+    pub checkpoints: Transfers,
+    /// Reads of a partition that were served from remote segments.
+    pub reads: Transfers,
+    /// Reads that found an object missing, truncated or corrupt.
+    pub corrupt_reads: u64,
+    /// Followers that started again behind the remote segments.
+    pub rebuilds: u64,
+    /// The memory that downloads occupy.
+    pub cache_bytes: u64,
+    /// The remote segments that this broker knows.
+    pub catalog_segments: u64,
+    /// Whether this broker has read `__remote_log_metadata`.
+    pub is_catalog_loaded: bool,
+    /// Why this broker cannot write to the store, such as an outage or another owner. It has no secrets.
+    pub store_problem: Option<String>,
+    /// The tiered partitions that this broker leads, as of the last round of uploads.
+    pub partitions: BTreeMap<TopicPartition, PartitionStats>,
+}
+
+impl TieringStats {
+    /// The partitions whose last upload failed.
+    #[must_use]
+    pub fn failing_partitions(&self) -> usize {
+        self.partitions.values().filter(|partition| partition.is_failing).count()
+    }
+
+    /// The most urgent thing that an operator has to look into.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        self.store_problem.clone().or_else(|| {
+            match (self.failing_partitions(), self.corrupt_reads) {
+                _ if !self.is_catalog_loaded => {
+                    Some("__remote_log_metadata has not been read yet".into())
+                }
+                (0, 0) => None,
+                (0, reads) => Some(format!(
+                    "objects were missing or corrupt (reads since the start: {reads})"
+                )),
+                (partitions, _) => Some(format!("uploads fail (partitions: {partitions})")),
+            }
+        })
+    }
+}
+
+/// The results of one kind of operation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Transfers {
+    /// Operations that succeeded.
+    pub count: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Operations that failed.
+    pub errors: u64,
+}
+
+impl Transfers {
+    /// Counts an operation that succeeded.
+    pub const fn add(&mut self, bytes: u64) {
+        self.count += 1;
+        self.bytes = self.bytes.saturating_add(bytes);
+    }
+}
+
+/// The remote tier of a partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PartitionStats {
+    /// The first offset on the local disk.
+    pub local_start: Offset,
+    /// Segments whose upload has finished.
+    pub remote_segments: u64,
+    /// Their size before the compression of the store.
+    pub remote_bytes: u64,
+    /// Closed segments that are due for upload.
+    pub pending_segments: u64,
+    /// Their size.
+    pub pending_bytes: u64,
+    /// Whether the last attempt to upload a segment failed.
+    pub is_failing: bool,
+}

@@ -387,3 +387,43 @@ tests:
             value: 1
           - labels: ALERTS{alertname="MillraceMetricsTruncated", alertstate="firing", severity="info", instance="a"}
             value: 1
+
+  - name: tiered storage fails on two brokers, and only briefly on a third
+    interval: 1m
+    input_series:
+      - series: millrace_tiering_store_writable{instance="a"}
+        values: 0x40
+      - series: millrace_tiering_failing_partitions{instance="a"}
+        values: 2x40
+      - series: kafka_server_brokertopicmetrics_remotecopylagbytes{instance="a", topic="t"}
+        values: 20000000000x40
+      - series: millrace_tiering_corrupt_reads_total{instance="a"}
+        values: 0x30 1x10
+      - series: millrace_tiering_checkpoint_errors_total{instance="a"}
+        values: 0+1x40
+      - series: millrace_tiering_checkpoints_total{instance="a"}
+        values: 7x40
+      - series: millrace_tiering_metadata_loaded{instance="b"}
+        values: 0x40
+      - series: millrace_tiering_store_writable{instance="c"}
+        values: 1x37 0 0 0
+      - series: millrace_tiering_checkpoint_errors_total{instance="c"}
+        values: 0+1x40
+      - series: millrace_tiering_checkpoints_total{instance="c"}
+        values: 0+1x40
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - labels: ALERTS{alertname="MillraceStoreUnavailable", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceUploadsFailing", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceUploadsBehind", alertstate="firing", severity="warning", instance="a", topic="t"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceRemoteRecordsUnreadable", alertstate="firing", severity="critical", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceCheckpointsFailing", alertstate="firing", severity="warning", instance="a"}
+            value: 1
+          - labels: ALERTS{alertname="MillraceUploadsFailing", alertstate="firing", severity="critical", instance="b"}
+            value: 1

@@ -70,6 +70,8 @@ encoded! {
         pub certificates: Vec<Certificate>,
         /// Whether `groups` may lack those of a coordinator that is loading.
         pub is_loading_groups: bool,
+        /// What is wrong with tiered storage.
+        pub tiering_problem: Option<String>,
     }
 
     /// When the key store or the trust store of a listener expires, whichever is first.
@@ -113,6 +115,17 @@ encoded! {
         pub start_offset: i64,
         pub high_watermark: i64,
         pub last_stable_offset: i64,
+        /// Only the leader of a tiered partition has it.
+        pub remote: Option<RemoteTier>,
+    }
+
+    /// The part of a log that is in tiered storage.
+    #[derive(Copy)]
+    pub struct RemoteTier {
+        pub local_start_offset: i64,
+        pub size_bytes: u64,
+        /// Of the segments that are due for upload.
+        pub pending_bytes: u64,
     }
 
     /// A group on its coordinator.

@@ -15,6 +15,7 @@ use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
 use super::queue::ShardReport;
 use super::quota_metrics::put_throttles;
+use super::tiering_metrics::put_tiering;
 use super::tls_metrics::put_certificates;
 use super::transaction_metrics::{put_transactions, put_verifications};
 use crate::api::disk_space;
@@ -46,6 +47,7 @@ pub(super) fn exposition(
     put_fetch_stages(&mut out, reports);
     put_kafka_metrics(&mut out, view);
     view.shares.put(&mut out);
+    put_tiering(&mut out, reports, broker.config.millrace.metrics_partitions_max);
     for (old, new) in deprecated::aliases(Place::Metric) {
         out.copy_family(new, old, &deprecated::warning((old, new)));
     }

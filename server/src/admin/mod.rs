@@ -19,6 +19,7 @@ pub mod queue;
 mod quota_metrics;
 mod share_metrics;
 mod stages;
+mod tiering_metrics;
 mod tls_metrics;
 mod transaction_metrics;
 

@@ -15,6 +15,7 @@ use millrace_engine::shard::inventory::{
 };
 use millrace_engine::shard::stats::ShardStats;
 use millrace_engine::types::{Nanos, Offset, ShardId, TimestampMs, TopicPartition};
+use millrace_tiering::stats::TieringStats;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -99,6 +100,8 @@ pub struct Inventory {
     pub shares: ShareInventory,
     /// Errors and sent records.
     pub counters: KeyedCounters,
+    /// Of the whole broker, on the shard that hosts tiered storage.
+    pub tiering: Option<TieringStats>,
 }
 
 /// A shard does not respond, because it is shutting down or stuck.
@@ -269,6 +272,7 @@ pub async fn take_inventory<E: Env>(ctx: &Broker<E>, groups_max: usize) -> Inven
         group_counts,
         shares: ShareInventory::take(ctx, groups_max).await,
         counters: ctx.metrics.keyed(|topic| image.topics.by_id(topic).is_some()),
+        tiering: ctx.tiering.get().map(|tiering| tiering.current_stats()),
     }
 }
 

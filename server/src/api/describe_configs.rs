@@ -3,6 +3,8 @@
 //! Describes the configuration of topics, groups, client metrics subscriptions and this broker with the source of each
 //! value, optionally with synonyms (KIP-226), and from version 3 with types and documentation (KIP-569). An empty broker
 //! name requests the dynamic default configuration of all brokers. Loggers have their levels as settings.
+//!
+//! A broker with tiered storage also has [`TIERING_STATUS`], but only for a request that names it.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
@@ -14,23 +16,30 @@ use millrace_engine::types::NodeId;
 use super::api_error::ApiError;
 use super::authorization::Operation;
 use super::{Broker, RequestContext, loggers};
-use crate::config::BrokerConfig;
 use crate::config::describe::{
-    ConfigEntry, ConfigSynonym, describe_broker, describe_broker_defaults, describe_client_metrics,
-    describe_group, describe_topic,
+    ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_defaults,
+    describe_client_metrics, describe_group, describe_topic,
 };
+use crate::config::{BrokerConfig, tiering};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequestResource, DescribeConfigsResponseConfig, DescribeConfigsResponseResource,
     DescribeConfigsResponseSynonym,
 };
 use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use crate::tiering_calls::with_tiering;
+
+/// `ok`, or what is wrong with tiered storage. Kafka's protocol has no other place from which `health` could learn that.
+const TIERING_STATUS: &str = "millrace.tiering.status";
 
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
     context: &RequestContext,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
+    // The thread of a controller cannot call shards.
+    let is_asked = broker.controller.is_none() && request.resources.iter().any(asks_for_status);
+    let status = if is_asked { tiering_status(broker).await } else { None };
     let (image, config) = (broker.image(), broker.current_config());
     let unknown =
         request.resources.iter().find(|resource| !is_known_resource_type(resource.resource_type));
@@ -58,6 +67,9 @@ pub(super) async fn handle<E: Env>(
             Ok(configs) => (ApiError::NONE, configs),
             Err(error) => (error, Vec::new()),
         };
+        if !configs.is_empty() && asks_for_status(&resource) {
+            configs.extend(status.clone());
+        }
         if let Some(keys) = resource.configuration_keys.filter(|keys| !keys.is_empty()) {
             configs.retain(|config| keys.contains(&config.name));
         }
@@ -70,6 +82,29 @@ pub(super) async fn handle<E: Env>(
         }
     });
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
+}
+
+fn asks_for_status(resource: &DescribeConfigsRequestResource) -> bool {
+    ResourceKind(resource.resource_type) == ResourceKind::BROKER
+        && resource.configuration_keys.iter().flatten().any(|key| key.as_str() == TIERING_STATUS)
+}
+
+async fn tiering_status<E: Env>(broker: &Broker<E>) -> Option<DescribeConfigsResponseConfig> {
+    let config = broker.current_config();
+    let status = if config.tiering.is_some() {
+        let problem =
+            with_tiering(&broker.client, |it| async move { it.current_stats().problem() });
+        problem.await?.unwrap_or_else(|| "ok".to_owned())
+    } else {
+        tiering::refusal(&config)?.to_string()
+    };
+    Some(DescribeConfigsResponseConfig {
+        name: Str::from_static(TIERING_STATUS),
+        value: Some(status.into()),
+        read_only: true,
+        config_source: ConfigSource::Default.number(),
+        ..Default::default()
+    })
 }
 
 /// What to include for each configuration entry.

@@ -35,6 +35,8 @@ broker:
     # Raise it together with the requested cores. The broker's own default would follow the size of the node.
     millrace.shards: 1
     millrace.memory.bytes: 536870912
+    # A bucket turns tiered storage on. Its credentials belong in envFrom, or come with the service account.
+    # rsm.config.storage.s3.bucket.name: records
   resources:
     requests: {cpu: 1, memory: 1Gi}
     limits: {memory: 1Gi}

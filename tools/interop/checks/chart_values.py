@@ -64,6 +64,11 @@ def values(context: Context) -> None:
     _, error = helm(context.work, "template", "demo.1", CHART, IMAGE, code=1)
     expect("choose another release name" in error, error)
 
+    bucket, enable = {"rsm.config.storage.s3.bucket.name": "records"}, "remote.log.storage.system.enable"
+    for store in (bucket, bucket | {enable: False}, {}):
+        text, _ = helm(context.work, "template", "demo", CHART, IMAGE, CLUSTER, f"--set-json=broker.settings={json.dumps(store)}")
+        expect((f"{enable}=true" in text) == (store == bucket), f"the controllers do not follow the brokers' {store}")
+
     settings = {"log.retention.bytes": 10 << 30, "auto.create.topics.enable": False, "millrace.shards": 3, "broker.rack": "a\\b"}
     text, _ = helm(context.work, "template", "demo", CHART, IMAGE, f"--set-json=broker.settings={json.dumps(settings)}")
     wanted = {"log.retention.bytes=10737418240", "auto.create.topics.enable=false", "millrace.shards=3", "broker.rack=a\\\\b"}

@@ -9,6 +9,7 @@ import urllib.parse
 import urllib.request
 
 import kafka_node
+import object_store
 from check import FRESH, check, expect
 from client import run
 from provision import ROOT, prometheus_command
@@ -145,9 +146,11 @@ def real_metrics(context):
                          "listeners": f"PLAINTEXT://{broker.bootstrap},CONTROLLER://{controller}",
                          "controller.listener.names": "CONTROLLER", "controller.quorum.voters": f"1@{controller}",
                          "offsets.topic.replication.factor": 1, "share.coordinator.state.topic.replication.factor": 1,
-                         "share.coordinator.state.topic.num.partitions": 2}
+                         "share.coordinator.state.topic.num.partitions": 2, **object_store.directory(context.work / "store"),
+                         "remote.log.manager.task.interval.ms": 500, "rlmm.config.remote.log.metadata.topic.num.partitions": 1}
     with broker, Prometheus(context.work, admin_port) as prometheus:
         create_activity(context, broker)
+        confluent.create(context, "tiered", config={"remote.storage.enable": "true"})
         worker = take_from_queue(context)
 
         def rules():

@@ -4,7 +4,7 @@ use millrace_admin::findings::{Report, Severity, Subject};
 use millrace_admin::health::brokers::SPACE_REMEDY;
 use millrace_admin::health::certificates::check_expiry;
 use millrace_admin::health::groups::{LAG_MAX, add_lagging};
-use millrace_admin::health::{BROKERS, DISKS, GROUPS, TRANSACTIONS};
+use millrace_admin::health::{BROKERS, DISKS, GROUPS, TRANSACTIONS, tiering};
 use millrace_admin::text::plural;
 
 use crate::monitor::{Monitor, Snapshot};
@@ -119,6 +119,9 @@ fn check_brokers(monitor: &Monitor, snapshot: &Snapshot, report: &mut Report) {
                 .add(Severity::Warning, BROKERS, "brokers report a problem")
                 .item(format!("broker {id}: {problem}"))
                 .remedy("read their logs (docs/operate/cluster.md#when-something-fails)");
+        }
+        if let Some(problem) = &found.tiering_problem {
+            tiering::add_problem(id, problem, report);
         }
         for certificate in &found.certificates {
             let time = match certificate.expires_ms.saturating_sub(snapshot.time_ms) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_console::report::{
-    Answer, Bucket, GroupReport, Participant, Rebalance, Replica, Report, ShareOffsets,
+    Answer, Bucket, GroupReport, Participant, Rebalance, RemoteTier, Replica, Report, ShareOffsets,
     TopicOffsets, TopicReport,
 };
 use millrace_engine::group::call::ListCall;
@@ -15,6 +15,7 @@ use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
 use millrace_engine::shard::call::CoordinatorError;
 use millrace_engine::shard::inventory::PartitionStats;
 use millrace_engine::types::{Clock, NodeId, TopicId, TopicPartition};
+use millrace_tiering::stats::TieringStats;
 
 use super::Part;
 use crate::admin::AdminState;
@@ -118,6 +119,9 @@ pub(super) fn join(node: Option<&AdminState>, parts: &[Part], answer: &mut Answe
         answer.is_truncated |= state.inventory.has_more_groups
             || state.inventory.shares.progress().len() > OFFSETS_MAX;
     }
+    if let Some(tiering) = shards().find_map(|(_, state)| state.inventory.tiering.as_ref()) {
+        add_tiering(tiering, &mut report);
+    }
     report.topics.retain(|it| !it.replicas.is_empty() || it.bytes_in > 0 || it.bytes_out > 0);
     (report.produce_latency, report.fetch_latency) = (buckets(&produce), buckets(&fetch));
     answer.report = report;
@@ -149,6 +153,20 @@ fn add_topics(image: &MetadataImage, state: &ShardState, topics: &mut [TopicRepo
     }
 }
 
+fn add_tiering(stats: &TieringStats, report: &mut Report) {
+    report.tiering_problem = stats.problem();
+    for topic in &mut report.topics {
+        for replica in &mut topic.replicas {
+            let id = TopicPartition { topic_id: topic.id, partition: replica.partition };
+            replica.remote = stats.partitions.get(&id).map(|it| RemoteTier {
+                local_start_offset: it.local_start,
+                size_bytes: it.remote_bytes,
+                pending_bytes: it.pending_bytes,
+            });
+        }
+    }
+}
+
 fn replica(image: &MetadataImage, node_id: NodeId, stats: &PartitionStats) -> Option<Replica> {
     let (log, known) = (stats.log?, image.topics.partition(stats.id)?);
     Some(Replica {
@@ -159,6 +177,7 @@ fn replica(image: &MetadataImage, node_id: NodeId, stats: &PartitionStats) -> Op
         start_offset: log.log_start,
         high_watermark: log.high_watermark,
         last_stable_offset: log.last_stable,
+        remote: None,
     })
 }
 

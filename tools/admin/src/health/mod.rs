@@ -4,6 +4,7 @@ pub mod brokers;
 pub mod certificates;
 pub mod groups;
 pub mod partitions;
+pub mod tiering;
 pub mod voters;
 
 pub const BROKERS: &str = "brokers";
@@ -11,6 +12,7 @@ pub const QUORUM: &str = "quorum";
 pub const PARTITIONS: &str = "partitions";
 pub const DISKS: &str = "disks";
 pub const THROTTLES: &str = "throttles";
+pub const TIERING: &str = "tiered-storage";
 pub const CERTIFICATES: &str = "certificates";
 pub const GROUPS: &str = "groups";
 pub const TRANSACTIONS: &str = "transactions";

@@ -249,6 +249,45 @@ groups:
           summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} to store records (p99)"
           description: The panel "Produce latency by stage" of the dashboard shows where the time goes. `flushed` is the disk.
 
+      - alert: MillraceStoreUnavailable
+        expr: millrace_tiering_store_writable == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to its object store"
+          description: Its disks fill up until uploads resume. `millrace-tools health` has the cause. See "Failures" in docs/operate/tiered-storage.md.
+
+      - alert: MillraceUploadsFailing
+        expr: millrace_tiering_failing_partitions > 0 or millrace_tiering_metadata_loaded == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Uploads of {{ $labels.instance }} fail"
+          description: The store, a local segment or __remote_log_metadata is unavailable. The log of the broker has the reason.
+
+      - alert: MillraceUploadsBehind
+        expr: kafka_server_brokertopicmetrics_remotecopylagbytes > 10e9
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize1024 }}B of {{ $labels.topic }} wait for their upload on {{ $labels.instance }}"
+          description: The store or remote.log.manager.copy.max.bytes.per.second is slower than the producers, so the disks fill up.
+
+      - alert: MillraceRemoteRecordsUnreadable
+        expr: increase(millrace_tiering_corrupt_reads_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found a missing or corrupt object"
+          description: Consumers stop at its offsets. The log of the broker names the object. See "Failures" in docs/operate/tiered-storage.md.
+
+      - alert: MillraceCheckpointsFailing
+        expr: increase(millrace_tiering_checkpoint_errors_total[15m]) > 0 and increase(millrace_tiering_checkpoints_total[15m]) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot save the state for a restore"
+          description: A restore from the bucket would return to an older state. The log of the broker has the reason.
+
       - alert: MillraceCertificateExpiring
         expr: millrace_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 5m

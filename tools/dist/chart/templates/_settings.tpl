@@ -130,11 +130,19 @@ server.properties: |
 {{- end }}
 {{- end }}
 
+{{/* Whether the brokers turn tiered storage on: "true" or empty. The controllers then have to accept tiered topics. */}}
+{{- define "millrace.hasStore" -}}
+{{- $settings := .Values.broker.settings | default dict -}}
+{{- $isImplied := and (regexMatch "(^| )rsm[.]config[.]" (keys $settings | join " ")) (not (get $settings "remote.log.storage.manager.class.name")) -}}
+{{ if eq (dig "remote.log.storage.system.enable" $isImplied $settings | toString | lower) "true" }}true{{ end }}
+{{- end }}
+
 {{/* The files of the controllers' ConfigMap. Kafka's tool for formatting reads the node id from a file, so each pod has its own. */}}
 {{- define "millrace.files.controller" -}}
 {{- $role := list . "controller" -}}
 {{- $defaults := include "millrace.replication" . | fromYaml -}}
 {{- $defaults = include "millrace.credentials" $role | fromYaml | merge $defaults -}}
+{{- if include "millrace.hasStore" . }}{{ $_ := set $defaults "remote.log.storage.system.enable" true }}{{ end -}}
 {{- $protocol := include "millrace.protocol" .Values.controller -}}
 {{- $isKafka := eq (include "millrace.kind" $role) "kafka" -}}
 {{- range $index := until (int .Values.controller.replicas) -}}

@@ -10,8 +10,8 @@ use clap::{Args, ValueEnum};
 use millrace_admin::admin::Admin;
 use millrace_admin::findings::{Report, Severity};
 use millrace_admin::health::{
-    BROKERS, CERTIFICATES, DISKS, GROUPS, PARTITIONS, QUORUM, THROTTLES, TRANSACTIONS, brokers,
-    groups, partitions, voters,
+    BROKERS, CERTIFICATES, DISKS, GROUPS, PARTITIONS, QUORUM, THROTTLES, TIERING, TRANSACTIONS,
+    brokers, groups, partitions, tiering, voters,
 };
 use millrace_admin::survey::Survey;
 use millrace_client::request_error::RequestError;
@@ -106,6 +106,7 @@ impl HealthArgs {
         let throttled_topics = partitions::check(survey, &topics, report);
         brokers::check_disks(&dirs, report);
         brokers::check_throttles(survey, (&configs, &dirs), throttled_topics, report);
+        checks.extend(tiering::check(survey, &configs, report).then_some(TIERING));
         if !self.skip.contains(&Optional::Certificates) {
             checks.extend(certificates::check(survey, &configs, report).then_some(CERTIFICATES));
         }

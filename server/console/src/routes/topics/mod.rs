@@ -29,6 +29,7 @@ pub(super) const ROUTES: &[Route] = &[
 struct TopicRow<'a> {
     name: &'a str,
     is_internal: bool,
+    is_tiered: bool,
     partitions: usize,
     replication_factor: usize,
     under_replicated: usize,
@@ -47,6 +48,8 @@ struct Detail<'a> {
     topic: TopicRow<'a>,
     id: String,
     disk_bytes: Option<u64>,
+    remote_bytes: Option<i64>,
+    pending_upload_bytes: Option<i64>,
     groups: Vec<ReadingGroup<'a>>,
 }
 
@@ -60,6 +63,8 @@ struct PartitionRow<'a> {
     end_offset: Option<i64>,
     last_stable_offset: Option<i64>,
     size_bytes: Option<i64>,
+    local_start_offset: Option<i64>,
+    remote_bytes: Option<i64>,
     records_in: Option<f64>,
     /// What the filter searches.
     #[serde(skip)]
@@ -116,6 +121,7 @@ fn topic_row<'a>(visible: VisibleTopic<'a>, readers: &[Readers]) -> TopicRow<'a>
     TopicRow {
         name: &topic.name,
         is_internal: topic.is_internal,
+        is_tiered: topic.partitions.iter().any(|it| it.log.is_some_and(|log| log.remote.is_some())),
         partitions: topic.partitions.len(),
         replication_factor: replicas.unwrap_or(0),
         under_replicated: topic.under_replicated(),
@@ -152,12 +158,16 @@ fn detail(call: &Call<'_>) -> Result<Reply, ApiError> {
     let name = call.required("name")?;
     let visible = visible_with(call, name)?;
     let found = visible.find(name).ok_or_else(unknown_topic)?;
+    let remote = found.topic.total(|log| log.remote.map_or(0, |it| it.size_bytes as i64));
+    let pending = found.topic.total(|log| log.remote.map_or(0, |it| it.pending_bytes as i64));
     Reply::json(&Detail {
         sampled_ms: visible.snapshot.time_ms,
         notices: &visible.snapshot.notices,
         topic: topic_row(found, &readers(&visible)),
         id: found.topic.id.to_string(),
         disk_bytes: found.size_bytes().and(Some(found.topic.disk_bytes)),
+        remote_bytes: found.size_bytes().and(remote),
+        pending_upload_bytes: found.size_bytes().and(pending),
         groups: visible.groups_by_lag(&|group| Some(group.topic(name)?.lag)),
     })
 }
@@ -175,6 +185,11 @@ fn partitions(call: &Call<'_>) -> Result<Reply, ApiError> {
         end_offset: it.log.map(|log| log.high_watermark),
         last_stable_offset: it.log.map(|log| log.last_stable_offset),
         size_bytes: it.log.filter(|_| found.shows_bytes).map(|log| log.size_bytes as i64),
+        local_start_offset: it.log.and_then(|log| Some(log.remote?.local_start_offset)),
+        remote_bytes: it
+            .log
+            .filter(|_| found.shows_bytes)
+            .and_then(|log| Some(log.remote?.size_bytes as i64)),
         records_in: it.offsets_per_s,
         label: it.metadata.index.to_string(),
     });
@@ -187,6 +202,8 @@ fn partitions(call: &Call<'_>) -> Result<Reply, ApiError> {
         ("end_offset", |it| Key::integer(it.end_offset)),
         ("last_stable_offset", |it| Key::integer(it.last_stable_offset)),
         ("size_bytes", |it| Key::integer(it.size_bytes)),
+        ("local_start_offset", |it| Key::integer(it.local_start_offset)),
+        ("remote_bytes", |it| Key::integer(it.remote_bytes)),
         ("records_in", |it| Key::number(it.records_in)),
         ("label", |it| Key::Text(&it.label)),
     ];

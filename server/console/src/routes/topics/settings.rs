@@ -190,6 +190,9 @@ fn loss(name: &str, old: &str, new: Option<&str>) -> Option<&'static str> {
         "min.compaction.lag.ms" if shrinks => {
             "Compaction will delete overwritten records that it has had to keep."
         }
+        "remote.storage.enable" if gains("false") => {
+            "All records that are only in tiered storage will be deleted."
+        }
         "unclean.leader.election.enable" if gains("true") => {
             "A replica that is out of sync can become the leader, and acknowledged records that it lacks are then lost."
         }
@@ -210,6 +213,7 @@ mod tests {
             ("cleanup.policy", "delete", "compact,delete"),
             ("cleanup.policy", "", "delete"),
             ("delete.retention.ms", "10", "9"),
+            ("remote.storage.enable", "true", "false"),
             ("unclean.leader.election.enable", "false", "TRUE"),
         ] {
             assert!(loss(name, safe, Some(discarding)).is_some(), "{name}={discarding}");

@@ -5,6 +5,7 @@ import type { ReadingGroup, Sampled, Traffic, Values } from "./overview";
 export interface Topic {
   name: string;
   is_internal: boolean;
+  is_tiered: boolean;
   partitions: number;
   replication_factor: number;
   under_replicated: number;
@@ -31,6 +32,9 @@ export interface TopicDetail extends Sampled {
   id: string;
   /** Of all replicas. */
   disk_bytes: number | null;
+  /** In tiered storage. */
+  remote_bytes: number | null;
+  pending_upload_bytes: number | null;
   /** With their lag in this topic. */
   groups: ReadingGroup[];
 }
@@ -44,6 +48,9 @@ export interface Partition {
   end_offset: number | null;
   last_stable_offset: number | null;
   size_bytes: number | null;
+  /** These two are null without tiered storage. */
+  local_start_offset: number | null;
+  remote_bytes: number | null;
   records_in: number | null;
 }
 

@@ -16,6 +16,7 @@ export function TopicBadges({ topic }: { topic: Topic }) {
   return (
     <>
       {topic.is_internal && <Badge>internal</Badge>}
+      {topic.is_tiered && <Badge>tiered</Badge>}
       {topic.offline > 0 && <Badge tone="bad">{format.count(topic.offline)} offline</Badge>}
       {topic.under_replicated > 0 && <Badge tone="warning">{format.count(topic.under_replicated)} under-replicated</Badge>}
     </>
@@ -57,10 +58,11 @@ export function TopicPage({ name }: { name: string }) {
   );
 }
 
-function Summary({ topic, disk_bytes, groups, notices }: TopicDetail) {
+function Summary({ topic, disk_bytes, remote_bytes, pending_upload_bytes, groups, notices }: TopicDetail) {
   const { data, error, reload } = useQuery<TopicHistory>("topics/history", { name: topic.name, range_s: useRange() });
   const { bytes_in, bytes_out, records_in } = topic.traffic;
   const traffic = [{ label: "Produced", values: data?.bytes_in }, { label: "Consumed", values: data?.bytes_out }];
+  const size = topic.is_tiered ? "Local size" : "Size";
   const noGroups = <Empty title="No group reads this topic">The Clients tab also lists consumers that have no group.</Empty>;
   return (
     <>
@@ -68,13 +70,16 @@ function Summary({ topic, disk_bytes, groups, notices }: TopicDetail) {
       <Stats>
         <Stat label="Produced" value={format.byteRate(bytes_in)} hint={`${format.compact(records_in)} records/s`} />
         <Stat label="Consumed" value={format.byteRate(bytes_out)} hint={format.plural(topic.groups, "group")} />
-        <Stat label="Size" value={format.bytes(topic.size_bytes)} hint={`${format.bytes(disk_bytes)} with all replicas`} />
+        <Stat label={size} value={format.bytes(topic.size_bytes)} hint={`${format.bytes(disk_bytes)} with all replicas`} />
+        {topic.is_tiered && (
+          <Stat label="Remote size" value={format.bytes(remote_bytes)} hint={`${format.bytes(pending_upload_bytes)} to upload`} />
+        )}
         <Stat label="Records" value={format.count(topic.records)} hint="estimated from offsets" />
       </Stats>
       {error && !data ? <Failure error={error} retry={reload} /> : (
         <Columns>
           <Chart title="Traffic" times={data?.times_ms} series={traffic} format={format.byteRate} />
-          <Chart title="Size" times={data?.times_ms} series={[{ label: "One replica", values: data?.size_bytes }]} format={format.bytes} />
+          <Chart title={size} times={data?.times_ms} series={[{ label: "One replica", values: data?.size_bytes }]} format={format.bytes} />
         </Columns>
       )}
       <Card title="Groups that read this topic">

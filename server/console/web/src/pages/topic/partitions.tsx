@@ -28,6 +28,11 @@ const COLUMNS: Column<Partition>[] = [
   { label: "Records/s", sort: "records_in", value: (row) => row.records_in, format: format.compact, wide: true },
 ];
 
+const TIER_COLUMNS: Column<Partition>[] = [
+  { label: "Local start", sort: "local_start_offset", value: (row) => row.local_start_offset, format: format.count, wide: true },
+  { label: "Remote size", sort: "remote_bytes", value: (row) => row.remote_bytes, format: format.bytes },
+];
+
 export function Partitions({ topic }: { topic: Topic }) {
   const browse = (row: Partition) => <a href={topicUrl(topic.name, { tab: "records", partitions: row.partition })}>Browse</a>;
   const add = <ChangeButton label="Add partitions" dialog={(close) => <AddPartitionsDialog topic={topic} close={close} />} />;
@@ -38,7 +43,7 @@ export function Partitions({ topic }: { topic: Topic }) {
         path="topics/partitions"
         params={{ name: topic.name }}
         sort="partition"
-        columns={[...COLUMNS, { label: "", render: browse, wide: true }]}
+        columns={[...COLUMNS, ...(topic.is_tiered ? TIER_COLUMNS : []), { label: "", render: browse, wide: true }]}
         rowKey={(row) => row.partition}
         actions={!topic.is_internal && add}
       />

@@ -32,9 +32,12 @@ mod metrics;
 #[cfg_attr(doc, doc(hidden))]
 pub mod net;
 mod pacer;
+mod remote_reads;
 mod repeated_warnings;
 mod stages;
 mod supervisor;
+mod tiering;
+mod tiering_calls;
 mod tls_stream;
 
 #[cfg_attr(doc, doc(hidden))]

@@ -9,7 +9,7 @@ use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
 use millrace_engine::metadata::controller::internal_topics::{self, InternalTopicConfig};
 use millrace_engine::metadata::controller::topic_name::{
-    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
 use millrace_engine::types::Nanos;
 
@@ -87,7 +87,7 @@ pub(super) async fn create_if_missing<E: Env>(
 }
 
 /// Creates a topic that the broker itself needs, or returns why it cannot. It is no error if the topic exists.
-pub(super) async fn create_for_broker<E: Env>(
+pub(crate) async fn create_for_broker<E: Env>(
     broker: &Broker<E>,
     topic: NewTopic,
 ) -> Result<(), String> {
@@ -224,6 +224,9 @@ pub(super) fn new_topic<E: Env>(broker: &Broker<E>, name: &str) -> NewTopic {
             internal_topics::transaction_state(&fitted(broker.config.transactions.topic))
         }
         SHARE_GROUP_STATE => internal_topics::share_group_state(&fitted(broker.config.share.topic)),
+        REMOTE_LOG_METADATA if let Some(tiering) = &broker.config.tiering => {
+            internal_topics::remote_log_metadata(&tiering.settings.metadata_topic)
+        }
         _ => ordinary_topic(broker, name),
     }
 }

@@ -50,8 +50,13 @@ pub(super) fn tell_shard<E: Env>(
 pub async fn serve_other_shards<E: Env>(broker: Rc<Broker<E>>) {
     loop {
         for (caller, CallServer(work)) in broker.client.next_server_calls().await {
-            let work = work.downcast::<Work<E>>().expect("only `on_shard` makes these calls");
-            let (started, client) = (work(Rc::clone(&broker)), broker.client.clone());
+            let started = match work.downcast::<Work<E>>() {
+                Ok(work) => work(Rc::clone(&broker)),
+                Err(other) => broker
+                    .tiering
+                    .start(*other.downcast().expect("`with_tiering` makes the other calls")),
+            };
+            let client = broker.client.clone();
             broker.client.env().spawn(async move { client.answer(caller, started.await) });
         }
     }

@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use millrace_engine::codec::Wire;
 use millrace_engine::io::Env;
-use millrace_engine::types::{Nanos, Uuid};
+use millrace_engine::types::{Nanos, NodeId, Uuid};
 
 use super::connection::{HostPort, NodeConnection, NodeError, NodeErrorCause};
-use crate::config::cluster::{ControllerTimeouts, NodeSecurity};
+use crate::config::cluster::{ClusterConfig, ControllerTimeouts, NodeSecurity};
 use crate::limits::{CONTROLLER_RETRY_MS, CONTROLLER_RETRY_MS_MIN};
 use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use crate::protocol::messages::{FetchRequest, Request};
@@ -87,6 +87,13 @@ impl<E: Env> ControllerChannel<E> {
             tracing::debug!(%error, api = %R::API, "request to the active controller failed: retrying");
             self.env.sleep_until(retry_at).await;
         }
+    }
+
+    /// A channel with the settings of a broker.
+    pub(crate) fn of_broker(env: &E, cluster: &ClusterConfig, node_id: NodeId) -> Self {
+        Self::new(env, cluster.controllers.clone(), node_id.to_string(), cluster.request_timeout_ms)
+            .with_timeouts(cluster.controller_timeouts)
+            .with_security(&cluster.controller_security)
     }
 
     /// Connects to the active controller before there is a request.

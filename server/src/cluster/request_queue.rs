@@ -39,11 +39,11 @@ pub trait BatchedRequest: Request + Sized + 'static {
     /// The request with these items.
     fn with_items(items: Vec<Self::Item>) -> Self;
 
-    /// The results in a response, or the reason why it has none.
+    /// The results in the response to this request, or the reason why it has none.
     ///
     /// # Errors
     /// The error of the whole request.
-    fn results(response: Self::Response) -> Result<ItemResults<Self>, String>;
+    fn results(&self, response: Self::Response) -> Result<ItemResults<Self>, String>;
 }
 
 /// The results in a response, with the keys of their items.
@@ -139,14 +139,15 @@ impl<E: Env> Sender<E> {
             let results = match connected {
                 Ok(_) if items.is_empty() => continue,
                 Ok((connection, timeout_ms)) => {
-                    let response = connection.call(&R::with_items(items), timeout_ms).await;
-                    response.map_err(|error| error.to_string()).and_then(R::results)
+                    let request = R::with_items(items);
+                    let response = connection.call(&request, timeout_ms).await;
+                    response.map_err(|error| error.to_string()).and_then(|it| request.results(it))
                 }
                 Err(error) => Err(error),
             };
             if let (Err(error), false) = (&results, has_failed) {
                 tracing::warn!(broker = self.node, api = %R::API, %error,
-                    "a request to another broker failed: transactions and share groups wait until it answers");
+                    "a request to another broker failed: transactions, share groups and tiered storage wait until it answers");
             }
             has_failed = results.is_err();
             for (key, result) in results.into_iter().flatten() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use millrace_engine::boot::{self, BootError, BrokerIdentity, BrokerSignals, EngineSettings};
 use millrace_engine::types::ShardId;
+use millrace_store::StoreClient;
 use sd_notify::NotifyState;
 
 use super::controller_thread::ControllerThread;
@@ -28,6 +29,7 @@ use crate::limits::{
 };
 use crate::repeated_warnings::RepeatedWarnings;
 use crate::supervisor::{self, StallDetector};
+use crate::tiering::StoreSource;
 
 /// What the main thread works with.
 struct Node<'a> {
@@ -129,7 +131,7 @@ impl Node<'_> {
     #[inline]
     fn run_broker(
         &self,
-        server: ServerTemplate,
+        mut server: ServerTemplate,
         mut settings: EngineSettings,
         reports: &Receiver<Result<(), LaunchError>>,
         port_reservations: Vec<socket2::Socket>,
@@ -141,6 +143,8 @@ impl Node<'_> {
                 return Ok(());
             }
         }
+        let tiering = self.config.tiering.as_ref();
+        server.store = tiering.map(|it| StoreSource::Client(StoreClient::start(&it.store)));
         let (shards, addresses) = (settings.shards, Arc::clone(&server.addresses));
         let (shutdown, shutdown_request) = ControlledShutdown::new();
         let member = server.cluster_member(settings.endpoints.clone(), shutdown_request);

@@ -11,6 +11,7 @@ use millrace_engine::boot::{BrokerIdentity, EngineSettings, ShardServer};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
+use millrace_store::Store;
 
 use super::engine_settings::{engine_settings, request_memory_bytes};
 use super::listeners::Addresses;
@@ -26,12 +27,12 @@ use crate::cluster::metadata_fetcher::MetadataFetcher;
 use crate::cluster::offsets_topic;
 use crate::cluster::replica_fetcher;
 use crate::config::BrokerConfig;
-use crate::config::cluster::ClusterConfig;
 use crate::console::{self, ConsoleQueues};
 use crate::limits::METRICS_LOG_INTERVAL_MS;
 use crate::memory_budget::MemoryBudget;
 use crate::metrics::Counters;
 use crate::net::listener::{Acceptor, ConnectionLimits, ConnectionQuotas};
+use crate::tiering::{self, StoreSource};
 
 /// What every shard needs to start its server, in any environment.
 #[derive(Clone)]
@@ -44,6 +45,7 @@ pub struct ServerTemplate {
     pub(super) console_host: Arc<dyn Host>,
     pub(super) console_queues: ConsoleQueues,
     pub(super) counters: Arc<[Arc<Counters>]>,
+    pub(super) store: Option<StoreSource>,
     startup_result: Sender<Result<(), LaunchError>>,
 }
 
@@ -68,10 +70,17 @@ impl ServerTemplate {
             counters: (0..shards).map(Counters::new).collect(),
             console_host,
             console_queues,
+            store: None,
             startup_result,
             config,
         };
         (template, reports)
+    }
+
+    /// Sets the store of tiered storage. The shard that hosts it calls `open` once.
+    #[must_use]
+    pub fn with_store(self, open: Arc<dyn Fn() -> Rc<dyn Store> + Send + Sync>) -> Self {
+        Self { store: Some(StoreSource::Injected(open)), ..self }
     }
 
     /// The settings of the engine that this server runs on.
@@ -124,6 +133,9 @@ impl ServerTemplate {
             result = listen(&acceptor, &self.addresses).await;
         }
         drop(self.startup_result.send(result));
+        if let Some(store) = self.store {
+            tiering::start(&acceptor.broker, store);
+        }
         spawn_cluster_tasks(&acceptor.broker);
         acceptor.broker.client.env().spawn(deliver_markers(Rc::clone(&acceptor.broker)));
         acceptor.broker.client.env().spawn(serve_other_shards(Rc::clone(&acceptor.broker)));
@@ -150,7 +162,8 @@ pub(super) async fn listen<E: Env>(
 /// The connection for requests that the controllers of a cluster process. `None` in a single node.
 async fn connect_to_controllers<E: Env>(broker: &Broker<E>) -> Option<Controllers<E>> {
     let cluster = broker.config.cluster.as_ref()?;
-    let controllers = Controllers::new(controller_channel(broker, cluster), broker.node_id());
+    let channel = ControllerChannel::of_broker(broker.client.env(), cluster, broker.node_id());
+    let controllers = Controllers::new(channel, broker.node_id());
     controllers.connect().await;
     Some(controllers)
 }
@@ -163,20 +176,13 @@ fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
         replica_fetcher::replicate(client.clone(), Arc::new(cluster.clone()), node_id);
     client.env().spawn(replication);
     // Forwarded requests may take long, so they have a connection of their own.
-    let controller = controller_channel(broker, cluster);
+    let controller = ControllerChannel::of_broker(client.env(), cluster, node_id);
     client.env().spawn(in_sync_replicas::run(client.clone(), controller, node_id));
     if client.shard() == 0 {
         let (env, reader) = (client.env(), client.clone());
-        let controller = controller_channel(broker, cluster);
+        let controller = ControllerChannel::of_broker(env, cluster, node_id);
         env.spawn(offsets_topic::keep_recorded(env.clone(), move || reader.image(), controller));
     }
-}
-
-fn controller_channel<E: Env>(broker: &Broker<E>, cluster: &ClusterConfig) -> ControllerChannel<E> {
-    let (controllers, client_id) = (cluster.controllers.clone(), broker.node_id().to_string());
-    ControllerChannel::new(broker.client.env(), controllers, client_id, cluster.request_timeout_ms)
-        .with_timeouts(cluster.controller_timeouts)
-        .with_security(&cluster.controller_security)
 }
 
 /// Logs the counters periodically while there is traffic. An idle broker sets no timer.

@@ -6,16 +6,13 @@ use std::rc::Rc;
 
 use millrace_engine::io::Env;
 use millrace_engine::io::join_all::join_all;
-use millrace_engine::types::{Nanos, NodeId, TopicPartition};
+use millrace_engine::types::Nanos;
 
-use crate::api::Broker;
 use crate::event::{Slot, race};
 use crate::protocol::ErrorCode;
 
 /// How many operations of one request are under way at a time.
 const OPERATIONS_MAX: usize = 256;
-/// How often a caller that waits for another broker checks whether that is still the leader. Milliseconds.
-const LEADER_CHECK_MS: u64 = 250;
 
 /// The result for each key.
 pub(in crate::api) type Results<K, T> = BTreeMap<K, Result<T, ErrorCode>>;
@@ -50,22 +47,4 @@ pub(in crate::api) async fn detached<E: Env, T: 'static>(
     let result = Rc::clone(&slot);
     env.spawn(async move { result.put(future.await) });
     slot.take().await
-}
-
-/// Waits for the answer of `leader` as long as it leads the partition. A broker that has lost power neither answers nor closes the
-/// connection.
-pub(in crate::api) async fn while_leader<E: Env, T>(
-    broker: &Broker<E>,
-    partition: TopicPartition,
-    leader: NodeId,
-    answer: impl Future<Output = Option<T>>,
-) -> Option<T> {
-    let replaced = async {
-        let env = broker.client.env();
-        while broker.image().topics.partition(partition).is_some_and(|it| it.leader == leader) {
-            env.sleep_until(env.now().plus_ms(LEADER_CHECK_MS)).await;
-        }
-        None
-    };
-    race(answer, replaced).await
 }

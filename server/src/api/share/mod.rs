@@ -34,7 +34,7 @@ pub(crate) struct ShareGroups {
     waits: waiting::Waits,
     state_reads: persistence::StateReads,
     state: state_store::StateRequests,
-    log_ends: log_ends::LogEndRequests,
+    leaders: super::leader::LeaderRequests,
     dead_letters: dead_letters::DeadLetterRequests,
 }
 

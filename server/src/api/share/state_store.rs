@@ -12,8 +12,8 @@ use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
 use millrace_engine::share::state::{ShareKey, StateBatch, StateSummary, StateUpdate, StoredState};
 use millrace_engine::types::{LeaderEpoch, Nanos, Offset};
 
-use super::concurrent::while_leader;
 use super::state_requests::{StateRequest, call_local, from_wire, to_wire};
+use crate::api::leader::while_leader;
 use crate::api::{Broker, auto_create};
 use crate::cluster::request_queue::RequestQueues;
 use crate::event::race;

@@ -194,6 +194,7 @@ impl BatchedRequest for AddPartitionsToTxnRequest {
     }
 
     fn results(
+        &self,
         response: AddPartitionsToTxnResponse,
     ) -> Result<Vec<(String, Self::ItemResult)>, String> {
         let error = ErrorCode::from_code(response.error_code);

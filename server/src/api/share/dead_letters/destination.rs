@@ -6,31 +6,19 @@ use millrace_engine::limits::BATCH_BYTES_MAX;
 use millrace_engine::metadata::controller::call::NewTopic;
 use millrace_engine::metadata::controller::topic_name;
 use millrace_engine::metadata::topics::NO_LEADER;
-use millrace_engine::shard::call::{Acks, Append, AppendItem, AppendOrigin};
 use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{NodeId, TopicPartition};
+use millrace_engine::types::TopicPartition;
 
-use crate::api::grouping::by_topic;
-use crate::api::share::concurrent::while_leader;
+use crate::api::leader::Leader;
 use crate::api::{Broker, auto_create};
-use crate::cluster::request_queue::{BatchedRequest, ItemResults};
-use crate::error_mapping::ToErrorCode;
-use crate::event::race;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
-use crate::protocol::messages::{ProduceRequest, ProduceResponse};
 
 /// Without this setting, a user that may configure a group could write to any topic.
 const OPT_IN: &str = "errors.deadletterqueue.group.enable";
-/// How long the leader waits for its followers.
-const COMMIT_TIMEOUT_MS: u16 = 15_000;
-/// The time for a whole append, which may have to wait for a connection and for earlier requests.
-const APPEND_TIMEOUT_MS: u64 = 30_000;
 
 /// A partition of a dead-letter topic.
 pub(super) struct Destination {
     partition: TopicPartition,
-    leader: NodeId,
     pub(super) batch_bytes_max: usize,
 }
 
@@ -64,42 +52,24 @@ impl Destination {
         }
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let index = source_partition % count.max(1);
-        let leader = topic.partition(index).map(|it| it.leader).filter(|id| *id != NO_LEADER);
+        if topic.partition(index).is_none_or(|it| it.leader == NO_LEADER) {
+            return Err(format!("partition {name}-{index} has no leader"));
+        }
         let bytes_max = (settings.max_message_bytes)
             .min(settings.max_decompressed_message_bytes)
             .min(settings.segment_bytes_max());
         Ok(Self {
             partition: TopicPartition { topic_id: topic.id, partition: index },
-            leader: leader.ok_or_else(|| format!("partition {name}-{index} has no leader"))?,
             batch_bytes_max: usize::try_from(bytes_max).unwrap_or(0).min(BATCH_BYTES_MAX),
         })
     }
 
     /// Appends a batch, and waits until all in-sync replicas have it.
     pub(super) async fn append<E: Env>(&self, broker: &Broker<E>, records: Bytes) -> ErrorCode {
-        let (client, item) = (&broker.client, AppendItem { partition: self.partition, records });
-        let append = async {
-            if self.leader != broker.node_id() {
-                let queues = &broker.share.dead_letters.queues;
-                let answer = queues.send(client, &broker.config, self.leader, item);
-                let answer = while_leader(broker, self.partition, self.leader, answer).await;
-                return answer.unwrap_or(ErrorCode::NetworkException);
-            }
-            let append = Append {
-                items: vec![item],
-                acks: Acks::All,
-                timeout_ms: COMMIT_TIMEOUT_MS.into(),
-                origin: AppendOrigin::Client { zstd_allowed: true },
-            };
-            let mut reply = client.call(client.owner(self.partition), append).await;
-            let result = reply.results.pop().expect("one result for each batch");
-            result.map_or_else(|error| error.error_code(), |_| ErrorCode::None)
-        };
-        let timeout = async {
-            client.env().sleep_until(client.env().now().plus_ms(APPEND_TIMEOUT_MS)).await;
-            ErrorCode::RequestTimedOut
-        };
-        race(append, timeout).await
+        match Leader::of(broker, &broker.share.leaders, self.partition) {
+            Ok(leader) => ErrorCode::from_result(leader.append(records).await),
+            Err(error) => error,
+        }
     }
 }
 
@@ -111,43 +81,5 @@ fn new_topic(name: &str) -> NewTopic {
         replication_factor: -1,
         assignments: Vec::new(),
         configs: configs.map(|(name, value)| (name.to_owned(), Some(value.to_owned()))).into(),
-    }
-}
-
-/// Topics have only their ids: every broker that knows `share.version` 2 has version 13.
-impl BatchedRequest for ProduceRequest {
-    type Item = AppendItem;
-    type ItemResult = ErrorCode;
-    type Key = TopicPartition;
-
-    fn key(item: &AppendItem) -> TopicPartition {
-        item.partition
-    }
-
-    fn with_items(items: Vec<AppendItem>) -> Self {
-        let partitions = items.into_iter().map(|AppendItem { partition: id, records }| {
-            (
-                id.topic_id,
-                ProduceRequestPartition { index: id.partition, records: Some(records.into()) },
-            )
-        });
-        let topics = by_topic(partitions).map(|(topic_id, partition_data)| ProduceRequestTopic {
-            topic_id,
-            partition_data,
-            ..Default::default()
-        });
-        let (timeout_ms, topic_data) = (COMMIT_TIMEOUT_MS.into(), topics.collect());
-        Self { acks: -1, timeout_ms, topic_data, ..Default::default() }
-    }
-
-    fn results(response: ProduceResponse) -> Result<ItemResults<Self>, String> {
-        let results = response.responses.iter().flat_map(|topic| {
-            topic.partition_responses.iter().map(|it| {
-                let error = ErrorCode::from_code(it.error_code);
-                let partition = TopicPartition { topic_id: topic.topic_id, partition: it.index };
-                (partition, error.unwrap_or(ErrorCode::UnknownServerError))
-            })
-        });
-        Ok(results.collect())
     }
 }

@@ -1,0 +1,90 @@
+//! Waits until a shard has the metadata that the controller has committed.
+
+use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::call::CreateTopics;
+use millrace_engine::metadata::controller::topic_name::CLUSTER_METADATA;
+
+use crate::api::Broker;
+use crate::cluster::controller_channel::ControllerChannel;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::DescribeQuorumRequest;
+use crate::protocol::messages::describe_quorum::{
+    DescribeQuorumRequestTopic, DescribeQuorumResponsePartition as Quorum,
+};
+
+const POLL_INTERVAL_MS: u64 = 100;
+
+/// The caller limits the time.
+pub(super) async fn wait<E: Env>(broker: &Broker<E>) -> Result<(), String> {
+    let Some(cluster) = &broker.config.cluster else {
+        // Every reply waits until all shards have the earlier changes.
+        let nothing = CreateTopics { topics: Vec::new(), validate_only: true };
+        let reply = broker.client.call_controller(nothing).await;
+        return reply.map(drop).map_err(|error| error.to_string());
+    };
+    let env = broker.client.env();
+    let controllers = ControllerChannel::of_broker(env, cluster, broker.node_id());
+    let first = describe(&controllers).await?;
+    let mut latest = first.clone();
+    while !still_leads(&first, &latest) {
+        env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
+        latest = describe(&controllers).await?;
+        if latest.leader_epoch != first.leader_epoch {
+            return Err("the active controller has changed".to_owned());
+        }
+    }
+    while broker.image().provenance.offset < latest.high_watermark - 1 {
+        env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
+    }
+    Ok(())
+}
+
+/// Whether a majority has followed the leader since its `first` answer. A leader that has been replaced may not know it yet.
+fn still_leads(first: &Quorum, latest: &Quorum) -> bool {
+    // The leader reports the current time for itself.
+    let asked_ms = first.current_voters.iter().map(|it| it.last_fetch_timestamp).max();
+    let voters = latest.current_voters.iter();
+    let following = voters
+        .filter(|it| it.replica_id == latest.leader_id || Some(it.last_fetch_timestamp) > asked_ms);
+    latest.high_watermark >= 0 && following.count() > latest.current_voters.len() / 2
+}
+
+async fn describe<E: Env>(controllers: &ControllerChannel<E>) -> Result<Quorum, String> {
+    let topic = DescribeQuorumRequestTopic {
+        topic_name: CLUSTER_METADATA.into(),
+        partitions: vec![Default::default()],
+    };
+    let response = controllers.call(&DescribeQuorumRequest { topics: vec![topic] }).await;
+    let response = response.map_err(|error| error.to_string())?;
+    let code = match response.topics.into_iter().flat_map(|it| it.partitions).next() {
+        Some(quorum) if quorum.error_code == 0 => return Ok(quorum),
+        quorum => quorum.map_or(response.error_code, |it| it.error_code),
+    };
+    Err(super::host::explain(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::messages::describe_quorum::DescribeQuorumResponseReplica as Voter;
+
+    fn quorum(high_watermark: i64, fetched_ms: &[i64]) -> Quorum {
+        let voter = |(replica_id, &last_fetch_timestamp)| Voter {
+            replica_id,
+            last_fetch_timestamp,
+            ..Default::default()
+        };
+        let current_voters = (0..).zip(fetched_ms).map(voter).collect();
+        Quorum { leader_id: 0, high_watermark, current_voters, ..Default::default() }
+    }
+
+    #[test]
+    fn an_isolated_or_new_leader_proves_nothing() {
+        let first = quorum(5, &[100, 90, 95]);
+        assert!(!still_leads(&first, &first));
+        assert!(!still_leads(&first, &quorum(5, &[900, 90, 95])));
+        assert!(!still_leads(&first, &quorum(-1, &[200, 150, 150])));
+        assert!(still_leads(&first, &quorum(5, &[200, 90, 150])));
+        assert!(still_leads(&quorum(5, &[100]), &quorum(5, &[100])));
+    }
+}

@@ -68,8 +68,9 @@ def both_tiers(context: Context) -> None:
         expect("tiered-storage" in health_command.report("health", "--bootstrap-server", broker.bootstrap)["passed"], "health finds a problem")
         off = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
         expect(refused(console.post, "topics/configure", name=TOPIC, settings=off).code == "unconfirmed", "the console does not warn")
-        expect(refused(console.post, "topics/add-partitions", name="__remote_log_metadata", partitions=2,
-                       confirm="__remote_log_metadata").status == 400, "partitions would get other places for their metadata")
+        expect(console.get("topics")["total"] == 1, "the console offers __remote_log_metadata like any other topic")
+        refusal = commands.command(context, "topics", "--alter", "--topic", "__remote_log_metadata", "--partitions", "2", code=1)
+        expect("no longer find the remote segments" in "".join(refusal), str(refusal))
 
         alter(context, "--add-config", f"{quota}=1")
         confluent.until(lambda: fill(context) or metric(port, f"{REMOTE}copylagsegments") >= 4, "the quota holds no upload back")

@@ -3,7 +3,7 @@
 use millrace_console::report::{Broker, Partition, Topic, Topology};
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::cluster::BrokerImage;
-use millrace_engine::metadata::controller::topic_name::is_internal;
+use millrace_engine::metadata::controller::topic_name::can_tier;
 use millrace_engine::metadata::topics::{NO_LEADER, PartitionImage};
 
 use crate::config::BrokerConfig;
@@ -16,7 +16,8 @@ pub(in crate::console) fn topology(
     let topics = image.topics.iter().map(|topic| Topic {
         name: topic.name.to_string(),
         id: topic.id,
-        is_internal: is_internal(&topic.name),
+        // This includes `__remote_log_metadata`, which Metadata responses do not mark.
+        is_internal: !can_tier(&topic.name),
         partitions: topic.partitions.iter().map(|it| partition(it)).collect(),
     });
     let listener = config.console.listener.as_deref();

@@ -15,7 +15,7 @@ use crate::text::show_bytes;
 const FREE_WARNING: u128 = 10;
 const FREE_ERROR: u128 = 2;
 pub const SPACE_REMEDY: &str = "move partitions with `millrace-tools rebalance`, or delete records with `millrace-tools configs --alter \
-    --topic TOPIC --add-config retention.bytes=BYTES`";
+    --topic TOPIC --add-config retention.bytes=BYTES` (local.retention.bytes for a tiered topic)";
 pub const RATES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",

@@ -16,6 +16,7 @@ from xml.etree import ElementTree
 import kafka_node
 import provision
 from check import expect
+
 from target import Broker
 
 BUCKET, REGION = "tiered", "us-east-1"

@@ -35,7 +35,8 @@ pub trait Store {
 
     /// Lists the first `count_max` objects at any depth below `folder` whose keys are greater than `after`, ordered by key.
     ///
-    /// `folder` is empty or ends with a slash. A shorter result is the end of the listing.
+    /// `folder` is empty or ends with a slash. A shorter result is the end of the listing. Stores differ in the order of
+    /// folders, so `after` should be the last key of the previous result.
     fn list(&self, folder: &str, after: Option<&str>, count_max: usize) -> Pending<Vec<Listed>>;
 }
 

@@ -1,4 +1,4 @@
-//! Tests of the client, on a directory and on a scripted S3 server on loopback.
+//! Tests of the client, on a directory and on a scripted server on loopback.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -32,7 +32,7 @@ fn directory(name: &str) -> (StoreClient, Root) {
 }
 
 /// Starts a server that gives these responses, repeats the last one, and closes no connection. Returns the heads of its requests.
-fn s3(settings: &str, responses: &[String]) -> (StoreClient, Receiver<String>) {
+fn scripted(cloud: &str, settings: &str, responses: &[String]) -> (StoreClient, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let (responses, (sender, requests)) = (responses.to_vec(), channel());
@@ -55,9 +55,13 @@ fn s3(settings: &str, responses: &[String]) -> (StoreClient, Receiver<String>) {
     };
     thread::Builder::new().spawn(serve).unwrap();
     let config = parse(&format!(
-        "storage.s3.bucket.name=b storage.s3.endpoint.url=http://{address} {settings}"
+        "storage.{cloud}.bucket.name=b storage.{cloud}.endpoint.url=http://{address} {settings}"
     ));
     (StoreClient::start(&config.unwrap()).unwrap(), requests)
+}
+
+fn s3(settings: &str, responses: &[String]) -> (StoreClient, Receiver<String>) {
+    scripted("s3", settings, responses)
 }
 
 fn response(status: u16, body: &str) -> String {
@@ -240,4 +244,18 @@ fn rotated_credentials_apply_without_a_restart() {
         block_on(store.get("key", 0)).unwrap();
         assert!(requests.recv().unwrap().contains(&format!("Credential={id}/")));
     }
+}
+
+#[test]
+fn conditions_of_google_use_the_generation() {
+    let headers = "x-goog-generation: 7\r\nlast-modified: Thu, 01 Jan 1970 00:00:00 GMT\r\netag";
+    let token = r#"storage.gcs.credentials.json={"access_token":"hidden"}"#;
+    let (store, requests) = scripted("gcs", token, &[response(200, "").replace("etag", headers)]);
+    let version = block_on(store.get("owner", 0)).unwrap().version;
+    block_on(store.put_if("owner", "x".into(), Condition::Matches(version))).unwrap();
+    let write = requests.iter().nth(1).unwrap();
+    assert!(
+        write.contains("x-goog-if-generation-match: 7") && write.contains("Bearer hidden"),
+        "{write}"
+    );
 }

@@ -100,6 +100,9 @@ impl ToErrorCode for ReadError {
             // Consumers report this error and the offset to the application, whereas they would retry forever after a
             // storage error. Kafka also uses it for malformed batches.
             ReadError::Corrupt => ErrorCode::CorruptMessage,
+            ReadError::MovedToRemote => ErrorCode::OffsetMovedToTieredStorage,
+            // Kafka returns this while it loads its list of remote segments. Clients retry at the same offset.
+            ReadError::RemoteUnavailable => ErrorCode::ReplicaNotAvailable,
             ReadError::Policy => ErrorCode::PolicyViolation,
             ReadError::TimedOut => ErrorCode::RequestTimedOut,
         }

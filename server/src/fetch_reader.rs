@@ -4,6 +4,9 @@
 //! would return: it reads partitions in the order of the request, and only the first one with records may exceed the
 //! limits, by one batch. `docs/internals/decisions/0021-fetch-limits.md` explains why this is fair to every partition.
 
+mod remote;
+
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
@@ -14,11 +17,14 @@ use millrace_engine::shard::call::{
     DelayedFetch, Isolation, Read, ReadError, ReadItem, ReadPart, Reader,
 };
 use millrace_engine::types::{Nanos, ShardId};
+use millrace_tiering::read::{FetchLimits, RemoteFetch};
 
+use crate::event::race;
 use crate::limits::{
     DELAYED_FETCH_MS_MAX, FETCH_BYTES_MIN, FETCH_MEMORY_DIVISOR, FETCH_SHARD_BYTES_MIN,
 };
 use crate::memory_budget::Reservation;
+use crate::remote_reads;
 use crate::stages::FetchTimes;
 
 /// How long a fetch that has no records to return waits for partitions that are still opening, even if `max_wait_ms` is
@@ -60,8 +66,10 @@ struct Found {
     bytes: usize,
     /// Nothing would be gained by waiting: there are enough bytes, or an error to report.
     is_complete: bool,
-    /// There are no records, and some partitions are still opening.
-    is_opening: bool,
+    /// How long the fetch lasts at least, because it has no records and some partitions are still opening or being downloaded.
+    wait_ms_min: u64,
+    /// Whether some records have yet to arrive from remote storage.
+    has_remote: bool,
 }
 
 /// Reads the partitions of one Fetch request.
@@ -70,6 +78,8 @@ pub struct FetchReader<'a, E: Env> {
     bounds: Bounds,
     started: Nanos,
     shards: Vec<(ShardId, Vec<PartitionRead>)>,
+    /// `remote.fetch.max.wait.ms`, once a partition has needed remote storage.
+    remote_wait_ms: Cell<u64>,
 }
 
 impl<'a, E: Env> FetchReader<'a, E> {
@@ -88,7 +98,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
                 None => shards.push((owner, vec![target])),
             }
         }
-        Self { client, bounds, started, shards }
+        Self { client, bounds, started, shards, remote_wait_ms: Cell::new(0) }
     }
 
     /// Reads until there are enough bytes or the deadline has passed, and waits for new records in between. `memory` is
@@ -100,10 +110,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
             let results = self.read_changed(&unchanged, memory).await;
             let now = client.env().now();
             let found = self.evaluate(&results);
-            let deadline = match found.is_opening {
-                true => self.bounds.deadline.max(self.started.plus_ms(OPENING_WAIT_MS)),
-                false => self.bounds.deadline,
-            };
+            let deadline = self.bounds.deadline.max(self.started.plus_ms(found.wait_ms_min));
             let is_last = now >= deadline || self.shards.is_empty() || client.is_stopping();
             if found.is_complete || is_last {
                 let mut parts = results.iter().flat_map(|(_, part)| part);
@@ -113,18 +120,34 @@ impl<'a, E: Env> FetchReader<'a, E> {
                 return (results, times);
             }
             let missing_bytes = self.bounds.bytes_min.saturating_sub(found.bytes);
-            let delayed = self.delay(&results, missing_bytes, deadline, now);
+            let remote = found.has_remote.then(|| self.remote_fetches(&results).1);
+            let until = match self.shards.len() {
+                1 if remote.is_none() => deadline,
+                _ => deadline.min(now.plus_ms(DELAYED_FETCH_MS_MAX)),
+            };
+            let delayed = self.delay(&results, missing_bytes, until);
             // A fetch holds no memory while it waits. If it waits for any record at all, a shard that does not reply has none.
             let is_any_enough = missing_bytes <= self.shards.len();
             unchanged = self.empty_results(results);
             memory.release(usize::MAX);
-            let completed = first_completed(delayed).await;
+            let completed = match remote {
+                None => first_completed(delayed).await,
+                Some(remote) => {
+                    Box::pin(race(first_completed(delayed), self.downloaded(remote))).await
+                }
+            };
             let is_late = client.env().now() >= deadline;
             for (results, is_completed) in unchanged.iter_mut().zip(completed) {
                 results.take_if(|_| is_completed || is_late || !is_any_enough);
             }
             *waited_ns.get_or_insert(0) += client.env().now().0.saturating_sub(now.0);
         }
+    }
+
+    /// Waits for remote records. The result makes all shards read again.
+    async fn downloaded(&self, fetches: Vec<RemoteFetch>) -> Vec<bool> {
+        remote_reads::wait(self.client, fetches).await;
+        vec![true; self.shards.len()]
     }
 
     /// Keeps the results of the shards whose partitions have all been read to their end, without records.
@@ -156,10 +179,15 @@ impl<'a, E: Env> FetchReader<'a, E> {
 
     async fn read_changed(&self, unchanged: &Unchanged, memory: &mut Reservation) -> ReadResults {
         let wanted = wanted_bytes(self.targets());
-        let bytes_max = self.bounds.bytes_max.min(affordable_bytes(memory));
+        let affordable = affordable_bytes(memory);
+        let bytes_max = self.bounds.bytes_max.min(affordable);
         memory.reserve(bytes_max.min(wanted)).await;
         loop {
-            let results = self.read(unchanged, wanted, bytes_max).await;
+            let mut results = self.read(unchanged, wanted, bytes_max).await;
+            if results.iter().flat_map(|(_, part)| part).any(|part| part.remote.is_some()) {
+                let limits = FetchLimits { bytes: bytes_max, pinned_bytes: affordable };
+                Box::pin(self.read_remote(&mut results, limits)).await;
+            }
             let read = results.iter().filter_map(|(_, part)| part.as_ref().ok());
             let held = read.map(|part| part.pinned_bytes).sum();
             if memory.try_resize(held) {
@@ -200,10 +228,12 @@ impl<'a, E: Env> FetchReader<'a, E> {
     fn evaluate(&self, results: &ReadResults) -> Found {
         let (mut bytes, mut has_opening, mut has_records, mut has_error) =
             (0_usize, false, false, false);
+        let mut has_remote = false;
         for (target, (_, result)) in self.targets().zip(results) {
             match result {
                 Err(ReadError::Opening) => has_opening = true,
                 Err(_) => has_error = true,
+                Ok(part) if part.remote.is_some() => has_remote = true,
                 Ok(part) => {
                     let available =
                         part.available_bytes(target.item.bytes_max, self.bounds.isolation);
@@ -213,9 +243,18 @@ impl<'a, E: Env> FetchReader<'a, E> {
                 }
             }
         }
-        let is_opening = has_opening && !has_records;
+        let wait_ms_min = match has_records {
+            false if has_opening => OPENING_WAIT_MS,
+            false if has_remote => self.remote_wait_ms.get(),
+            _ => 0,
+        };
         let is_enough = bytes >= self.bounds.bytes_min;
-        Found { bytes, is_complete: has_error || (is_enough && !is_opening), is_opening }
+        Found {
+            bytes,
+            is_complete: has_error || (is_enough && wait_ms_min == 0),
+            wait_ms_min,
+            has_remote,
+        }
     }
 
     /// Lets the shards wait for new records after those that were found. If `missing_bytes` arrive in all of `n` shards
@@ -225,12 +264,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
         results: &ReadResults,
         missing_bytes: usize,
         deadline: Nanos,
-        now: Nanos,
     ) -> Vec<PendingReply<E, DelayedFetch>> {
-        let deadline = match self.shards.len() {
-            1 => deadline,
-            _ => deadline.min(now.plus_ms(DELAYED_FETCH_MS_MAX)),
-        };
         let isolation = self.bounds.isolation;
         let mut results = results.iter();
         let calls = self.shards.iter().map(|(shard, targets)| {

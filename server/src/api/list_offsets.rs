@@ -2,50 +2,52 @@
 //!
 //! Looks up offsets by timestamp, and the earliest, latest and maximum-timestamp offsets.
 //!
-//! There is no tiered storage. The earliest local offset is the earliest offset, and the latest tiered (-5) and
-//! earliest pending upload (-6) offsets are -1, as in Kafka without tiered storage. `timeout_ms` has no effect,
-//! because it applies to remote storage only.
+//! Searches cover remote storage too, for at most `timeout_ms` (KIP-1075). Unlike in Kafka, that includes the maximum timestamp.
 
 use std::collections::BTreeSet;
 
 use millrace_engine::io::Env;
 use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{
-    Isolation, ListOffsets, OffsetAndTimestamp, OffsetQuery, OffsetSpec, ReadError,
+    Isolation, OffsetAndTimestamp, OffsetQuery, OffsetSpec, ReadError,
 };
+use millrace_engine::shard::tiering::{DescribeLog, TieredLog};
 use millrace_engine::types::{NodeId, TopicPartition};
 
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::error_mapping::ToErrorCode;
-use crate::fanout::Scatter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::list_offsets::{
     ListOffsetsRequest, ListOffsetsRequestPartition, ListOffsetsResponse,
     ListOffsetsResponsePartition, ListOffsetsResponseTopic,
 };
+use crate::remote_reads;
 
 pub(super) const CONSUMER: NodeId = -1;
 /// The replica id of tools that inspect any replica.
 const DEBUGGER: NodeId = -2;
 
 pub(super) const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-const MAX_TIMESTAMP: i64 = -3;
+pub(super) const EARLIEST: i64 = -2;
+pub(super) const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// The meaning of a timestamp, or `None` for offsets in tiered storage, which do not exist.
-fn offset_spec(timestamp: i64, version: i16) -> Result<Option<OffsetSpec>, ErrorCode> {
-    match timestamp {
-        0.. => Ok(Some(OffsetSpec::AtTime(timestamp))),
-        LATEST => Ok(Some(OffsetSpec::Latest)),
-        EARLIEST => Ok(Some(OffsetSpec::Earliest)),
-        MAX_TIMESTAMP if version >= 7 => Ok(Some(OffsetSpec::MaxTimestamp)),
-        EARLIEST_LOCAL if version >= 8 => Ok(Some(OffsetSpec::Earliest)),
-        LATEST_TIERED if version >= 9 => Ok(None),
-        EARLIEST_PENDING_UPLOAD if version >= 11 => Ok(None),
+const NOTHING: OffsetAndTimestamp =
+    OffsetAndTimestamp { offset: -1, timestamp: -1, leader_epoch: -1 };
+
+/// The meaning of a timestamp. For the bounds of the tiers, the shard only checks the replica and the leader epoch.
+fn offset_spec(timestamp: i64, version: i16) -> Result<OffsetSpec, ErrorCode> {
+    match (timestamp, version) {
+        (0.., _) => Ok(OffsetSpec::AtTime(timestamp)),
+        (LATEST, _) => Ok(OffsetSpec::Latest),
+        (MAX_TIMESTAMP, 7..) => Ok(OffsetSpec::MaxTimestamp),
+        (EARLIEST, _)
+        | (EARLIEST_LOCAL, 8..)
+        | (LATEST_TIERED, 9..)
+        | (EARLIEST_PENDING_UPLOAD, 11..) => Ok(OffsetSpec::Earliest),
         _ => Err(ErrorCode::UnsupportedVersion),
     }
 }
@@ -55,24 +57,45 @@ struct Lookup {
     /// The indexes of the topic and the partition in the response.
     place: (usize, usize),
     query: OffsetQuery,
-    /// Whether the offset is in tiered storage. The query then only checks the replica and the leader epoch.
-    is_tiered: bool,
+    timestamp: i64,
     /// Whether this broker leads the partition, or the client accepts any replica.
     may_answer: bool,
 }
 
 impl Lookup {
-    fn answer(
+    async fn answer<E: Env>(
         &self,
+        broker: &Broker<E>,
         result: Result<OffsetAndTimestamp, ReadError>,
     ) -> Result<OffsetAndTimestamp, ReadError> {
         let found = result?;
         if !self.may_answer {
             return Err(ReadError::NotLeader);
         }
-        let nothing = OffsetAndTimestamp { offset: -1, timestamp: -1, leader_epoch: -1 };
-        Ok(if self.is_tiered { nothing } else { found })
+        if self.timestamp > EARLIEST_LOCAL {
+            return Ok(found);
+        }
+        let (client, id) = (&broker.client, self.query.partition);
+        let log = client.call(client.owner(id), DescribeLog(id)).await;
+        log.map(|log| tier_bound(&log, self.timestamp)).or(Err(ReadError::NotLeader))
     }
+}
+
+/// Where the local tier begins, or the remote one ends.
+fn tier_bound(log: &TieredLog, timestamp: i64) -> OffsetAndTimestamp {
+    let start = log.offsets.log_start();
+    let offset = match timestamp {
+        EARLIEST_LOCAL => log.local_start,
+        _ if !log.is_tiered => return NOTHING,
+        LATEST_TIERED if log.uploaded_end > start => log.uploaded_end - 1,
+        // Otherwise this broker does not know the uploads yet.
+        EARLIEST_PENDING_UPLOAD if log.uploaded_end.max(start) >= log.local_start => {
+            log.uploaded_end.max(start)
+        }
+        _ => return NOTHING,
+    };
+    let leader_epoch = log.epochs.epoch_of(offset).unwrap_or(log.version.leader_epoch);
+    OffsetAndTimestamp { offset, timestamp: -1, leader_epoch }
 }
 
 pub(super) async fn handle<E: Env>(
@@ -101,11 +124,16 @@ pub(super) async fn handle<E: Env>(
                 Ok(()) if duplicates.contains(&key) => Err(ErrorCode::InvalidRequest),
                 Ok(()) => offset_query(context.version(), isolation, known, requested),
             };
-            if let Ok((query, is_tiered)) = query {
+            if let Ok(query) = query {
                 let partition = known.and_then(|known| known.partition(requested.partition_index));
                 let may_answer = request.replica_id == DEBUGGER
                     || partition.is_some_and(|partition| partition.leader == broker.node_id());
-                queries.push(Lookup { place: (topic_index, index), query, is_tiered, may_answer });
+                queries.push(Lookup {
+                    place: (topic_index, index),
+                    query,
+                    timestamp: requested.timestamp,
+                    may_answer,
+                });
             }
             partitions.push(ListOffsetsResponsePartition {
                 partition_index: requested.partition_index,
@@ -116,13 +144,14 @@ pub(super) async fn handle<E: Env>(
         let name = topic.name.clone();
         response.topics.push(ListOffsetsResponseTopic { name, partitions });
     }
-    let items = queries.iter().map(|lookup| (lookup.query.partition, lookup.query));
-    let results = Scatter::begin(&broker.client, items, ListOffsets).gather().await;
+    let items = Vec::from_iter(queries.iter().map(|lookup| lookup.query));
+    let timeout_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
+    let results = remote_reads::list_offsets(&broker.client, &items, timeout_ms).await;
     for (lookup, result) in queries.iter().zip(results) {
         let (topic, partition) = lookup.place;
         set_result(
             &mut response.topics[topic].partitions[partition],
-            lookup.answer(result),
+            lookup.answer(broker, result).await,
             context.version(),
         );
     }
@@ -139,24 +168,23 @@ fn duplicate_partitions(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {
     partitions.filter(|partition| !seen.insert(*partition)).collect()
 }
 
-/// The query for the shard that owns the partition, and whether the offset is in tiered storage.
+/// The query for the shard that owns the partition.
 fn offset_query(
     version: i16,
     isolation: Isolation,
     topic: Option<&TopicImage>,
     requested: &ListOffsetsRequestPartition,
-) -> Result<(OffsetQuery, bool), ErrorCode> {
+) -> Result<OffsetQuery, ErrorCode> {
     let spec = offset_spec(requested.timestamp, version)?;
     let partition = requested.partition_index;
     let topic = topic.filter(|topic| topic.partition(partition).is_some());
     let topic_id = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
-    let query = OffsetQuery {
+    Ok(OffsetQuery {
         partition: TopicPartition { topic_id, partition },
-        spec: spec.unwrap_or(OffsetSpec::Earliest),
+        spec,
         leader_epoch: requested.current_leader_epoch,
         isolation,
-    };
-    Ok((query, spec.is_none()))
+    })
 }
 
 fn set_result(

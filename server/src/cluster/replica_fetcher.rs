@@ -4,21 +4,22 @@
 //! time, in an incremental session (KIP-227), so that partitions without news cost nothing. What comes back goes to the shard, which
 //! decides what to do with it and returns where to continue ([`millrace_engine::shard::replication`]).
 
+mod leader_log;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{
     AwaitFollowed, EpochEnd, Fetched, FollowedPartition, GetReplicaPositions, ReplicaPosition,
     Replicate, ReplicateItem, ReplicationError,
 };
-use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, TopicPartition};
 
-use super::connection::{NodeConnection, NodeError, broker_address};
+use super::connection::{NodeConnection, broker_address};
 use super::fetched_partitions::{FetchedPartitions, PartitionFetch};
 use super::throttle::ReplicationThrottle;
 use crate::config::cluster::ClusterConfig;
@@ -29,14 +30,7 @@ use crate::protocol::messages::fetch::{
     FetchRequestForgottenTopic, FetchRequestPartition, FetchRequestReplicaState, FetchRequestTopic,
     FetchResponsePartition,
 };
-use crate::protocol::messages::list_offsets::{
-    ListOffsetsRequestPartition, ListOffsetsRequestTopic,
-};
-use crate::protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
-
-/// The timestamps with which ListOffsets looks up the end and the start of a log.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+use crate::protocol::messages::{FetchRequest, FetchResponse};
 
 /// Replicates all partitions of this shard whose leaders are other brokers. Does not return.
 pub async fn replicate<E: Env>(
@@ -495,16 +489,13 @@ impl<E: Env> Fetcher<E> {
                 };
                 items.push(ReplicateItem { partition: id, leader_epoch, fetched });
             }
-            Some(ErrorCode::OffsetOutOfRange) => {
+            Some(error @ (ErrorCode::OffsetOutOfRange | ErrorCode::OffsetMovedToTieredStorage)) => {
                 let lookup = self.partitions.borrow_mut().begin_lookup(id);
                 let fetcher = Rc::clone(self);
                 self.client.env().spawn(async move {
-                    match fetcher.find_log_range(id, leader_epoch).await {
+                    match leader_log::find_change(&fetcher, id, position, error).await {
                         _ if !fetcher.partitions.borrow().awaits_lookup(id, lookup) => {}
-                        Ok((log_start_offset, log_end_offset)) => {
-                            let range = Fetched::OutOfRange { log_start_offset, log_end_offset };
-                            fetcher.change_log(id, leader_epoch, range);
-                        }
+                        Ok(change) => fetcher.change_log(id, leader_epoch, change),
                         Err(reason) => fetcher.fail(id, &reason),
                     }
                 });
@@ -529,52 +520,6 @@ impl<E: Env> Fetcher<E> {
                 fetcher.continue_after(id, leader_epoch, result);
             }
         });
-    }
-
-    /// Asks the leader where its log starts and ends. This takes another connection, because a fetch may be waiting on the first one.
-    async fn find_log_range(
-        &self,
-        id: TopicPartition,
-        leader_epoch: LeaderEpoch,
-    ) -> Result<(Offset, Offset), String> {
-        let image = self.client.image();
-        let topic = image.topics.by_id(id.topic_id).ok_or("the topic was deleted")?;
-        let name = Str::from(&*topic.name);
-        let connection = &self.connect().await?;
-        let start = self.find_offset(connection, &name, id, leader_epoch, EARLIEST).await?;
-        let end = self.find_offset(connection, &name, id, leader_epoch, LATEST).await?;
-        Ok((start, end))
-    }
-
-    async fn find_offset(
-        &self,
-        connection: &NodeConnection<E>,
-        topic: &Str,
-        id: TopicPartition,
-        leader_epoch: LeaderEpoch,
-        timestamp: i64,
-    ) -> Result<Offset, String> {
-        let partition = ListOffsetsRequestPartition {
-            partition_index: id.partition,
-            current_leader_epoch: leader_epoch,
-            timestamp,
-        };
-        let topic = ListOffsetsRequestTopic { name: topic.clone(), partitions: vec![partition] };
-        let request = ListOffsetsRequest {
-            replica_id: self.node_id,
-            topics: vec![topic],
-            ..ListOffsetsRequest::default()
-        };
-        let timeout_ms = self.config.request_timeout_ms;
-        let response = connection.call(&request, timeout_ms).await;
-        let response = response.map_err(|error: NodeError| error.to_string())?;
-        let found = response.topics.first().and_then(|topic| topic.partitions.first());
-        let found = found.ok_or("the response to ListOffsets is empty")?;
-        if found.error_code != 0 {
-            let code = ErrorCode::from_code(found.error_code);
-            return Err(format!("ListOffsets failed: {}", code.map_or("unknown", ErrorCode::name)));
-        }
-        Ok(found.offset)
     }
 }
 

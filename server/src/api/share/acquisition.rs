@@ -4,9 +4,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::io::Env;
-use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader};
+use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
 use millrace_engine::share::partition::{Acquired, Demand, Spans};
 use millrace_engine::types::{Offset, TopicPartition};
+use millrace_tiering::read::RemoteFetch;
 
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
 use super::route::Partitions;
@@ -15,6 +16,7 @@ use super::waiting;
 use crate::api::Broker;
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
+use crate::remote_reads;
 
 /// The size of a read while that of the records is unknown, and the smallest one.
 const FIRST_READ_BYTES: usize = 1024 * 1024;
@@ -174,30 +176,34 @@ async fn read<E: Env>(
         bytes => bytes.saturating_mul(usize::try_from(result.demand.records).unwrap_or(0)),
     };
     let bytes_max = wanted.max(READ_BYTES_MIN).min(result.bytes_left);
-    let read = Read {
-        items: vec![read_item(hosted, offset, bytes_max)],
-        bytes_max,
-        isolation,
-        reader: Reader::default(),
-    };
     hosted.is_reading.set(true);
     let _turn = Turn(hosted);
-    broker
-        .client
-        .call(broker.client.shard(), read)
-        .await
-        .pop()
-        .expect("a read has a result for each item")
+    remote_reads::read(&broker.client, &read_item(hosted, offset, bytes_max), isolation).await
+}
+
+/// Keeps fetches away from a partition until its remote records have arrived. They continue with other partitions meanwhile.
+fn await_download<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, remote: RemoteFetch) {
+    hosted.is_reading.set(true);
+    let (own, hosted) = (Rc::clone(broker), Rc::clone(hosted));
+    broker.client.env().spawn(async move {
+        remote_reads::wait(&own.client, vec![remote]).await;
+        hosted.is_reading.set(false);
+        settle(&own, &hosted);
+    });
 }
 
 /// Returns an error code, which may be that of success, if reading again at once would be of no use.
 fn take<E: Env>(
     broker: &Rc<Broker<E>>,
-    hosted: &Hosted,
+    hosted: &Rc<Hosted>,
     (offset, isolation): (Offset, Isolation),
     mut part: ReadPart,
     result: &mut Acquisition,
 ) -> Option<ErrorCode> {
+    if let Some(remote) = RemoteFetch::new(&read_item(hosted, offset, 0), &part, isolation) {
+        await_download(broker, hosted, remote);
+        return None;
+    }
     let end = part.visible_end(isolation);
     if part.next_offset == end {
         waiting::watch_log(broker, read_item(hosted, end, usize::MAX), isolation);

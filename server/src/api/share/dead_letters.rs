@@ -12,17 +12,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::io::Env;
-use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, Reader};
+use millrace_engine::shard::call::{Isolation, ReadError, ReadItem};
 use millrace_engine::share::config::DeadLetterTarget;
 use millrace_engine::share::partition::FailedRecords;
 use millrace_engine::share::state::ShareKey;
 use millrace_engine::types::{Offset, TopicPartition};
+use millrace_tiering::read::RemoteFetch;
 
 use crate::api::Broker;
-use crate::cluster::request_queue::RequestQueues;
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::ProduceRequest;
+use crate::remote_reads;
 use destination::Destination;
 use letters::{FILL_BYTES, Letters, Originals, Plan};
 
@@ -31,7 +31,6 @@ const UNCOMMITTED_BYTES_MAX: usize = 8 * FILL_BYTES;
 
 /// The dead letters that one shard is writing.
 pub(in crate::api) struct DeadLetterRequests {
-    queues: RequestQueues<ProduceRequest>,
     /// Admits one writer at a time to read and decompress, because the memory for that is not known beforehand.
     turn: MemoryBudget,
     uncommitted: MemoryBudget,
@@ -39,11 +38,7 @@ pub(in crate::api) struct DeadLetterRequests {
 
 impl Default for DeadLetterRequests {
     fn default() -> Self {
-        Self {
-            queues: RequestQueues::default(),
-            turn: MemoryBudget::new(1),
-            uncommitted: MemoryBudget::new(UNCOMMITTED_BYTES_MAX),
-        }
+        Self { turn: MemoryBudget::new(1), uncommitted: MemoryBudget::new(UNCOMMITTED_BYTES_MAX) }
     }
 }
 
@@ -131,14 +126,15 @@ async fn read<E: Env>(
         last_fetched_epoch: -1,
         log_start_offset: -1,
     };
-    let read = Read {
-        items: vec![item],
-        bytes_max: FILL_BYTES,
-        isolation: Isolation::Uncommitted,
-        reader: Reader::Consumer { rack: None },
-    };
-    let mut results = broker.client.call(broker.client.owner(partition), read).await;
-    match results.pop().expect("one result for each item") {
+    let (client, isolation) = (&broker.client, Isolation::Uncommitted);
+    let mut result = remote_reads::read(client, &item, isolation).await;
+    if let Some(remote) = result.as_ref().ok().and_then(|it| RemoteFetch::new(&item, it, isolation))
+    {
+        // If the download takes longer, the result has no records and the caller tries again.
+        remote_reads::wait(client, vec![remote]).await;
+        result = remote_reads::read(client, &item, isolation).await;
+    }
+    match result {
         Ok(part) if offset < part.log_end_offset => {
             Ok(Originals { batches: part.records.concat(), end: part.next_offset })
         }

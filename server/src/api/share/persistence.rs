@@ -5,9 +5,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use millrace_engine::io::Env;
-use millrace_engine::shard::call::{
-    EpochQuery, FindEpochEnds, ListOffsets, OffsetQuery, OffsetSpec, ReadError,
-};
+use millrace_engine::shard::call::{EpochQuery, FindEpochEnds, OffsetQuery, OffsetSpec, ReadError};
 use millrace_engine::share::config::{DeliveryRules, OffsetReset};
 use millrace_engine::share::partition::{Revision, SharePartition};
 use millrace_engine::share::state::{StateUpdate, StoredState};
@@ -19,6 +17,7 @@ use super::{dead_letters, state_store};
 use crate::api::Broker;
 use crate::event::Slot;
 use crate::protocol::ErrorCode;
+use crate::remote_reads;
 
 /// The longest pause between two attempts to write dead letters.
 const DEAD_LETTER_RETRY_MS_MAX: u64 = 5_000;
@@ -263,10 +262,8 @@ async fn reset_offset<E: Env>(
         leader_epoch: hosted.leader_epoch,
         isolation: isolation(rules),
     };
-    let found = broker
-        .client
-        .call(broker.client.shard(), ListOffsets(vec![query(spec), query(OffsetSpec::Latest)]))
-        .await;
+    let queries = [query(spec), query(OffsetSpec::Latest)];
+    let found = remote_reads::list_offsets(&broker.client, &queries, None).await;
     found.into_iter().map_while(Result::ok).map(|found| found.offset).find(|offset| *offset >= 0)
 }
 

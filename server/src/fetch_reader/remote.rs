@@ -1,0 +1,41 @@
+//! The partitions of a fetch whose records are in remote storage. They never delay the other partitions: until their downloads have
+//! arrived, they are treated like partitions without new records.
+
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::{ReadError, Reader};
+use millrace_tiering::read::{FetchLimits, RemoteFetch};
+
+use super::{FetchReader, ReadResults, enforce_limits};
+use crate::remote_reads;
+
+impl<E: Env> FetchReader<'_, E> {
+    /// Adds the remote records that are in memory.
+    pub(super) async fn read_remote(&self, results: &mut ReadResults, limits: FetchLimits) {
+        let (positions, fetches) = self.remote_fetches(results);
+        if matches!(self.bounds.reader, Reader::Follower(_)) {
+            return positions.iter().for_each(|at| results[*at].1 = Err(ReadError::MovedToRemote));
+        }
+        let first = positions.first().map_or(0, |at| results[*at].0);
+        let earlier = results.iter().filter(|(index, _)| *index < first).flat_map(|(_, part)| part);
+        let bytes = limits.bytes.saturating_sub(earlier.map(|part| part.bytes).sum());
+        let (parts, wait_ms) =
+            remote_reads::fetch(self.client, fetches, FetchLimits { bytes, ..limits }).await;
+        self.remote_wait_ms.set(wait_ms);
+        positions.iter().zip(parts).for_each(|(at, part)| results[*at].1 = part);
+        enforce_limits(self.targets().map(|target| &target.item), results, limits.bytes);
+    }
+
+    /// The results that refer to remote storage, in the order of the request, and their positions in `results`.
+    pub(super) fn remote_fetches(&self, results: &ReadResults) -> (Vec<usize>, Vec<RemoteFetch>) {
+        let remote =
+            self.targets().zip(results).enumerate().filter_map(|(at, (target, (_, part)))| {
+                Some((
+                    at,
+                    RemoteFetch::new(&target.item, part.as_ref().ok()?, self.bounds.isolation)?,
+                ))
+            });
+        let mut remote = Vec::from_iter(remote);
+        remote.sort_unstable_by_key(|(at, _)| results[*at].0);
+        remote.into_iter().unzip()
+    }
+}

@@ -67,6 +67,8 @@ class S3(Broker):
         while True:
             with contextlib.suppress(OSError):
                 if self.request("PUT")[0] in (200, 409) and self.request("PUT", "ready", b"x")[0] == 200:
+                    # A new server accepts one object at once, and delays the next until it has run for 15 seconds.
+                    self.put("ready", b"x")
                     self.delete("ready")
                     return self
             expect(time.monotonic() < deadline, f"SeaweedFS accepts no object:\n{self.log_tail()}")

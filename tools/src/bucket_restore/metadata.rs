@@ -138,7 +138,7 @@ impl Builder {
             ),
             None if is_new && !is_of_brokers(name) => {
                 self.create(name, id)?;
-                let text = "is newer than the last checkpoint, and gets unlimited retention: check its settings and its number of partitions";
+                let text = "is newer than the last checkpoint, and gets unlimited retention: check its settings and partitions";
                 (Some(text), REPLICAS_GUESSED)
             }
             _ => {

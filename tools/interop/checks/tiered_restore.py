@@ -58,7 +58,7 @@ def wait_for_uploads(node: Broker, *topics: str) -> None:
     now, last = time.time() * 1000, {}
 
     def is_uploaded() -> bool:
-        last.update(json.loads(subprocess.run(command(node), capture_output=True, timeout=60).stdout))
+        last.update(json.loads(subprocess.run(command(node), check=False, capture_output=True, timeout=60).stdout))
         return (last.get("checkpoint_ms" if topics else "cut_ms", 0) > now
                 and all(row["missing_offsets"] == 0 for topic in topics for row in rows(last, topic)))
     until(is_uploaded, lambda: f"the bucket is behind: {last}", 60)
@@ -199,7 +199,7 @@ def damage(context: Context) -> None:
         confluent.create(context, "holes", config=TIERED)
         for number in range(3):
             confluent.produce(context, "holes", [(0, str(number))])
-            until(lambda: len(list(bucket.glob("holes-*/0/*.rsm-manifest"))) > number, "the record is not uploaded")
+            until(lambda number=number: len(list(bucket.glob("holes-*/0/*.rsm-manifest"))) > number, "the record is not uploaded")
 
         def is_idle() -> bool:
             names = set(bucket.rglob("*.checkpoint"))

@@ -70,6 +70,7 @@ fn is_test(path: &str) -> bool {
         "engine/src/io/sim/",
         "server/src/api/simulated_broker.rs",
         "server/src/cluster/test_node.rs",
+        "server/tiering/src/test_log.rs",
         "server/security/src/tls/test_certificates.rs",
         "tools/fuzz/",
         "tools/tidy/",

@@ -192,8 +192,8 @@ mod tests {
     #[test]
     fn the_largest_timestamp_replaces_an_unknown_first_one() {
         let mut log = log(|config| config.max_compaction_lag_ms = 5 * HOUR_MS);
-        for segment in &mut log.sealed {
-            segment.first_timestamp = -1;
+        for segment in log.sealed.take_oldest(3) {
+            log.sealed.push(SealedSegment { first_timestamp: -1, ..segment });
         }
         let overdue_ms = |now_ms| log.dirty_log(None, now_ms).unwrap().overdue_ms;
         assert_eq!((overdue_ms(7 * HOUR_MS - 1), overdue_ms(7 * HOUR_MS)), (0, 1));

@@ -116,6 +116,7 @@ async fn start_shard(env: SimEnv, node_id: NodeId) -> SimClient {
         segment_bytes: SEGMENT_BYTES,
         retention_ms: -1,
         has_store: true,
+        tiering_roll_ms: 600_000,
         ..TopicConfig::default()
     };
     let settings = ShardSettings {

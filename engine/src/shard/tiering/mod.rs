@@ -1,4 +1,4 @@
-//! Tiered logs as a shard sees them. The shard knows no object store: it describes and exports segments, and is told which are uploaded.
+//! Tiered logs as a shard sees them. The shard knows no object store: it describes and exports segments, and learns which are uploaded.
 
 mod call;
 mod describe;

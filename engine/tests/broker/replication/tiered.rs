@@ -216,6 +216,7 @@ fn missing_snapshots_and_indexes_are_rebuilt_for_an_export() {
     let expected = exports(&Node::with_history(1, TIERED, 12));
     assert_eq!(expected[0].transaction_index, AbortedTransaction::encode_index(&[ABORTED]));
     let mut node = Node::with_history(1, &[], 12).restart(FOLLOWS, &[]);
+    node.replicate(5, records(12, Bytes::new(), 0)).unwrap();
     for offset in [2, 4, 6, 9] {
         for kind in [FileKind::ProducerSnapshot, FileKind::TimeIndex] {
             node.remove(&LogFileName::live(offset, kind).to_string());

@@ -16,8 +16,8 @@ use crate::cluster::test_follower::{FOLLOWER, LEADER, start_broker};
 use crate::cluster::test_node::{on_shard, start_node};
 use crate::metrics::Counters;
 use crate::protocol::frame::response_frame;
-use crate::protocol::messages::ProduceResponse;
 use crate::protocol::messages::produce::{ProduceResponsePartition, ProduceResponseTopic};
+use crate::protocol::messages::{ProduceRequest, ProduceResponse};
 use crate::protocol::{ApiKey, RequestHeader};
 
 /// Takes batches of up to 1,000 bytes, and notes the sizes of their values. After three records, it closes the connection.
@@ -62,7 +62,8 @@ fn leader_with_a_lower_limit_gets_smaller_batches_and_no_answer_is_an_error() {
         for size in [600, 2_000, 700, 800] {
             let records =
                 single_record(BatchOptions::default(), -1, None, Some(&vec![0; size])).unwrap();
-            client.send(&ProduceRequest::with_items(vec![AppendItem { partition, records }])).await;
+            let item = ("jobs".into(), AppendItem { partition, records });
+            client.send(&ProduceRequest::with_items(vec![item])).await;
         }
         let opt_in = Config {
             resource_type: 2,

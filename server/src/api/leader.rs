@@ -255,10 +255,17 @@ impl BatchedRequest for ProduceRequest {
         Self { acks: -1, timeout_ms: COMMIT_TIMEOUT_MS.into(), topic_data, ..Default::default() }
     }
 
-    fn results(&self, response: ProduceResponse) -> Result<ItemResults<Self>, String> {
-        let results = response.responses.iter().flat_map(|topic| {
+    fn complete(&self, mut response: ProduceResponse) -> ProduceResponse {
+        for topic in &mut response.responses {
             let named = self.topic_data.iter().find(|it| it.name == topic.name);
-            let topic_id = named.map_or(topic.topic_id, |it| it.topic_id);
+            topic.topic_id = named.map_or(topic.topic_id, |it| it.topic_id);
+        }
+        response
+    }
+
+    fn results(response: ProduceResponse) -> Result<ItemResults<Self>, String> {
+        let results = response.responses.iter().flat_map(|topic| {
+            let topic_id = topic.topic_id;
             let partitions = topic.partition_responses.iter();
             partitions.map(move |it| {
                 (TopicPartition { topic_id, partition: it.index }, check(it.error_code))
@@ -285,7 +292,7 @@ impl BatchedRequest for FetchRequest {
         Self { topics: by_topic(items).map(topic).collect(), ..Self::default() }
     }
 
-    fn results(&self, response: FetchResponse) -> Result<ItemResults<Self>, String> {
+    fn results(response: FetchResponse) -> Result<ItemResults<Self>, String> {
         check(response.error_code).map_err(|error| error.to_string())?;
         let results = response.responses.into_iter().flat_map(|it| it.partitions).map(|it| {
             ((), check(it.error_code).map(|()| it.records.unwrap_or_default().into_bytes()))
@@ -312,7 +319,7 @@ impl BatchedRequest for ListOffsetsRequest {
         Self { replica_id: CONSUMER, isolation_level, topics, ..Self::default() }
     }
 
-    fn results(&self, response: ListOffsetsResponse) -> Result<ItemResults<Self>, String> {
+    fn results(response: ListOffsetsResponse) -> Result<ItemResults<Self>, String> {
         let mut results = Vec::new();
         for topic in response.topics {
             for partition in topic.partitions {
@@ -338,7 +345,7 @@ impl BatchedRequest for OffsetForLeaderEpochRequest {
         Self { replica_id: CONSUMER, topics: by_topic(items).map(topic).collect() }
     }
 
-    fn results(&self, response: OffsetForLeaderEpochResponse) -> Result<ItemResults<Self>, String> {
+    fn results(response: OffsetForLeaderEpochResponse) -> Result<ItemResults<Self>, String> {
         let results = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|it| {
                 ((topic.topic.clone(), it.partition), check(it.error_code).map(|()| it.end_offset))

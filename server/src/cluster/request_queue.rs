@@ -39,11 +39,16 @@ pub trait BatchedRequest: Request + Sized + 'static {
     /// The request with these items.
     fn with_items(items: Vec<Self::Item>) -> Self;
 
-    /// The results in the response to this request, or the reason why it has none.
+    /// The results in a response, or the reason why it has none.
     ///
     /// # Errors
     /// The error of the whole request.
-    fn results(&self, response: Self::Response) -> Result<ItemResults<Self>, String>;
+    fn results(response: Self::Response) -> Result<ItemResults<Self>, String>;
+
+    /// Adds what the keys of the results need and an older version of the response lacks.
+    fn complete(&self, response: Self::Response) -> Self::Response {
+        response
+    }
 }
 
 /// The results in a response, with the keys of their items.
@@ -141,7 +146,9 @@ impl<E: Env> Sender<E> {
                 Ok((connection, timeout_ms)) => {
                     let request = R::with_items(items);
                     let response = connection.call(&request, timeout_ms).await;
-                    response.map_err(|error| error.to_string()).and_then(|it| request.results(it))
+                    response
+                        .map_err(|error| error.to_string())
+                        .and_then(|it| R::results(request.complete(it)))
                 }
                 Err(error) => Err(error),
             };

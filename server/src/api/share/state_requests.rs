@@ -75,7 +75,7 @@ macro_rules! state_layouts {
                 Self { group_id, topics: topics.collect() }
             }
 
-            fn results(&self, response: Self::Response) -> Result<ItemResults<Self>, String> {
+            fn results(response: Self::Response) -> Result<ItemResults<Self>, String> {
                 let results = response.results.into_iter().flat_map(|m::$module::$results { topic_id, partitions }| {
                     partitions.into_iter().map(move |it| (TopicPartition { topic_id, partition: it.partition }, it))
                 });

@@ -18,10 +18,10 @@ use crate::cluster::request_queue::BatchedRequest;
 use crate::event::race;
 use crate::limits::MARKER_LEADER_CHECK_INTERVAL_MS;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::WriteTxnMarkersResponse;
 use crate::protocol::messages::write_txn_markers::{
-    WriteTxnMarkersRequestTopic, WriteTxnMarkersResponseTopic,
+    WriteTxnMarkersRequestMarker, WriteTxnMarkersRequestTopic, WriteTxnMarkersResponseTopic,
 };
+use crate::protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 /// Delivers markers until the shard stops.
 pub async fn deliver_markers<E: Env>(broker: Rc<Broker<E>>) {
@@ -170,7 +170,27 @@ impl BatchedRequest for TimedMarkersRequest {
     }
 
     fn results(
-        &self,
+        response: WriteTxnMarkersResponse,
+    ) -> Result<Vec<(ProducerId, Self::ItemResult)>, String> {
+        WriteTxnMarkersRequest::results(response)
+    }
+}
+
+/// Part of the released interface.
+impl BatchedRequest for WriteTxnMarkersRequest {
+    type Item = WriteTxnMarkersRequestMarker;
+    type ItemResult = Vec<WriteTxnMarkersResponseTopic>;
+    type Key = ProducerId;
+
+    fn key(item: &Self::Item) -> ProducerId {
+        item.producer_id
+    }
+
+    fn with_items(markers: Vec<Self::Item>) -> Self {
+        Self { markers }
+    }
+
+    fn results(
         response: WriteTxnMarkersResponse,
     ) -> Result<Vec<(ProducerId, Self::ItemResult)>, String> {
         Ok(response.markers.into_iter().map(|marker| (marker.producer_id, marker.topics)).collect())

@@ -194,7 +194,6 @@ impl BatchedRequest for AddPartitionsToTxnRequest {
     }
 
     fn results(
-        &self,
         response: AddPartitionsToTxnResponse,
     ) -> Result<Vec<(String, Self::ItemResult)>, String> {
         let error = ErrorCode::from_code(response.error_code);

@@ -26,6 +26,7 @@ mod stub;
 mod sys;
 mod target;
 mod terminal;
+mod tiering;
 mod units;
 mod verify;
 mod wire;
@@ -96,6 +97,7 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
         Command::Clusters(args) => Ok(args.execute()?),
         Command::Restarts(args) => Ok(args.execute()?),
         Command::StreamsGroups(args) => Ok(args.execute()?),
+        Command::Tiering(args) => Ok(args.execute()?),
         Command::DiskLimits(args) => Ok(args.execute()?),
         Command::PerfTools(args) => Ok(args.execute()?),
         Command::Knee(args) => Ok(args.execute()?),

@@ -23,6 +23,7 @@ pub mod streams_groups;
 pub mod stub;
 pub mod table;
 pub mod target;
+pub mod tiering;
 pub mod verify;
 pub mod workload_file;
 
@@ -46,6 +47,8 @@ pub enum Command {
     Restarts(Box<restarts::RestartsArgs>),
     /// Compares the time, CPU time and memory that brokers need to coordinate streams groups.
     StreamsGroups(Box<streams_groups::StreamsGroupsArgs>),
+    /// Measures tiered storage against an S3 server: uploads, remote reads, and starts with many remote segments.
+    Tiering(Box<tiering::TieringArgs>),
     /// Compares brokers with the limit of the disk, on the local disk and on a simulated cloud volume.
     DiskLimits(Box<disk_limits::DiskLimitsArgs>),
     /// Compares two targets with Kafka's own perf tools.

@@ -244,6 +244,12 @@ impl StartArgs {
         args
     }
 
+    /// The same flags with these settings for millrace, unless `--millrace-override` has them too.
+    pub fn with_defaults(&self, mut settings: Settings) -> Self {
+        settings.extend_from_slice(&self.millrace_override);
+        Self { millrace_override: settings, ..self.clone() }
+    }
+
     /// The same flags without those that have no effect on `target`.
     pub fn for_target(mut self, target: &TargetSpec) -> Self {
         if matches!(target, TargetSpec::Kafka(_)) {

@@ -207,9 +207,12 @@ impl BrokerProcess {
 
     /// Whether a log directory still has a partition of a topic whose name starts with `prefix`.
     pub fn has_partitions(&self, prefix: &str) -> bool {
+        self.log_dir_entries().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
+    }
+
+    pub fn log_dir_entries(&self) -> impl Iterator<Item = fs::DirEntry> {
         let list = |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten();
-        let mut entries = list(self.directory.clone()).flat_map(|log_dir| list(log_dir.path()));
-        entries.any(|entry| entry.file_name().to_string_lossy().starts_with(prefix))
+        list(self.directory.clone()).flat_map(move |log_dir| list(log_dir.path()))
     }
 
     /// Stops the process with SIGSTOP, so that it does not disturb the measurement of another broker.

@@ -13,6 +13,6 @@ pub mod loop_volume;
 mod memory_limit;
 pub mod memory_warmer;
 pub mod millrace;
-mod node;
+pub mod node;
 pub mod quorum;
 pub mod start_error;

@@ -28,9 +28,13 @@ from . import console_permissions, console_topics  # noqa: F401
 from . import console_recording  # noqa: F401
 from . import console_browser, console_text  # noqa: F401
 from . import tiered_logs  # noqa: F401
+from . import tiered_losses  # noqa: F401
 from . import tiered_reads  # noqa: F401
+from . import tiered_neighbours  # noqa: F401
 from . import tiered_store  # noqa: F401
 from . import tiered_operations  # noqa: F401
 from . import tiered_upload  # noqa: F401
+from . import tiered_bench  # noqa: F401
 from . import tiered_catalog  # noqa: F401
 from . import tiered_restore  # noqa: F401
+from . import tiered_restore_cases  # noqa: F401

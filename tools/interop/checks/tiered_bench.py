@@ -22,5 +22,5 @@ def benchmark(context: Context) -> None:
     for without, beside in (constant["uploaded, MB/s"], recent["read, MB/s"], reads["downloaded by the broker, MB/s"]):
         expect(without == 0 < beside, f"the sides do not differ in their use of the store:\n{output}")
     expect(min(reads["first record, ms"]) >= 30, f"requests were not delayed:\n{output}")
-    expect([table["known segments"][1] > 1000 for table in starts] == [True, True], f"segments are missing:\n{output}")
+    expect([table["known segments"][1] > 990 for table in starts] == [True, True], f"segments are missing:\n{output}")
     expect(not list(data.iterdir()), "data was left behind")

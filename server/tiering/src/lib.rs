@@ -7,6 +7,7 @@ pub mod catalog;
 pub mod checkpoint;
 mod error;
 mod expiry;
+mod foreign_prefix;
 pub mod host;
 mod job;
 mod local_log;

@@ -10,6 +10,7 @@ use millrace_engine::types::Nanos;
 use millrace_store::{Condition, ErrorKind, Store, StoreError, Version};
 use serde::{Deserialize, Serialize};
 
+use crate::checkpoint::identity;
 use crate::slots::Slots;
 use crate::{Tiering, TieringError};
 
@@ -26,11 +27,20 @@ pub struct Owner {
     pub cluster_id: String,
     /// The cluster from which a restore has taken the prefix.
     pub restored_from: Option<String>,
+    /// Whether no broker has had a lease since that restore, so that all objects of the old cluster are unchanged.
+    #[serde(default)]
+    pub is_unused: bool,
     /// A broker starts no write later than this after it began to read the object.
     pub lease_ms: u64,
 }
 
 impl Owner {
+    /// The cluster whose checkpoints describe the objects.
+    #[must_use]
+    pub fn last_writer(&self) -> &str {
+        self.restored_from.as_deref().filter(|_| self.is_unused).unwrap_or(&self.cluster_id)
+    }
+
     /// Reads the owner of `prefix`, if it has one.
     ///
     /// # Errors
@@ -76,6 +86,7 @@ pub(crate) struct Ownership {
     /// Until then, the result of the last renewal holds.
     valid_until: Cell<Nanos>,
     renewals: Slots,
+    is_claimed: Cell<bool>,
 }
 
 /// Checks that this broker may write to the store now, and claims a prefix that has no owner.
@@ -107,15 +118,10 @@ async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
     let (host, store, prefix) = (&tiering.host, &*tiering.store, &tiering.config.key_prefix);
     let mut began = host.now();
     let mut found = Owner::read(store, prefix).await?;
-    if found.is_none() {
-        let lease_ms = host.settings().task_interval_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX);
-        let claim =
-            Owner { cluster_id: host.cluster_id().to_owned(), restored_from: None, lease_ms };
-        if let Err(error) = claim.write(store, prefix, Condition::Absent).await
-            && error.kind != ErrorKind::Conflict
-        {
-            return Err(error.into());
-        }
+    if found.as_ref().is_none_or(|(owner, _)| {
+        owner.cluster_id == host.cluster_id() && !tiering.ownership.is_claimed.get()
+    }) {
+        claim(tiering, found).await?;
         began = host.now();
         found = Owner::read(store, prefix).await?;
     }
@@ -123,13 +129,40 @@ async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
         Some(owner) if owner.cluster_id != host.cluster_id() => {
             Err(refusal(&owner, host.cluster_id(), &tiering.config.location()))
         }
-        Some(owner) if host.now() < began.plus_ms(owner.lease_ms) => {
+        Some(owner) if !owner.is_unused && host.now() < began.plus_ms(owner.lease_ms) => {
+            tiering.ownership.is_claimed.set(true);
             Ok(began.plus_ms(owner.lease_ms))
         }
         _ => {
             let message = format!("the store did not return {} in time", key(prefix));
             Err(StoreError::new(ErrorKind::Unavailable, message).into())
         }
+    }
+}
+
+/// Takes a prefix without an owner, or one that has the id of this cluster. Another broker or a restore may be faster.
+async fn claim(tiering: &Tiering, found: Option<(Owner, Version)>) -> Result<(), TieringError> {
+    let Tiering { host, store, config, .. } = tiering;
+    identity::check(tiering, found.as_ref().map_or(host.cluster_id(), |(it, _)| it.last_writer()))
+        .await?;
+    let (owner, condition) = match found {
+        Some((owner, _)) if !owner.is_unused => return Ok(()),
+        Some((owner, version)) => {
+            (Owner { is_unused: false, ..owner }, Condition::Matches(version))
+        }
+        None => {
+            crate::foreign_prefix::check(tiering).await?;
+            let lease_ms = host.settings().task_interval_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX);
+            let cluster_id = host.cluster_id().to_owned();
+            (
+                Owner { cluster_id, restored_from: None, is_unused: false, lease_ms },
+                Condition::Absent,
+            )
+        }
+    };
+    match owner.write(&**store, &config.key_prefix, condition).await {
+        Err(error) if error.kind != ErrorKind::Conflict => Err(error.into()),
+        _ => Ok(()),
     }
 }
 

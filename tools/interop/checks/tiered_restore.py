@@ -95,8 +95,12 @@ def committed(context: Context, group: str, topic: str) -> int:
 
 
 def read(context: Context, *partitions: tuple[str, int]) -> list[list[int]]:
+    return [[int(message.value()) for message in found] for found in messages(context, *partitions)]
+
+
+def messages(context: Context, *partitions: tuple[str, int], isolation: str = "read_committed") -> list[list]:
     from confluent_kafka import OFFSET_BEGINNING, KafkaError, TopicPartition
-    settings = {"isolation.level": "read_committed", "enable.partition.eof": True, "fetch.wait.max.ms": 10}
+    settings = {"isolation.level": isolation, "enable.partition.eof": True, "fetch.wait.max.ms": 10}
     reader = confluent.consumer(context, "reader", **settings)
     reader.assign([TopicPartition(*partition, OFFSET_BEGINNING) for partition in partitions])
     found, ended = {partition: [] for partition in partitions}, set()
@@ -107,7 +111,7 @@ def read(context: Context, *partitions: tuple[str, int]) -> list[list[int]]:
             expect(message.error().code() == KafkaError._PARTITION_EOF, str(message.error()))
             ended.add((message.topic(), message.partition()))
         else:
-            found[message.topic(), message.partition()].append(int(message.value()))
+            found[message.topic(), message.partition()].append(message)
     reader.close()
     return list(found.values())
 
@@ -192,6 +196,7 @@ def contents(bucket: Path) -> dict[Path, bytes]:
 
 @check("tiered restore: damage, topics after the last checkpoint, and a cluster that still runs", long=True, **OPTIONS)
 def damage(context: Context) -> None:
+    from confluent_kafka import TopicPartition
     bucket, rarely = context.work / "bucket", {"millrace.tiering.checkpoint.interval.ms": 2_000_000_000}
     old = single_node(context, "old")
     expect_refusal(old, "no cluster of millrace owns")
@@ -234,6 +239,12 @@ def damage(context: Context) -> None:
         time.sleep(1)
         expect(contents(bucket) == before, "the old cluster still writes")
     with new as context.broker:
+        reader, client = confluent.consumer(context, "reader"), confluent.admin(context)
+        reader.assign([TopicPartition("holes", 0, 0)])
+        expect(confluent.read(reader, 1)[0].value() == b"0", "the record before the hole is lost")
+        expect(all(message.error() for message in reader.consume(10, 2)), "a consumer skips the hole")
+        reader.close()
+        wait_for_all(client.delete_records([TopicPartition("holes", 0, 2)]))
         found = read(context, ("holes", 0), ("late", 1))
         expect(found == [[2], [7]], f"the partitions have {found}")
 

@@ -13,13 +13,12 @@ use millrace_store::format::{
 };
 use millrace_store::{ErrorKind, Store, StoreClient, StoreConfig, StoreError};
 use millrace_tiering::catalog::RemoteSegment;
-use millrace_tiering::checkpoint::format::{self, ObjectName};
+use millrace_tiering::checkpoint::format::{self, OBJECT_BYTES_MAX, ObjectName};
 
 use super::plan::Plan;
 use super::report::Report;
 use crate::quantity::quantity;
 
-const OBJECT_BYTES_MAX: u64 = 1 << 30;
 const MANIFESTS_IN_FLIGHT: usize = 64;
 /// A stray key must not create billions of partitions.
 const PARTITIONS: Range<i32> = 0..1_000_000;

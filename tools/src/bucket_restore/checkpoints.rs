@@ -15,7 +15,7 @@ use super::plan::Plan;
 use super::report::Report;
 use super::{Result, refuse};
 
-/// Committed offsets, by their partition of `__consumer_offsets`.
+/// Committed offsets, by their partition of `__consumer_offsets` or `__share_group_state`.
 pub(super) type Groups = BTreeMap<i32, Vec<SavedOffset>>;
 
 pub(super) struct Checkpoints<'a> {
@@ -31,6 +31,7 @@ pub(super) struct Checkpoints<'a> {
 pub(super) struct Latest {
     pub logs: BTreeMap<TopicPartition, SavedLog>,
     pub groups: Groups,
+    pub shares: Groups,
     /// The topics that existed before the metadata were saved.
     pub older_topics: BTreeSet<TopicId>,
 }
@@ -86,6 +87,9 @@ impl<'a> Checkpoints<'a> {
                         latest.logs.insert(id_of(&log), log);
                     }
                 }
+                for groups in checkpoint.shares {
+                    latest.shares.entry(groups.partition).or_insert(groups.offsets);
+                }
                 for groups in checkpoint.groups {
                     latest.groups.entry(groups.partition).or_insert(groups.offsets);
                 }
@@ -128,7 +132,12 @@ impl<'a> Checkpoints<'a> {
             let logs = plan.logs.iter().map(|log| log.remote.clone()).collect();
             let _last = each(
                 plan.cut_ms,
-                vec![Checkpoint { logs, groups: plan.groups.clone(), ..Checkpoint::default() }],
+                vec![Checkpoint {
+                    logs,
+                    groups: plan.groups.clone(),
+                    shares: plan.shares.clone(),
+                    ..Checkpoint::default()
+                }],
             );
         }
         Ok(losses)

@@ -5,7 +5,8 @@
 //!
 //! 1. Its records were appended before its decision, so they are below the log ends of that round, and of every later one.
 //! 2. The cut is a round for which the bucket has each partition up to such an end, without a transaction that is open there. So it has
-//!    the records and their markers. A partition that did not exist or had no transactions has none of them.
+//!    the records and their markers. A partition that did not exist or had no transactions has none of them. A tiered log does not forget that
+//!    it had some, because its last transactional producer never expires.
 //! 3. The round has the offsets of exactly these transactions, for each partition of `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,16 +74,20 @@ impl Cut {
         })
     }
 
-    /// Sets the offsets whose last commit was in a transaction back to the cut.
-    pub fn roll_back(&self, partition: i32, latest: Vec<SavedOffset>) -> Vec<SavedOffset> {
+    /// Sets the offsets whose last commit was in a transaction back to the cut. Also returns those that had no value then.
+    pub fn roll_back(&self, partition: i32, latest: Vec<SavedOffset>) -> [Vec<SavedOffset>; 2] {
         fn key(it: &SavedOffset) -> (&str, &str, i32) {
             (&it.group, &it.topic, it.partition)
         }
         let at_cut: BTreeMap<_, _> =
             self.groups.get(&partition).into_iter().flatten().map(|it| (key(it), it)).collect();
-        let kept = latest.iter().filter_map(|it| {
-            if it.is_transactional { at_cut.get(&key(it)).copied() } else { Some(it) }
-        });
-        kept.cloned().collect()
+        let (mut kept, mut dropped) = (Vec::new(), Vec::new());
+        for it in &latest {
+            match if it.is_transactional { at_cut.get(&key(it)).copied() } else { Some(it) } {
+                Some(offset) => kept.push(offset.clone()),
+                None => dropped.push(it.clone()),
+            }
+        }
+        [kept, dropped]
     }
 }

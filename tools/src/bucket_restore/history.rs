@@ -1,4 +1,4 @@
-//! Chooses the segments of a partition: those of its latest history, without a gap.
+//! Chooses the segments of a partition: those of its latest history.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -17,11 +17,11 @@ use super::plan::{PlannedLog, REWRITER};
 pub(super) struct Chain {
     pub offsets: Range<Offset>,
     pub epochs: LeaderEpochs,
-    /// Each with the offset up to which it belongs to the history. For the last one, that is its end.
+    /// Each with the offset up to which it belongs to the history.
     pub segments: Vec<(RemoteSegment, Offset)>,
-    /// The last gap between segments. The log begins after it.
-    pub hole: Option<Range<Offset>>,
-    /// The segments that the new cluster deletes. Those before a hole are left for the operator.
+    /// The gaps between segments. Reads fail there, so that no consumer skips them unnoticed.
+    pub holes: Vec<Range<Offset>>,
+    /// The segments that the new cluster deletes.
     pub obsolete: Vec<RemoteSegment>,
 }
 
@@ -60,9 +60,8 @@ impl Chain {
 
     pub fn choose(all: &Segments, epochs: &LeaderEpochs, start: Offset) -> Self {
         let mut history = History { epochs: epochs.starts(), start, end: Offset::MAX };
-        // The state of the producers is known only at the end of a segment.
-        history.end =
-            all.iter().filter(|it| it.is_within(history)).map(|it| it.end).fold(start, Offset::max);
+        let shared = all.iter().map(|it| it.shared_with(history)).filter(|it| !it.is_empty());
+        history.end = shared.map(|it| it.end).fold(start, Offset::max);
         let mut chain = Self { offsets: start..start, ..Self::default() };
         while chain.offsets.end < history.end {
             let offset = chain.offsets.end;
@@ -75,15 +74,11 @@ impl Chain {
             let next = later
                 .find(|it| !it.is_empty() && it.start > offset)
                 .map_or(history.end, |it| it.start);
-            if !std::mem::take(&mut chain.segments).is_empty() {
-                chain.hole = Some(offset..next);
+            match chain.segments.is_empty() {
+                true => chain.offsets.start = next,
+                false => chain.holes.push(offset..next),
             }
-            chain.offsets = next..next;
-        }
-        if chain.segments.last().is_some_and(|(last, end)| last.end != *end) {
-            chain
-                .segments
-                .extend(all.find(history.end - 1, history).map(|(it, end)| ((**it).clone(), end)));
+            chain.offsets.end = next;
         }
         for (segment, end) in &chain.segments {
             for it in segment.epochs.iter().filter(|it| it.start_offset < *end) {

@@ -8,7 +8,7 @@ use millrace_engine::metadata::bootstrap::unsupported_features;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::internal_topics::remote_log_metadata;
 use millrace_engine::metadata::controller::topic_name::{
-    REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
+    REMOTE_LOG_METADATA, TRANSACTION_STATE, is_internal,
 };
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::{self, MetadataRecord};
@@ -84,12 +84,7 @@ pub(super) fn derive(
             .warnings
             .extend(warning.map(|text| format!("topic {} with id {id} {text}", topic.name)));
     }
-    if old.topics.by_name(SHARE_GROUP_STATE).is_some() {
-        report.warnings.push(
-            "share groups lose their progress, and begin at share.auto.offset.reset".to_owned(),
-        );
-    }
-    [TRANSACTION_STATE, SHARE_GROUP_STATE].iter().try_for_each(|name| new.remove(name))?;
+    new.remove(TRANSACTION_STATE)?;
     let (catalog, id) = (remote_log_metadata(&restore.settings.metadata_topic), random_uuid());
     new.create(&catalog.name, id)?;
     new.grow(

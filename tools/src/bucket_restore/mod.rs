@@ -7,6 +7,7 @@ mod bucket;
 mod checkpoints;
 mod cut;
 mod directories;
+mod groups;
 mod history;
 mod metadata;
 mod partition;
@@ -14,6 +15,7 @@ mod plan;
 mod planner;
 pub mod report;
 mod rewrite;
+mod shorten;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +24,7 @@ use std::time::Duration;
 
 use millrace::config::BrokerConfig;
 use millrace_engine::types::{NodeId, TimestampMs, Uuid};
-use millrace_store::{Condition, StoreClient, StoreError, Version};
+use millrace_store::{Condition, ErrorKind, StoreClient, StoreError, Version};
 use millrace_tiering::ownership::Owner;
 use millrace_tiering::settings::TieringSettings;
 
@@ -101,7 +103,12 @@ impl<'a> Restore<'a> {
     pub async fn execute(&self, id: Uuid) -> Result<Option<Report>> {
         let (id, node_id) = (&id.to_string(), self.config.node_id);
         if directories::prepare(self.config, id)? {
-            return Ok(None);
+            if self.bucket.plan(id).await?.is_none() {
+                return refuse(format!(
+                    "the directories of cluster {id} do not come from a restore: use empty ones, and a new id from `storage random-uuid`"
+                ));
+            }
+            return self.check_owner(id).await.map(|()| None);
         }
         let plan = self.bucket.plan(id).await?;
         let ((owner, version), written) = (self.owner().await?, self.bucket.names(id).await?);
@@ -147,20 +154,18 @@ impl<'a> Restore<'a> {
         }
     }
 
-    /// The cluster to restore: the owner, unless that is a restore which has ended before it had a plan.
-    async fn source<'o>(&self, owner: &'o Owner) -> Result<&'o str> {
-        let id = &owner.cluster_id;
-        let has_begun =
-            !self.bucket.names(id).await?.is_empty() || self.bucket.plan(id).await?.is_some();
-        Ok(owner.restored_from.as_deref().filter(|_| !has_begun).unwrap_or(id))
-    }
-
     async fn make_plan(&self, mut owner: Owner, version: Version, id: &str) -> Result<Plan> {
         if self.config.controller.is_none() && !self.is_single_node() {
             return refuse("restore a controller first, with the same --cluster-id");
         }
         let Bucket { store, config } = &self.bucket;
         if owner.cluster_id != id {
+            if owner.is_unused && !self.options.takes_over {
+                return refuse(format!(
+                    "a restore has begun with --cluster-id {}: use that id on all nodes, or add --take-over to begin again",
+                    owner.cluster_id
+                ));
+            }
             // A restore that cannot succeed leaves the bucket to its owner.
             let Report { source_cluster_id: source, checkpoint_ms, .. } =
                 self.accepted_draft(&owner).await?.report;
@@ -174,16 +179,28 @@ impl<'a> Restore<'a> {
                 ));
             }
             store.check().await?;
-            (owner.cluster_id, owner.restored_from) = (id.to_owned(), Some(source));
-            owner.write(store, &config.key_prefix, Condition::Matches(version)).await?;
+            owner = Owner {
+                cluster_id: id.to_owned(),
+                restored_from: Some(source),
+                is_unused: true,
+                ..owner
+            };
+            match owner.write(store, &config.key_prefix, Condition::Matches(version)).await {
+                Err(error) if error.kind == ErrorKind::Conflict => self.check_owner(id).await?,
+                result => result?,
+            }
         }
         sleep(Duration::from_millis(owner.lease_ms));
         let plan = self.accepted_draft(&owner).await?.commit(self, id).await?;
+        self.check_owner(id).await.map(|()| plan)
+    }
+
+    async fn check_owner(&self, id: &str) -> Result<()> {
         match self.owner().await?.0.cluster_id {
             other if other != id => {
                 refuse(format!("another restore has taken the bucket over, for cluster {other}"))
             }
-            _ => Ok(plan),
+            _ => Ok(()),
         }
     }
 

@@ -10,16 +10,17 @@ use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::ProducerSnapshotEntry;
 use millrace_engine::record::control::{EndTransactionMarker, end_transaction_batch};
 use millrace_engine::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
+use millrace_store::Store;
 use millrace_tiering::catalog::{RemoteSegment, SegmentState, finished_values};
 use millrace_tiering::checkpoint::format::SavedLog;
 
 use super::bucket::Bucket;
 use super::history::{Chain, last_epoch};
-use super::plan::{PlannedLog, REWRITER};
+use super::plan::PlannedLog;
 use super::report::{PartitionReport, Report};
 use super::rewrite::{self, LateCommits};
+use super::shorten::Shortened;
 use super::{Result, refuse};
-use crate::directory::random_uuid;
 use crate::markers::join_batches;
 
 pub(super) struct Partition {
@@ -34,6 +35,8 @@ pub(super) struct Partition {
     /// The transactions that are open at the end of the chain. Other producers are forgotten, because their last batches may be lost.
     open: Vec<ProducerSnapshotEntry>,
     late: LateCommits,
+    /// The last segment, if an unclean election has abandoned its end.
+    shortened: Option<Shortened>,
 }
 
 impl Partition {
@@ -53,6 +56,7 @@ impl Partition {
             has_transactions: false,
             open: Vec::new(),
             late: LateCommits::default(),
+            shortened: None,
         }
     }
 
@@ -79,9 +83,16 @@ impl Partition {
         }
         let saved = self.saved.clone().unwrap_or_else(|| self.empty_log());
         self.chain = Chain::read(bucket, &self.topic, &saved, found, earlier).await?;
-        if let Some((last, _)) = self.chain.segments.last() {
-            let producers =
-                rewrite::read_producers(bucket, &last.name(self.id, &self.topic)).await?;
+        if let Some((last, end)) = self.chain.segments.last() {
+            let name = |it: &RemoteSegment| it.name(self.id, &self.topic);
+            let producers = if last.end == *end {
+                rewrite::read_producers(bucket, &name(last)).await?
+            } else {
+                self.shortened
+                    .insert(Shortened::read(bucket, &self.chain, name).await?)
+                    .producers
+                    .clone()
+            };
             (self.has_transactions, self.open) =
                 (producers.has_transactions(), producers.snapshot());
             self.open.retain(|it| it.transaction_first_offset.is_some());
@@ -109,18 +120,21 @@ impl Partition {
 
     pub fn describe(&self, report: &mut Report) {
         let (name, start, end) = (self.name(), self.chain.offsets.start, self.chain.offsets.end);
-        match (&self.chain.hole, &self.saved) {
-            (Some(hole), _) => report.losses.push(format!(
-                "{name} lacks the offsets {} to {}, so it begins after them", hole.start, hole.end - 1)),
-            (_, Some(saved)) if saved.start < start => report.warnings.push(format!(
+        report.losses.extend(self.chain.holes.iter().map(|hole| format!(
+            "{name} lacks the offsets {} to {}: consumers and retention stop there until you delete the records before {}",
+            hole.start, hole.end - 1, hole.end)));
+        match &self.saved {
+            Some(saved) if saved.start < start => report.warnings.push(format!(
                 "{name} begins at offset {start} instead of {}: older segments have expired or are lost", saved.start)),
-            (_, Some(saved)) if saved.has_transactions && !self.is_tiered => report.warnings.push(format!(
+            Some(saved) if saved.has_transactions && !self.is_tiered => report.warnings.push(format!(
                 "topic {} is not tiered, so transactions lack their records in it", self.topic)),
             _ => {}
         }
         let missing = |saved: &SavedLog| {
             let restored = saved.end.min(end).saturating_sub(saved.start.max(start)).max(0);
-            saved.end.saturating_sub(saved.start).saturating_sub(restored)
+            let holes =
+                self.chain.holes.iter().map(|it| saved.end.clamp(it.start, it.end) - it.start);
+            saved.end.saturating_sub(saved.start).saturating_sub(restored - holes.sum::<i64>())
         };
         report.partitions.push(PartitionReport {
             topic: self.topic.to_string(),
@@ -133,24 +147,28 @@ impl Partition {
         });
     }
 
-    /// Replaces the segments that have late commits by their copies.
+    /// Replaces the segments that have late commits or an abandoned end by their copies.
     pub async fn rewrite(&mut self, bucket: &Bucket) -> Result<()> {
+        let last = self.chain.segments.len().saturating_sub(1);
+        if self.shortened.is_some() {
+            self.late.segments.entry(last).or_default();
+        }
         for (index, patches) in &self.late.segments {
             let (old, _) = &mut self.chain.segments[*index];
-            let new = RemoteSegment {
-                id: random_uuid(),
-                broker: REWRITER,
-                is_transaction_index_empty: false,
-                ..old.clone()
-            };
-            rewrite::copy(
-                bucket,
-                &old.name(self.id, &self.topic),
-                new.name(self.id, &self.topic),
-                patches,
-            )
-            .await?;
+            let shortened = self.shortened.as_ref().filter(|_| *index == last);
+            let new =
+                rewrite::copy(bucket, &old.name(self.id, &self.topic), patches, shortened).await?;
             self.chain.obsolete.push(std::mem::replace(old, new));
+        }
+        Ok(())
+    }
+
+    /// Deletes the copies again, because no plan has them.
+    pub async fn delete_copies(&self, bucket: &Bucket) -> Result<()> {
+        for index in self.late.segments.keys() {
+            let keys = bucket.keys(&self.chain.segments[*index].0.name(self.id, &self.topic))?;
+            bucket.store.delete(vec![keys.manifest.clone()]).await?;
+            bucket.store.delete(keys.all()).await?;
         }
         Ok(())
     }

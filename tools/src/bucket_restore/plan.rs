@@ -18,6 +18,7 @@ message! {
         metadata: SavedMetadata,
         logs: Vec<PlannedLog>,
         groups: Vec<SavedGroups>,
+        shares: Vec<SavedGroups>,
         /// JSON.
         report: Bytes,
     }

@@ -3,23 +3,24 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use bytes::Bytes;
-use millrace_engine::group::record::{StoredOffset, offset_record};
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::log::file_names::directory_name;
 use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
+use millrace_engine::metadata::controller::topic_name::{
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE,
+};
 use millrace_engine::metadata::support::is_tiered;
 use millrace_engine::partition::epochs::LeaderEpochs;
 use millrace_engine::record::builder::{BatchOptions, single_record};
 use millrace_engine::types::{TimestampMs, TopicPartition};
 use millrace_store::{Condition, ErrorKind, Store};
 use millrace_tiering::catalog::metadata_partition;
-use millrace_tiering::checkpoint::format::{self, SavedGroups, SavedLog, SavedMetadata};
+use millrace_tiering::checkpoint::format::{self, SavedLog, SavedMetadata};
 use millrace_tiering::ownership::Owner;
 
 use super::checkpoints::{Checkpoints, Groups, id_of};
 use super::cut::Cut;
+use super::groups::{Offsets, Records};
 use super::partition::Partition;
 use super::plan::{Plan, PlannedLog};
 use super::report::Report;
@@ -30,20 +31,17 @@ const PARTITIONS_IN_FLIGHT: usize = 8;
 /// The operator has to accept a cut that is further behind the last checkpoint.
 const CUT_AGE_MS_MAX: i64 = 24 * 3_600_000;
 
-/// The keys and values for the partitions of an internal topic.
-type Records = BTreeMap<i32, Vec<(Option<Bytes>, Option<Bytes>)>>;
-
 /// A plan for which nothing has been written yet.
 pub(super) struct Draft {
     pub report: Report,
     image: MetadataImage,
     partitions: Vec<Partition>,
-    groups: Vec<SavedGroups>,
+    offsets: Offsets,
 }
 
 impl Draft {
     pub async fn new(restore: &Restore<'_>, owner: &Owner) -> Result<Self> {
-        let (bucket, source) = (&restore.bucket, restore.source(owner).await?);
+        let (bucket, source) = (&restore.bucket, owner.last_writer());
         let mut report = Report { source_cluster_id: source.to_owned(), ..Report::default() };
         let checkpoints = Checkpoints::list(bucket, source).await?;
         let saved = checkpoints.metadata(&mut report).await?;
@@ -65,7 +63,7 @@ impl Draft {
                 Partition::new(topic, it, is_tiered(&image.configs, &topic.name), saved)
             }));
         }
-        let mut draft = Self { report, image, partitions, groups: Vec::new() };
+        let mut draft = Self { report, image, partitions, offsets: Offsets::default() };
         let earlier = checkpoints.plan.iter().flat_map(|plan| &plan.logs);
         let earlier: BTreeMap<_, _> = earlier.map(|log| (id_of(&log.remote), log)).collect();
         draft
@@ -84,10 +82,13 @@ impl Draft {
         let mut cut = draft.begin_cut(&restore.options.partial_topics)?;
         checkpoints.for_each_round(|time_ms, round| cut.consider(time_ms, round)).await?;
         let cut_ms = cut.time_ms.unwrap_or(-1);
-        draft.for_each_tiered(async |it| it.find_late_commits(bucket, cut_ms).await).await?;
         draft.report.cut_ms = cut_ms;
+        // The operator should learn of the remedy before days of records are downloaded.
+        if !draft.is_cut_old() || cut.limited_by.is_none() || restore.options.accepts_loss {
+            draft.for_each_tiered(async |it| it.find_late_commits(bucket, cut_ms).await).await?;
+        }
         draft.describe(&cut, &latest.groups);
-        draft.choose_offsets(&cut, latest.groups);
+        draft.offsets = Offsets::choose(latest, &cut, &draft.partitions, &mut draft.report);
         Ok(draft)
     }
 
@@ -120,42 +121,24 @@ impl Draft {
         })
     }
 
+    const fn is_cut_old(&self) -> bool {
+        self.report.checkpoint_ms.saturating_sub(self.report.cut_ms) > CUT_AGE_MS_MAX
+    }
+
     fn describe(&mut self, cut: &Cut, groups: &Groups) {
-        let report = &mut self.report;
+        let (is_cut_old, report) = (self.is_cut_old(), &mut self.report);
         self.partitions.iter().for_each(|partition| partition.describe(report));
         report.warnings.dedup();
         let name = |id: TopicPartition| {
             Some(directory_name(&self.image.topics.by_id(id.topic_id)?.name, id.partition))
         };
         report.cut_limited_by = cut.limited_by.and_then(name);
-        let has_effect = report.partitions.iter().any(|it| it.aborted_transactions > 0)
+        let has_effect = cut.limited_by.is_some()
+            || report.partitions.iter().any(|it| it.aborted_transactions > 0)
             || groups.values().flatten().any(|it| it.is_transactional);
-        if has_effect && report.checkpoint_ms.saturating_sub(report.cut_ms) > CUT_AGE_MS_MAX {
+        if has_effect && is_cut_old {
             let cause = report.cut_limited_by.as_deref().unwrap_or("missing checkpoints");
             report.losses.push(format!("the transactions of more than a day are aborted because of {cause} (see --partial-transactions)"));
-        }
-    }
-
-    /// An offset beyond the end of its partition would skip the records that are written next.
-    fn choose_offsets(&mut self, cut: &Cut, latest: Groups) {
-        let partitions: BTreeMap<_, _> = self.partitions.iter().map(|it| (it.id, it)).collect();
-        for (partition, offsets) in latest {
-            let mut offsets = cut.roll_back(partition, offsets);
-            offsets.retain_mut(|it| {
-                let topic = self
-                    .image
-                    .topics
-                    .id_of(&it.topic)
-                    .filter(|id| it.topic_id.is_zero() || *id == it.topic_id);
-                let id = topic.map(|topic_id| TopicPartition { topic_id, partition: it.partition });
-                let Some(log) = id.and_then(|id| partitions.get(&id)) else { return false };
-                let end = log.chain.offsets.end;
-                self.report.lowered_offsets += usize::from(it.offset > end);
-                (it.offset, it.is_transactional) = (it.offset.min(end), false);
-                true
-            });
-            self.report.group_offsets += offsets.len();
-            self.groups.push(SavedGroups { partition, is_exact: true, offsets });
         }
     }
 
@@ -172,46 +155,41 @@ impl Draft {
             catalog.entry(metadata_partition(partition.id, count)).or_default().extend(records);
         }
         logs.extend(self.internal_logs(REMOTE_LOG_METADATA, &catalog, now_ms)?);
-        logs.extend(self.internal_logs(CONSUMER_OFFSETS, &self.offset_records(now_ms)?, now_ms)?);
+        logs.extend(self.internal_logs(
+            CONSUMER_OFFSETS,
+            &self.offsets.group_records(&self.image, now_ms)?,
+            now_ms,
+        )?);
+        logs.extend(self.internal_logs(
+            SHARE_GROUP_STATE,
+            &self.offsets.share_records(now_ms),
+            now_ms,
+        )?);
         let plan = Plan {
             founder: restore.config.node_id,
             brokers: self.report.brokers.clone(),
             cut_ms: self.report.cut_ms,
             metadata: SavedMetadata::new(&self.image, now_ms)?,
             logs,
-            groups: self.groups,
+            groups: self.offsets.groups,
+            shares: self.offsets.shares,
             report: serde_json::to_vec(&self.report).map_err(io::Error::other)?.into(),
         };
         let key = bucket.plan_key(cluster_id);
         match bucket.store.put_if(&key, format::encode(&plan)?, Condition::Absent).await {
             Ok(_) => Ok(plan),
             Err(error) if error.kind == ErrorKind::Conflict => {
-                Ok(bucket.read(&key).await?.ok_or(error)?)
+                // A request that was sent twice conflicts with itself.
+                let stored: Plan = bucket.read(&key).await?.ok_or(error)?;
+                if stored != plan {
+                    for partition in &self.partitions {
+                        partition.delete_copies(bucket).await?;
+                    }
+                }
+                Ok(stored)
             }
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// The groups have no members, so their offsets would expire at once with their old times.
-    fn offset_records(&self, now_ms: TimestampMs) -> io::Result<Records> {
-        let mut records = Records::new();
-        for groups in &self.groups {
-            for it in &groups.offsets {
-                let value = StoredOffset {
-                    offset: it.offset,
-                    leader_epoch: -1,
-                    metadata: it.metadata.to_string(),
-                    committed_ms: now_ms,
-                    expires_ms: None,
-                    topic_id: it.topic_id,
-                };
-                let record =
-                    offset_record(now_ms, (&it.group, &it.topic, it.partition), Some(&value))
-                        .map_err(io::Error::other)?;
-                records.entry(groups.partition).or_default().push((record.key, record.value));
-            }
-        }
-        Ok(records)
     }
 
     fn internal_logs(

@@ -18,6 +18,8 @@ use super::Result;
 use super::bucket::{Bucket, OpenSegment};
 use super::history::Chain;
 use super::plan::REWRITER;
+use super::shorten::Shortened;
+use crate::directory::random_uuid;
 use crate::markers::abort_instead;
 
 /// The new markers of a segment, by their position.
@@ -30,8 +32,6 @@ pub(super) struct LateCommits {
     pub transactions: BTreeMap<Offset, AbortedTransaction>,
     /// By the index in the chain. Segments overlap, so a marker may be in several.
     pub segments: BTreeMap<usize, Patches>,
-    producers: ProducerStates,
-    next_offset: Offset,
 }
 
 /// The producers at the end of a segment.
@@ -56,96 +56,113 @@ impl LateCommits {
         else {
             return Ok(late);
         };
-        let before = chain.segments[..first].iter().rposition(|(it, end)| it.end == *end);
-        if let Some((segment, end)) = before.map(|index| &chain.segments[index]) {
-            (late.producers, late.next_offset) =
-                (read_producers(bucket, &name(segment)).await?, *end);
-        }
-        for (index, (segment, end)) in
-            chain.segments.iter().enumerate().skip(before.map_or(0, |it| it + 1))
-        {
-            let opened = bucket.open(&name(segment)).await?;
-            let rules = ScanRules {
-                first_offset: segment.start,
-                position: 0,
-                batch_bytes_max: BATCH_BYTES_MAX,
-                has_offset_gaps: true,
-            };
-            let (mut scanner, mut result) = (SegmentScanner::new(rules), Ok(()));
-            for position in opened.pieces() {
-                let is_intact = scanner.feed(&opened.piece(position).await?, |batch| {
-                    if result.is_ok() && batch.header.base_offset < *end {
-                        result = late.replay(index, &batch, cut_ms);
-                    }
-                });
-                if !is_intact {
-                    break;
-                }
+        replay(bucket, chain, name, first, |index, batch, ended| {
+            let header = batch.header;
+            let commit = ended.filter(|it| !it.aborted && header.max_timestamp > cut_ms);
+            let entry =
+                commit.and_then(|it| EndedTransaction { aborted: true, ..it }.index_entry());
+            late.transactions.extend(entry.map(|it| (it.last_offset, it)));
+            if let Some(entry) = late.transactions.get(&header.base_offset) {
+                let marker = abort_instead(header, batch.bytes)?;
+                late.segments.entry(index).or_default().insert(batch.position, (marker, *entry));
             }
-            result.map_err(|error| opened.corrupt(error))?;
-            let scanned = scanner.finish();
-            if scanned.position != u64::from(segment.bytes) || scanned.next_offset > segment.end {
-                return Err(opened
-                    .corrupt(format!("it is unreadable at position {}", scanned.position))
-                    .into());
-            }
-        }
+            Ok(())
+        })
+        .await?;
         Ok(late)
     }
+}
 
-    fn replay(
-        &mut self,
-        index: usize,
-        batch: &ScannedBatch<'_>,
-        cut_ms: TimestampMs,
-    ) -> io::Result<()> {
-        let header = batch.header;
-        if header.base_offset >= self.next_offset {
-            self.next_offset = header.next_offset();
-            let ended = self
-                .producers
-                .replay(header, EndTransactionMarker::from_batch(header, batch.bytes));
-            let late = ended.filter(|it| !it.aborted && header.max_timestamp > cut_ms);
-            let entry = late.and_then(|it| EndedTransaction { aborted: true, ..it }.index_entry());
-            self.transactions.extend(entry.map(|it| (it.last_offset, it)));
+/// Visits the batches of a chain from the last producer snapshot before its segment `first`, each with the index of its segment and the
+/// transaction that it ends. Returns the producers at the end.
+pub(super) async fn replay(
+    bucket: &Bucket,
+    chain: &Chain,
+    name: impl Fn(&RemoteSegment) -> SegmentName,
+    first: usize,
+    mut each: impl FnMut(usize, &ScannedBatch<'_>, Option<EndedTransaction>) -> io::Result<()>,
+) -> Result<ProducerStates> {
+    let before = chain.segments[..first].iter().rposition(|(it, end)| it.end == *end);
+    let (mut producers, mut next_offset) = match before.map(|index| &chain.segments[index]) {
+        Some((segment, end)) => (read_producers(bucket, &name(segment)).await?, *end),
+        None => (ProducerStates::default(), 0),
+    };
+    for (index, (segment, end)) in
+        chain.segments.iter().enumerate().skip(before.map_or(0, |it| it + 1))
+    {
+        let opened = bucket.open(&name(segment)).await?;
+        let rules = ScanRules {
+            first_offset: segment.start,
+            position: 0,
+            batch_bytes_max: BATCH_BYTES_MAX,
+            has_offset_gaps: true,
+        };
+        let (mut scanner, mut result) = (SegmentScanner::new(rules), Ok(()));
+        for position in opened.pieces() {
+            let is_intact = scanner.feed(&opened.piece(position).await?, |batch| {
+                let (header, mut ended) = (batch.header, None);
+                if (next_offset..*end).contains(&header.base_offset) {
+                    next_offset = header.next_offset();
+                    ended = producers
+                        .replay(header, EndTransactionMarker::from_batch(header, batch.bytes));
+                    producers.advance(next_offset);
+                }
+                if result.is_ok() && header.base_offset < *end {
+                    result = each(index, &batch, ended);
+                }
+            });
+            if !is_intact {
+                break;
+            }
         }
-        if let Some(entry) = self.transactions.get(&header.base_offset) {
-            let marker = abort_instead(header, batch.bytes)?;
-            self.segments.entry(index).or_default().insert(batch.position, (marker, *entry));
+        result.map_err(|error| opened.corrupt(error))?;
+        let scanned = scanner.finish();
+        if scanned.position != u64::from(segment.bytes) || scanned.next_offset > segment.end {
+            return Err(opened
+                .corrupt(format!("it is unreadable at position {}", scanned.position))
+                .into());
         }
-        Ok(())
     }
+    Ok(producers)
 }
 
 /// Uploads a changed copy of a segment under a new name.
 pub(super) async fn copy(
     bucket: &Bucket,
     from: &SegmentName,
-    to: SegmentName,
     patches: &Patches,
-) -> Result<()> {
+    shortened: Option<&Shortened>,
+) -> Result<RemoteSegment> {
+    let to = SegmentName { id: random_uuid(), ..from.clone() };
     let (old, keys) = (bucket.open(from).await?, bucket.keys(&to)?);
     let mut indexes = old.indexes().await?;
-    let aborted = AbortedTransaction::parse_index(&indexes.transaction.unwrap_or_default());
+    let aborted = AbortedTransaction::parse_index(&indexes.transaction.take().unwrap_or_default());
     let mut aborted = aborted.ok_or_else(|| old.corrupt("its transaction index is malformed"))?;
     aborted.extend(patches.values().map(|(_, entry)| *entry));
     sort_by_marker(&mut aborted);
-    indexes.transaction = Some(AbortedTransaction::encode_index(&aborted).into());
+    let mut segment =
+        old.manifest.segment.clone().map(|it| SegmentSummary { name: to, broker: REWRITER, ..it });
+    if let Some((shortened, summary)) = shortened.zip(segment.as_mut()) {
+        shortened.apply(summary, &mut indexes);
+        aborted.retain(|it| it.last_offset <= summary.end_offset);
+    }
+    indexes.transaction =
+        (!aborted.is_empty()).then(|| AbortedTransaction::encode_index(&aborted).into());
     let writer = ObjectWriter::new(&bucket.store, keys.log, bucket.config.part_bytes);
-    let chunks = copy_batches(&old, patches, writer).await?;
+    let bytes = shortened.map_or(old.manifest.chunks.segment_bytes(), |it| it.bytes);
+    let chunks = copy_batches(&old, bytes, patches, writer).await?;
     bucket.store.put(&keys.checksums, vec![indexes.checksums().encode()]).await?;
     let (pieces, indexes) = indexes.join();
     bucket.store.put(&keys.indexes, pieces).await?;
-    let segment =
-        old.manifest.segment.map(|it| SegmentSummary { name: to, broker: REWRITER, ..it });
-    Ok(bucket
-        .store
-        .put(&keys.manifest, vec![Manifest { chunks, indexes, segment }.encode()?])
-        .await?)
+    let manifest = Manifest { chunks, indexes, segment };
+    bucket.store.put(&keys.manifest, vec![manifest.encode()?]).await?;
+    Ok(RemoteSegment::from_manifest(&manifest)
+        .ok_or_else(|| old.corrupt("its manifest has changed"))?)
 }
 
 async fn copy_batches(
     old: &OpenSegment<'_>,
+    bytes: u64,
     patches: &Patches,
     mut writer: ObjectWriter<'_>,
 ) -> Result<ChunkIndex> {
@@ -153,20 +170,21 @@ async fn copy_batches(
     let is_compressed = chunks.compressed_chunk_bytes().is_some();
     let mut changes =
         patches.iter().flat_map(|(position, (marker, _))| (*position..).zip(marker)).peekable();
-    for start in old.pieces() {
+    for start in old.pieces().take_while(|start| *start < bytes) {
         let mut piece = Vec::from(old.piece(start).await?);
         while let Some((position, byte)) =
             changes.next_if(|(position, _)| *position < start + old.piece_bytes())
         {
             piece[(position - start) as usize] = *byte;
         }
+        piece.truncate((bytes - start) as usize);
         let stored = if is_compressed { compress_chunk(&piece)? } else { piece.into() };
         sizes.push(stored.len() as u32);
         writer.write(stored).await?;
     }
     writer.finish().await?;
     Ok(match is_compressed {
-        true => ChunkIndex::compressed(old.piece_bytes() as u32, chunks.segment_bytes(), &sizes),
-        false => chunks.clone(),
+        true => ChunkIndex::compressed(old.piece_bytes() as u32, bytes, &sizes),
+        false => ChunkIndex::plain(old.piece_bytes() as u32, bytes),
     })
 }

@@ -31,9 +31,9 @@ fn the_chain_follows_the_latest_history() {
             (5..20, vec![1, 2], vec![0, 3], None),
         ),
         (0, vec![(0, 0, 30), (0, 30, 50), (2, 20, 25)], (0..25, vec![0, 2], vec![1], None)),
-        (0, vec![(0, 0, 10), (0, 10, 30)], (0..10, vec![0], vec![1], None)),
-        (0, vec![(0, 0, 30), (0, 10, 15)], (0..15, vec![0, 1], vec![], None)),
-        (0, vec![(0, 0, 5), (0, 10, 20)], (10..20, vec![1], vec![], Some(5..10))),
+        (0, vec![(0, 0, 10), (0, 10, 30)], (0..20, vec![0, 1], vec![], None)),
+        (0, vec![(0, 0, 30), (0, 10, 15)], (0..20, vec![0], vec![1], None)),
+        (0, vec![(0, 0, 5), (0, 10, 20)], (0..20, vec![0, 1], vec![], Some(5..10))),
         (0, vec![(0, 10, 20)], (10..20, vec![0], vec![], None)),
         (15, vec![(0, 0, 10)], (15..15, vec![], vec![0], None)),
     ] {
@@ -48,7 +48,7 @@ fn the_chain_follows_the_latest_history() {
         let chain = Chain::choose(&Segments::new("topic", all), &epochs(&[(0, 0), (2, 20)]), start);
         let used: Vec<_> = chain.segments.iter().map(|(it, _)| it.id.0).collect();
         let obsolete: Vec<_> = chain.obsolete.iter().map(|it| it.id.0).collect();
-        assert_eq!((chain.offsets, used, obsolete, chain.hole), expected);
+        assert_eq!((chain.offsets, used, obsolete, chain.holes.first().cloned()), expected);
     }
 }
 
@@ -63,6 +63,7 @@ fn cut_with(changed: i64, change: fn(&mut Checkpoint)) -> Cut {
     let _flow = [30, 20, 10].into_iter().try_for_each(|time| {
         let mut checkpoint = Checkpoint {
             has_transactions: true,
+            shares: Vec::new(),
             topics: [OFFSETS, LOG.topic_id].map(|id| SavedTopic { id, partitions: 1 }).into(),
             logs: vec![SavedLog {
                 topic_id: LOG.topic_id,
@@ -93,7 +94,8 @@ fn the_cut_is_the_last_round_that_the_bucket_has_completely() {
         (cut_with(20, |it| it.groups[0].is_exact = false), 10),
     ] {
         assert_eq!(cut.time_ms, Some(expected));
-        assert_eq!(cut.roll_back(0, offset(30, true)), offset(expected, true));
-        assert_eq!(cut.roll_back(0, offset(30, false)), offset(30, false));
+        assert_eq!(cut.roll_back(0, offset(30, true)), [offset(expected, true), vec![]]);
+        assert_eq!(cut.roll_back(1, offset(30, true)), [vec![], offset(30, true)]);
+        assert_eq!(cut.roll_back(0, offset(30, false)), [offset(30, false), vec![]]);
     }
 }

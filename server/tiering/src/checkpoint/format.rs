@@ -13,6 +13,8 @@ use millrace_engine::record::crc;
 use millrace_engine::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use millrace_store::{ErrorKind, Listed, Store, StoreError};
 
+/// No larger object is read.
+pub const OBJECT_BYTES_MAX: u64 = 1 << 30;
 const VERSION: i16 = 0;
 const PAGE_OBJECTS: usize = 10_000;
 
@@ -32,6 +34,8 @@ message! {
         topics: Vec<SavedTopic>,
         logs: Vec<SavedLog>,
         groups: Vec<SavedGroups>,
+        /// The start offsets of share groups. They have topic ids, but no names.
+        shares: Vec<SavedGroups>,
     }
 
     /// A topic that existed.
@@ -52,7 +56,7 @@ message! {
         epochs: Bytes,
     }
 
-    /// The committed offsets in one partition of `__consumer_offsets`.
+    /// The committed offsets in one partition of `__consumer_offsets` or `__share_group_state`.
     pub struct SavedGroups {
         partition: i32,
         /// Whether they include all transactions up to the time of the round. They never include a later one.

@@ -1,11 +1,15 @@
-//! Follows a partition of `__consumer_offsets`. Unlike its coordinator, it holds a transaction back until the round of its decision.
+//! Follows a partition of `__consumer_offsets` or `__share_group_state`. Unlike a coordinator, it holds a transaction back until the round
+//! of its decision.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use millrace_engine::group::record::{self, GroupRecord, StoredOffset};
+use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
 use millrace_engine::record::batches::{RecordBatch, RecordBatches};
 use millrace_engine::record::control::ControlRecord;
+use millrace_engine::share::coordinator::record::{self as share_record, StateRecord};
+use millrace_engine::share::state::ShareKey;
 use millrace_engine::types::{LeaderEpoch, Nanos, Offset, ProducerId, TimestampMs, TopicPartition};
 
 use super::Round;
@@ -27,6 +31,9 @@ struct Commit {
 
 #[derive(Default)]
 pub(super) struct GroupOffsets {
+    pub is_share_state: bool,
+    /// The start offsets of share groups. Acknowledgements beyond them are left out, so those records are delivered again.
+    share_starts: BTreeMap<ShareKey, Offset>,
     leader_epoch: LeaderEpoch,
     next_offset: Offset,
     /// The end of the log in the current round.
@@ -51,8 +58,11 @@ pub(super) async fn read(
     let mut all = BTreeMap::new();
     for &SavedLog { topic_id, partition, leader_epoch, start, end, .. } in logs {
         let id = TopicPartition { topic_id, partition };
-        let known = known.remove(&id).filter(|it| it.leader_epoch == leader_epoch);
+        let known = known
+            .remove(&id)
+            .filter(|it| it.leader_epoch == leader_epoch && it.next_offset >= start);
         let mut offsets = known.unwrap_or(GroupOffsets {
+            is_share_state: host.image().topics.id_of(SHARE_GROUP_STATE) == Some(topic_id),
             leader_epoch,
             next_offset: start,
             ..GroupOffsets::default()
@@ -61,9 +71,10 @@ pub(super) async fn read(
         match offsets.catch_up(host, id, round, deadline).await {
             Ok(offsets) => drop(all.insert(id, offsets)),
             Err(error) => tracing::info!(
+                %topic_id,
                 partition,
                 error,
-                "a checkpoint lacks a partition of __consumer_offsets"
+                "a checkpoint lacks the offsets of some groups"
             ),
         }
     }
@@ -141,6 +152,10 @@ impl GroupOffsets {
                 }
                 continue;
             }
+            if self.is_share_state {
+                self.apply_share(share_record::decode(found.key, found.value));
+                continue;
+            }
             let [key, value] = [found.key, found.value].map(|it| it.map(Bytes::copy_from_slice));
             let Ok(GroupRecord::Offset { group_id, topic, partition, value }) =
                 record::decode(key.as_ref(), value.as_ref())
@@ -166,6 +181,19 @@ impl GroupOffsets {
         }
     }
 
+    fn apply_share(&mut self, record: Option<StateRecord>) {
+        match record {
+            Some(StateRecord::Update(_, value)) if value.summary.start_offset < 0 => {}
+            Some(StateRecord::Snapshot(key, value) | StateRecord::Update(key, value)) => {
+                self.share_starts.insert(key, value.summary.start_offset);
+            }
+            Some(StateRecord::Removed(key)) => {
+                self.share_starts.remove(&key);
+            }
+            Some(StateRecord::Unknown) | None => {}
+        }
+    }
+
     pub(super) fn save(&self, partition: i32, time_ms: TimestampMs) -> SavedGroups {
         let offsets = self.commits.iter().map(|((group, topic, partition), commit)| SavedOffset {
             group: group.as_str().into(),
@@ -176,8 +204,15 @@ impl GroupOffsets {
             metadata: commit.value.metadata.as_str().into(),
             is_transactional: commit.is_transactional,
         });
+        let shares = self.share_starts.iter().map(|(key, &offset)| SavedOffset {
+            group: (*key.group).into(),
+            topic_id: key.partition.topic_id,
+            partition: key.partition.partition,
+            offset,
+            ..SavedOffset::default()
+        });
         let is_exact = self.is_settled() && time_ms >= self.exact_from_ms;
-        SavedGroups { partition, is_exact, offsets: offsets.collect() }
+        SavedGroups { partition, is_exact, offsets: offsets.chain(shares).collect() }
     }
 }
 

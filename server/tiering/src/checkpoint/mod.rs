@@ -6,6 +6,7 @@
 
 pub mod format;
 mod group_offsets;
+pub(crate) mod identity;
 #[cfg(test)]
 mod tests;
 mod thinning;
@@ -21,7 +22,7 @@ use millrace_engine::metadata::bootstrap::store_implied_features;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::offsets_topic::PARTITIONS_IN_USE_PREFIX;
 use millrace_engine::metadata::controller::topic_name::{
-    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, TRANSACTION_STATE, is_internal,
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
 };
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::MetadataRecord;
@@ -112,8 +113,8 @@ impl Saver {
             checkpoint
                 .topics
                 .push(SavedTopic { id: topic.id, partitions: topic.partitions.len() as i32 });
-            if &*topic.name == CONSUMER_OFFSETS {
-                coordinators = describe(&*host, topic).await;
+            if matches!(&*topic.name, CONSUMER_OFFSETS | SHARE_GROUP_STATE) {
+                coordinators.extend(describe(&*host, topic).await);
             } else if !is_internal(&topic.name) && &*topic.name != REMOTE_LOG_METADATA {
                 checkpoint.logs.extend(describe(&*host, topic).await);
             }
@@ -123,8 +124,11 @@ impl Saver {
                 .await;
         let previous = std::mem::take(&mut self.checkpoint);
         let encode = move || {
-            checkpoint.groups =
-                groups.iter().map(|(id, it)| it.save(id.partition, round.time_ms)).collect();
+            for (id, it) in &groups {
+                let list =
+                    if it.is_share_state { &mut checkpoint.shares } else { &mut checkpoint.groups };
+                list.push(it.save(id.partition, round.time_ms));
+            }
             format::encode(&checkpoint).map(|bytes| (bytes != previous, bytes, groups))
         };
         let (has_changed, bytes, groups) = host.compute(Urgency::Background, encode).await??;
@@ -154,7 +158,15 @@ impl Saver {
             format::encode(&SavedMetadata::new(&public, time_ms)?).map(Some)
         };
         if let Some(bytes) = host.compute(Urgency::Background, encode).await?? {
-            self.write(Content::Metadata, image.provenance.offset, bytes).await?;
+            // The offset goes back when a node returns from a backup.
+            let names = ObjectName::list(&*self.tiering.store, &self.folder).await?;
+            let own =
+                names.iter().rfind(|it| it.content == Content::Metadata && it.broker == node_id);
+            let number = match own.filter(|it| it.number > image.provenance.offset) {
+                Some(last) => last.number.saturating_add(1),
+                None => image.provenance.offset,
+            };
+            self.write(Content::Metadata, number, bytes).await?;
         }
         self.image = image;
         Ok(())

@@ -30,7 +30,7 @@ pub(super) struct RestoreArgs {
     /// Continue despite the losses in the report, such as corrupt objects.
     #[arg(long)]
     accept_loss: bool,
-    /// Continue although the old cluster has written a checkpoint recently.
+    /// Continue although the old cluster has written a checkpoint recently, or a restore with another id has begun.
     #[arg(long)]
     take_over: bool,
     /// Take the bucket from the old cluster for good, and write the directories.

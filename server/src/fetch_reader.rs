@@ -30,6 +30,8 @@ use crate::stages::FetchTimes;
 /// How long a fetch that has no records to return waits for partitions that are still opening, even if `max_wait_ms` is
 /// shorter. Partitions of new topics open within milliseconds. Milliseconds.
 const OPENING_WAIT_MS: u64 = 5_000;
+/// How long a fetch waits for other records before it reports an error of remote storage. Java's consumer retries without a pause.
+const REMOTE_ERROR_WAIT_MS: u64 = 100;
 
 /// The limits of a fetch.
 #[derive(Debug, Clone)]
@@ -80,6 +82,8 @@ pub struct FetchReader<'a, E: Env> {
     shards: Vec<(ShardId, Vec<PartitionRead>)>,
     /// `remote.fetch.max.wait.ms`, once a partition has needed remote storage.
     remote_wait_ms: Cell<u64>,
+    /// How many errors of the last read are from remote storage.
+    remote_errors: Cell<usize>,
 }
 
 impl<'a, E: Env> FetchReader<'a, E> {
@@ -98,7 +102,14 @@ impl<'a, E: Env> FetchReader<'a, E> {
                 None => shards.push((owner, vec![target])),
             }
         }
-        Self { client, bounds, started, shards, remote_wait_ms: Cell::new(0) }
+        Self {
+            client,
+            bounds,
+            started,
+            shards,
+            remote_wait_ms: Cell::new(0),
+            remote_errors: Cell::new(0),
+        }
     }
 
     /// Reads until there are enough bytes or the deadline has passed, and waits for new records in between. `memory` is
@@ -110,7 +121,10 @@ impl<'a, E: Env> FetchReader<'a, E> {
             let results = self.read_changed(&unchanged, memory).await;
             let now = client.env().now();
             let found = self.evaluate(&results);
-            let deadline = self.bounds.deadline.max(self.started.plus_ms(found.wait_ms_min));
+            let mut deadline = self.bounds.deadline.max(self.started.plus_ms(found.wait_ms_min));
+            if self.remote_errors.take() > 0 {
+                deadline = deadline.min(self.started.plus_ms(REMOTE_ERROR_WAIT_MS));
+            }
             let is_last = now >= deadline || self.shards.is_empty() || client.is_stopping();
             if found.is_complete || is_last {
                 let mut parts = results.iter().flat_map(|(_, part)| part);
@@ -228,11 +242,11 @@ impl<'a, E: Env> FetchReader<'a, E> {
     fn evaluate(&self, results: &ReadResults) -> Found {
         let (mut bytes, mut has_opening, mut has_records, mut has_error) =
             (0_usize, false, false, false);
-        let mut has_remote = false;
+        let (mut has_remote, mut errors) = (false, 0);
         for (target, (_, result)) in self.targets().zip(results) {
             match result {
                 Err(ReadError::Opening) => has_opening = true,
-                Err(_) => has_error = true,
+                Err(_) => errors += 1,
                 Ok(part) if part.remote.is_some() => has_remote = true,
                 Ok(part) => {
                     let available =
@@ -243,6 +257,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
                 }
             }
         }
+        has_error |= errors > self.remote_errors.get();
         let wait_ms_min = match has_records {
             false if has_opening => OPENING_WAIT_MS,
             false if has_remote => self.remote_wait_ms.get(),
@@ -274,6 +289,9 @@ impl<'a, E: Env> FetchReader<'a, E> {
                     let counted = part.available_bytes(item.bytes_max, isolation);
                     item.offset = part.next_offset;
                     item.bytes_max = item.bytes_max.saturating_sub(counted);
+                } else if !matches!(result, Err(ReadError::Opening)) {
+                    // The records that remote storage has failed to return must not end the wait.
+                    item.bytes_max = 0;
                 }
                 item
             };

@@ -25,12 +25,17 @@ use super::throttle::ReplicationThrottle;
 use crate::config::cluster::ClusterConfig;
 use crate::event::{Event, race};
 use crate::limits::{REPLICA_INTERRUPT_INTERVAL_MS, REPLICA_RETRY_MS_MIN};
+use crate::memory_budget::MemoryBudget;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     FetchRequestForgottenTopic, FetchRequestPartition, FetchRequestReplicaState, FetchRequestTopic,
     FetchResponsePartition,
 };
 use crate::protocol::messages::{FetchRequest, FetchResponse};
+use crate::remote_reads::is_tiered;
+
+/// A new broker looks up where each of its tiered logs begins. Each lookup has a connection to the leader while it waits for the store.
+const TIERED_LOOKUPS_MAX: usize = 8;
 
 /// Replicates all partitions of this shard whose leaders are other brokers. Does not return.
 pub async fn replicate<E: Env>(
@@ -93,6 +98,8 @@ struct Fetcher<E: Env> {
     failures: Cell<u32>,
     /// When the next request may be interrupted.
     next_interrupt: Cell<Nanos>,
+    /// Counts up to [`TIERED_LOOKUPS_MAX`].
+    tiered_lookups: MemoryBudget,
 }
 
 /// Why a connection is not used any more.
@@ -119,6 +126,7 @@ impl<E: Env> Fetcher<E> {
             has_changes: Event::default(),
             session_id: Cell::new(0),
             failures: Cell::new(0),
+            tiered_lookups: MemoryBudget::new(TIERED_LOOKUPS_MAX),
             next_interrupt: Cell::default(),
         }
     }
@@ -493,6 +501,13 @@ impl<E: Env> Fetcher<E> {
                 let lookup = self.partitions.borrow_mut().begin_lookup(id);
                 let fetcher = Rc::clone(self);
                 self.client.env().spawn(async move {
+                    let mut slot = fetcher.tiered_lookups.reservation();
+                    if is_tiered(&fetcher.client, id) {
+                        slot.reserve(1).await;
+                        if !fetcher.partitions.borrow().awaits_lookup(id, lookup) {
+                            return;
+                        }
+                    }
                     match leader_log::find_change(&fetcher, id, position, error).await {
                         _ if !fetcher.partitions.borrow().awaits_lookup(id, lookup) => {}
                         Ok(change) => fetcher.change_log(id, leader_epoch, change),

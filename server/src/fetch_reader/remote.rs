@@ -21,6 +21,7 @@ impl<E: Env> FetchReader<'_, E> {
         let (parts, wait_ms) =
             remote_reads::fetch(self.client, fetches, FetchLimits { bytes, ..limits }).await;
         self.remote_wait_ms.set(wait_ms);
+        self.remote_errors.set(parts.iter().filter(|part| part.is_err()).count());
         positions.iter().zip(parts).for_each(|(at, part)| results[*at].1 = part);
         enforce_limits(self.targets().map(|target| &target.item), results, limits.bytes);
     }

@@ -25,8 +25,8 @@ const FETCH_BYTES_MAX: i32 = 2 << 20;
 /// The partitions share this in the first round, and get more in each further one.
 const FIRST_BYTES: i32 = 128 << 10;
 const PARTITION_BYTES_MIN: i32 = 2 << 10;
-/// Only offsets that exist are fetched, so a broker waits only if it has to load them.
-const FETCH_WAIT_MS: i32 = 500;
+/// Only offsets that exist are fetched, so a broker waits only if it has to load them. From remote storage, that takes three requests.
+const FETCH_WAIT_MS: i32 = 2_000;
 /// After this time without an answer, the partitions of a broker count as failed.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -114,11 +114,6 @@ const RULES: &[(&str, Rule)] = &[
     ("segment.manifest.cache.", Ignored),
 ];
 
-/// Whether the value of a setting must be hidden. `key` is without [`PREFIX`](super::PREFIX).
-pub fn is_secret(key: &str) -> bool {
-    matches!(Rule::of(key), None | Some(Secret | Ignored | Only("", _)))
-}
-
 impl Rule {
     pub(super) fn of(key: &str) -> Option<Self> {
         let matches = |name: &str| key == name || (name.ends_with('.') && key.starts_with(name));

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use keys::Rule;
-pub use keys::is_secret;
 
 use crate::format::{CHUNK_BYTES_MAX, CustomFields};
 
@@ -127,6 +126,8 @@ impl StoreConfig {
         values.check_combinations()?;
         values.expand_connection_string()?;
         let (backend, bucket) = values.backend()?;
+        let unused = values.0.extract_if(.., |key, _| !backend.uses(key));
+        ignored.extend(unused.map(|(key, _)| key).filter(|key| settings.contains_key(key)));
         let is_on = |key| values.flag(key) == Some(true);
         let compression =
             match (is_on("compression.enabled"), is_on("compression.heuristic.enabled")) {
@@ -182,6 +183,19 @@ impl StoreConfig {
             _ => ("", key),
         };
         format!("{scheme}{}/{mask}{}", self.bucket.trim_end_matches('/'), rest.escape_debug())
+    }
+}
+
+impl Backend {
+    /// False for the settings of other backends.
+    fn uses(self, key: &str) -> bool {
+        match key.strip_prefix("storage.").and_then(|rest| rest.split('.').next()) {
+            Some("s3" | "aws") => self == Self::S3,
+            Some("gcs") => self == Self::Gcs,
+            Some("azure") => self == Self::Azure,
+            Some("root") => self == Self::Directory,
+            _ => true,
+        }
     }
 }
 

@@ -33,7 +33,7 @@ fn settings_of_the_plugin_apply_and_secrets_are_hidden() {
     assert_eq!((config.backend, config.compression), (Backend::S3, Compression::UnlessCompressed));
     assert_eq!((config.chunk_bytes, config.part_bytes), (1024, 6_000_000));
     assert_eq!(config.upload_bytes_per_second, Some(2_000_000));
-    assert_eq!(config.ignored, ["fetch.chunk.cache.size"]);
+    assert_eq!(config.ignored, ["fetch.chunk.cache.size", "storage.root"]);
     assert!(!format!("{config:?}").contains("hidden"));
 }
 

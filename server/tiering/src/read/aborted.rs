@@ -88,7 +88,8 @@ impl RemoteLog {
     ) -> Result<bool, TieringError> {
         let layout = self.layout(extent).await?;
         let corrupt = || {
-            TieringError::Corrupt(format!("the transaction index of {} is corrupt", layout.log_key))
+            let key = self.tiering.config.describe(&layout.log_key);
+            TieringError::Corrupt(format!("the transaction index of {key} is corrupt"))
         };
         let entries = ending_from(layout.aborted.as_ref().ok_or_else(corrupt)?, offsets.start);
         for entry in entries.iter().take_while(|it| it.last_offset < extent.end) {

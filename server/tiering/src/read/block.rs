@@ -142,7 +142,8 @@ impl Download {
                     chunks
                         .iter()
                         .for_each(|chunk| tiering.reads.chunks.remove(chunk_key(id, chunk)));
-                    let (key, BlockStart { position, offset, .. }) = (&self.layout.log_key, start);
+                    let key = tiering.config.describe(&self.layout.log_key);
+                    let BlockStart { position, offset, .. } = start;
                     return Err(TieringError::Corrupt(format!(
                         "{key}: the batch for offset {offset} at position {position} has a wrong {field}"
                     )));
@@ -169,8 +170,9 @@ impl Download {
                 let stored = own.download(&key, span.stored.clone()).await?;
                 let decoded =
                     own.host.compute(Urgency::Client, move || span.decode(stored)).await?;
-                let decoded =
-                    decoded.map_err(|error| TieringError::Corrupt(format!("{key}: {error}")))?;
+                let decoded = decoded.map_err(|error| {
+                    TieringError::Corrupt(format!("{}: {error}", own.config.describe(&key)))
+                })?;
                 Ok((decoded, (end - start) as usize))
             });
         let whole = whole.await?;

@@ -11,6 +11,7 @@ use futures_lite::future::or;
 use millrace_engine::io::notify::Notify;
 use millrace_engine::types::Nanos;
 
+use super::turns::Turn;
 use crate::signal::Signal;
 use crate::{Host, TieringError};
 
@@ -108,6 +109,15 @@ impl<K: Ord + Copy + 'static, V: 'static> Cache<K, V> {
         !self.has_queue()
             && self.loading.get() < self.host.settings().downloads_max
             && kept.sum::<usize>() + bytes <= self.capacity / 8 * 7
+    }
+
+    /// The state of the load of a value. If it has succeeded, `of_value` decides.
+    pub fn turn(&self, key: K, of_value: impl FnOnce(&V) -> Turn) -> Turn {
+        self.find(key).map_or(Turn::Needed, |entry| match entry.result.get() {
+            None => Turn::Taken,
+            Some(Ok(value)) => of_value(value),
+            Some(Err(_)) => Turn::NotNeeded,
+        })
     }
 
     /// Whether a load waits for its turn.

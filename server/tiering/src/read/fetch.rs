@@ -1,5 +1,6 @@
 //! Completes the reads of consumers whose offsets are before the local log.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use millrace_engine::shard::tiering::RemoteRead;
 
 use super::if_cached;
 use super::remote_log::RemoteLog;
+use super::turns::Turn;
 use crate::{Tiering, TieringError};
 
 /// A slice pins its whole block, so it is copied if the block is this many times larger.
@@ -26,6 +28,8 @@ pub struct RemoteFetch {
     part: ReadPart,
     replica: Arc<RemoteRead>,
     isolation: Isolation,
+    /// Whether it is one of too many partitions of a request to read ahead.
+    takes_turns: bool,
 }
 
 /// The limits for all remote partitions of a request. The first batch may exceed them.
@@ -42,7 +46,13 @@ impl RemoteFetch {
     #[must_use]
     pub fn new(item: &ReadItem, part: &ReadPart, isolation: Isolation) -> Option<Self> {
         let replica = Arc::new(part.remote.as_deref()?.clone());
-        Some(Self { item: item.clone(), part: part.clone(), replica, isolation })
+        Some(Self {
+            item: item.clone(),
+            part: part.clone(),
+            replica,
+            isolation,
+            takes_turns: false,
+        })
     }
 
     fn log(&self, tiering: &Rc<Tiering>) -> RemoteLog {
@@ -82,6 +92,9 @@ impl RemoteFetch {
             part.records.push(if is_copied { Bytes::copy_from_slice(&slice) } else { slice });
             part.next_offset = last.offsets.end;
             log.release(&extent, &block, part.next_offset);
+            if self.takes_turns && log.turn(part.next_offset) == Turn::Needed {
+                break;
+            }
         }
         if part.bytes == 0 {
             part.next_offset = log.end;
@@ -93,7 +106,9 @@ impl RemoteFetch {
     async fn load(&self, log: &RemoteLog) -> Result<(), TieringError> {
         let offset = self.part.next_offset;
         log.layout(&log.extent(offset).await?).await?;
-        log.read_ahead((offset, offset), 0, self.isolation);
+        if !self.takes_turns {
+            log.read_ahead((offset, offset), 0, self.isolation);
+        }
         if let Some((extent, block)) = log.next_block(offset).await? {
             log.aborted(&extent, block.batches_in(extent.start..extent.end), self.isolation)
                 .await?;
@@ -111,9 +126,19 @@ impl Tiering {
         mut limits: FetchLimits,
     ) -> Vec<Result<ReadPart, ReadError>> {
         let (mut results, mut needs_one) = (Vec::with_capacity(fetches.len()), true);
+        let (mut free_turns, mut next) = (self.turns_max(), Vec::new());
+        let takes_turns = fetches.len() > free_turns;
         for fetch in fetches {
-            let result = self.fetch_partition(fetch, limits, needs_one).await;
+            let (log, fetch) = (fetch.log(self), RemoteFetch { takes_turns, ..fetch });
+            let has = |turn, part: &ReadPart| takes_turns && log.turn(part.next_offset) == turn;
+            let result = if has(Turn::Needed, &fetch.part) {
+                next.extend((next.len() < free_turns).then(|| fetch.clone()));
+                Ok(fetch.part)
+            } else {
+                self.fetch_partition(fetch, limits, needs_one).await
+            };
             if let Ok(part) = &result {
+                free_turns = free_turns.saturating_sub(has(Turn::Taken, part).into());
                 limits.bytes = limits.bytes.saturating_sub(part.bytes);
                 limits.pinned_bytes = limits.pinned_bytes.saturating_sub(part.pinned_bytes);
                 needs_one &= part.bytes == 0;
@@ -122,6 +147,9 @@ impl Tiering {
             if results.len() % PARTITIONS_PER_YIELD == 0 {
                 yield_now().await;
             }
+        }
+        for fetch in next.iter().take(free_turns).filter(|_| self.quota_delay_ms() == 0) {
+            if_cached(fetch.load(&fetch.log(self)));
         }
         results
     }
@@ -133,7 +161,7 @@ impl Tiering {
             return self.host.sleep_ms(delay_ms.min(wait_ms)).await;
         }
         let load = |fetch: RemoteFetch| Box::pin(async move { fetch.load(&fetch.log(self)).await });
-        let mut loads = Vec::from_iter(fetches.into_iter().map(load));
+        let mut loads = Vec::from_iter(self.with_turns(fetches).await.into_iter().map(load));
         let any = poll_fn(|cx| {
             loads
                 .iter_mut()
@@ -149,6 +177,26 @@ impl Tiering {
         self.host.settings().fetch_wait_ms
     }
 
+    /// The reads that have a turn, or get the next ones.
+    async fn with_turns(self: &Rc<Self>, fetches: Vec<RemoteFetch>) -> Vec<RemoteFetch> {
+        let turns_max = self.turns_max();
+        if fetches.len() <= turns_max {
+            return fetches;
+        }
+        let mut first = BTreeMap::new();
+        for (position, fetch) in fetches.into_iter().enumerate() {
+            let turn = fetch.log(self).turn(fetch.part.next_offset);
+            first.insert((turn, position), RemoteFetch { takes_turns: true, ..fetch });
+            if first.len() > turns_max {
+                first.pop_last();
+            }
+            if position.is_multiple_of(PARTITIONS_PER_YIELD) {
+                yield_now().await;
+            }
+        }
+        first.into_values().collect()
+    }
+
     async fn fetch_partition(
         self: &Rc<Self>,
         mut fetch: RemoteFetch,
@@ -161,11 +209,13 @@ impl Tiering {
         }
         let (log, offset) = (fetch.log(self), fetch.part.next_offset);
         let outcome = if_cached(fetch.fill(&log, limits, needs_one));
-        let RemoteFetch { item, mut part, isolation, .. } = fetch;
+        let RemoteFetch { item, mut part, isolation, takes_turns, .. } = fetch;
         if let (0, Some(Err(error))) = (part.bytes, &outcome) {
             return Err(self.read_failed(item.partition, error));
         }
-        log.read_ahead((offset, part.next_offset), part.bytes, isolation);
+        if !takes_turns {
+            log.read_ahead((offset, part.next_offset), part.bytes, isolation);
+        }
         if part.bytes > 0 {
             self.stats.borrow_mut().reads.add(part.bytes as u64);
             if let Some(limit) = self.host.settings().read_bytes_per_second {

@@ -17,6 +17,7 @@ mod search;
 mod test_log;
 #[cfg(test)]
 mod tests;
+mod turns;
 // It is public for its fuzz target.
 #[doc(hidden)]
 pub mod verify;
@@ -35,6 +36,7 @@ use millrace_store::config::Compression;
 use millrace_store::{ErrorKind, StoreConfig};
 
 use crate::quota::Quota;
+use crate::slots::Slots;
 use crate::{Host, Tiering, TieringError};
 use cache::Cache;
 pub use fetch::{FetchLimits, RemoteFetch};
@@ -61,6 +63,8 @@ pub(crate) struct Reads {
     /// Offsets that were not in the catalog. This has only failures.
     misses: Rc<Cache<(TopicPartition, Offset), ()>>,
     readers: RefCell<ahead::Readers>,
+    /// One request may search thousands of partitions, whose downloads would all be ahead of those of consumers.
+    searches: Slots,
     quota: Quota,
     next_warning: Cell<Nanos>,
 }
@@ -78,6 +82,7 @@ impl Reads {
             aborted: Cache::new(host, share, PROTECTION_MS),
             misses: Cache::new(host, 0, 0),
             readers: RefCell::default(),
+            searches: Slots::default(),
             quota: Quota::default(),
             next_warning: Cell::default(),
         }

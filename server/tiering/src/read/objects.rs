@@ -40,7 +40,9 @@ impl Tiering {
         claim: &mut Claim<Uuid, Layout>,
     ) -> Result<SegmentIndexes, TieringError> {
         let keys = self.keys(id, topic, segment)?;
-        let corrupt = |reason: &str| TieringError::Corrupt(format!("{}: {reason}", keys.manifest));
+        let corrupt = |reason: &str| {
+            TieringError::Corrupt(format!("{}: {reason}", self.config.describe(&keys.manifest)))
+        };
         let manifest = self.store.get(&keys.manifest, MANIFEST_BYTES_MAX);
         let (manifest, checksums) =
             zip(manifest, self.store.get(&keys.checksums, CHECKSUMS_BYTES)).await;

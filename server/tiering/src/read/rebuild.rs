@@ -44,8 +44,8 @@ impl Tiering {
         let mut claim = self.reads.layouts.claim();
         claim.resize(0).await;
         let indexes = self.download_indexes(id, topic, segment, &mut claim).await?;
-        let corrupt =
-            |file| TieringError::Corrupt(format!("the {file} of {} is corrupt", indexes.log_key));
+        let key = self.config.describe(&indexes.log_key);
+        let corrupt = |file| TieringError::Corrupt(format!("the {file} of {key} is corrupt"));
         let text = indexes.files.leader_epoch.as_ref().and_then(|file| str::from_utf8(file).ok());
         let epochs = text.and_then(|text| LeaderEpochs::from_text(text).ok());
         // Kafka's uploads have no checksums, but the catalog repeats the last epochs.

@@ -16,6 +16,7 @@ use millrace_engine::types::{Offset, TimestampMs};
 
 use super::remote_log::{Extent, RemoteLog};
 use crate::host::Urgency;
+use crate::slots::Slot;
 use crate::{Tiering, TieringError};
 
 const SEGMENTS_PER_YIELD: usize = 256;
@@ -113,6 +114,7 @@ impl RemoteLog {
 
     /// Like [`Self::newest_since`], by reading a whole extent.
     async fn newest_in(&self, extent: &Extent, since: TimestampMs) -> Match {
+        let slot = self.search_slot().await;
         let (mut newest, mut offset) = (since, extent.start);
         let mut first_batch = Extent { end: extent.start, ..extent.clone() };
         while let Some(block) = self.block_for(extent, offset).await? {
@@ -130,6 +132,7 @@ impl RemoteLog {
             offset = block.next_offset();
             self.release(extent, &block, offset);
         }
+        drop(slot);
         // If the log starts within a batch, only a bisection finds the newest of its remaining records.
         let mut limit = extent.segment.max_timestamp;
         while newest < limit {
@@ -142,10 +145,15 @@ impl RemoteLog {
         self.first_in(extent, newest).await
     }
 
+    async fn search_slot(&self) -> Slot<'_> {
+        self.tiering.reads.searches.take_one_of(self.tiering.turns_max()).await
+    }
+
     async fn first_in(&self, extent: &Extent, timestamp: TimestampMs) -> Match {
         if extent.segment.max_timestamp < timestamp {
             return Ok(None);
         }
+        let _slot = self.search_slot().await;
         let target = TimeTarget { timestamp, log_start: extent.start };
         let mut offset = self.layout(extent).await?.older_end(timestamp).max(extent.start);
         while let Some(block) = self.block_for(extent, offset).await? {

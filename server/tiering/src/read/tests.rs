@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use futures_lite::future::or;
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::log::transaction_index::AbortedTransaction;
 use millrace_engine::shard::call::{Call, Isolation, ReadError, ReadPart, Reply};
@@ -110,6 +111,45 @@ fn downloads_of_a_consumer_that_has_left_do_not_block_others() {
     let started = log.host.now();
     log.host.run(log.read(9_900, 1)).unwrap();
     assert!(log.host.now().ms_since(started) < 3_000);
+}
+
+#[test]
+fn a_slow_consumer_of_many_partitions_gets_all_of_them_and_blocks_no_other() {
+    let log = &log_of(1, 10_000);
+    let mut offsets = Vec::from_iter((0..40).map(|n| n * 200));
+    let slow = async {
+        while offsets.iter().any(|offset| offset % 200 == 0) {
+            let requests = offsets.iter().map(|offset| log.request(*offset, 9_000)).collect();
+            let parts = log.tiering.fetch(requests, FetchLimits { bytes: 9_000, ..UNLIMITED });
+            let mut parts = Vec::from_iter(parts.await.into_iter().flatten());
+            parts.sort_by_key(|it| it.bytes > 0);
+            offsets = parts.iter().map(|it| it.next_offset).collect();
+            log.tiering.host.sleep_ms(1_000).await;
+        }
+    };
+    let other = async {
+        for offset in (8_000..10_000).step_by(10) {
+            log.tiering.host.sleep_ms(500).await;
+            assert!(log.tiering.host.timeout(10 * LATENCY_MS, log.read(offset, 1)).await.is_some());
+        }
+        panic!("some partitions get no records");
+    };
+    log.host.run(or(slow, other));
+}
+
+#[test]
+fn many_searches_block_no_consumer() {
+    let log = log_of(1, 20_000);
+    let search = async |n: Offset| {
+        let (tiering, replica) = (log.tiering.clone(), Arc::new(log.replica.clone()));
+        RemoteLog { tiering, replica, start: n * 40, end: 20_000 }.first_since(0).await
+    };
+    let searches = async { join_all((0..490).map(search)).await.is_empty() };
+    let read = async {
+        log.tiering.host.sleep_ms(5 * LATENCY_MS).await;
+        log.tiering.host.timeout(10 * LATENCY_MS, log.read(19_900, 1)).await.is_some()
+    };
+    assert!(log.host.run(or(searches, read)));
 }
 
 // KAFKA-14915, KAFKA-19462

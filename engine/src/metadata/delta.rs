@@ -10,14 +10,14 @@ use super::access::{AccessControl, Quotas};
 use super::cluster::Cluster;
 use super::configs::{ConfigMap, ConfigResource};
 use super::features::Features;
-use super::image::MetadataImage;
+use super::image::{MetadataImage, Provenance};
 use super::topics::{PartitionImage, TopicImage};
 use crate::types::{ProducerId, TopicId, TopicPartition};
 
 /// A new image and how it differs from the previous one. A clone copies two pointers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MetadataUpdate {
-    /// The metadata after the update. Its [provenance](super::image::Provenance) has the offset and
+    /// The metadata after the update. Its [provenance](Provenance) has the offset and
     /// the leader epoch of the last record.
     pub image: Arc<MetadataImage>,
     /// The difference between the previous image and this one.
@@ -47,9 +47,9 @@ impl MetadataUpdate {
     }
 
     /// Splits an update that deletes topics and creates others with their names: the second part creates these topics, and the first
-    /// part has everything else. Returns `None` if there are no such topics.
+    /// part has everything else. Returns `None` if there are no such topics. `previous` belongs to the update before this one.
     #[must_use]
-    pub(super) fn split_recreated_topics(&self) -> Option<(Self, Self)> {
+    pub(super) fn split_recreated_topics(&self, previous: Provenance) -> Option<(Self, Self)> {
         let deleted: BTreeSet<_> = self.delta.topics_deleted().map(|topic| &topic.name).collect();
         let created = self.delta.topics_created().filter(|topic| deleted.contains(&topic.name));
         let recreated: BTreeSet<TopicId> = created.map(|topic| topic.id).collect();
@@ -57,8 +57,8 @@ impl MetadataUpdate {
             return None;
         }
         let mut image = (*self.image).clone();
-        // Only the second part has all records up to the last one.
-        image.provenance.offset -= 1;
+        // With a later offset, the missing topics would seem deleted to a reader that has waited for their creation.
+        image.provenance = previous;
         let topics = Arc::make_mut(&mut image.topics);
         recreated.iter().for_each(|id| drop(topics.remove(*id)));
         let (later, now) =

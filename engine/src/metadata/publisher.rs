@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 
 use super::delta::MetadataUpdate;
+use super::image::Provenance;
 use crate::types::Offset;
 
 /// Sends committed updates to the shards in log order, one at a time.
@@ -22,6 +23,7 @@ use crate::types::Offset;
 #[derive(Debug, Default)]
 pub struct MetadataPublisher {
     committed: VecDeque<MetadataUpdate>,
+    last_committed: Option<Provenance>,
     /// The last offset of the update that the shards are applying.
     applying: Option<Offset>,
     has_published: bool,
@@ -30,7 +32,9 @@ pub struct MetadataPublisher {
 impl MetadataPublisher {
     /// Adds an update whose records are committed. Updates are committed in log order.
     pub fn commit(&mut self, update: MetadataUpdate) {
-        match update.split_recreated_topics() {
+        // The first update deletes nothing from the empty image of the shards.
+        let previous = self.last_committed.replace(update.image.provenance);
+        match previous.and_then(|previous| update.split_recreated_topics(previous)) {
             Some((first, second)) => self.committed.extend([first, second]),
             None => self.committed.push_back(update),
         }

@@ -246,7 +246,9 @@ fn a_topic_is_deleted_everywhere_before_its_name_is_used_again() {
         deleted.image.topics.by_name("a").is_none() && deleted.image.topics.by_name("b").is_some()
     );
     assert_eq!(publisher.next_update(), None);
-    assert_eq!(publisher.on_applied(), Some(2));
+    // Tiered storage deletes the objects of a topic that an image lacks after the offset of its creation.
+    assert_eq!(deleted.image.provenance, at(0));
+    assert_eq!(publisher.on_applied(), Some(0));
     let created = publisher.next_update().unwrap();
     assert_eq!(created.image, second.image);
     assert_eq!(created.delta.topics.keys().collect::<Vec<_>>(), [&Uuid(202)]);

@@ -7,6 +7,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::broker_config::{
     BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings, ResourceConfigError,
 };
@@ -392,6 +393,15 @@ impl ServerProperties {
         self.0
             .with_overrides(overrides)
             .map_or_else(|_| self.without_contradictions(overrides), Arc::new)
+    }
+
+    /// The indexes of the cordoned log directories. Each heartbeat needs them, and building a configuration is slow.
+    pub(crate) fn cordoned(&self, image: &MetadataImage) -> Vec<usize> {
+        let overrides = &BrokerOverrides::of(&image.configs, self.0.node_id);
+        let levels = [&overrides.broker, &overrides.default];
+        let is_dynamic = levels.iter().any(|values| values.contains_key("cordoned.log.dirs"));
+        let config = if is_dynamic { &self.current(overrides) } else { &self.0 };
+        config.cordoned_log_dirs.clone()
     }
 
     /// Adds one value after the other, and leaves out those that make the configuration invalid. Dropping all of them could

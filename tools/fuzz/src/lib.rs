@@ -6,6 +6,7 @@ mod files;
 mod mutate;
 mod records;
 mod recovery;
+mod tiering;
 mod wire;
 
 pub use mutate::Mutator;
@@ -42,6 +43,8 @@ pub const TARGETS: &[Target] = &[
     files::METADATA,
     files::GROUPS,
     recovery::PARTITION,
+    tiering::OBJECTS,
+    tiering::REMOTE_SEGMENTS,
 ];
 
 impl Target {

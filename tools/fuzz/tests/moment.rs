@@ -90,4 +90,6 @@ fuzz_tests! {
     metadata "metadata" 15_000
     groups "groups" 15_000
     partition "partition" 1_000
+    objects "objects" 10_000
+    remote_segments "remote-segments" 10_000
 }

@@ -90,7 +90,7 @@ def long_steps():
         # First with the limits of a release. The second build replaces the program.
         "simulator": [builds.simulator_tests(builds.SIMULATE, "--no-fail-fast"), *STEPS["simulator"]],
         "simulate": [*simulations(power_cuts=20000, io_faults=1000, clusters=24), [*SIMULATE, "--inject-all"],
-                     [*SIMULATE, "--clusters", "8", "--share-groups"],
+                     [*SIMULATE, "--clusters", "8", "--share-groups"], [*SIMULATE, "--clusters", "8", "--tiered"],
                      [*SIMULATE, "--runs", "12", *seeds], [*SIMULATE, "--clusters", "12", *seeds]],
     }
 

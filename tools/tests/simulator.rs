@@ -156,6 +156,19 @@ fn share_group_finishes_each_record_once() {
     }
 }
 
+/// `simulate --tiered` also requires the rare situations.
+#[test]
+fn tiered_topics_keep_their_records_and_leave_no_objects() {
+    use cluster::tiering::situations::Situation::{
+        Diverged, FailedUpload, Rebuilt, RemoteAborted, TopicDeleted,
+    };
+    let (outcome, situations) = cluster::tiering::run(2, false);
+    assert_eq!(outcome.failure, None, "replay: {}", cluster::tiering::replay_arguments(2));
+    for situation in [Diverged, FailedUpload, Rebuilt, RemoteAborted, TopicDeleted] {
+        assert!(situations.of(situation) > 0, "no {situation:?} in {situations}");
+    }
+}
+
 /// `simulate --inject-all` tries all faults.
 #[test]
 #[cfg(feature = "injected_faults")]

@@ -72,6 +72,10 @@ pub struct Args {
     /// of its workload never happens.
     #[arg(long, requires = "clusters")]
     share_groups: bool,
+    /// Give these clusters tiered topics, on an object store that fails. With 6 or more, the
+    /// command also fails if a part of their workload never happens.
+    #[arg(long, requires = "clusters", conflicts_with = "share_groups")]
+    tiered: bool,
     /// Disable these parts of the workload.
     #[arg(long, value_delimiter = ',')]
     without: Vec<Feature>,
@@ -194,6 +198,8 @@ pub fn run_command(args: &Args, out: &mut dyn Write) -> io::Result<ExitCode> {
         (None, None, None) if let Some(clusters) = args.clusters => {
             if args.share_groups {
                 run_clusters(args, &cluster::share::RUNS, clusters, &mut totals, out)?;
+            } else if args.tiered {
+                run_clusters(args, &cluster::tiering::RUNS, clusters, &mut totals, out)?;
             } else {
                 run_clusters(args, &cluster::RUNS, clusters, &mut totals, out)?;
             }

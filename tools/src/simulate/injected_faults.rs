@@ -31,6 +31,8 @@ enum Detector {
     Controllers(QuorumScenario),
     /// Clusters with a share group.
     ShareGroups,
+    /// Clusters with tiered topics.
+    Tiering,
 }
 
 /// Maximum number of runs per detector. There is no time limit, so that the result is the same on a busy machine.
@@ -110,6 +112,15 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         InjectedFault::AnswerAcknowledgementEarly
         | InjectedFault::AcquireHeldRecords
         | InjectedFault::SkipUnstoredRecords => &[Detector::ShareGroups],
+        InjectedFault::DeleteBeforeUpload
+        | InjectedFault::ForgetRemoteStart
+        | InjectedFault::RebuildWithoutProducers
+        | InjectedFault::TrustUnfinishedUpload
+        | InjectedFault::IgnoreRemoteEpochs
+        | InjectedFault::DeleteObjectsOnce
+        | InjectedFault::KeepDeletedTopic
+        | InjectedFault::SkipRemoteCrc
+        | InjectedFault::MissLaterAborts => &[Detector::Tiering],
     }
 }
 
@@ -258,6 +269,7 @@ fn run_detector(detector: Detector, seed: u64) -> Option<FailedRun> {
             detect_with_cluster(&cluster::RUNS, scenario as u64 + (seed - 1) * QUORUM_SCENARIOS)
         }
         Detector::ShareGroups => detect_with_cluster(&cluster::share::RUNS, seed),
+        Detector::Tiering => detect_with_cluster(&cluster::tiering::RUNS, seed),
         Detector::IoFaults => {
             let points = io_faults::io_fault_points(seed).into_iter().step_by(IO_FAULT_INTERVAL);
             points.into_iter().find_map(|point| {

@@ -22,12 +22,13 @@ use millrace_engine::types::{LeaderEpoch, NodeId, Offset, ProducerId, TopicParti
 use super::super::batch::{BatchId, build_batch, parse_batches};
 use super::super::context::{SimClient, SimContext};
 use super::super::model::PartitionKey;
+use super::super::rng::Rng;
 use super::machine::{Machine, REQUEST_TIMEOUT_MS};
 use super::network::host_port;
 use super::quorum::history::History;
 
 /// The errors of Produce after which a client repeats its batch. Any other one is a defect.
-const RETRIABLE: [ErrorCode; 6] = [
+pub const RETRIABLE: [ErrorCode; 6] = [
     ErrorCode::NotLeaderOrFollower,
     ErrorCode::UnknownTopicId,
     ErrorCode::KafkaStorageError,
@@ -301,18 +302,23 @@ impl Clients {
         id: TopicPartition,
         fetch_offset: Offset,
     ) -> Option<FetchResponsePartition> {
-        let partition = FetchRequestPartition {
-            partition: id.partition,
-            fetch_offset,
-            partition_max_bytes: i32::try_from(self.context.rng.log_uniform(50_000)).ok()?,
-            ..Default::default()
-        };
-        let (topic_id, partitions) = (id.topic_id, vec![partition]);
-        let topics = vec![FetchRequestTopic { topic_id, partitions, ..Default::default() }];
-        let request = FetchRequest { max_wait_ms: 200, min_bytes: 1, topics, ..Default::default() };
+        let request = fetch_request(id, fetch_offset, &self.context.rng);
         let mut response = self.call(route, replica?, &request).await?;
         response.responses.pop()?.partitions.pop().filter(|part| part.error_code == 0)
     }
+}
+
+/// A request for a random amount of records.
+pub fn fetch_request(id: TopicPartition, fetch_offset: Offset, rng: &Rng) -> FetchRequest {
+    let partition = FetchRequestPartition {
+        partition: id.partition,
+        fetch_offset,
+        partition_max_bytes: rng.log_uniform(50_000) as i32,
+        ..Default::default()
+    };
+    let (topic_id, partitions) = (id.topic_id, vec![partition]);
+    let topics = vec![FetchRequestTopic { topic_id, partitions, ..Default::default() }];
+    FetchRequest { max_wait_ms: 200, min_bytes: 1, topics, ..Default::default() }
 }
 
 /// Hands a batch to a shard, as the handler of Produce does if its broker was the leader a moment ago.

@@ -290,7 +290,7 @@ fn choose_kind(rng: &Rng) -> FailureKind {
 }
 
 /// Chooses brokers for the replicas of a partition.
-fn choose_replicas(cluster: &Cluster) -> Vec<NodeId> {
+pub fn choose_replicas(cluster: &Cluster) -> Vec<NodeId> {
     let (rng, mut left) = (&cluster.context.rng, cluster.layout.brokers.clone());
     let count = rng.between(2, left.len().min(3) as u64 + 1);
     let mut take = || {

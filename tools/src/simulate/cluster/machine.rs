@@ -20,7 +20,9 @@ use millrace_engine::metadata::broker_config::FixedBrokerConfig;
 use millrace_engine::record::control::VoterKey;
 use millrace_engine::shard::log_dir_moves::MovePartition;
 use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LeaderEpoch, Nanos, NodeId, Offset, TopicPartition};
+use millrace_engine::types::{
+    LeaderEpoch, Nanos, NodeId, Offset, TimestampMs, TopicId, TopicPartition,
+};
 
 use super::super::broker::{Broker, LOG_DIRS};
 use super::super::context::SimClient;
@@ -33,6 +35,7 @@ use super::quorum::history::History;
 use super::quorum::process::{ControllerProcess, small_snapshots};
 use super::quorum::relay::Relay;
 use super::share;
+use super::tiering::node as tiering;
 
 /// One in this many machines has two log directories.
 const TWO_LOG_DIRS_INTERVAL: u64 = 3;
@@ -95,6 +98,8 @@ pub struct Machine {
     pub moves: Cell<u64>,
     /// Whether its node gets the settings of [`share`].
     pub has_share_groups: Cell<bool>,
+    /// The same for [`tiering`].
+    pub has_store: Cell<bool>,
 }
 
 impl Machine {
@@ -125,6 +130,7 @@ impl Machine {
             suspended_until: Cell::default(),
             moves: Cell::default(),
             has_share_groups: Cell::default(),
+            has_store: Cell::default(),
         };
         machine.create_wal_dirs();
         machine.clock_start.set(machine.sim.now().0);
@@ -133,6 +139,10 @@ impl Machine {
 
     pub fn local_time(&self, time: Nanos) -> Nanos {
         Nanos(self.clock_start.get() + time.0)
+    }
+
+    pub fn wall_ms(&self) -> TimestampMs {
+        self.sim.env(0).wall_ms()
     }
 
     /// Returns when something happens on this machine.
@@ -169,8 +179,13 @@ impl Machine {
         self.has_disk_fault.set(self.is_broker && self.is_disk_full.get());
         self.has_lost_power.set(false);
         let (host, rng) = (HostEnvironment { cores: 1, host_name: None }, &history.context.rng);
-        let properties = format!("{}\n{}", layout.properties(self.id), self.properties(rng));
-        let config = Arc::new(load(properties.as_bytes(), &[], &host).expect("valid").config);
+        let mut properties = format!("{}\n{}", layout.properties(self.id), self.properties(rng));
+        if self.has_store.get() {
+            properties += &tiering::properties(layout.brokers.len(), rng);
+        }
+        let mut config = load(properties.as_bytes(), &[], &host).expect("valid").config;
+        tiering::shrink(&mut config, rng);
+        let config = Arc::new(config);
         if config.controller.is_none() {
             return self.start_broker(config, None, rng);
         }
@@ -181,9 +196,12 @@ impl Machine {
     /// Starts the engine and the server.
     fn start_broker(&self, config: Arc<BrokerConfig>, cluster_id: Option<String>, rng: &Rng) {
         let addresses = vec![("PLAINTEXT".to_owned(), SocketAddr::new(address(self.id), PORT))];
-        let (server, _) = ServerTemplate::new(config, addresses, u32::MAX);
+        let (mut server, _) = ServerTemplate::new(config, addresses, u32::MAX);
+        if self.has_store.get() {
+            server = server.with_store(Arc::new(tiering::open_store));
+        }
         let settings = EngineSettings { cluster_id, ..server.engine_settings() };
-        let settings = shrink_settings(settings, self.has_share_groups.get(), rng);
+        let settings = shrink_settings(settings, self, rng);
         let (shutdown, request) = ControlledShutdown::new();
         let member = server.cluster_member(settings.endpoints.clone(), request);
         let shards = Rc::<RefCell<Vec<SimClient>>>::default();
@@ -269,6 +287,18 @@ impl Machine {
         let file = self.sim.copy_tree(dir).remove(&dir.join(META_PROPERTIES))??;
         let directory_id = MetaProperties::from_bytes(&file.written_bytes()).ok()?.directory_id?;
         Some(VoterKey { id: self.id, directory_id })
+    }
+
+    /// Returns the base offset of the first segment in the directory of a partition, unless that belongs to an earlier topic.
+    pub fn first_segment(&self, name: &str, topic_id: TopicId) -> Option<Offset> {
+        self.log_dirs.iter().find_map(|log_dir| {
+            let dir = Path::new(log_dir).join(name);
+            let mut files = self.sim.copy_tree(&dir);
+            let metadata = files.remove(&dir.join("partition.metadata"))??.written_bytes();
+            let is_own = String::from_utf8_lossy(&metadata).contains(&topic_id.to_string());
+            let mut names = files.keys().filter_map(|path| path.file_name()?.to_str());
+            names.find_map(|name| name.strip_suffix(".log")?.parse().ok()).filter(|_| is_own)
+        })
     }
 
     /// Whether the history has compared the metadata of the broker and the controller at this end of the log.
@@ -460,11 +490,16 @@ impl Machine {
 }
 
 /// Sets sizes that are smaller than a configuration can have, so that a run reaches them with little data.
-fn shrink_settings(settings: EngineSettings, has_share_groups: bool, rng: &Rng) -> EngineSettings {
-    let topic_defaults =
-        TopicConfig { segment_bytes: 60_000, retention_ms: -1, ..TopicConfig::default() };
+fn shrink_settings(settings: EngineSettings, machine: &Machine, rng: &Rng) -> EngineSettings {
+    let topic_defaults = TopicConfig {
+        segment_bytes: 60_000,
+        retention_ms: -1,
+        has_store: machine.has_store.get(),
+        tiering_roll_ms: tiering::ROLL_MS,
+        ..TopicConfig::default()
+    };
     let mut broker_config = FixedBrokerConfig::new(topic_defaults);
-    if has_share_groups {
+    if machine.has_share_groups.get() {
         broker_config.0.cleaner.backoff_ms = share::CLEANER_BACKOFF_MS;
     }
     EngineSettings {

@@ -7,7 +7,7 @@
 //! * [`clients`], [`admin`]: clients, which compare everything with the expected state in [`super::model`]; [`replicas`]: compares the
 //!   replicas at the end.
 //! * [`transactions`]: transactional clients, whose history is checked at the end; [`members`]: a consumer group.
-//! * [`share`]: runs with a share group in the place of these clients.
+//! * [`share`]: runs with a share group in the place of these clients; [`tiering`]: runs with tiered topics.
 
 mod admin;
 mod clients;
@@ -21,6 +21,7 @@ pub mod quorum;
 mod replicas;
 pub mod scenarios;
 pub mod share;
+pub mod tiering;
 mod transactions;
 
 use std::cell::{Cell, RefCell};
@@ -32,7 +33,9 @@ use millrace::config::cluster::ControllerTimeouts;
 use millrace_engine::io::Env;
 use millrace_engine::io::sim::Wire;
 use millrace_engine::metadata::controller::topic_name::CONSUMER_OFFSETS;
-use millrace_engine::types::{Nanos, NodeId, Offset, ProducerId, TopicId, TopicPartition};
+use millrace_engine::types::{
+    Nanos, NodeId, Offset, ProducerId, TimestampMs, TopicId, TopicPartition,
+};
 
 use admin::OFFSETS_PARTITIONS;
 use clients::{Clients, Target};
@@ -311,6 +314,18 @@ impl Cluster {
             }
             self.start_node(machine.id);
         }
+    }
+
+    /// The same. Also waits until all replicas are in sync.
+    fn recover(&self) {
+        self.repair();
+        self.run_until(RECOVERY_MS_MAX, || {
+            self.brokers().iter().all(|it| it.client().is_some()) && !self.has_lagging_replica()
+        });
+    }
+
+    fn set_wall_clocks(&self, wall_ms: TimestampMs) {
+        self.machines.iter().for_each(|it| it.sim.adjust_wall_clock(wall_ms - it.wall_ms()));
     }
 
     fn wait(&self, ms: u64) {

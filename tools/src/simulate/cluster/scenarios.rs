@@ -130,7 +130,7 @@ impl Cluster {
     }
 
     /// The controllers notice a killed broker at once, and a power cut when the session ends.
-    fn crash_all_but(&self, survivor: &Machine, crash: Crash) {
+    pub(super) fn crash_all_but(&self, survivor: &Machine, crash: Crash) {
         let others = self.brokers().iter().filter(|machine| machine.id != survivor.id);
         others.for_each(|machine| machine.crash(crash));
     }

@@ -34,7 +34,7 @@ use super::super::{Cluster, RECOVERY_MS_MAX};
 const SETTING: &str = "leader.replication.throttled.replicas";
 const SETTING_TOPIC: &str = "min-in-sync-1";
 /// The operations of IncrementalAlterConfigs that replace a value, and that extend a list.
-const SET: i8 = 0;
+pub(in super::super) const SET: i8 = 0;
 const APPEND: i8 = 2;
 /// The types of updates that may raise and lower the level of a feature.
 const UPGRADE: i8 = 1;
@@ -122,7 +122,7 @@ impl Clients {
     }
 
     /// A topic on up to three random brokers. Each partition has another preferred leader.
-    fn create_request(
+    pub fn create_request(
         &self,
         name: &str,
         partitions: i32,
@@ -172,8 +172,8 @@ impl Cluster {
         response.map(|response| response.topics[0].topic_id).unwrap_or_default()
     }
 
-    pub fn configure_group(&self, group: &str, configs: &[(&str, &str)]) {
-        self.change(alter_request(ResourceKind::GROUP, group, SET, configs));
+    pub fn configure(&self, kind: ResourceKind, name: &str, configs: &[(&str, &str)]) {
+        self.change(alter_request(kind, name, SET, configs));
     }
 
     pub fn set_feature(&self, name: &str, max_version_level: i16) {
@@ -230,7 +230,7 @@ impl Cluster {
     }
 }
 
-fn alter_request(
+pub(in super::super) fn alter_request(
     kind: ResourceKind,
     name: &str,
     config_operation: i8,

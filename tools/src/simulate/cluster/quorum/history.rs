@@ -117,6 +117,13 @@ impl History {
         self.image().topics.iter().flat_map(of_topic).collect()
     }
 
+    /// The last leader epoch of a partition that began with an unclean election.
+    pub fn unclean_epoch(&self, id: TopicPartition) -> Option<LeaderEpoch> {
+        let images = self.images.borrow();
+        let mut states = images.values().filter_map(|(_, image)| image.topics.partition(id));
+        states.rfind(|it| it.leader_recovering).map(|it| it.leader_epoch)
+    }
+
     pub fn is_active(&self, broker: NodeId) -> bool {
         self.image().cluster.is_active(broker)
     }

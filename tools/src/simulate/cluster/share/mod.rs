@@ -22,6 +22,7 @@ use millrace::protocol::messages::DescribeShareGroupOffsetsRequest;
 use millrace::protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
 use millrace_engine::group::partition_for;
 use millrace_engine::io::Env;
+use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use millrace_engine::metadata::features::SHARE_VERSION;
 use millrace_engine::types::{NodeId, TopicPartition};
@@ -159,7 +160,7 @@ impl Cluster {
             ("errors.deadletterqueue.copy.record.enable", "true"),
         ];
         self.context.trace(|| format!("the share group has {configs:?}"));
-        self.configure_group(GROUP, &configs);
+        self.configure(ResourceKind::GROUP, GROUP, &configs);
     }
 
     /// Waits until the coordinators say that the group has no lag.

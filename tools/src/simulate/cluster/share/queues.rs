@@ -94,7 +94,7 @@ impl Cluster {
         queues
     }
 
-    pub(super) fn partitions_of(&self, topic: &str) -> Vec<TopicPartition> {
+    pub(in super::super) fn partitions_of(&self, topic: &str) -> Vec<TopicPartition> {
         let topic_id = self.history.image().topics.id_of(topic);
         let all = self.history.partitions().into_iter().map(|(id, _)| id);
         all.filter(|id| Some(id.topic_id) == topic_id).collect()

@@ -4,11 +4,11 @@ use millrace_engine::io::sim::FaultRule;
 use millrace_engine::metadata::controller::topic_name::SHARE_GROUP_STATE;
 use millrace_engine::types::TopicPartition;
 
+use super::super::Cluster;
 use super::super::coverage::FailureKind;
 use super::super::layout::SESSION_MS;
 use super::super::machine::{Crash, REQUEST_TIMEOUT_MS};
 use super::super::scenarios::{STEP_MS_MAX, stall};
-use super::super::{Cluster, RECOVERY_MS_MAX};
 use super::{LOCK_MS, ShareClients};
 
 impl Cluster {
@@ -32,10 +32,7 @@ impl Cluster {
         self.wait(if rng.chance_percent(40) { rng.log_uniform(30) } else { LOCK_MS });
         for scenario in scenarios {
             scenario();
-            self.repair();
-            self.run_until(RECOVERY_MS_MAX, || {
-                self.brokers().iter().all(|it| it.client().is_some()) && !self.has_lagging_replica()
-            });
+            self.recover();
             self.wait(rng.between(LOCK_MS / 2, LOCK_MS * 2));
         }
     }
@@ -60,7 +57,7 @@ impl Cluster {
     }
 
     /// A leader does not learn that it has a successor, and still reaches the members and the share coordinators.
-    fn isolate_leader(&self, queues: &[TopicPartition]) {
+    pub(in super::super) fn isolate_leader(&self, queues: &[TopicPartition]) {
         let chosen = self.context.rng.choose(queues).and_then(|id| self.history.partition(*id));
         let Some(leader) = chosen.map(|it| it.leader).filter(|id| *id >= 0) else { return };
         self.note(FailureKind::LinkFailure, || format!("broker {leader} and the controllers"));
@@ -69,7 +66,7 @@ impl Cluster {
     }
 
     /// The partitions change their shards, but not their leader epochs.
-    fn change_log_dirs(&self, partitions: &[TopicPartition]) {
+    pub(in super::super) fn change_log_dirs(&self, partitions: &[TopicPartition]) {
         for machine in self.brokers() {
             self.note(FailureKind::LogDirMove, || format!("broker {}", machine.id));
             partitions.iter().for_each(|id| machine.move_partition(*id, &self.context.rng));

@@ -102,9 +102,7 @@ impl Cluster {
     /// Checks the history after the cluster has recovered. Coordinators have to end the transactions that are still open.
     pub fn check_transactions(&self, shared: &Rc<TransactionClients>) {
         // The machines' wall clocks are minutes apart. As in Kafka, a transaction times out by that of its present coordinator.
-        let wall_ms = |machine: &Machine| machine.sim.env(0).wall_ms();
-        let latest_ms = self.machines.iter().map(wall_ms).max().unwrap_or_default();
-        self.machines.iter().for_each(|it| it.sim.adjust_wall_clock(latest_ms - wall_ms(it)));
+        self.set_wall_clocks(self.machines.iter().map(Machine::wall_ms).max().unwrap_or_default());
         let is_done = Rc::new(Cell::new(false));
         let (task, done) = (Rc::clone(shared), Rc::clone(&is_done));
         shared.clients.env.spawn(async move {

@@ -295,6 +295,9 @@ pub const IMMEDIATE_DELETION_MS: u64 = 2 * FULL_DISK_RETRY_MS;
 /// full disk.
 pub const METADATA_RESERVED_BYTES: u64 = bound(1024 * 1024, 64 * 1024);
 
+/// The same for each partition of `__remote_log_metadata`, so that uploads can free a full disk. An upload takes about 400 bytes.
+pub const CATALOG_RESERVED_BYTES: u64 = bound(512 * 1024, 16 * 1024);
+
 /// How many bytes of its log before a snapshot a controller keeps in memory, so that a reader that lags a little does not need the
 /// snapshot.
 pub const METADATA_RETAINED_BYTES: usize = bound(2 << 20, 1024);

@@ -25,8 +25,6 @@ use crate::directory::{LogDirectory, PartitionFiles, lock_error, with_path};
 use crate::segment::{SegmentReader, TailContent};
 use crate::wal_dir::read_meta;
 
-/// Added to the end of the log and to the next producer id.
-const OFFSET_MARGIN: i64 = 1_000_000_000;
 /// Added to the epoch of the quorum, and to both epochs of each partition.
 const EPOCH_MARGIN: i32 = 1_000_000;
 
@@ -188,7 +186,8 @@ fn last_epoch(dir: &Path, loaded: &LoadedMetadata) -> LeaderEpoch {
 pub(crate) fn advance(image: &MetadataImage, epoch: LeaderEpoch) -> io::Result<MetadataImage> {
     let exhausted = || io::Error::other("an offset or epoch is too high to be advanced");
     let next_epoch = |epoch: i32| epoch.checked_add(EPOCH_MARGIN).ok_or_else(exhausted);
-    let next_offset = |offset: i64| offset.checked_add(OFFSET_MARGIN).ok_or_else(exhausted);
+    let next_offset =
+        |offset: i64| offset.checked_add(Provenance::RECOVERY_MARGIN).ok_or_else(exhausted);
     let mut builder = ImageBuilder::new(image);
     for topic in image.topics.iter() {
         for partition in &topic.partitions {

@@ -24,6 +24,14 @@ pub struct Provenance {
 impl Provenance {
     /// The position before the first record.
     pub const NONE: Self = Self { offset: -1, epoch: -1, timestamp_ms: -1 };
+    /// A recovery of the quorum adds this to the offset, and to the next producer id.
+    pub const RECOVERY_MARGIN: Offset = 1_000_000_000;
+
+    /// How many recoveries of the quorum may have lost earlier records.
+    #[must_use]
+    pub const fn recoveries(&self) -> i64 {
+        self.offset / Self::RECOVERY_MARGIN
+    }
 }
 
 impl Default for Provenance {

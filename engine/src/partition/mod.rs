@@ -249,7 +249,7 @@ impl<W> Partition<W> {
     /// Whether space is reserved after the end of the log.
     #[must_use]
     pub fn has_reserved_space(&self) -> bool {
-        self.reserved_bytes > 0
+        self.reserved_bytes > 0 && (self.active().has_file || self.active().bytes() > 0)
     }
 
     /// The segment that receives appends.

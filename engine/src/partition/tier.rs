@@ -61,10 +61,11 @@ impl Tier {
         Self { is_on, stored_start, is_start_uncertain, ..Self::default() }
     }
 
-    /// Whether a log is tiered under these settings. A broker without a store leaves a tiered log as it is.
+    /// Whether a log is tiered under these settings. A broker without a store leaves a tiered log as it is, and so does a lost setting.
     #[must_use]
     pub fn applies(config: &TopicConfig, was_tiered: bool) -> bool {
-        config.is_tiered() || (was_tiered && config.remote_storage_enable)
+        config.is_tiered()
+            || (was_tiered && (config.remote_storage_enable || config.may_have_lost_tiering))
     }
 
     /// Whether the log is tiered.

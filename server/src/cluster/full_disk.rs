@@ -3,6 +3,9 @@
 //! Such a broker still serves reads, but rejects appends. While others can take over, it asks the controllers to fence it. It does not if a
 //! partition would lose its last in-sync replica: when all disks are full, clients can still read and delete records.
 
+use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
+use millrace_engine::metadata::support::is_tiered;
 use millrace_engine::metadata::topics::PartitionImage;
 use millrace_engine::types::{Nanos, NodeId};
 
@@ -15,6 +18,7 @@ pub struct FullDisk {
     /// When writes began to fail, and when the latest failure was noticed.
     failing: Option<(Nanos, Nanos)>,
     is_handing_over: bool,
+    stays_for_uploads: bool,
 }
 
 impl FullDisk {
@@ -44,6 +48,28 @@ impl FullDisk {
         self.is_handing_over = is_full && !is_needed && (self.is_handing_over || leads_replicated);
         self.is_handing_over
     }
+
+    /// Whether the broker stays nevertheless, so that uploads can free the disks. That lasts until it has space again, or all brokers
+    /// would leave and return together.
+    pub fn stays_for_uploads(&mut self, image: &MetadataImage, node_id: NodeId) -> bool {
+        self.stays_for_uploads = self.failing.is_some()
+            && (self.stays_for_uploads || is_needed_for_uploads(image, node_id));
+        self.stays_for_uploads
+    }
+}
+
+/// Whether a tiered partition has no other replica, or `__remote_log_metadata` has too few others in sync.
+fn is_needed_for_uploads(image: &MetadataImage, node_id: NodeId) -> bool {
+    let Some(catalog) = image.topics.by_name(REMOTE_LOG_METADATA) else { return false };
+    let settings = image.configs.get_topic(REMOTE_LOG_METADATA);
+    let in_sync_min: Option<usize> =
+        settings.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
+    let blocks_catalog = catalog.partitions.iter().any(|it| {
+        let others = it.isr.iter().filter(|id| **id != node_id).count();
+        it.replicas.contains(&node_id) && others < in_sync_min.unwrap_or(it.replicas.len() / 2 + 1)
+    });
+    let mut tiered = image.topics.iter().filter(|it| is_tiered(&image.configs, &it.name));
+    tiered.any(|topic| blocks_catalog || topic.partitions.iter().any(|it| it.replicas == [node_id]))
 }
 
 #[cfg(test)]

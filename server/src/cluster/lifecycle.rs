@@ -11,7 +11,6 @@ use std::sync::Arc;
 use millrace_engine::boot::cluster::{JoinCluster, JoinContext};
 use millrace_engine::io::Env;
 use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::controller::call::AssignLogDir;
 use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::{CONTROLLER_SHARD, ShardClient};
@@ -440,10 +439,9 @@ impl<E: Env> Member<E> {
 
     /// The ids of the log directories that get no new partitions.
     fn cordoned_log_dirs(&self, image: &MetadataImage) -> Vec<Uuid> {
-        let overrides = BrokerOverrides::of(&image.configs, self.settings.node_id);
-        let config = ServerProperties(Arc::clone(&self.settings.config)).current(&overrides);
+        let properties = ServerProperties(Arc::clone(&self.settings.config));
         let log_dirs = self.client.log_dirs();
-        config.cordoned_log_dirs.iter().filter_map(|index| log_dirs.id(*index)).collect()
+        properties.cordoned(image).iter().filter_map(|index| log_dirs.id(*index)).collect()
     }
 
     /// Whether all log directories have failed.
@@ -463,6 +461,9 @@ impl<E: Env> Member<E> {
             self.settings.node_id,
             partitions.map(|partition| &**partition),
         );
+        if self.full_disk.borrow_mut().stays_for_uploads(&image, self.settings.node_id) {
+            return false;
+        }
         if wants_fence && !self.is_fenced.get() {
             tracing::warn!(
                 "the disk is full: asking the controllers to let other replicas lead this broker's partitions"

@@ -7,6 +7,7 @@ use super::error::ControllerError;
 use super::topic_name::{SHARE_GROUP_STATE, is_internal};
 use super::write_batch::WriteBatch;
 use crate::metadata::record::{self, MetadataRecord};
+use crate::metadata::support::is_tiered;
 use crate::metadata::topics::{NO_LEADER, PartitionImage};
 use crate::types::{NodeId, TopicPartition, Uuid};
 
@@ -19,7 +20,8 @@ const DIRECTORY_IDS_RESERVED: u128 = 100;
 /// its partitions when it stops.
 ///
 /// A crash or a repair may have shortened logs. Share groups learn from the end of a leader epoch which offsets are used again, so a
-/// node that has their state begins new epochs. Other nodes avoid that cost, which is one file write for each partition.
+/// node that has their state begins new epochs. So do tiered logs, or remote segments with the lost records would pass for uploads of the
+/// new ones. Other logs avoid that cost, which is one file write for each partition.
 pub(super) fn register(
     batch: &mut WriteBatch,
     registration: BrokerRegistration,
@@ -52,7 +54,8 @@ pub(super) fn register(
     let mut records: Vec<MetadataRecord> = vec![register.into(), unfence.into()];
     let has_share_state = batch.image().topics.by_name(SHARE_GROUP_STATE).is_some();
     for topic in batch.image().topics.iter() {
-        let begins_epochs = has_share_state && !is_internal(&topic.name);
+        let begins_epochs = (has_share_state && !is_internal(&topic.name))
+            || is_tiered(&batch.image().configs, &topic.name);
         let candidates = topic.partitions.iter().filter(|partition| {
             partition.leader == NO_LEADER || (begins_epochs && partition.leader == id)
         });

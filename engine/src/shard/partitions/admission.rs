@@ -1,5 +1,6 @@
 //! Decides whether the log of a partition may grow. Appends of clients and records of leaders follow the same rules.
 
+use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::types::TopicPartition;
 
@@ -22,7 +23,11 @@ impl Shard {
             Some(Refusal::Closing)
         } else if self.moves.is_closed(id) {
             Some(Refusal::Moving)
-        } else if self.is_offline || self.full_disk.blocks(id) || self.is_memory_unreclaimable() {
+        } else if self.is_offline
+            || self.full_disk.blocks(id)
+            || (self.is_memory_unreclaimable()
+                && !self.partition(id).is_some_and(Partition::has_reserved_space))
+        {
             Some(Refusal::Storage)
         } else {
             None

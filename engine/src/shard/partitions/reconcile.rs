@@ -16,7 +16,7 @@ use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition, RecoveredLog};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
 use crate::shard::event::{Effect, Job, Open, StorageError};
-use crate::shard::tiering::TieredLogs;
+use crate::shard::tiering::{TieredLogs, records_uploads};
 use crate::shard::{PartitionState, Shard};
 use crate::topic_config::{CleanupPolicy, TopicConfig};
 use crate::types::{LogId, TopicPartition};
@@ -177,11 +177,14 @@ impl Shard {
     }
 
     fn config_of(&self, topic: &str) -> Arc<TopicConfig> {
-        let Some(overrides) = self.image.configs.get_topic(topic) else {
-            return Arc::clone(&self.dynamic_settings.topic_defaults);
+        let defaults = &self.dynamic_settings.topic_defaults;
+        let is_recovered = defaults.has_store && self.image.provenance.recoveries() > 0;
+        let empty = is_recovered.then(Arc::default);
+        let Some(overrides) = self.image.configs.get_topic(topic).or(empty.as_ref()) else {
+            return Arc::clone(defaults);
         };
-        let (mut config, errors) =
-            TopicConfig::parse_lenient(overrides, &self.dynamic_settings.topic_defaults);
+        let (mut config, errors) = TopicConfig::parse_lenient(overrides, defaults);
+        config.may_have_lost_tiering = is_recovered && !config.remote_log_delete_on_disable;
         config.remote_storage_enable &= can_tier(topic);
         // The default policy of the broker may have changed since tiering was turned on.
         config.cleanup_policy.compact &= !config.is_tiered();
@@ -195,6 +198,10 @@ impl Shard {
             && !overrides.contains_key("retention.bytes")
         {
             config.retention_bytes = -1;
+        }
+        // A new segment would have no reserved space.
+        if records_uploads(topic, &config) && !overrides.contains_key("segment.ms") {
+            config.segment_ms = i64::MAX;
         }
         for error in errors {
             tracing::warn!(topic, %error, "ignoring a setting of a topic; its other settings apply");

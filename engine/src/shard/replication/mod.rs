@@ -233,7 +233,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) -> Option<ReplicationResult> {
         let ReplicateItem { partition: id, leader_epoch, .. } = queued.item;
-        let (is_full, refusal) = (self.is_memory_full(), self.refusal(id));
+        let (is_full, refusal) = (self.must_wait_for_memory(), self.refusal(id));
         let Some(partition) = self.partition_mut(id) else {
             return Some(Err(ReplicationError::NotFollower));
         };

@@ -10,7 +10,8 @@ use std::sync::Arc;
 pub use call::*;
 use job::{TieringJob, TieringResult, TieringWork};
 
-use crate::limits::{INVENTORY_SLICE_ITEMS, TIERED_LIST_SEGMENTS};
+use crate::limits::{CATALOG_RESERVED_BYTES, INVENTORY_SLICE_ITEMS, TIERED_LIST_SEGMENTS};
+use crate::metadata::controller::topic_name::REMOTE_LOG_METADATA;
 use crate::partition::Partition;
 use crate::partition::append::index_rules;
 use crate::partition::tier::SavedTier;
@@ -18,6 +19,7 @@ use crate::shard::call::{Caller, ReplyTo};
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::{Effect, Job};
 use crate::shard::{PartitionState, PendingAppend, Shard, housekeeping};
+use crate::topic_config::TopicConfig;
 use crate::types::{Clock, TopicPartition};
 
 type Log = Partition<PendingAppend>;
@@ -74,6 +76,9 @@ impl<'a> TieredLogs<'a> {
     /// Applies the settings of a log that was opened or reconfigured.
     pub fn configure(&mut self, id: TopicPartition) {
         let Some(log) = self.shard.partition_mut(id) else { return };
+        if records_uploads(&log.topic, &log.config) {
+            log.reserve_space(CATALOG_RESERVED_BYTES);
+        }
         let was_in_use = log.tier.is_in_use();
         log.apply_tier_config();
         if was_in_use || log.tier.is_on() {
@@ -212,6 +217,11 @@ impl<'a> TieredLogs<'a> {
             Err(error) => reply.with(Err(error)),
         }
     }
+}
+
+/// Whether the logs of a topic must take appends on a full disk, because no tiered log can shrink without them.
+pub(crate) fn records_uploads(topic: &str, config: &TopicConfig) -> bool {
+    config.has_store && topic == REMOTE_LOG_METADATA
 }
 
 fn run(log: &Log, work: TieringWork) -> Effect {

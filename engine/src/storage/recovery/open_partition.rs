@@ -16,6 +16,7 @@ use crate::partition::epochs::{self, LeaderEpochs};
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
 use crate::partition::tier::Tier;
 use crate::shard::event::{Open, StorageError, Truncation};
+use crate::shard::tiering::records_uploads;
 use crate::storage::Storage;
 use crate::storage::corruption_error;
 use crate::storage::limits::SMALL_FILE_BYTES_MAX;
@@ -25,7 +26,9 @@ use crate::storage::recovery::generation::{StatedLog, begin_generation, log_star
 use crate::storage::recovery::kafka_swap::complete_kafka_swap;
 use crate::storage::recovery::recover_log::RecoveryInput;
 use crate::storage::recovery::recover_log::group_by_segment;
-use crate::storage::recovery::tiered_log::{find_remote_start, rebuild_log, recovered_tier};
+use crate::storage::recovery::tiered_log::{
+    find_remote_start, rebuild_log, recovered_tier, reserve_for_uploads,
+};
 use crate::storage::recovery::transactions::{IndexOrigin, TransactionIndexFiles};
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
@@ -70,13 +73,18 @@ pub(crate) async fn open<E: Env>(
 ) -> Result<RecoveredLog, StorageError> {
     let is_among_many =
         storage.opens_many_partitions() && open.truncation.is_none() && open.copy.is_none();
+    let needs_reserve = records_uploads(&open.topic, &open.config);
     dir.wait_for_previous().await;
     let permit = storage.0.open_permits.acquire_with_key(dir.incarnation).await;
     let flushes = storage.flushes_in(&dir.path, is_among_many).await;
     // All partitions wait for their permits at once, so the large state is allocated only now.
     let recovered = Box::pin(open_dir(storage, dir, open, &flushes)).await;
     drop(permit);
-    Box::pin(flushes.finish(storage, recovered)).await
+    let mut recovered = Box::pin(flushes.finish(storage, recovered)).await?;
+    if needs_reserve && recovered.unrecoverable_tail.is_none() {
+        recovered = Box::pin(reserve_for_uploads(storage, dir, recovered)).await?;
+    }
+    Ok(recovered)
 }
 
 async fn open_dir<E: Env>(

@@ -3,8 +3,10 @@
 //! A log start that is too high deletes remote segments, and one that is too low only fails reads. In doubt, recovery chooses the lower one,
 //! and the list of remote segments corrects it later.
 
-use crate::io::Env;
+use crate::io::{Env, File};
+use crate::limits::CATALOG_RESERVED_BYTES;
 use crate::log::partition_metadata::{LogChange, PartitionMetadata};
+use crate::memory::align_up;
 use crate::partition::RecoveredLog;
 use crate::partition::epochs::LeaderEpochs;
 use crate::partition::tier::Tier;
@@ -78,4 +80,29 @@ pub(super) async fn rebuild_log<E: Env>(
         ..*metadata
     };
     write_metadata(storage, dir, metadata).await
+}
+
+/// Reserves space after a log of `__remote_log_metadata` before its first append, which may come only when the disk is full.
+pub(super) async fn reserve_for_uploads<E: Env>(
+    storage: &Storage<E>,
+    dir: &PartitionDir,
+    mut log: RecoveredLog,
+) -> Result<RecoveredLog, StorageError> {
+    let _permit = storage.0.write_permits.acquire().await;
+    let (base, len) =
+        (log.active.base_offset, align_up(log.active.bytes()) + CATALOG_RESERVED_BYTES);
+    let opened = async {
+        let file = storage.0.open_files.segment_or_create(dir, base).await?;
+        storage.writable_segment(dir, base, file).await
+    };
+    let file = match opened.await {
+        Err(failure) if failure.is_full => return Ok(log),
+        opened => opened?,
+    };
+    log.active.has_file = true;
+    // Otherwise the next write tries again, and reports a failure.
+    if file.allocate(len).await.is_ok() {
+        log.active.allocated_bytes = log.active.allocated_bytes.max(len);
+    }
+    Ok(log)
 }

@@ -3,7 +3,9 @@
 //! A deletion is recorded, and then deletes the objects. After a grace period, the leader at that time deletes them again and records
 //! the end. That catches late requests of an upload, and needs no state outside of the catalog.
 
+mod lost_topics;
 mod plan;
+mod rescue;
 #[cfg(test)]
 mod tests;
 
@@ -14,9 +16,10 @@ use millrace_engine::inject_fault;
 use millrace_engine::shard::tiering::{RaiseLogStart, TieredLog, TieredLogError};
 use millrace_engine::types::{Nanos, TopicPartition, Uuid};
 
-use crate::catalog::{self, RemoteSegment, SegmentState};
+use crate::catalog::{self, RemoteSegment, SegmentState, Segments};
 use crate::slots::Slots;
 use crate::{Tiering, TieringError, local_log, ownership};
+use lost_topics::LostTopics;
 
 /// The segments of one step. S3 deletes their objects in a single request.
 const BATCH_SEGMENTS: usize = 200;
@@ -25,6 +28,8 @@ const BATCH_SEGMENTS: usize = 200;
 pub(crate) struct Expiry {
     tiering: Rc<Tiering>,
     slots: Slots,
+    rescues: Slots,
+    lost_topics: LostTopics,
 }
 
 /// Segments of one partition that are deleted together.
@@ -42,14 +47,26 @@ impl Batch<'_> {
 
 impl Expiry {
     pub fn new(tiering: Rc<Tiering>) -> Self {
-        Self { tiering, slots: Slots::default() }
+        let (slots, rescues, lost_topics) = Default::default();
+        Self { tiering, slots, rescues, lost_topics }
     }
 
     /// Applies retention to a log that this broker leads. The log start rises also while the store is down.
     pub async fn run(&self, log: &TieredLog, described: Nanos) -> Result<(), TieringError> {
         let Tiering { host, catalog, .. } = &*self.tiering;
         let partition = log.version.partition;
+        // Its retention may have been reset too.
+        if log.is_tiered && !log.config.remote_storage_enable {
+            return Err(TieringError::Unavailable(
+                "recover-quorum has lost the settings of this tiered topic (set its retention and remote.storage.enable=true again, \
+                 or remote.log.delete.on.disable=true to delete the remote records)".to_owned(),
+            ));
+        }
         let mut segments = catalog.since(partition, described).await?;
+        let due = self.due(&segments);
+        if self.rescue(log, &segments).await? {
+            return Ok(());
+        }
         let start = log.offsets.log_start();
         // A hole may come from lost metadata, so retention waits until the store has been searched.
         let is_searched = plan::hole(log, &segments, start)
@@ -70,9 +87,18 @@ impl Expiry {
             let _slot = self.slots.take_one_of(host.settings().deletions_max).await;
             ownership::ensure(&self.tiering).await?;
             self.prove_leadership(log).await?;
-            self.start(&Batch { partition, topic: &log.topic, segments }).await?;
+            let batch = Batch { partition, topic: &log.topic, segments };
+            self.record_start(&batch).await?;
+            // If tiering is still off, each replica reads that record before it relies on the store again.
+            if !log.is_tiered {
+                self.prove_leadership(log).await?;
+            }
+            self.delete_objects(&batch).await?;
         }
-        self.finish_due(partition).await?;
+        if !due.is_empty() {
+            self.prove_leadership(log).await?;
+            self.finish(partition, &log.topic, &due).await?;
+        }
         hole.filter(|_| is_searched).map_or(Ok(()), |hole| {
             Err(TieringError::Unavailable(format!(
                 "no remote segment is known for the offsets {hole:?} (if they are lost, delete the records before {})",
@@ -84,15 +110,18 @@ impl Expiry {
     /// Deletes the segments of deleted topics, as far as this broker leads their partitions of `__remote_log_metadata`.
     pub async fn remove_deleted_topics(&self) -> Result<(), TieringError> {
         let Tiering { host, catalog, .. } = &*self.tiering;
+        self.lost_topics.refresh(&self.tiering, &host.image()).await?;
         let unknown = catalog.of_unknown_topics().await;
         if unknown.is_empty() || inject_fault!(KeepDeletedTopic) {
             return Ok(());
         }
         // A topic that is newer than the image is unknown too.
         host.barrier().await?;
+        let image = host.image();
+        self.lost_topics.refresh(&self.tiering, &image).await?;
         let mut result = Ok(());
         for partition in unknown {
-            if host.image().topics.by_id(partition.topic_id).is_none() {
+            if image.topics.by_id(partition.topic_id).is_none() {
                 result = result.and(self.remove_partition(partition).await);
             }
         }
@@ -100,12 +129,33 @@ impl Expiry {
     }
 
     async fn remove_partition(&self, partition: TopicPartition) -> Result<(), TieringError> {
-        let (topic, all) = self.select(partition, |it| it.state < SegmentState::DeleteStarted);
+        let known = self.tiering.catalog.cached(partition).unwrap_or_default();
+        if self.lost_topics.keeps(partition, &known) {
+            return Ok(());
+        }
+        let (topic, due) = (Arc::clone(known.topic()), self.due(&known));
+        let all: Vec<_> =
+            known.iter().filter(|it| it.state < SegmentState::DeleteStarted).cloned().collect();
+        drop(known);
         for segments in all.chunks(BATCH_SEGMENTS) {
             ownership::ensure(&self.tiering).await?;
-            self.start(&Batch { partition, topic: &topic, segments }).await?;
+            let batch = Batch { partition, topic: &topic, segments };
+            self.record_start(&batch).await?;
+            self.delete_objects(&batch).await?;
         }
-        self.finish_due(partition).await
+        self.finish(partition, &topic, &due).await
+    }
+
+    /// Copies the segments that the log needs although their deletion has started. Returns whether there were any.
+    async fn rescue(&self, log: &TieredLog, segments: &Segments) -> Result<bool, TieringError> {
+        let mut has_copied = false;
+        // Local records are usually uploaded again within the grace period.
+        let is_urgent = |it: &RemoteSegment| it.start < log.local_start || self.is_due(it);
+        for segment in plan::still_needed(log, segments).filter(|it| is_urgent(it)) {
+            let _slot = self.rescues.take_one_of(1).await;
+            has_copied |= Box::pin(rescue::copy_segment(&self.tiering, log, segment)).await?;
+        }
+        Ok(has_copied)
     }
 
     /// A deposed leader that still runs has an outdated history and outdated settings, so it must not decide on deletions.
@@ -126,22 +176,24 @@ impl Expiry {
             .ok_or(TieredLogError::Changed)
     }
 
-    async fn start(&self, batch: &Batch<'_>) -> Result<(), TieringError> {
+    async fn record_start(&self, batch: &Batch<'_>) -> Result<(), TieringError> {
         let Tiering { catalog, stats, .. } = &*self.tiering;
         catalog.set_state(batch.partition, &batch.ids(), SegmentState::DeleteStarted).await?;
         batch.segments.iter().for_each(|it| stats.borrow_mut().deletions.add(it.bytes.into()));
-        self.delete_objects(batch).await
+        Ok(())
     }
 
     /// Finishes the deletions whose grace period is over, whichever broker has started them.
-    async fn finish_due(&self, partition: TopicPartition) -> Result<(), TieringError> {
+    async fn finish(
+        &self,
+        partition: TopicPartition,
+        topic: &str,
+        due: &[Arc<RemoteSegment>],
+    ) -> Result<(), TieringError> {
         let Tiering { host, catalog, .. } = &*self.tiering;
-        let (settings, now_ms) = (host.settings(), host.wall_ms());
-        let (topic, due) =
-            self.select(partition, |it| plan::is_past_grace(it, settings.task_interval_ms, now_ms));
         for segments in due.chunks(BATCH_SEGMENTS) {
-            let _slot = self.slots.take_one_of(settings.deletions_max).await;
-            let batch = Batch { partition, topic: &topic, segments };
+            let _slot = self.slots.take_one_of(host.settings().deletions_max).await;
+            let batch = Batch { partition, topic, segments };
             if !inject_fault!(DeleteObjectsOnce) {
                 self.delete_objects(&batch).await?;
             }
@@ -150,17 +202,14 @@ impl Expiry {
         Ok(())
     }
 
-    /// The name of the topic, and some of the known segments.
-    fn select(
-        &self,
-        partition: TopicPartition,
-        is_wanted: impl Fn(&RemoteSegment) -> bool,
-    ) -> (Arc<str>, Vec<Arc<RemoteSegment>>) {
-        let segments = self.tiering.catalog.cached(partition).unwrap_or_default();
-        (
-            Arc::clone(segments.topic()),
-            segments.iter().filter(|it| is_wanted(it)).cloned().collect(),
-        )
+    fn due(&self, segments: &Segments) -> Vec<Arc<RemoteSegment>> {
+        let started = segments.iter().filter(|it| it.state == SegmentState::DeleteStarted);
+        started.filter(|it| self.is_due(it)).cloned().collect()
+    }
+
+    fn is_due(&self, segment: &RemoteSegment) -> bool {
+        let host = &self.tiering.host;
+        plan::is_past_grace(segment, host.settings().task_interval_ms, host.wall_ms())
     }
 
     /// The manifests go first, so that a restore never finds a segment that is half deleted.

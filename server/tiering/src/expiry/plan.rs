@@ -86,6 +86,20 @@ pub(super) fn obsolete<'a>(
     })
 }
 
+/// The segments whose deletion has started, and that have records of `log` which no finished segment has.
+pub(super) fn still_needed<'a>(
+    log: &'a TieredLog,
+    segments: &'a Segments,
+) -> impl Iterator<Item = &'a Arc<RemoteSegment>> {
+    let started =
+        segments.iter().filter(|it| log.is_tiered && it.state == SegmentState::DeleteStarted);
+    started.filter(|segment| {
+        let history = history_from(log, segment.start.max(log.offsets.log_start()));
+        let shared = segment.shared_with(history);
+        !shared.is_empty() && segments.covered_end(history, Offset::MAX) < shared.end
+    })
+}
+
 /// Whether the shard of `log` has the leader of `image`, and agrees with it if tiering is off.
 pub(super) fn is_current(log: &TieredLog, image: &MetadataImage) -> bool {
     let epoch = image.topics.partition(log.version.partition).map(|it| it.leader_epoch);

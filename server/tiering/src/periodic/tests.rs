@@ -270,6 +270,49 @@ fn late_deletion_by_a_leader_that_saw_tiering_off_loses_nothing() {
 }
 
 #[test]
+fn deletion_that_is_recorded_after_the_local_one_loses_nothing() {
+    let broker = Broker::uploaded();
+    broker.change(|it| *it = log(&[(0, 0)], &[20, 30]));
+    broker.after(2);
+    let contents = || {
+        let objects = broker.store.memory.objects.borrow();
+        Vec::from_iter(
+            objects.iter().filter(|it| !it.0.ends_with("manifest")).map(|it| it.1.clone()),
+        )
+    };
+    let (before, catalog) = (contents(), &broker.tiering.catalog);
+    let partition = broker.change(|log| log.version.partition);
+    let ids: Vec<_> = catalog.cached(partition).unwrap().iter().map(|it| it.id).collect();
+    broker.host.run(catalog.set_state(partition, &ids, SegmentState::DeleteStarted)).unwrap();
+    broker.store.memory.is_down.set(true);
+    broker.after(100);
+    broker.change(|log| config(log).remote_log_copy_disable = true);
+    broker.store.memory.is_down.set(false);
+    assert_eq!(broker.after(40), (30, 12));
+    assert_eq!(contents(), before);
+    assert_eq!(catalog.cached(partition).unwrap().finished_from(0).count(), 3);
+    assert_eq!(broker.change(|log| log.offsets.log_start()), 0);
+}
+
+#[test]
+fn leader_that_has_recorded_a_deletion_late_leaves_the_objects() {
+    let broker = Broker::uploaded();
+    let (logs, catalog) = (Rc::clone(&broker.logs), Rc::clone(&broker.tiering.catalog));
+    broker.host.on_call(move |call| {
+        let Call::Tiering(call) = call else { panic!("unexpected call") };
+        let mut logs = logs.borrow_mut();
+        let segments = catalog.cached(logs[0].version.partition).unwrap();
+        if !logs[0].is_tiered && segments.deleted_end().is_some() {
+            logs[0] = log(&[(0, 0)], &[30]);
+        }
+        Reply::Tiering(Box::new(answer(&mut logs, *call)))
+    });
+    broker.change(|log| set_tiered(log, false));
+    assert_eq!(broker.after(100), (30, 12));
+    assert_eq!(broker.change(|log| log.offsets.log_start()), 0);
+}
+
+#[test]
 fn follower_confirms_only_what_it_finds_in_the_store() {
     let broker = Broker::uploaded();
     broker.store.memory.objects.borrow_mut().retain(|key, _| !key.contains("000010-"));

@@ -1,17 +1,19 @@
 //! Tells a replica which of its records the store has. Only this allows local retention to delete anything.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use millrace_engine::shard::tiering::{ConfirmUploaded, TieredLog};
 use millrace_engine::types::{Nanos, Offset};
 use millrace_store::format::MANIFEST_BYTES_MAX;
 
 use super::plan;
+use crate::catalog::recover;
 use crate::local_log::history_from;
 use crate::slots::Slots;
 use crate::{Tiering, TieringError, ownership};
 
-/// Longer than a write to the catalog is under way.
+/// Longer than a write to the catalog is usually under way. After a later one, reads fail until the leader has copied the segments.
 const HOLD_MS: u64 = 60_000;
 const LOOKUPS_MAX: usize = 8;
 
@@ -37,7 +39,7 @@ impl Hold {
 
 /// Confirms what the catalog has had since the log was `described`.
 pub(super) async fn confirm(
-    tiering: &Tiering,
+    tiering: &Rc<Tiering>,
     log: &TieredLog,
     described: Nanos,
     hold: &Hold,
@@ -57,10 +59,16 @@ pub(super) async fn confirm(
         result = look_up(tiering, log, found).await.map(|end| found = end);
     }
     let segments = catalog().await?;
+    let remote_start = segments.finished_from(0).next().map(|it| it.start);
+    // The first confirmation may move the log start past this gap, which must not come from lost metadata.
+    let gap = log.offsets.log_start()..remote_start.unwrap_or(Offset::MAX).min(log.local_start);
+    if log.uploaded_end == 0 && !gap.is_empty() && !recover(tiering, partition, gap) {
+        return result;
+    }
     let confirmation = ConfirmUploaded {
         log: log.version,
         uploaded_end: found.min(plan::uploaded_end(log, &segments)),
-        remote_start: segments.finished_from(0).next().map(|it| it.start),
+        remote_start,
     };
     drop(segments);
     host.call(host.owner(partition), confirmation).await?;

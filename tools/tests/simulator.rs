@@ -160,11 +160,11 @@ fn share_group_finishes_each_record_once() {
 #[test]
 fn tiered_topics_keep_their_records_and_leave_no_objects() {
     use cluster::tiering::situations::Situation::{
-        Diverged, FailedUpload, Rebuilt, RemoteAborted, TopicDeleted,
+        Diverged, FailedUpload, Rebuilt, RemoteRead, TopicDeleted,
     };
-    let (outcome, situations) = cluster::tiering::run(2, false);
-    assert_eq!(outcome.failure, None, "replay: {}", cluster::tiering::replay_arguments(2));
-    for situation in [Diverged, FailedUpload, Rebuilt, RemoteAborted, TopicDeleted] {
+    let (outcome, situations) = cluster::tiering::run(3, false);
+    assert_eq!(outcome.failure, None, "replay: {}", cluster::tiering::replay_arguments(3));
+    for situation in [Diverged, FailedUpload, Rebuilt, RemoteRead, TopicDeleted] {
         assert!(situations.of(situation) > 0, "no {situation:?} in {situations}");
     }
 }

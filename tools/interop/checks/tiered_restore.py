@@ -10,6 +10,7 @@ import object_store
 from check import Context, check, expect
 from client import run
 from cluster import Cluster, random_id, storage_tool
+
 from target import Broker
 
 from . import confluent

@@ -18,8 +18,23 @@ from . import confluent, share_workers
 from .combined_failures import Checker
 from .confluent import until
 from .controllers import OPTIONS, three_nodes, wait_for_voters
-from .tiered_restore import (FAST, TIERED, contents, create_topics, disable_uploads, execute, expect_refusal, lose, messages, read, restore,
-                             rows, single_node, transact, wait_for_uploads)
+from .tiered_restore import (
+    FAST,
+    TIERED,
+    contents,
+    create_topics,
+    disable_uploads,
+    execute,
+    expect_refusal,
+    lose,
+    messages,
+    read,
+    restore,
+    rows,
+    single_node,
+    transact,
+    wait_for_uploads,
+)
 
 FIXTURES = Path(__file__).parents[3] / "server/store/fixtures"
 

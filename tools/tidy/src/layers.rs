@@ -259,6 +259,7 @@ pub const SERVER: &[Layer] = &[
             "config",
             "event",
             "limits",
+            "memory_budget",
             "protocol",
             "repeated_warnings",
             "sasl",

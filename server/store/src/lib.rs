@@ -5,6 +5,7 @@
 mod client;
 pub mod config;
 pub mod format;
+mod manifests;
 mod store;
 mod writer;
 

@@ -11,6 +11,7 @@ mod foreign_prefix;
 pub mod host;
 mod job;
 mod local_log;
+mod manifest;
 pub mod ownership;
 mod periodic;
 mod quota;

@@ -7,7 +7,7 @@ use millrace_engine::record::batch::BatchHeader;
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::types::{Offset, TopicPartition, Uuid};
 use millrace_store::format::{
-    Checksum, ChunkIndex, Indexes, Manifest, SegmentName, SegmentSummary, compress_chunk,
+    ChunkIndex, Indexes, Manifest, SegmentName, SegmentSummary, StoredManifest, compress_chunk,
 };
 use millrace_tiering::catalog::contents::{Contents, Stored};
 use millrace_tiering::catalog::{History, RemoteSegment, batches, finished_values, snapshot};
@@ -60,6 +60,11 @@ fn sample_manifest(start: Offset, chunks: ChunkIndex) -> Manifest {
     Manifest { chunks, indexes: sample_indexes().join().1, segment: Some(summary) }
 }
 
+fn sample_stored() -> StoredManifest {
+    let manifest = sample_manifest(10, ChunkIndex::plain(CHUNK_BYTES, 2_500));
+    StoredManifest::new(&manifest, Some(sample_indexes().checksums())).expect("valid")
+}
+
 fn object_seeds() -> Vec<Vec<u8>> {
     let manifest = |chunks| sample_manifest(10, chunks).encode().expect("valid");
     let checkpoint =
@@ -69,7 +74,7 @@ fn object_seeds() -> Vec<Vec<u8>> {
         (0, manifest(ChunkIndex::compressed(CHUNK_BYTES, 2_500, &[300, 700, 90]))),
         (1, sample_name(10).keys("", &[]).expect("valid").log.into()),
         (1, Bytes::from_static(b"\x02\x01\x03\x03p/\x02\x04\x04key")),
-        (1, sample_indexes().checksums().encode()),
+        (1, sample_stored().checksums.expect("present")),
         (1, compress_chunk(&[7; CHUNK_BYTES as usize]).expect("valid")),
         (2, sample_log().into()),
         (6, sample_log().into()),
@@ -90,7 +95,11 @@ fn fuzz_object(input: &[u8]) {
                 Some(&name)
             );
             name.keys("", input).ok();
-            assert!(Indexes::<Checksum>::decode(input).ok().is_none_or(|it| it.encode() == input));
+            let checksums = Some(Bytes::copy_from_slice(input));
+            let stored = StoredManifest { checksums, ..sample_stored() };
+            if let Ok((manifest, checksums)) = stored.decode() {
+                assert_eq!(StoredManifest::new(&manifest, checksums), Ok(stored));
+            }
             let span =
                 ChunkIndex::compressed(CHUNK_BYTES, CHUNK_BYTES.into(), &[input.len() as u32])
                     .span(0..1);

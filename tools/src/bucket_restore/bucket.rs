@@ -9,7 +9,7 @@ use millrace_engine::io::join_all::join_all;
 use millrace_engine::log::file_names::validate_topic_name;
 use millrace_engine::types::{TopicId, Uuid};
 use millrace_store::format::{
-    CHECKSUMS_BYTES, Checksum, Indexes, MANIFEST_BYTES_MAX, Manifest, ObjectKeys, SegmentName,
+    Checksum, Indexes, Manifest, ObjectKeys, SegmentName, StoredManifest,
 };
 use millrace_store::{ErrorKind, Store, StoreClient, StoreConfig, StoreError};
 use millrace_tiering::catalog::RemoteSegment;
@@ -42,6 +42,7 @@ pub(super) struct OpenSegment<'a> {
     store: &'a dyn Store,
     pub keys: ObjectKeys,
     pub manifest: Manifest,
+    checksums: Option<Indexes<Checksum>>,
 }
 
 impl Bucket {
@@ -73,9 +74,9 @@ impl Bucket {
 
     pub async fn open(&self, name: &SegmentName) -> Result<OpenSegment<'_>> {
         let keys = self.keys(name)?;
-        let object = self.store.get(&keys.manifest, MANIFEST_BYTES_MAX).await?;
-        let manifest = Manifest::decode(&object.bytes).map_err(with_key(&keys.manifest))?;
-        Ok(OpenSegment { store: &self.store, keys, manifest })
+        let stored = StoredManifest::download(&self.store, &keys).await?;
+        let (manifest, checksums) = stored.decode().map_err(with_key(&keys.manifest))?;
+        Ok(OpenSegment { store: &self.store, keys, manifest, checksums })
     }
 
     /// Lists the bucket, and reads every manifest.
@@ -134,7 +135,7 @@ impl Bucket {
             if_found(self.open(name).await)?.filter(|it| sizes.contains_key(&it.keys.manifest));
         let Some(OpenSegment { keys, manifest, .. }) = opened else { return Ok(None) };
         for (key, size) in
-            [(&keys.log, manifest.chunks.stored_bytes()), (&keys.indexes, indexes_bytes(&manifest))]
+            [(&keys.log, manifest.chunks.stored_bytes()), (&keys.indexes, manifest.indexes_bytes())]
         {
             if sizes.get(key) != Some(&size) {
                 return Err(StoreError::corrupt(format!(
@@ -158,15 +159,15 @@ impl Bucket {
 impl OpenSegment<'_> {
     /// Downloads and verifies the indexes. Kafka's uploads have no checksums.
     pub async fn indexes(&self) -> Result<Indexes<Bytes>> {
-        let size = indexes_bytes(&self.manifest);
+        let size = self.manifest.indexes_bytes();
         if size > OBJECT_BYTES_MAX {
             return Err(self.corrupt("its indexes are too large"));
         }
         let all = self.store.get_range(&self.keys.indexes, 0..size).await?;
         let indexes =
             self.manifest.indexes.clone().map(|it| all.slice(it.start as usize..it.end as usize));
-        match if_found(self.store.get(&self.keys.checksums, CHECKSUMS_BYTES).await)? {
-            Some(sums) if Indexes::<Checksum>::decode(&sums.bytes) != Ok(indexes.checksums()) => {
+        match &self.checksums {
+            Some(checksums) if *checksums != indexes.checksums() => {
                 Err(self.corrupt("its indexes have other checksums"))
             }
             _ => Ok(indexes),
@@ -195,12 +196,6 @@ impl OpenSegment<'_> {
             "a segment is corrupt: {reason} (to restore without it, remove {key})"
         ))
     }
-}
-
-fn indexes_bytes(manifest: &Manifest) -> u64 {
-    let mut end = 0;
-    manifest.indexes.clone().map(|range| end = range.end.max(end));
-    end
 }
 
 fn if_found<T>(result: Result<T>) -> Result<Option<T>> {

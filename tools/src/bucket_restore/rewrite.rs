@@ -10,7 +10,9 @@ use millrace_engine::partition::producer_snapshot;
 use millrace_engine::partition::producers::{EndedTransaction, ProducerStates};
 use millrace_engine::record::control::EndTransactionMarker;
 use millrace_engine::types::{Offset, TimestampMs};
-use millrace_store::format::{ChunkIndex, Manifest, SegmentName, SegmentSummary, compress_chunk};
+use millrace_store::format::{
+    ChunkIndex, Manifest, SegmentName, SegmentSummary, StoredManifest, compress_chunk,
+};
 use millrace_store::{ObjectWriter, Store};
 use millrace_tiering::catalog::RemoteSegment;
 
@@ -148,14 +150,15 @@ pub(super) async fn copy(
     }
     indexes.transaction =
         (!aborted.is_empty()).then(|| AbortedTransaction::encode_index(&aborted).into());
-    let writer = ObjectWriter::new(&bucket.store, keys.log, bucket.config.part_bytes);
+    let writer = ObjectWriter::new(&bucket.store, keys.log.clone(), bucket.config.part_bytes);
     let bytes = shortened.map_or(old.manifest.chunks.segment_bytes(), |it| it.bytes);
     let chunks = copy_batches(&old, bytes, patches, writer).await?;
-    bucket.store.put(&keys.checksums, vec![indexes.checksums().encode()]).await?;
-    let (pieces, indexes) = indexes.join();
+    let (checksums, (pieces, indexes)) = (indexes.checksums(), indexes.join());
     bucket.store.put(&keys.indexes, pieces).await?;
     let manifest = Manifest { chunks, indexes, segment };
-    bucket.store.put(&keys.manifest, vec![manifest.encode()?]).await?;
+    let stored = StoredManifest::new(&manifest, Some(checksums))?;
+    stored.upload_checksums(&bucket.store, &keys).await?;
+    bucket.store.put(&keys.manifest, vec![stored.manifest]).await?;
     Ok(RemoteSegment::from_manifest(&manifest)
         .ok_or_else(|| old.corrupt("its manifest has changed"))?)
 }

@@ -1,12 +1,13 @@
-//! Checksums of a segment's indexes. Kafka has none, so a flipped bit in a transaction index would show aborted records.
+//! Checksums of a segment's manifest and indexes. Kafka has none, so a flipped bit in a transaction index would show aborted records, and
+//! one in a manifest would give its segment the offsets of others.
 
 use bytes::{Buf, Bytes};
 
-use super::Indexes;
+use super::{Indexes, Manifest};
 use crate::StoreError;
 
-/// The largest object of checksums: a version, and a checksum for each index.
-pub const CHECKSUMS_BYTES: u64 = 1 + 5 * 4;
+/// The largest object of checksums: a version, and a checksum for the manifest and for each index.
+pub(crate) const CHECKSUMS_BYTES: u64 = 1 + 6 * 4;
 
 const VERSION: u8 = 1;
 
@@ -31,22 +32,41 @@ impl Indexes<Bytes> {
     }
 }
 
-impl Indexes<Checksum> {
-    /// The content of the object.
-    pub fn encode(self) -> Bytes {
-        let mut out = vec![VERSION];
-        self.map(|checksum| out.extend(checksum.0.to_be_bytes()));
-        out.into()
+/// The content of the two objects that describe a segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredManifest {
+    /// The `.rsm-manifest` object.
+    pub manifest: Bytes,
+    /// The `.millrace-checksums` object, which Kafka does not write.
+    pub checksums: Option<Bytes>,
+}
+
+impl StoredManifest {
+    /// Encodes a manifest, and adds its checksum to those of the indexes.
+    pub fn new(
+        manifest: &Manifest,
+        indexes: Option<Indexes<Checksum>>,
+    ) -> Result<Self, StoreError> {
+        let manifest = manifest.encode()?;
+        let checksums = indexes.map(|indexes| {
+            let mut out = vec![VERSION];
+            out.extend(crc32c::crc32c(&manifest).to_be_bytes());
+            indexes.map(|checksum| out.extend(checksum.0.to_be_bytes()));
+            out.into()
+        });
+        Ok(Self { manifest, checksums })
     }
 
-    /// Parses the object. The caller must check that it has a transaction index exactly if the manifest has one.
-    pub fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        let mut rest = bytes
-            .strip_prefix(&[VERSION])
-            .filter(|rest| matches!(rest.len(), 16 | 20))
-            .ok_or_else(|| StoreError::corrupt("the checksums of the indexes are malformed"))?;
-        let present =
-            Indexes { transaction: (rest.len() == 20).then_some(()), ..Indexes::default() };
-        Ok(present.map(|()| Checksum(rest.get_u32())))
+    /// Verifies and parses the manifest, and returns it with the checksums of its indexes.
+    pub fn decode(&self) -> Result<(Manifest, Option<Indexes<Checksum>>), StoreError> {
+        let manifest = Manifest::decode(&self.manifest)?;
+        let Some(checksums) = &self.checksums else { return Ok((manifest, None)) };
+        let size = 4 * (5 + usize::from(manifest.indexes.transaction.is_some()));
+        let mut rest = checksums.strip_prefix(&[VERSION]).unwrap_or_default();
+        if rest.len() != size || rest.get_u32() != crc32c::crc32c(&self.manifest) {
+            return Err(StoreError::corrupt("the manifest does not match its checksum"));
+        }
+        let indexes = manifest.indexes.clone().map(|_| Checksum(rest.get_u32()));
+        Ok((manifest, Some(indexes)))
     }
 }

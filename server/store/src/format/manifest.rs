@@ -84,6 +84,13 @@ impl Indexes<Bytes> {
 }
 
 impl Manifest {
+    /// The size of the `.indexes` object.
+    pub fn indexes_bytes(&self) -> u64 {
+        let mut end = 0;
+        self.indexes.clone().map(|range| end = range.end.max(end));
+        end
+    }
+
     /// Parses and validates an untrusted manifest.
     pub fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
         json::decode(bytes).map_err(|why| StoreError::corrupt(format!("unusable manifest: {why}")))

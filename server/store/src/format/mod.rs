@@ -8,7 +8,8 @@ mod manifest;
 #[cfg(test)]
 mod tests;
 
-pub use checksums::{CHECKSUMS_BYTES, Checksum};
+pub(crate) use checksums::CHECKSUMS_BYTES;
+pub use checksums::{Checksum, StoredManifest};
 pub use chunks::{CHUNK_BYTES_MAX, ChunkIndex, Span, compress_chunk};
 pub use keys::{CustomFields, ObjectKeys, SegmentName};
 pub use manifest::{Indexes, MANIFEST_BYTES_MAX, Manifest, SegmentSummary};

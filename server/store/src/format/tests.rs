@@ -111,15 +111,23 @@ fn hostile_manifests_are_refused() {
 }
 
 #[test]
-fn checksums_detect_a_changed_index() {
+fn checksums_detect_a_changed_manifest_or_index() {
     for transaction in [None, Some(Bytes::from("aborted"))] {
         let files = Indexes { timestamp: "times".into(), transaction, ..Indexes::default() };
-        let object = files.checksums().encode();
-        let sums = Indexes::decode(&object).unwrap();
-        assert_eq!(sums, files.checksums());
-        assert!(
-            sums.timestamp.verify(b"times").is_ok() && sums.timestamp.verify(b"timer").is_err()
-        );
-        assert!(Indexes::decode(&object[..object.len() - 1]).is_err());
+        let (chunks, indexes) = (ChunkIndex::plain(100, 250), files.clone().join().1);
+        let manifest = Manifest { chunks, indexes, segment: None };
+        let stored = StoredManifest::new(&manifest, Some(files.checksums())).unwrap();
+        assert_eq!(stored.decode(), Ok((manifest, Some(files.checksums()))));
+        let times = files.checksums().timestamp;
+        assert!(times.verify(b"times").is_ok() && times.verify(b"timer").is_err());
+        for position in 0..stored.manifest.len() {
+            let mut changed = stored.manifest.to_vec();
+            changed[position] ^= 1;
+            assert!(
+                StoredManifest { manifest: changed.into(), ..stored.clone() }.decode().is_err()
+            );
+        }
+        let checksums = stored.checksums.as_ref().map(|it| it.slice(..it.len() - 1));
+        assert!(StoredManifest { checksums, ..stored }.decode().is_err());
     }
 }

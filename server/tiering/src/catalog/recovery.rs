@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millrace_engine::io::join_all::join_all;
 use millrace_engine::types::{Nanos, Offset, TopicPartition};
 use millrace_store::ErrorKind;
-use millrace_store::format::{MANIFEST_BYTES_MAX, Manifest, ObjectKeys, SegmentName};
+use millrace_store::format::{ObjectKeys, SegmentName, StoredManifest};
 
 use super::record::Change;
 use super::{RemoteSegment, SegmentState, finished_values};
@@ -144,13 +144,18 @@ impl Search<'_> {
 
     /// The records for the segment of a manifest, if it is in the gap and its objects are `listed`.
     async fn values(&self, key: &str, listed: &[String]) -> Result<Vec<Bytes>, TieringError> {
-        let bytes = match self.tiering.store.get(key, MANIFEST_BYTES_MAX).await {
-            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt) => {
-                return Ok(Vec::new());
-            }
-            result => result?.bytes,
+        let Tiering { store, config, .. } = self.tiering;
+        let Some(name) = SegmentName::of_key(&config.key_prefix, key) else {
+            return Ok(Vec::new());
         };
-        let decode = move || RemoteSegment::from_manifest(&Manifest::decode(&bytes).ok()?);
+        let stored =
+            match StoredManifest::download(&**store, &name.keys(&config.key_prefix, &[])?).await {
+                Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt) => {
+                    return Ok(Vec::new());
+                }
+                result => result?,
+            };
+        let decode = move || RemoteSegment::from_manifest(&stored.decode().ok()?.0);
         let segment = self.tiering.host.compute(Urgency::Client, decode).await?;
         let Some(segment) = segment.filter(|it| it.end > self.gap.start) else {
             return Ok(Vec::new());

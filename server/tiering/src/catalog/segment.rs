@@ -5,7 +5,7 @@ use std::ops::Range;
 use millrace_engine::inject_fault;
 use millrace_engine::partition::epochs::EpochStart;
 use millrace_engine::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicPartition, Uuid};
-use millrace_store::format::{Manifest, SegmentName};
+use millrace_store::format::{Manifest, SegmentName, SegmentSummary};
 
 /// The states of a segment, in their order and with Kafka's numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +92,19 @@ impl RemoteSegment {
             partition,
             start_offset: self.start,
             id: self.id,
+        }
+    }
+
+    /// The copy of its record that its manifest has.
+    #[must_use]
+    pub fn summary(&self, partition: TopicPartition, topic: &str) -> SegmentSummary {
+        SegmentSummary {
+            name: self.name(partition, topic),
+            end_offset: self.end - 1,
+            max_timestamp: self.max_timestamp,
+            broker: self.broker,
+            event_timestamp: self.changed_ms,
+            epochs: self.epochs.iter().map(|it| (it.epoch, it.start_offset)).collect(),
         }
     }
 

@@ -4,12 +4,12 @@
 
 use millrace_engine::shard::tiering::TieredLog;
 use millrace_store::config::PART_BYTES_MIN;
-use millrace_store::format::{CHECKSUMS_BYTES, MANIFEST_BYTES_MAX, Manifest, ObjectKeys};
+use millrace_store::format::{Checksum, Indexes, Manifest, ObjectKeys, StoredManifest};
 use millrace_store::{ErrorKind, ObjectWriter, StoreError};
 
 use crate::catalog::{RemoteSegment, SegmentState};
 use crate::host::Urgency;
-use crate::{Tiering, TieringError, local_log, ownership};
+use crate::{Tiering, TieringError, local_log, manifest, ownership};
 
 const PIECE_BYTES: u64 = 1 << 20;
 
@@ -19,11 +19,11 @@ pub(super) async fn copy_segment(
     log: &TieredLog,
     old: &RemoteSegment,
 ) -> Result<bool, TieringError> {
-    let Tiering { host, catalog, store, .. } = tiering;
+    let Tiering { host, catalog, .. } = tiering;
     let (partition, topic) = (log.version.partition, &*log.topic);
     let Ok(from) = tiering.keys(partition, topic, old) else { return Ok(false) };
     ownership::ensure(tiering).await?;
-    let (mut manifest, index_bytes) = match inspect(tiering, &from).await {
+    let (mut own, checksums) = match inspect(tiering, &from).await {
         Err(TieringError::Store(error)) if is_gone(&error) => return Ok(false),
         found => found?,
     };
@@ -35,35 +35,31 @@ pub(super) async fn copy_segment(
     };
     let to = tiering.keys(partition, topic, &new)?;
     catalog.add(partition, topic, &new).await?;
-    copy_object(tiering, &from.indexes, to.indexes, index_bytes).await?;
-    match store.get(&from.checksums, CHECKSUMS_BYTES).await {
-        // Kafka writes none.
-        Err(error) if is_gone(&error) => {}
-        found => store.put(&to.checksums, vec![found?.bytes]).await?,
-    }
-    copy_object(tiering, &from.log, to.log, manifest.chunks.stored_bytes()).await?;
-    if let Some(summary) = &mut manifest.segment {
+    copy_object(tiering, &from.indexes, to.indexes.clone(), own.indexes_bytes()).await?;
+    copy_object(tiering, &from.log, to.log.clone(), own.chunks.stored_bytes()).await?;
+    if let Some(summary) = &mut own.segment {
         summary.name.id = new.id;
     }
-    let manifest = host.compute(Urgency::Client, move || manifest.encode()).await??;
-    ownership::ensure(tiering).await?;
-    store.put(&to.manifest, vec![manifest]).await?;
+    let stored =
+        host.compute(Urgency::Client, move || StoredManifest::new(&own, checksums)).await??;
+    manifest::upload(tiering, &to, stored).await?;
     catalog.finish(partition, new.id, None).await?;
     tracing::info!(partition = %local_log::name(log), offset = old.start, "copied a remote segment that is in use again after its deletion has started");
     Ok(true)
 }
 
-/// Returns the manifest and the size of the indexes, and checks that the objects are complete.
-async fn inspect(tiering: &Tiering, keys: &ObjectKeys) -> Result<(Manifest, u64), TieringError> {
-    let bytes = tiering.store.get(&keys.manifest, MANIFEST_BYTES_MAX).await?.bytes;
-    let manifest =
-        tiering.host.compute(Urgency::Client, move || Manifest::decode(&bytes)).await??;
-    let mut index_bytes = 0;
-    let _ = manifest.indexes.clone().map(|range| index_bytes = range.end.max(index_bytes));
-    for (key, end) in [(&keys.indexes, index_bytes), (&keys.log, manifest.chunks.stored_bytes())] {
+/// Returns the manifest and the checksums of the indexes, and checks that the objects are complete.
+async fn inspect(
+    tiering: &Tiering,
+    keys: &ObjectKeys,
+) -> Result<(Manifest, Option<Indexes<Checksum>>), TieringError> {
+    let stored = StoredManifest::download(&*tiering.store, keys).await?;
+    let (own, checksums) = tiering.host.compute(Urgency::Client, move || stored.decode()).await??;
+    for (key, end) in [(&keys.indexes, own.indexes_bytes()), (&keys.log, own.chunks.stored_bytes())]
+    {
         tiering.store.get_range(key, end.saturating_sub(1)..end).await?;
     }
-    Ok((manifest, index_bytes))
+    Ok((own, checksums))
 }
 
 async fn copy_object(

@@ -3,12 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures_lite::future::zip;
 use millrace_engine::types::{TopicPartition, Uuid};
-use millrace_store::format::{
-    CHECKSUMS_BYTES, Checksum, ChunkIndex, Indexes, MANIFEST_BYTES_MAX, Manifest,
-};
-use millrace_store::{ErrorKind, StoreError};
+use millrace_store::StoreError;
+use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest, StoredManifest};
 
 use super::cache::Claim;
 use super::layout::Layout;
@@ -29,7 +26,7 @@ pub(super) struct SegmentIndexes {
 
 impl Tiering {
     pub(super) async fn download(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
-        self.count_download(self.store.get_range(key, range).await)
+        self.count_download(self.store.get_range(key, range).await, Bytes::len)
     }
 
     pub(super) async fn download_indexes(
@@ -43,27 +40,13 @@ impl Tiering {
         let corrupt = |reason: &str| {
             TieringError::Corrupt(format!("{}: {reason}", self.config.describe(&keys.manifest)))
         };
-        let manifest = self.store.get(&keys.manifest, MANIFEST_BYTES_MAX);
-        let (manifest, checksums) =
-            zip(manifest, self.store.get(&keys.checksums, CHECKSUMS_BYTES)).await;
-        let manifest = self.count_download(manifest.map(|it| it.bytes))?;
-        let checksums = match checksums {
-            // Kafka has uploaded the segment.
-            Err(error) if error.kind == ErrorKind::NotFound => None,
-            result => Some(self.count_download(result.map(|it| it.bytes))?),
-        };
-        let checksums = checksums.map(|bytes| Indexes::<Checksum>::decode(&bytes)).transpose();
-        let checksums = checksums.map_err(|error| corrupt(&error.message))?;
-        let manifest =
-            self.host.compute(Urgency::Client, move || Manifest::decode(&manifest)).await?;
-        let Manifest { chunks, indexes, .. } = manifest.map_err(|error| corrupt(&error.message))?;
-        let has_aborted = indexes.transaction.is_some();
-        let mut size = 0;
-        indexes.clone().map(|range| size = range.end.max(size));
-        if chunks.segment_bytes() != u64::from(segment.bytes)
-            || checksums.as_ref().is_some_and(|it| it.transaction.is_some() != has_aborted)
-            || size > INDEXES_BYTES_MAX
-        {
+        let stored = StoredManifest::download(&*self.store, &keys).await;
+        let stored = self.count_download(stored, |it| it.manifest.len())?;
+        let decoded = self.host.compute(Urgency::Client, move || stored.decode()).await?;
+        let (manifest, checksums) = decoded.map_err(|error| corrupt(&error.message))?;
+        let size = manifest.indexes_bytes();
+        let Manifest { chunks, indexes, .. } = manifest;
+        if chunks.segment_bytes() != u64::from(segment.bytes) || size > INDEXES_BYTES_MAX {
             return Err(corrupt("the manifest does not match the segment"));
         }
         claim.resize(size as usize).await;
@@ -73,10 +56,14 @@ impl Tiering {
         Ok(SegmentIndexes { log_key: keys.log, chunks, files })
     }
 
-    fn count_download(&self, result: Result<Bytes, StoreError>) -> Result<Bytes, StoreError> {
+    fn count_download<T>(
+        &self,
+        result: Result<T, StoreError>,
+        size: fn(&T) -> usize,
+    ) -> Result<T, StoreError> {
         let downloads = &mut self.stats.borrow_mut().downloads;
         match &result {
-            Ok(bytes) => downloads.add(bytes.len() as u64),
+            Ok(value) => downloads.add(size(value) as u64),
             Err(_) => downloads.errors += 1,
         }
         result

@@ -14,7 +14,9 @@ use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
 use millrace_engine::shard::tiering::{LogVersion, RemoteRead};
 use millrace_engine::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition, Uuid};
-use millrace_store::format::{ChunkIndex, Indexes, Manifest, ObjectKeys, compress_chunk};
+use millrace_store::format::{
+    ChunkIndex, Indexes, Manifest, ObjectKeys, StoredManifest, compress_chunk,
+};
 use millrace_store::{Condition, Listed, Object, Pending, Store, Upload, Version};
 
 use super::{FetchLimits, RemoteFetch};
@@ -150,13 +152,16 @@ impl TestLog {
                 .filter(|it| !it.is_empty()),
         };
         let files = files.map(Bytes::from);
-        let (checksums, (joined, indexes)) = (files.checksums().encode(), files.join());
+        let (checksums, (joined, indexes)) = (files.checksums(), files.join());
+        let stored =
+            StoredManifest::new(&Manifest { chunks, indexes, segment: None }, Some(checksums))
+                .unwrap();
         let keys = self.tiering.keys(ID, "orders", &remote).unwrap();
         self.store.objects.borrow_mut().extend([
             (keys.log.clone(), log.into()),
             (keys.indexes.clone(), joined.concat().into()),
-            (keys.checksums.clone(), checksums),
-            (keys.manifest.clone(), Manifest { chunks, indexes, segment: None }.encode().unwrap()),
+            (keys.checksums.clone(), stored.checksums.unwrap()),
+            (keys.manifest.clone(), stored.manifest),
         ]);
         self.host.run(self.tiering.catalog.add(ID, "orders", &remote)).unwrap();
         self.host.run(self.tiering.catalog.finish(ID, remote.id, None)).unwrap();

@@ -1,20 +1,19 @@
 //! Uploads one segment: records its start, writes its objects, and records that it has finished.
 
 use std::cell::Cell;
-use std::ops::Range;
 
 use bytes::Bytes;
 use millrace_engine::log::segment::SealedSegment;
 use millrace_engine::shard::tiering::{ExportSegment, LogVersion, ReadSegment, TieredLog};
 use millrace_store::ObjectWriter;
 use millrace_store::config::{Compression, PART_BYTES_MIN};
-use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest, SegmentSummary};
+use millrace_store::format::{Checksum, ChunkIndex, Indexes, Manifest, StoredManifest};
 
 use super::encoder::Encoder;
 use super::pace::Pace;
 use super::plan;
 use crate::catalog::{RemoteSegment, SegmentState};
-use crate::{Tiering, TieringError, ownership};
+use crate::{Tiering, TieringError, manifest, ownership};
 
 /// A flush of a producer waits for at most one such read.
 const PIECE_BYTES: usize = 512 << 10;
@@ -80,26 +79,27 @@ impl Transfer<'_> {
         }
     }
 
-    /// The indexes come first, to free their memory. The manifest comes last, because it tells a restore that the rest exists.
+    /// The indexes come first, to free their memory.
     async fn complete(
         &self,
         record: &RemoteSegment,
         indexes: Indexes<Bytes>,
         checksums: Indexes<Checksum>,
     ) -> Result<(), TieringError> {
-        let Tiering { host, catalog, config, .. } = self.tiering;
+        let Tiering { host, store, catalog, config, .. } = self.tiering;
         let (partition, topic) = (self.log.version.partition, &*self.log.topic);
         let keys = self.tiering.keys(partition, topic, record)?;
         let (pieces, layout) = indexes.join();
-        let mut stored_bytes = self.put(&keys.indexes, pieces).await?;
-        self.put(&keys.checksums, vec![checksums.encode()]).await?;
-        let chunks = self.put_batches(keys.log).await?;
-        stored_bytes += chunks.stored_bytes();
-        let manifest = self.manifest(record, chunks, layout);
-        let manifest = self.pace.compute(&**host, move || manifest.encode()).await??;
-        stored_bytes += self.put(&keys.manifest, vec![manifest]).await?;
-        // A restore that has taken the prefix meanwhile may not have seen the manifest.
+        let mut stored_bytes = pieces.iter().map(|it| it.len() as u64).sum();
         ownership::ensure(self.tiering).await?;
+        store.put(&keys.indexes, pieces).await?;
+        let chunks = self.put_batches(keys.log.clone()).await?;
+        stored_bytes += chunks.stored_bytes();
+        let own =
+            Manifest { chunks, indexes: layout, segment: Some(record.summary(partition, topic)) };
+        let encode = move || StoredManifest::new(&own, Some(checksums));
+        let stored = self.pace.compute(&**host, encode).await??;
+        stored_bytes += manifest::upload(self.tiering, &keys, stored).await?;
         let name = record.name(partition, topic);
         let plugin_data = config.custom_fields.encode(&config.key_prefix, &name, stored_bytes);
         catalog.finish(partition, record.id, plugin_data).await
@@ -167,13 +167,6 @@ impl Transfer<'_> {
         Ok(record)
     }
 
-    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<u64, TieringError> {
-        let bytes = pieces.iter().map(|it| it.len() as u64).sum();
-        ownership::ensure(self.tiering).await?;
-        self.tiering.store.put(key, pieces).await?;
-        Ok(bytes)
-    }
-
     async fn put_batches(&self, key: String) -> Result<ChunkIndex, TieringError> {
         let Tiering { host, store, config, .. } = self.tiering;
         let (log, segment) = (self.log.version, self.segment);
@@ -194,22 +187,5 @@ impl Transfer<'_> {
         ownership::ensure(self.tiering).await?;
         writer.finish().await?;
         Ok(encoder.finish())
-    }
-
-    fn manifest(
-        &self,
-        record: &RemoteSegment,
-        chunks: ChunkIndex,
-        indexes: Indexes<Range<u64>>,
-    ) -> Manifest {
-        let summary = SegmentSummary {
-            name: record.name(self.log.version.partition, &self.log.topic),
-            end_offset: record.end - 1,
-            max_timestamp: record.max_timestamp,
-            broker: record.broker,
-            event_timestamp: record.changed_ms,
-            epochs: record.epochs.iter().map(|it| (it.epoch, it.start_offset)).collect(),
-        };
-        Manifest { chunks, indexes, segment: Some(summary) }
     }
 }

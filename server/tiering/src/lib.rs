@@ -17,6 +17,7 @@ mod periodic;
 mod quota;
 pub mod read;
 pub mod settings;
+mod shared_task;
 mod signal;
 mod slots;
 pub mod stats;

@@ -10,9 +10,9 @@ use millrace_engine::record::batch::BatchHeader;
 use millrace_engine::types::{LeaderEpoch, Offset, TopicPartition};
 
 use super::contents::{Contents, Stored};
-use super::shared_task::SharedTask;
 use super::{Catalog, batches, snapshot};
 use crate::host::{Bound, Found, Led, Urgency};
+use crate::shared_task::SharedTask;
 use crate::{Host, TieringError};
 
 /// The pauses between attempts. They bridge the creation of the topic and a change of its leader.

@@ -13,7 +13,6 @@ mod record;
 mod recovery;
 mod segment;
 mod segments;
-mod shared_task;
 #[doc(hidden)]
 pub mod snapshot;
 #[cfg(test)]
@@ -29,13 +28,13 @@ use millrace_engine::io::join_all::join_all;
 use millrace_engine::metadata::controller::topic_name::REMOTE_LOG_METADATA;
 use millrace_engine::types::{Nanos, TopicPartition};
 
+use crate::shared_task::SharedTask;
 use crate::{Host, TieringError};
 use consumer::Consumer;
 pub use record::{Change, finished_values, metadata_partition};
 pub(crate) use recovery::recover;
 pub use segment::{History, RemoteSegment, SegmentState};
 pub use segments::Segments;
-use shared_task::SharedTask;
 
 /// Beyond its share of the memory, the catalog first only warns, because local disks would fill up without it. It stops reading at this
 /// multiple. Uploads stop at half of that, so that retention can still delete segments.

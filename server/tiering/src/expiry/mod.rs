@@ -17,6 +17,7 @@ use millrace_engine::shard::tiering::{RaiseLogStart, TieredLog, TieredLogError};
 use millrace_engine::types::{Nanos, TopicPartition, Uuid};
 
 use crate::catalog::{self, RemoteSegment, SegmentState, Segments};
+use crate::shared_task::SharedTask;
 use crate::slots::Slots;
 use crate::{Tiering, TieringError, local_log, ownership};
 use lost_topics::LostTopics;
@@ -30,6 +31,8 @@ pub(crate) struct Expiry {
     slots: Slots,
     rescues: Slots,
     lost_topics: LostTopics,
+    /// Each barrier has a connection to the controller, so the partitions share one.
+    barrier: Rc<SharedTask>,
 }
 
 /// Segments of one partition that are deleted together.
@@ -47,8 +50,8 @@ impl Batch<'_> {
 
 impl Expiry {
     pub fn new(tiering: Rc<Tiering>) -> Self {
-        let (slots, rescues, lost_topics) = Default::default();
-        Self { tiering, slots, rescues, lost_topics }
+        let (slots, rescues, lost_topics, barrier) = Default::default();
+        Self { tiering, slots, rescues, lost_topics, barrier }
     }
 
     /// Applies retention to a log that this broker leads. The log start rises also while the store is down.
@@ -160,8 +163,8 @@ impl Expiry {
 
     /// A deposed leader that still runs has an outdated history and outdated settings, so it must not decide on deletions.
     async fn prove_leadership(&self, log: &TieredLog) -> Result<(), TieringError> {
-        let host = &self.tiering.host;
-        host.barrier().await?;
+        let (host, own) = (&self.tiering.host, Rc::clone(&self.tiering.host));
+        self.barrier.run(&**host, Nanos::NEVER, async move { own.barrier().await }).await?;
         self.describe_again(log).await?;
         if !plan::is_current(log, &host.image()) {
             return Err(TieredLogError::Changed.into());

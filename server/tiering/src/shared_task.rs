@@ -10,7 +10,7 @@ use crate::{Host, TieringError};
 
 /// At most one run is under way. It has a task of its own, so it finishes although its callers give up.
 #[derive(Default)]
-pub(super) struct SharedTask {
+pub(crate) struct SharedTask {
     started: Cell<u64>,
     finished: Cell<u64>,
     /// When the last finished run began, and its result.

@@ -313,6 +313,18 @@ fn leader_that_has_recorded_a_deletion_late_leaves_the_objects() {
 }
 
 #[test]
+fn lost_segments_are_uploaded_again_unless_the_bucket_may_be_the_wrong_one() {
+    for (first_lost, expected) in [(10, (30, 12)), (0, (10, 0))] {
+        let broker = Broker::uploaded();
+        broker.change(|it| *it = TieredLog { local_start: 10, ..log(&[(0, 0)], &[10, 20, 30]) });
+        let first = format!("{first_lost:020}");
+        let is_kept = |key: &str| key.split_once("/0/").is_none_or(|(_, name)| *name < *first);
+        broker.store.memory.objects.borrow_mut().retain(|key, _| is_kept(key));
+        assert_eq!(broker.after(60), expected);
+    }
+}
+
+#[test]
 fn follower_confirms_only_what_it_finds_in_the_store() {
     let broker = Broker::uploaded();
     broker.store.memory.objects.borrow_mut().retain(|key, _| !key.contains("000010-"));

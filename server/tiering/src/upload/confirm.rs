@@ -2,14 +2,17 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use millrace_engine::shard::tiering::{ConfirmUploaded, TieredLog};
-use millrace_engine::types::{Nanos, Offset};
+use millrace_engine::types::{Nanos, NodeId, Offset};
+use millrace_store::ErrorKind;
 use millrace_store::format::MANIFEST_BYTES_MAX;
 
 use super::plan;
-use crate::catalog::recover;
-use crate::local_log::history_from;
+use crate::catalog::{RemoteSegment, SegmentState, recover};
+use crate::checkpoint::format::{ObjectName, folder};
+use crate::local_log::{self, history_from};
 use crate::slots::Slots;
 use crate::{Tiering, TieringError, ownership};
 
@@ -57,6 +60,11 @@ pub(super) async fn confirm(
     while found < recorded && result.is_ok() {
         let _slot = lookups.take_one_of(LOOKUPS_MAX).await;
         result = look_up(tiering, log, found).await.map(|end| found = end);
+        if log.is_leader
+            && matches!(&result, Err(TieringError::Store(it)) if it.kind == ErrorKind::NotFound)
+        {
+            result = give_up(tiering, log, found).await.and(result);
+        }
     }
     let segments = catalog().await?;
     let remote_start = segments.finished_from(0).next().map(|it| it.start);
@@ -83,13 +91,47 @@ async fn look_up(
     offset: Offset,
 ) -> Result<Offset, TieringError> {
     ownership::ensure(tiering).await?;
-    let partition = log.version.partition;
-    let segments = tiering.catalog.cached(partition).unwrap_or_default();
-    let (segment, end) = segments
-        .find(offset, history_from(log, log.local_start))
-        .ok_or(TieringError::SegmentDeleted)?;
-    let keys = tiering.keys(partition, &log.topic, segment)?;
-    drop(segments);
+    let (segment, end) = segment_at(tiering, log, offset)?;
+    let keys = tiering.keys(log.version.partition, &log.topic, &segment)?;
     tiering.store.get(&keys.manifest, MANIFEST_BYTES_MAX).await?;
     Ok(end)
+}
+
+/// Starts the deletion of a segment that the store has lost, if the leader can upload all its records again. Otherwise local retention
+/// would stop there for ever.
+async fn give_up(tiering: &Tiering, log: &TieredLog, offset: Offset) -> Result<(), TieringError> {
+    let (segment, _) = segment_at(tiering, log, offset)?;
+    let is_local = segment.start.max(log.offsets.log_start()) >= log.local_start;
+    if is_local && !log.config.remote_log_copy_disable && is_right_bucket(tiering, log).await? {
+        tracing::warn!(partition = %local_log::name(log), offset, "the store has lost a segment: uploading it again");
+        let state = SegmentState::DeleteStarted;
+        tiering.catalog.set_state(log.version.partition, &[segment.id], state).await?;
+    }
+    Ok(())
+}
+
+/// Whether the store has the end of the log's remote part, and objects of its other replicas. A broker with a wrong bucket or prefix
+/// must not replace segments that are intact in the right one.
+async fn is_right_bucket(tiering: &Tiering, log: &TieredLog) -> Result<bool, TieringError> {
+    let Tiering { host, store, config, .. } = tiering;
+    if log.local_start > log.offsets.log_start() {
+        look_up(tiering, log, log.local_start - 1).await?;
+    }
+    let names = ObjectName::list(&**store, &folder(&config.key_prefix, host.cluster_id())).await?;
+    let shares_it = |id: &NodeId| *id == host.node_id() || names.iter().any(|it| it.broker == *id);
+    let image = host.image();
+    Ok(image
+        .topics
+        .partition(log.version.partition)
+        .is_some_and(|it| it.replicas.iter().all(shares_it)))
+}
+
+fn segment_at(
+    tiering: &Tiering,
+    log: &TieredLog,
+    offset: Offset,
+) -> Result<(Arc<RemoteSegment>, Offset), TieringError> {
+    let segments = tiering.catalog.cached(log.version.partition).unwrap_or_default();
+    let found = segments.find(offset, history_from(log, offset.min(log.local_start)));
+    found.map(|(segment, end)| (Arc::clone(segment), end)).ok_or(TieringError::SegmentDeleted)
 }

@@ -27,6 +27,8 @@ use crate::wal_dir::read_meta;
 
 /// Added to the epoch of the quorum, and to both epochs of each partition.
 const EPOCH_MARGIN: i32 = 1_000_000;
+/// Producer ids advance by up to this many margins, depending on the time. That tells two recoveries from the same copy apart.
+const PRODUCER_MARGINS_MAX: i64 = 100_000;
 
 /// The stopped controller to recover from.
 #[derive(Debug, Clone)]
@@ -76,7 +78,7 @@ pub fn recover(
     let mut id = SnapshotId::from_image(&loaded.image);
     // The copy is named after the snapshot that an interrupted run has written.
     if !copy_path(&path, id).is_dir() {
-        let image = advance(&loaded.image, last_epoch(&path, &loaded))?;
+        let image = advance(&loaded.image, last_epoch(&path, &loaded), now_ms)?;
         id = SnapshotId::from_image(&image);
         let endpoints = survivor.endpoints.clone();
         let voter = Voter { key, endpoints, kraft_version_min: 0, kraft_version_max: 1 };
@@ -183,11 +185,16 @@ fn last_epoch(dir: &Path, loaded: &LoadedMetadata) -> LeaderEpoch {
 }
 
 /// Adds the margins.
-pub(crate) fn advance(image: &MetadataImage, epoch: LeaderEpoch) -> io::Result<MetadataImage> {
+pub(crate) fn advance(
+    image: &MetadataImage,
+    epoch: LeaderEpoch,
+    now_ms: TimestampMs,
+) -> io::Result<MetadataImage> {
     let exhausted = || io::Error::other("an offset or epoch is too high to be advanced");
     let next_epoch = |epoch: i32| epoch.checked_add(EPOCH_MARGIN).ok_or_else(exhausted);
-    let next_offset =
-        |offset: i64| offset.checked_add(Provenance::RECOVERY_MARGIN).ok_or_else(exhausted);
+    let add_margins = |offset: i64, count: i64| {
+        offset.checked_add(count * Provenance::RECOVERY_MARGIN).ok_or_else(exhausted)
+    };
     let mut builder = ImageBuilder::new(image);
     for topic in image.topics.iter() {
         for partition in &topic.partitions {
@@ -197,10 +204,13 @@ pub(crate) fn advance(image: &MetadataImage, epoch: LeaderEpoch) -> io::Result<M
             builder.apply(record.into()).map_err(io::Error::other)?;
         }
     }
-    let (offset, epoch) = (next_offset(image.provenance.offset)?, next_epoch(epoch)?);
+    let (offset, epoch) = (add_margins(image.provenance.offset, 1)?, next_epoch(epoch)?);
     Ok(MetadataImage {
         provenance: Provenance { offset, epoch, ..image.provenance },
-        next_producer_id: next_offset(image.next_producer_id)?,
+        next_producer_id: add_margins(
+            image.next_producer_id,
+            1 + (now_ms / 1_000).rem_euclid(PRODUCER_MARGINS_MAX),
+        )?,
         ..builder.image().clone()
     })
 }

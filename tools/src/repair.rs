@@ -23,8 +23,7 @@ use millrace_engine::log::clean_shutdown::{CLEAN_SHUTDOWN, format_clean_shutdown
 use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::metadata::image::MetadataImage;
 use millrace_engine::partition::epochs::{self, LeaderEpochs};
-use millrace_engine::record::batch::{BatchHeader, checksum};
-use millrace_engine::record::layout::{HEADER_BYTES, MAGIC, PREFIX_BYTES};
+use millrace_engine::record::builder::empty_batches;
 use millrace_engine::storage::integrity::offline_check::SegmentFile;
 use millrace_engine::storage::integrity::offline_check::SegmentReport;
 use millrace_engine::storage::integrity::offline_check::check_segments;
@@ -273,32 +272,4 @@ fn unused_backup_path(path: &Path) -> PathBuf {
         PathBuf::from(name)
     };
     (1..).map(named).find(|name| !name.exists()).unwrap_or_else(|| named(u32::MAX))
-}
-
-/// Builds batches without records that cover these offsets, as compaction does.
-fn empty_batches(offsets: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut first = offsets.start;
-    while first < offsets.end {
-        let delta = i32::try_from(offsets.end - 1 - first).unwrap_or(i32::MAX);
-        let mut header = BatchHeader {
-            base_offset: first,
-            batch_length: (HEADER_BYTES - PREFIX_BYTES) as i32,
-            partition_leader_epoch: epoch,
-            magic: MAGIC,
-            crc: 0,
-            attributes: 0,
-            last_offset_delta: delta,
-            base_timestamp: -1,
-            max_timestamp: -1,
-            producer_id: -1,
-            producer_epoch: -1,
-            base_sequence: -1,
-            record_count: 0,
-        };
-        header.crc = checksum(&header.to_bytes(), &[]);
-        bytes.extend_from_slice(&header.to_bytes());
-        first = header.next_offset();
-    }
-    bytes
 }

@@ -25,6 +25,8 @@ const TRANSACTION_INDEXES: &str = "millrace.txnindex";
 const GAPS_END: &str = "millrace.gaps.end";
 const LOG_START: &str = "millrace.log.start";
 const TIERED: &str = "millrace.tiered";
+const TIERED_RECOVERIES: &str = "millrace.tiered.recoveries";
+const LOST_END: &str = "millrace.lost.end";
 
 /// Contents of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +47,10 @@ pub struct PartitionMetadata {
     pub log_start: Option<Offset>,
     /// Whether the log may start before its first segment. `log_start` is kept up to date then.
     pub is_tiered: bool,
+    /// The number of recoveries of the quorum after which the topic was still known to be tiered.
+    pub tiered_recoveries: i64,
+    /// An operator has accepted the loss of the records between the last remote segment and this offset.
+    pub lost_end: Option<Offset>,
     /// A change of the segment files that was started and may be incomplete.
     pub pending_change: Option<LogChange>,
 }
@@ -84,6 +90,8 @@ impl PartitionMetadata {
             gaps_end: None,
             log_start: None,
             is_tiered: false,
+            tiered_recoveries: 0,
+            lost_end: None,
             pending_change: None,
         }
     }
@@ -229,6 +237,12 @@ impl PartitionMetadata {
         if self.is_tiered {
             line(TIERED, &true);
         }
+        if self.tiered_recoveries != 0 {
+            line(TIERED_RECOVERIES, &self.tiered_recoveries);
+        }
+        if let Some(lost_end) = self.lost_end {
+            line(LOST_END, &lost_end);
+        }
         if self.has_transaction_indexes {
             line(TRANSACTION_INDEXES, &true);
         }
@@ -261,6 +275,8 @@ impl PartitionMetadata {
                 REDO_START => metadata.redo_start = parse(REDO_START, value)?,
                 COMPACTED => metadata.is_compacted = parse(COMPACTED, value)?,
                 TIERED => metadata.is_tiered = parse(TIERED, value)?,
+                TIERED_RECOVERIES => metadata.tiered_recoveries = parse(TIERED_RECOVERIES, value)?,
+                LOST_END => metadata.lost_end = Some(parse(LOST_END, value)?),
                 GAPS_END => metadata.gaps_end = Some(parse(GAPS_END, value)?),
                 LOG_START => metadata.log_start = Some(parse(LOG_START, value)?),
                 TRANSACTION_INDEXES => {

@@ -5,6 +5,7 @@
 
 use super::Partition;
 use super::epochs::LeaderEpochs;
+use crate::log::partition_metadata::PartitionMetadata;
 use crate::log::segment::SealedSegment;
 use crate::topic_config::TopicConfig;
 use crate::types::{Offset, TimestampMs};
@@ -16,6 +17,10 @@ pub struct Tier {
     changes: u32,
     /// The log start in `partition.metadata`, if that says that the log is tiered.
     stored_start: Option<Offset>,
+    /// [`TopicConfig::quorum_recoveries`] when the settings last asked for tiering, and as that file has it.
+    recoveries: i64,
+    stored_recoveries: i64,
+    lost_end: Option<Offset>,
     /// The log start may be too low, because records were deleted without updating that file.
     is_start_uncertain: bool,
     /// The remote tier has the local records before this offset.
@@ -31,7 +36,9 @@ pub struct TierSave {
     pub is_tiered: bool,
     /// The log start.
     pub log_start: Offset,
-    /// Whether `partition.metadata` has both already.
+    /// [`PartitionMetadata::tiered_recoveries`].
+    pub recoveries: i64,
+    /// Whether `partition.metadata` has these already.
     pub is_stored: bool,
     /// The leader epochs.
     pub epochs: LeaderEpochs,
@@ -48,24 +55,48 @@ pub struct SavedTier {
     pub is_tiered: bool,
     /// As in the request.
     pub log_start: Offset,
-    /// Whether `partition.metadata` has both. On a full disk, segments are deleted without that.
+    /// As in the request.
+    pub recoveries: i64,
+    /// Whether `partition.metadata` has these. On a full disk, segments are deleted without that.
     pub is_stored: bool,
     /// Recovery does not need the segments before this offset.
     pub end: Offset,
 }
 
 impl Tier {
-    /// The state after recovery. `stored_start` is none unless `partition.metadata` says that the log is tiered.
+    /// The state after recovery, of a log that starts at `log_start`.
     #[must_use]
-    pub fn recovered(is_on: bool, stored_start: Option<Offset>, is_start_uncertain: bool) -> Self {
-        Self { is_on, stored_start, is_start_uncertain, ..Self::default() }
+    pub fn recovered(
+        is_on: bool,
+        metadata: &PartitionMetadata,
+        log_start: Offset,
+        is_start_uncertain: bool,
+    ) -> Self {
+        let stored_start = metadata.log_start.unwrap_or(0).min(log_start);
+        Self {
+            is_on,
+            stored_start: metadata.is_tiered.then_some(stored_start),
+            recoveries: metadata.tiered_recoveries,
+            stored_recoveries: metadata.tiered_recoveries,
+            lost_end: metadata.lost_end,
+            is_start_uncertain,
+            ..Self::default()
+        }
     }
 
-    /// Whether a log is tiered under these settings. A broker without a store leaves a tiered log as it is, and so does a lost setting.
+    /// Whether a log is tiered under these settings. A broker without a store leaves a tiered log as it is, and so does a setting that
+    /// may have been lost since the log has seen it, which was after this number of `recoveries`.
     #[must_use]
-    pub fn applies(config: &TopicConfig, was_tiered: bool) -> bool {
-        config.is_tiered()
-            || (was_tiered && (config.remote_storage_enable || config.may_have_lost_tiering))
+    pub fn applies(config: &TopicConfig, was_tiered: bool, recoveries: i64) -> bool {
+        let may_be_lost =
+            config.quorum_recoveries > recoveries && !config.remote_log_delete_on_disable;
+        config.is_tiered() || (was_tiered && (config.remote_storage_enable || may_be_lost))
+    }
+
+    /// [`PartitionMetadata::lost_end`].
+    #[must_use]
+    pub fn lost_end(&self) -> Option<Offset> {
+        self.lost_end
     }
 
     /// Whether the log is tiered.
@@ -105,6 +136,7 @@ impl Tier {
         let before = (self.stored_start, self.saved.end);
         if saved.is_stored {
             self.stored_start = saved.is_tiered.then_some(saved.log_start);
+            self.stored_recoveries = saved.recoveries;
         }
         self.saved = saved;
         before != (self.stored_start, saved.end)
@@ -146,7 +178,7 @@ impl<W> Partition<W> {
 
     /// Turns tiering on or off as the settings say. Turning it off removes the remote part from the log.
     pub fn apply_tier_config(&mut self) {
-        let is_on = Tier::applies(&self.config, self.tier.is_on);
+        let is_on = Tier::applies(&self.config, self.tier.is_on, self.tier.recoveries);
         if is_on != self.tier.is_on {
             self.advance_log_start(self.local_start());
             let changes = self.tier.changes.wrapping_add(1);
@@ -171,9 +203,13 @@ impl<W> Partition<W> {
         // A gap between remote segments would look like a lost one.
         let end = self.first_open_segment();
         self.sealed.close_gaps(end);
+        if self.config.is_tiered() {
+            self.tier.recoveries = self.config.quorum_recoveries;
+        }
         let (tier, log_start) = (self.tier, self.offsets.log_start());
         let uploaded = self.sealed.ending_by(tier.uploaded_end);
-        let is_stored = tier.stored_start == tier.is_on.then_some(log_start);
+        let is_stored = tier.stored_start == tier.is_on.then_some(log_start)
+            && tier.stored_recoveries == tier.recoveries;
         let is_due =
             !is_stored || uploaded.last().is_some_and(|last| last.next_offset > tier.saved.end);
         let is_uncertain = tier.is_start_uncertain && self.has_remote_part();
@@ -184,6 +220,7 @@ impl<W> Partition<W> {
         Some(TierSave {
             is_tiered: tier.is_on,
             log_start,
+            recoveries: tier.recoveries,
             is_stored,
             epochs: self.epochs.clone(),
             uploaded: uploaded.to_vec(),

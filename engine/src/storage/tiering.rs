@@ -62,7 +62,7 @@ fn unless_full(written: Result<(), StorageError>) -> Result<bool, StorageError> 
 
 impl<E: Env> TieredFiles<'_, E> {
     async fn save(&self, save: &TierSave) -> Result<SavedTier, TieredLogError> {
-        let TierSave { is_tiered, log_start, saved_end: mut end, .. } = *save;
+        let TierSave { is_tiered, log_start, recoveries, saved_end: mut end, .. } = *save;
         let is_stored = self.save_metadata(save).await?;
         let epochs_end = self.save_epochs(save).await?;
         for (index, segment) in save.uploaded.iter().enumerate() {
@@ -76,7 +76,7 @@ impl<E: Env> TieredFiles<'_, E> {
             }
             end = segment.next_offset;
         }
-        Ok(SavedTier { is_tiered, log_start, is_stored, end })
+        Ok(SavedTier { is_tiered, log_start, recoveries, is_stored, end })
     }
 
     async fn save_metadata(&self, save: &TierSave) -> Result<bool, StorageError> {
@@ -87,7 +87,12 @@ impl<E: Env> TieredFiles<'_, E> {
             || corruption_error("update", &self.dir.path, "partition.metadata is missing");
         let stored = read_metadata(self.storage, self.dir).await?.ok_or_else(missing)?;
         let log_start = Some(save.log_start).filter(|start| *start > 0);
-        let metadata = PartitionMetadata { is_tiered: save.is_tiered, log_start, ..stored };
+        let metadata = PartitionMetadata {
+            is_tiered: save.is_tiered,
+            tiered_recoveries: save.recoveries,
+            log_start,
+            ..stored
+        };
         unless_full(write_metadata(self.storage, self.dir, &metadata).await)
     }
 

@@ -57,6 +57,7 @@ pub(crate) fn log(starts: &[(LeaderEpoch, Offset)], bases: &[Offset]) -> TieredL
         local_start: bases[0].max(start),
         settled_start: start,
         uploaded_end: 0,
+        lost_end: None,
         epochs,
         sealed: bases.windows(2).map(|it| sealed(it[0]..it[1])).collect(),
         local_bytes: sealed(bases[0]..end).bytes,

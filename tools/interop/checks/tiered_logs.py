@@ -1,11 +1,15 @@
 """The files of tiered logs: moves, Kafka's checkpoints and the offline tools keep the remote part."""
 
 import shutil
+import signal
 import struct
+import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import object_store
 from check import FRESH, Context, check, expect
+from cluster import storage_tool
 
 from . import confluent, controllers
 from .backup import ALTER_REPLICA_LOG_DIRS
@@ -90,6 +94,73 @@ def offline(context: Context) -> None:
         broker.start()
         topic.produce(1)
         topic.verify(5)
+
+
+@check("tiered logs: consumers continue behind records that a repair has given up before their upload", **OPTIONS)
+def repaired_gap(context: Context) -> None:
+    with context.fresh(settings(context)) as context.broker:
+        broker, topic = context.broker, Topic(context, None, "orders")
+        topic.produce(3)
+        topic.wait_for_local_retention(broker.data)
+        broker.stop()
+        for file in (broker.data / "orders-0").iterdir():
+            if file.name != "partition.metadata":
+                file.unlink()
+        tools(context, "repair", broker.data, "--accept-loss", code=0)
+        broker.start()
+        topic.produce(2)
+        [found] = confluent.read_partitions(context, topic.name, 1)
+        expected = [(offset, topic.value(offset)) for offset in [*range(20), *range(30, 50)]]
+        expect(found == expected, f"the partition has the offsets {[offset for offset, _ in found]}")
+
+
+@check("tiered logs: a backup aborts a later transaction also in the segments that are uploaded meanwhile", **OPTIONS)
+def backup_during_commit(context: Context) -> None:
+    from confluent_kafka import Producer
+    with context.fresh(settings(context) | {"transaction.state.log.num.partitions": 1}) as context.broker:
+        broker = context.broker
+        Topic(context, None, "first", UNTIERED).produce(12)
+        topic = Topic(context, None, "orders", {"local.retention.bytes": -2})
+        confluent.create(context, "plain")
+        producer = Producer({"bootstrap.servers": context.bootstrap, "transactional.id": "both", **confluent.QUIET})
+        producer.init_transactions(SECONDS)
+
+        def commit(value: str) -> None:
+            producer.begin_transaction()
+            for name in ("orders", "plain"):
+                producer.produce(name, value)
+            producer.commit_transaction(SECONDS)
+
+        def back_up(name: str, meanwhile: Callable[[], None]) -> int:
+            command = [storage_tool(), "backup", broker.data, "--to", context.work / name, "--max-rate", "6"]
+            with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as backup:
+                until(lambda: list((context.work / name).glob("*/first-0")), "the backup does not begin", SECONDS)
+                backup.send_signal(signal.SIGSTOP)
+                try:
+                    expect(not list((context.work / name).glob("*/orders-0")), "the backup is too fast")
+                    uploads = set((context.work / "bucket").glob("orders-*/0/*manifest"))
+                    commit("later")
+                    topic.produce(3)
+                    until(lambda: len(set((context.work / "bucket").glob("orders-*/0/*manifest")) - uploads) > 1, "no upload", SECONDS)
+                    meanwhile()
+                finally:
+                    backup.send_signal(signal.SIGCONT)
+                return backup.wait(SECONDS)
+
+        def free_disk() -> None:
+            topic.alter({"local.retention.bytes": 1})
+            topic.wait_for_local_retention(broker.data)
+
+        commit("earlier")
+        expect(back_up("whole", lambda: None) == 0, "the backup reports a problem")
+        expect(back_up("partial", free_disk) == 1, "the backup does not report a commit that only the bucket has")
+        broker.stop()
+        shutil.rmtree(broker.data)
+        tools(context, "restore", context.work / "whole", "--to", broker.data, code=0)
+        broker.start()
+        free_disk()
+        found = [[value for _, value in confluent.read_partitions(context, name, 1)[0] if len(value) < 10] for name in ("orders", "plain")]
+        expect(found == [[b"earlier"]] * 2, f"the topics have {found}")
 
 
 @check("tiered logs: a formerly compacted log is uploaded with its gaps", **OPTIONS)

@@ -13,7 +13,7 @@ from . import confluent, controllers
 from .confluent import until
 from .disks import Filler, expect_acknowledged
 from .tiered_logs import ENABLE, OPTIONS, UNTIERED, settings
-from .tiered_upload import SECONDS, SETTINGS, TIERED, Topic
+from .tiered_upload import OFF, SECONDS, SETTINGS, TIERED, Topic
 
 CATALOG = "__remote_log_metadata"
 ON_LOOP_DEVICES = {**OPTIONS, "needs": ("venv", "loop"), "long": True}
@@ -155,3 +155,24 @@ def recovered_quorum(context: Context) -> None:
         expect(objects(lost) == before, "the objects of the lost topic were deleted")
         switched.alter(ENABLE)
         switched.verify()
+
+
+@check("tiered losses: after recover-quorum, a replica that has missed the end of tiering follows it", **OPTIONS, long=True)
+def missed_end(context: Context) -> None:
+    with controllers.three_nodes(context, settings(context) | controllers.SHORT_SESSIONS) as cluster:
+        controllers.wait_for_voters(cluster.start())
+        cluster.stop()
+        for node in cluster.nodes[1:]:
+            shutil.rmtree(node.data / controllers.METADATA)
+        controllers.recover_quorum(cluster.nodes[0], "--execute")
+        controllers.wait_for_voters(cluster.start())
+        topic, absent = Topic(context, None, "orders", replicas=3), cluster.nodes[2]
+        topic.produce(3)
+        topic.wait_for_local_retention(absent.data)
+        absent.stop()
+        topic.alter(OFF)
+        until(lambda: not list((context.work / "bucket").glob("orders-*/0/*.log")), "the objects stay", SECONDS)
+        topic.alter({"remote.log.delete.on.disable": "false"})
+        absent.start()
+        file = absent.data / "orders-0" / "partition.metadata"
+        until(lambda: "millrace.tiered:" not in file.read_text(), "the replica stays tiered", SECONDS)

@@ -37,7 +37,7 @@ use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::metadata::controller::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
 };
-use millrace_engine::types::{TimestampMs, TopicPartition};
+use millrace_engine::types::{Offset, TimestampMs, TopicPartition};
 use rustix::process::{Resource, getrlimit};
 
 use self::manifest::{FileName, Manifest};
@@ -149,6 +149,7 @@ impl Backup<'_> {
                 self.output.copy(&name, &file)?;
             }
         }
+        let active_segments = self.active_segments()?;
         let time_ms = self.copy_decisions()?;
         self.copy_groups()?;
         self.copy_topics(|it| {
@@ -163,7 +164,8 @@ impl Backup<'_> {
             return Ok(false);
         }
         let is_live = stopped_at.is_none() || stopped_at != self.source.stopped_at();
-        let cut = Cut { time_ms, is_live, transactional: std::mem::take(&mut self.transactional) };
+        let transactional = std::mem::take(&mut self.transactional);
+        let cut = Cut { time_ms, is_live, transactional, active_segments };
         let (log_dirs, files) = self.output.written();
         let Some(repairs) = transactions::examine(log_dirs, files, Some(&cut))? else {
             return Ok(false);
@@ -171,6 +173,23 @@ impl Backup<'_> {
         repairs.apply(&mut self.output)?;
         self.problems.extend(repairs.problems);
         Ok(true)
+    }
+
+    /// The base offset of the last segment of each partition, if the broker has tiered storage.
+    fn active_segments(&self) -> io::Result<BTreeMap<String, Offset>> {
+        let mut bases = BTreeMap::new();
+        if self.partitions_of(|topic| topic == REMOTE_LOG_METADATA)?.is_empty() {
+            return Ok(bases);
+        }
+        for name in self.source.partition_names()? {
+            for dir in self.source.locate(&name)? {
+                let segments = open_log::list_segments(&self.source.path(&dir), None)?;
+                bases.extend(
+                    segments.and_then(|it| it.last().copied()).map(|base| (dir.path, base)),
+                );
+            }
+        }
+        Ok(bases)
     }
 
     /// The `meta.properties` of a directory's copy, if it differs from the original.

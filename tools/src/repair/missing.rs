@@ -93,6 +93,7 @@ fn create_empty_log(
     let metadata = PartitionMetadata {
         is_tiered: remote_start.is_some(),
         log_start: remote_start,
+        lost_end: remote_start.map(|_| missing.end_offset),
         ..PartitionMetadata::new(missing.log.partition.topic_id, generation)
     };
     replace_file(path, PARTITION_METADATA, metadata.to_text())

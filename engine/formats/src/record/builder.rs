@@ -1,5 +1,7 @@
 //! Builds uncompressed batches for coordinators, the metadata log and tests.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::batch::{self, BatchHeader, TimestampType};
@@ -167,6 +169,35 @@ pub fn single_record(
     let mut builder = BatchBuilder::new(options);
     builder.push(timestamp, key, value, &[])?;
     Ok(builder.finish())
+}
+
+/// Builds batches without records that cover these offsets, as compaction does.
+#[must_use]
+pub fn empty_batches(offsets: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let mut first = offsets.start;
+    while first < offsets.end {
+        let delta = i32::try_from(offsets.end - 1 - first).unwrap_or(i32::MAX);
+        let mut header = BatchHeader {
+            base_offset: first,
+            batch_length: (HEADER_BYTES - PREFIX_BYTES) as i32,
+            partition_leader_epoch: epoch,
+            magic: MAGIC,
+            crc: 0,
+            attributes: 0,
+            last_offset_delta: delta,
+            base_timestamp: -1,
+            max_timestamp: -1,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
+            record_count: 0,
+        };
+        header.crc = batch::checksum(&header.to_bytes(), &[]);
+        bytes.extend_from_slice(&header.to_bytes());
+        first = header.next_offset();
+    }
+    bytes
 }
 
 /// Appends a record to the records of a batch in `batch`. `deltas` are its timestamp and its offset, relative to those of the batch.

@@ -116,6 +116,8 @@ pub struct TieredLog {
     pub settled_start: Offset,
     /// The result of [`ConfirmUploaded`] so far, or 0.
     pub uploaded_end: Offset,
+    /// Where a gap ends whose records an operator has given up.
+    pub lost_end: Option<Offset>,
     /// The leader epochs from the log start on. They begin later if their file was lost.
     pub epochs: LeaderEpochs,
     /// The sealed segments, oldest first. After compaction, one may be empty or lack offsets at either end.

@@ -32,6 +32,7 @@ impl TieredLog {
             local_start: log.local_start(),
             settled_start: log.settled_start(),
             uploaded_end: log.tier.uploaded_end(),
+            lost_end: log.tier.lost_end(),
             epochs: log.epochs.clone(),
             sealed: log.sealed().to_vec(),
             local_bytes: log.bytes(),

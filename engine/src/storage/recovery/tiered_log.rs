@@ -54,8 +54,7 @@ pub(super) fn recovered_tier(
 ) -> Tier {
     // If the epochs begin later, Kafka may have raised the log start since it was stored.
     let is_certain = metadata.is_tiered && log.epochs.epoch_of(log.log_start_offset).is_some();
-    let stored_start = metadata.log_start.unwrap_or(0).min(log.log_start_offset);
-    Tier::recovered(is_on, metadata.is_tiered.then_some(stored_start), is_on && !is_certain)
+    Tier::recovered(is_on, metadata, log.log_start_offset, is_on && !is_certain)
 }
 
 /// Makes a log continue after a remote segment. Its files have been removed under a pending restart, which a crash would complete. The commit

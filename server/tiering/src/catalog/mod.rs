@@ -3,7 +3,7 @@
 //! A partition of that topic is read when a caller needs it, so the catalog delays no start and does nothing while it is idle. A segment
 //! that is missing here may still exist in the store.
 
-// The hidden modules are public for the fuzz targets and the simulator.
+// The hidden modules are public for backups, the fuzz targets and the simulator.
 #[doc(hidden)]
 pub mod batches;
 mod consumer;
@@ -31,7 +31,7 @@ use millrace_engine::types::{Nanos, TopicPartition};
 use crate::shared_task::SharedTask;
 use crate::{Host, TieringError};
 use consumer::Consumer;
-pub use record::{Change, finished_values, metadata_partition};
+pub use record::{Change, deleted_values, finished_values, metadata_partition};
 pub(crate) use recovery::recover;
 pub use segment::{History, RemoteSegment, SegmentState};
 pub use segments::Segments;

@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use millrace_engine::metadata::MetadataImage;
+use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::support::is_tiered;
 use millrace_engine::types::{TimestampMs, TopicId, TopicPartition};
 use millrace_store::{Condition, ErrorKind, StoreError};
@@ -25,7 +26,7 @@ struct Survivors {
 
 #[derive(Default)]
 pub(super) struct LostTopics {
-    recoveries: Cell<i64>,
+    recovery: Cell<Option<i64>>,
     survivors: RefCell<Option<Survivors>>,
     reported: RefCell<BTreeSet<TopicId>>,
 }
@@ -38,8 +39,9 @@ impl LostTopics {
         image: &MetadataImage,
     ) -> Result<(), TieringError> {
         let Tiering { host, store, config, .. } = tiering;
-        let count = image.provenance.recoveries();
-        if count == self.recoveries.get() {
+        // Unlike the offset, this differs between two recoveries from the same copy.
+        let id = image.next_producer_id / Provenance::RECOVERY_MARGIN;
+        if image.provenance.recoveries() == 0 || self.recovery.get() == Some(id) {
             return Ok(());
         }
         let tiered = image.topics.iter().filter(|it| is_tiered(&image.configs, &it.name));
@@ -48,7 +50,7 @@ impl LostTopics {
             topic_ids: tiered.map(|it| it.id.to_string()).collect(),
         };
         let json = serde_json::to_vec(&own).expect("strings and numbers are valid JSON");
-        let key = format!("{}recovery-{count}.json", folder(&config.key_prefix, host.cluster_id()));
+        let key = format!("{}recovery-{id}.json", folder(&config.key_prefix, host.cluster_id()));
         ownership::ensure(tiering).await?;
         if let Err(error) = store.put_if(&key, json.into(), Condition::Absent).await
             && error.kind != ErrorKind::Conflict
@@ -60,7 +62,7 @@ impl LostTopics {
                 StoreError::corrupt(format!("{key} is malformed: {error} (delete it)"))
             })?;
         self.survivors.replace(Some(first));
-        self.recoveries.set(count);
+        self.recovery.set(Some(id));
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 //! A deletion is recorded, and then deletes the objects. After a grace period, the leader at that time deletes them again and records
 //! the end. That catches late requests of an upload, and needs no state outside of the catalog.
 
+mod filler;
 mod lost_topics;
 mod plan;
 mod rescue;
@@ -72,8 +73,13 @@ impl Expiry {
         }
         let start = log.offsets.log_start();
         // A hole may come from lost metadata, so retention waits until the store has been searched.
-        let is_searched = plan::hole(log, &segments, start)
-            .is_none_or(|hole| catalog::recover(&self.tiering, partition, hole));
+        let hole = plan::hole(log, &segments, start);
+        let is_searched =
+            hole.clone().is_none_or(|hole| catalog::recover(&self.tiering, partition, hole));
+        if let Some(hole) = hole.filter(|it| is_searched && Some(it.end) == log.lost_end) {
+            self.prove_leadership(log).await?;
+            return Box::pin(filler::upload(&self.tiering, log, &segments, hole)).await;
+        }
         let offset =
             if is_searched { plan::retained_start(log, &segments, host.wall_ms()) } else { start };
         let mut raised = None;

@@ -325,6 +325,15 @@ fn lost_segments_are_uploaded_again_unless_the_bucket_may_be_the_wrong_one() {
 }
 
 #[test]
+fn only_an_accepted_gap_is_filled() {
+    for (lost_end, objects) in [(Some(45), 16), (Some(44), 12), (None, 12)] {
+        let broker = Broker::uploaded();
+        broker.change(|it| *it = TieredLog { lost_end, uploaded_end: 45, ..log(&[(0, 0)], &[45]) });
+        assert_eq!(broker.after(10).1, objects);
+    }
+}
+
+#[test]
 fn follower_confirms_only_what_it_finds_in_the_store() {
     let broker = Broker::uploaded();
     broker.store.memory.objects.borrow_mut().retain(|key, _| !key.contains("000010-"));

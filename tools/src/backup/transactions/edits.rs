@@ -67,16 +67,29 @@ impl Edits {
         self.appended.push(single_record(BatchOptions::default(), now_ms, key, value));
     }
 
+    /// Appends a record without a key.
+    pub fn append_value(&mut self, value: &[u8], now_ms: TimestampMs) {
+        self.appended.push(single_record(BatchOptions::default(), now_ms, None, Some(value)));
+    }
+
+    /// The base offset of the first segment that changes.
+    pub fn first_segment(&self, log: &Log) -> Option<Offset> {
+        self.revoked.iter().map(|(segment, _)| *segment).chain(self.appends_to(log)).min()
+    }
+
+    fn appends_to(&self, log: &Log) -> Option<Offset> {
+        log.bases().last().copied().filter(|_| !self.appended.is_empty())
+    }
+
     pub fn apply(&self, log: &Log, output: &mut Output<'_>) -> io::Result<()> {
         let name = |base, kind| log.dir.join(&LogFileName::live(base, kind).to_string());
-        let bases = log.bases();
-        let appends_to = bases.last().copied().filter(|_| !self.appended.is_empty());
+        let (bases, appends_to) = (log.bases(), self.appends_to(log));
         let mut positions: BTreeMap<_, _> =
             appends_to.map(|it| (it, Vec::new())).into_iter().collect();
         for (segment, position) in &self.revoked {
             positions.entry(*segment).or_default().push(*position);
         }
-        let Some(&first) = positions.keys().next() else { return Ok(()) };
+        let Some(first) = self.first_segment(log) else { return Ok(()) };
         // Recovery reads the log from the last snapshot that remains, and writes these files again.
         for &offset in log.files.producer_snapshots.iter().filter(|offset| **offset > first) {
             output.remove(&name(offset, FileKind::ProducerSnapshot))?;

@@ -98,6 +98,10 @@ impl Log {
         self.files.segments.keys().copied().collect()
     }
 
+    pub fn is_tiered(&self) -> bool {
+        self.files.metadata().is_ok_and(|it| it.is_tiered)
+    }
+
     /// Passes the batches of a segment to `each`. Returns false if the segment is corrupt.
     pub fn scan(
         &mut self,

@@ -10,6 +10,7 @@ mod coordinators;
 mod edits;
 mod logs;
 mod tails;
+mod uploads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,7 +19,7 @@ use std::path::PathBuf;
 use millrace_engine::inject_fault;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::controller::topic_name::TRANSACTION_STATE;
-use millrace_engine::types::{ProducerId, TimestampMs};
+use millrace_engine::types::{Offset, ProducerId, TimestampMs};
 
 use self::coordinators::{Coordinators, TransactionalId};
 use self::edits::Edits;
@@ -36,6 +37,8 @@ pub(super) struct Cut {
     pub is_live: bool,
     /// The logs that have transactional batches.
     pub transactional: BTreeSet<FileName>,
+    /// The last segment of each partition before the cut, if the broker has tiered storage.
+    pub active_segments: BTreeMap<String, Offset>,
 }
 
 /// The changes that make the transactions of a backup consistent, and what they cannot repair.
@@ -93,6 +96,10 @@ pub(super) fn examine(
     } else {
         let reason = "they ended during the backup, so compare their records with the offsets that they have committed";
         repairs.report(doubtful, "committed transactions may be partial", reason);
+    }
+    if let Some(cut) = cut {
+        repairs.forget_changed_uploads(coordinators.latest_ms)?;
+        repairs.report_uncopied_records(cut)?;
     }
     Ok(Some(repairs))
 }

@@ -1,0 +1,80 @@
+//! Fills the gap of records that `repair --accept-loss` has given up, so that consumers and retention continue behind it.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use millrace_engine::partition::epochs::{EpochStart, LeaderEpochs};
+use millrace_engine::partition::producer_snapshot;
+use millrace_engine::record::builder::empty_batches;
+use millrace_engine::shard::tiering::TieredLog;
+use millrace_engine::types::Offset;
+use millrace_store::format::{ChunkIndex, Indexes, Manifest, StoredManifest};
+
+use crate::catalog::{RemoteSegment, Segments};
+use crate::{Tiering, TieringError, local_log, manifest, ownership};
+
+/// Uploads a segment without records for the start of `hole`.
+pub(super) async fn upload(
+    tiering: &Tiering,
+    log: &TieredLog,
+    segments: &Segments,
+    hole: Range<Offset>,
+) -> Result<(), TieringError> {
+    let Tiering { host, store, catalog, config, .. } = tiering;
+    let (partition, topic) = (log.version.partition, &*log.topic);
+    let before = segments.finished_from(hole.start - 1).find(|it| it.end == hole.start);
+    let epoch =
+        log.epochs.epoch_of(hole.start).or_else(|| Some(before?.epochs.last()?.epoch)).unwrap_or(0);
+    // The segment has one epoch, and offsets that fit into its indexes.
+    let later = log.epochs.starts().iter().map(|it| it.start_offset).find(|it| *it > hole.start);
+    let end =
+        hole.end.min(later.unwrap_or(Offset::MAX)).min(hole.start.saturating_add(i32::MAX.into()));
+    let batches = Bytes::from(empty_batches(hole.start..end, epoch));
+    let segment = RemoteSegment {
+        id: host.random_id(),
+        start: hole.start,
+        end,
+        // It expires with the segment before it.
+        max_timestamp: before.map_or(0, |it| it.max_timestamp),
+        changed_ms: host.wall_ms(),
+        bytes: batches.len() as u32,
+        broker: host.node_id(),
+        is_transaction_index_empty: true,
+        epochs: [EpochStart { epoch, start_offset: hole.start }].into(),
+        ..RemoteSegment::default()
+    };
+    let files = Indexes {
+        producer_snapshot: producer_snapshot::encode(&[]).into(),
+        leader_epoch: epochs_up_to(log, segments, &segment).to_text().into(),
+        ..Indexes::<Bytes>::default()
+    };
+    let (checksums, (pieces, indexes)) = (files.checksums(), files.join());
+    let chunks = ChunkIndex::plain(config.chunk_bytes, segment.bytes.into());
+    let own = Manifest { chunks, indexes, segment: Some(segment.summary(partition, topic)) };
+    let keys = tiering.keys(partition, topic, &segment)?;
+    ownership::ensure(tiering).await?;
+    catalog.add(partition, topic, &segment).await?;
+    for (key, pieces) in [(&keys.indexes, pieces), (&keys.log, vec![batches])] {
+        ownership::ensure(tiering).await?;
+        store.put(key, pieces).await?;
+    }
+    manifest::upload(tiering, &keys, StoredManifest::new(&own, Some(checksums))?).await?;
+    catalog.finish(partition, segment.id, None).await?;
+    tracing::warn!(partition = %local_log::name(log), offsets = ?(hole.start..end), "the repair has given up records that were not uploaded: consumers now skip their offsets");
+    Ok(())
+}
+
+/// A follower that begins after `last` takes these epochs. The log has lost its older ones, but the remote segments have them.
+fn epochs_up_to(log: &TieredLog, segments: &Segments, last: &RemoteSegment) -> LeaderEpochs {
+    let history = local_log::history_from(log, log.offsets.log_start());
+    let earlier = segments
+        .finished_from(history.start)
+        .filter(|it| it.end <= last.start && it.is_within(history));
+    let mut epochs = LeaderEpochs::default();
+    for it in earlier.flat_map(|it| it.epochs.iter()).chain(&last.epochs) {
+        if epochs.latest().is_none_or(|latest| latest.epoch < it.epoch) {
+            epochs.assign(it.epoch, it.start_offset);
+        }
+    }
+    epochs
+}

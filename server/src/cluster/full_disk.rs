@@ -11,6 +11,9 @@ use millrace_engine::types::{Nanos, NodeId};
 
 use crate::limits::{FULL_DISK_MS_MAX, FULL_DISK_RECOVERY_MS};
 
+/// Long enough for uploads to free a disk.
+const STAY_FOR_UPLOADS_MS: u64 = 300_000;
+
 /// Decides when to hand partitions over because the disk is full.
 #[derive(Debug, Default)]
 pub struct FullDisk {
@@ -18,7 +21,8 @@ pub struct FullDisk {
     /// When writes began to fail, and when the latest failure was noticed.
     failing: Option<(Nanos, Nanos)>,
     is_handing_over: bool,
-    stays_for_uploads: bool,
+    /// When uploads last needed this broker, since its disk is full.
+    needed_at: Option<Nanos>,
 }
 
 impl FullDisk {
@@ -49,17 +53,20 @@ impl FullDisk {
         self.is_handing_over
     }
 
-    /// Whether the broker stays nevertheless, so that uploads can free the disks. That lasts until it has space again, or all brokers
-    /// would leave and return together.
-    pub fn stays_for_uploads(&mut self, image: &MetadataImage, node_id: NodeId) -> bool {
-        self.stays_for_uploads = self.failing.is_some()
-            && (self.stays_for_uploads || is_needed_for_uploads(image, node_id));
-        self.stays_for_uploads
+    /// Whether the broker stays nevertheless, so that uploads can free the disks. That outlasts the need, or all brokers would leave and
+    /// return together.
+    pub fn stays_for_uploads(&mut self, now: Nanos, is_needed: impl FnOnce() -> bool) -> bool {
+        self.needed_at = match self.failing {
+            Some(_) if is_needed() => Some(now),
+            Some(_) => self.needed_at.filter(|at| now.ms_since(*at) < STAY_FOR_UPLOADS_MS),
+            None => None,
+        };
+        self.needed_at.is_some()
     }
 }
 
 /// Whether a tiered partition has no other replica, or `__remote_log_metadata` has too few others in sync.
-fn is_needed_for_uploads(image: &MetadataImage, node_id: NodeId) -> bool {
+pub(super) fn is_needed_for_uploads(image: &MetadataImage, node_id: NodeId) -> bool {
     let Some(catalog) = image.topics.by_name(REMOTE_LOG_METADATA) else { return false };
     let settings = image.configs.get_topic(REMOTE_LOG_METADATA);
     let in_sync_min: Option<usize> =
@@ -119,6 +126,16 @@ mod tests {
         assert!(after(&mut disk, 10..11, &partitions[..1]));
         // All others were fenced at the same time, and the partition has no leader.
         assert!(!after(&mut disk, 11..12, &[partition(-1, &[1])]));
+    }
+
+    #[test]
+    fn a_broker_stays_for_a_while_after_uploads_have_needed_it() {
+        let mut disk = FullDisk::default();
+        assert!(!disk.stays_for_uploads(Nanos(0), || true), "the disk has space");
+        assert!(after(&mut disk, 1..10, &[partition(1, &[1, 2])]));
+        let mut stays = |ms, is_needed| disk.stays_for_uploads(Nanos(0).plus_ms(ms), || is_needed);
+        assert!(!stays(0, false) && stays(1, true) && stays(STAY_FOR_UPLOADS_MS, false));
+        assert!(!stays(STAY_FOR_UPLOADS_MS + 1, false));
     }
 
     #[test]

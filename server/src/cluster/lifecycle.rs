@@ -21,7 +21,7 @@ use super::connection::NodeErrorCause;
 use super::controlled_shutdown::ShutdownRequest;
 use super::controller_channel::ControllerChannel;
 use super::features::{supported_features, unsupported_features};
-use super::full_disk::FullDisk;
+use super::full_disk::{FullDisk, is_needed_for_uploads};
 use super::log_dir_assignments;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
@@ -452,16 +452,17 @@ impl<E: Env> Member<E> {
 
     /// Whether others should lead the partitions of this broker because its disk is full.
     fn is_disk_full(&self) -> bool {
-        let image = self.client.image();
+        let (image, now) = (self.client.image(), self.client.env().now());
         let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let failed_writes = self.client.signals().disks.full_count();
         let wants_fence = self.full_disk.borrow_mut().wants_fence(
-            self.client.env().now(),
+            now,
             failed_writes,
             self.settings.node_id,
             partitions.map(|partition| &**partition),
         );
-        if self.full_disk.borrow_mut().stays_for_uploads(&image, self.settings.node_id) {
+        let is_needed = || is_needed_for_uploads(&image, self.settings.node_id);
+        if self.full_disk.borrow_mut().stays_for_uploads(now, is_needed) {
             return false;
         }
         if wants_fence && !self.is_fenced.get() {

@@ -46,11 +46,12 @@ pub(crate) async fn wait<E: Env>(client: &ShardClient<E>, fetches: Vec<RemoteFet
     .await;
 }
 
-/// Reads one partition from either tier, without waiting for the store.
+/// Reads one partition from either tier, without waiting for the store. For `takes_turns`, see [`RemoteFetch::taking_turns`].
 pub(crate) async fn read<E: Env>(
     client: &ShardClient<E>,
     item: &ReadItem,
     isolation: Isolation,
+    takes_turns: bool,
 ) -> Result<ReadPart, ReadError> {
     let bytes_max = item.bytes_max;
     let read = Read { items: vec![item.clone()], bytes_max, isolation, reader: Reader::default() };
@@ -59,7 +60,7 @@ pub(crate) async fn read<E: Env>(
         && let Some(remote) = RemoteFetch::new(item, part, isolation)
     {
         let limits = FetchLimits { bytes: bytes_max, pinned_bytes: bytes_max };
-        (results, _) = fetch(client, vec![remote], limits).await;
+        (results, _) = fetch(client, vec![remote.taking_turns(takes_turns)], limits).await;
     }
     results.pop().expect("a read has a result for each item")
 }

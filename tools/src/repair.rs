@@ -10,7 +10,6 @@ mod missing;
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use abort_markers::AbortMarkers;
@@ -28,7 +27,7 @@ use millrace_engine::storage::integrity::offline_check::SegmentFile;
 use millrace_engine::storage::integrity::offline_check::SegmentReport;
 use millrace_engine::storage::integrity::offline_check::check_segments;
 use millrace_engine::storage::recovery::segment_checkpoints::is_segment_checkpoints_file_name;
-use millrace_engine::types::{LeaderEpoch, Offset};
+use millrace_engine::types::Offset;
 use millrace_engine::wal::replay::RedoRecord;
 
 use crate::directory::{LogDirectory, PartitionFiles, lock_error};

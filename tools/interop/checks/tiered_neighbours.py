@@ -4,15 +4,17 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import kafka_node
+import object_store
 from check import Context, check, expect
 from faulty_bucket import Bucket
 
-from . import confluent, controllers
+from . import confluent, controllers, share_workers
 from .controllers import OPTIONS, three_nodes
 from .share_workers import JOBS, call
 from .startup import wait_for_log
 from .tiered_operations import REMOTE, metric
 from .tiered_reads import CORRUPT_MESSAGE, EARLIEST_LOCAL, SETTINGS, TIERED, fetch, lookup, move_to_store
+from .tiered_restore_cases import tool
 from .tiered_store import expect_hidden
 
 FOREIGN = f"a-{'B' * 21}A/0/{0:020}-{'C' * 21}A.log"
@@ -89,3 +91,25 @@ def many_replicas(context: Context) -> None:
         expect(added < MANY // 2, f"the leader has {added} more descriptors")
         context.note(f"{added} more descriptors")
         confluent.until(lambda: not call(leader.port, "ListPartitionReassignments", {"Topics": None})["Topics"], "replicas are missing", 60)
+
+
+@check("tiered neighbours: a share group of many partitions downloads few of them at a time, and gets all", **OPTIONS, long=True)
+def wide_share_group(context: Context) -> None:
+    from confluent_kafka import ShareConsumer
+    admin, count = kafka_node.free_port(), 40
+    own = {"millrace.tiering.roll.ms": 500, "millrace.admin.listener": f"127.0.0.1:{admin}", "millrace.shards": 1}
+    with context.fresh(SETTINGS | share_workers.SETTINGS | object_store.directory(context.work / "bucket") | own) as context.broker:
+        port = context.broker.port
+        confluent.create(context, JOBS, count, TIERED | {"local.retention.ms": "1"})
+        confluent.produce(context, JOBS, [(each, FILLER) for each in range(count)])
+        for partition in range(count):
+            confluent.until(lambda each=partition: lookup(port, EARLIEST_LOCAL, each)["Offset"] == 1, "records stay on the disk", 60)
+        tool(context, "configs", "--alter --group slow --add-config share.auto.offset.reset=earliest")
+        worker = ShareConsumer({"bootstrap.servers": context.bootstrap, "group.id": "slow", "max.poll.records": 1, **confluent.QUIET})
+        worker.subscribe([JOBS])
+        found = {it.partition() for it in confluent.until(lambda: list(worker.poll(0.2)), "the group gets nothing", 60)}
+        time.sleep(1)
+        downloaded = metric(admin, "millrace_tiering_downloaded_bytes_total") // len(FILLER)
+        expect(downloaded < count * 3 // 4, f"the broker has downloaded {downloaded} partitions for {len(found)} records")
+        confluent.until(lambda: found.update(it.partition() for it in worker.poll(0.2)) or len(found) == count, "records are missing", 60)
+        worker.close()

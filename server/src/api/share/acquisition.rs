@@ -6,9 +6,10 @@ use std::sync::Arc;
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
 use millrace_engine::share::partition::{Acquired, Demand, Spans};
-use millrace_engine::types::{Offset, TopicPartition};
+use millrace_engine::types::{Nanos, Offset, TopicPartition};
 use millrace_tiering::read::RemoteFetch;
 
+use super::downloads::Downloads;
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
 use super::route::Partitions;
 use super::sessions::Member;
@@ -123,6 +124,7 @@ pub(super) async fn acquire<E: Env>(
     let (started, isolation) = (env.now(), waiting::isolation(&rules));
     let (last, first) =
         partitions.split_at(partitions.partition_point(|id| Some(*id) < result.first));
+    let mut downloads = Downloads::new(&broker, &partitions);
     for &id in first.iter().chain(last) {
         if result.is_complete() {
             break;
@@ -136,10 +138,18 @@ pub(super) async fn acquire<E: Env>(
         };
         hosted.with(|records| records.rules.clone_from(&rules));
         if let Some(offset) = broker.share.waits.readable_offset(&hosted) {
-            let read = read(&broker, &hosted, (offset, isolation), &result).await;
+            let read =
+                read(&broker, &hosted, (offset, isolation), &result, downloads.takes_turns()).await;
             let failure = match read {
                 _ if member.is_gone() || !hosted.persistence.allows_delivery() => None,
-                Ok(part) => take(&broker, &hosted, (offset, isolation), part, &mut result),
+                Ok(part) => {
+                    match RemoteFetch::new(&read_item(&hosted, offset, 0), &part, isolation) {
+                        Some(remote) => {
+                            (!downloads.start(&broker, &hosted, remote)).then_some(ErrorCode::None)
+                        }
+                        None => take(&broker, &hosted, (offset, isolation), part, &mut result),
+                    }
+                }
                 Err(ReadError::OutOfRange { log_start_offset, .. })
                     if offset < log_start_offset =>
                 {
@@ -170,6 +180,7 @@ async fn read<E: Env>(
     hosted: &Hosted,
     (offset, isolation): (Offset, Isolation),
     result: &Acquisition,
+    takes_turns: bool,
 ) -> Result<ReadPart, ReadError> {
     let wanted = match hosted.record_bytes.get() {
         0 => FIRST_READ_BYTES,
@@ -178,18 +189,13 @@ async fn read<E: Env>(
     let bytes_max = wanted.max(READ_BYTES_MIN).min(result.bytes_left);
     hosted.is_reading.set(true);
     let _turn = Turn(hosted);
-    remote_reads::read(&broker.client, &read_item(hosted, offset, bytes_max), isolation).await
-}
-
-/// Keeps fetches away from a partition until its remote records have arrived. They continue with other partitions meanwhile.
-fn await_download<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, remote: RemoteFetch) {
-    hosted.is_reading.set(true);
-    let (own, hosted) = (Rc::clone(broker), Rc::clone(hosted));
-    broker.client.env().spawn(async move {
-        remote_reads::wait(&own.client, vec![remote]).await;
-        hosted.is_reading.set(false);
-        settle(&own, &hosted);
-    });
+    remote_reads::read(
+        &broker.client,
+        &read_item(hosted, offset, bytes_max),
+        isolation,
+        takes_turns,
+    )
+    .await
 }
 
 /// Returns an error code, which may be that of success, if reading again at once would be of no use.
@@ -200,10 +206,7 @@ fn take<E: Env>(
     mut part: ReadPart,
     result: &mut Acquisition,
 ) -> Option<ErrorCode> {
-    if let Some(remote) = RemoteFetch::new(&read_item(hosted, offset, 0), &part, isolation) {
-        await_download(broker, hosted, remote);
-        return None;
-    }
+    hosted.turn_end.set(Nanos(0));
     let end = part.visible_end(isolation);
     if part.next_offset == end {
         waiting::watch_log(broker, read_item(hosted, end, usize::MAX), isolation);

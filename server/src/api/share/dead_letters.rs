@@ -127,12 +127,12 @@ async fn read<E: Env>(
         log_start_offset: -1,
     };
     let (client, isolation) = (&broker.client, Isolation::Uncommitted);
-    let mut result = remote_reads::read(client, &item, isolation).await;
+    let mut result = remote_reads::read(client, &item, isolation, false).await;
     if let Some(remote) = result.as_ref().ok().and_then(|it| RemoteFetch::new(&item, it, isolation))
     {
         // If the download takes longer, the result has no records and the caller tries again.
         remote_reads::wait(client, vec![remote]).await;
-        result = remote_reads::read(client, &item, isolation).await;
+        result = remote_reads::read(client, &item, isolation, false).await;
     }
     match result {
         Ok(part) if offset < part.log_end_offset => {

@@ -34,6 +34,8 @@ pub(super) struct Hosted {
     pub waiting: WaitingFetches,
     /// Fetches read one at a time, because they would all read the same records.
     pub is_reading: Cell<bool>,
+    /// Until when it has one of its group's downloads from remote storage.
+    pub turn_end: Cell<Nanos>,
     /// The mean size of the records in the last read, or 0.
     pub record_bytes: Cell<usize>,
     /// Until when fetches get nothing but this error code.
@@ -138,6 +140,7 @@ pub(super) fn host<E: Env>(
         persistence: Persistence::default(),
         waiting: WaitingFetches::default(),
         is_reading: Cell::new(false),
+        turn_end: Cell::default(),
         record_bytes: Cell::new(0),
         pause: Cell::new(None),
         is_unloaded: Cell::new(false),

@@ -7,6 +7,7 @@ mod acquisition;
 pub(super) mod concurrent;
 mod dead_letters;
 pub(super) mod delivery;
+mod downloads;
 #[cfg(test)]
 mod group_tests;
 mod hosted;

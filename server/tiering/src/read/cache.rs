@@ -17,6 +17,8 @@ use crate::{Host, TieringError};
 
 /// How long a failure is the result, before the load is repeated.
 const FAILURE_MS: u64 = 500;
+/// A corrupt length can cause a much larger download. That is repeated less often in proportion.
+const RETRIED_BYTES: usize = 4 << 20;
 /// How often a load without memory looks for values whose protection has ended.
 const EVICTION_RETRY_MS: u64 = 20;
 /// A load that still waits for memory is dropped after this time without a request.
@@ -199,6 +201,9 @@ impl<K: Ord + Copy + 'static, V: 'static> Cache<K, V> {
             let cache = &claim.cache;
             let (bytes, keep_ms) = match &loaded {
                 Ok((_, bytes)) => (cache.charge(*bytes), cache.protection_ms),
+                Err(TieringError::Corrupt(_)) => {
+                    (0, FAILURE_MS * (claim.bytes / RETRIED_BYTES).max(1) as u64)
+                }
                 Err(_) => (0, FAILURE_MS),
             };
             cache.used.set(cache.used.get() + bytes);

@@ -55,6 +55,13 @@ impl RemoteFetch {
         })
     }
 
+    /// The same read, as one of many partitions that are read separately. It reads nothing ahead, and only
+    /// [`Tiering::wait_for_records`] starts its download.
+    #[must_use]
+    pub fn taking_turns(self, takes_turns: bool) -> Self {
+        Self { takes_turns, ..self }
+    }
+
     fn log(&self, tiering: &Rc<Tiering>) -> RemoteLog {
         RemoteLog {
             tiering: Rc::clone(tiering),
@@ -127,12 +134,13 @@ impl Tiering {
     ) -> Vec<Result<ReadPart, ReadError>> {
         let (mut results, mut needs_one) = (Vec::with_capacity(fetches.len()), true);
         let (mut free_turns, mut next) = (self.turns_max(), Vec::new());
-        let takes_turns = fetches.len() > free_turns;
+        let is_wide = fetches.len() > free_turns;
         for fetch in fetches {
-            let (log, fetch) = (fetch.log(self), RemoteFetch { takes_turns, ..fetch });
+            let takes_turns = is_wide || fetch.takes_turns;
+            let (log, fetch) = (fetch.log(self), fetch.taking_turns(takes_turns));
             let has = |turn, part: &ReadPart| takes_turns && log.turn(part.next_offset) == turn;
             let result = if has(Turn::Needed, &fetch.part) {
-                next.extend((next.len() < free_turns).then(|| fetch.clone()));
+                next.extend((is_wide && next.len() < free_turns).then(|| fetch.clone()));
                 Ok(fetch.part)
             } else {
                 self.fetch_partition(fetch, limits, needs_one).await
@@ -186,7 +194,7 @@ impl Tiering {
         let mut first = BTreeMap::new();
         for (position, fetch) in fetches.into_iter().enumerate() {
             let turn = fetch.log(self).turn(fetch.part.next_offset);
-            first.insert((turn, position), RemoteFetch { takes_turns: true, ..fetch });
+            first.insert((turn, position), fetch.taking_turns(true));
             if first.len() > turns_max {
                 first.pop_last();
             }

@@ -45,7 +45,7 @@ pub use fetch::{FetchLimits, RemoteFetch};
 const BLOCK_BYTES: usize = 2 << 20;
 const BLOCKS_MIN: usize = 12;
 /// How long a download waits for its reader before it may be evicted.
-const PROTECTION_MS: u64 = 2_000;
+pub const PROTECTION_MS: u64 = 2_000;
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// A segment and a position in it.

@@ -6,7 +6,7 @@
 use millrace_engine::metadata::controller::internal_topics::InternalTopicConfig;
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::topic_config::value::ConfigValue;
-use millrace_store::config::{PLUGIN_CLASS, StoreConfig};
+use millrace_store::config::{PLUGIN_CLASS, StoreConfig, without_secret};
 use millrace_tiering::settings::TieringSettings;
 
 use super::controller::Mode;
@@ -83,7 +83,7 @@ pub(super) fn read(
     if !s.boolean(ENABLE) {
         let first = s.unknown().find(|(key, _)| is_of_plugin(s, key));
         let message = format!("tiered storage is off, because {ENABLE} is not true");
-        notices.extend(first.map(|(key, _)| Notice::warning(key, message)));
+        notices.extend(first.map(|(key, _)| Notice::warning(without_secret(key), message)));
         return None;
     }
     // As in Kafka, this setting alone lets a controller accept tiered topics. Only a restore uses its store.

@@ -14,8 +14,11 @@ use crate::checkpoint::identity;
 use crate::slots::Slots;
 use crate::{Tiering, TieringError};
 
+/// The key of the object, after the prefix.
+pub const NAME: &str = "millrace/owner.json";
 const LEASE_MS_MIN: u64 = 3_000;
-const LEASE_MS_MAX: u64 = 30_000;
+/// No lease lasts longer.
+pub const LEASE_MS_MAX: u64 = 30_000;
 /// For this long after a failed renewal, callers get its error without another request.
 const RETRY_MS: u64 = 1_000;
 const OBJECT_BYTES_MAX: u64 = 4_096;
@@ -56,7 +59,7 @@ impl Owner {
         };
         let mut owner: Self = serde_json::from_slice(&object.bytes).map_err(|error| {
             StoreError::corrupt(format!(
-                "{key} is malformed: {error} (delete it if no other cluster uses this prefix)"
+                "{NAME} is malformed: {error} (delete it if no other cluster uses this prefix)"
             ))
         })?;
         owner.lease_ms = owner.lease_ms.clamp(LEASE_MS_MIN, LEASE_MS_MAX);
@@ -134,7 +137,7 @@ async fn renew(tiering: &Tiering) -> Result<Nanos, TieringError> {
             Ok(began.plus_ms(owner.lease_ms))
         }
         _ => {
-            let message = format!("the store did not return {} in time", key(prefix));
+            let message = format!("the store did not return {NAME} in time");
             Err(StoreError::new(ErrorKind::Unavailable, message).into())
         }
     }
@@ -179,5 +182,5 @@ fn refusal(owner: &Owner, own_id: &str, location: &str) -> TieringError {
 }
 
 fn key(prefix: &str) -> String {
-    format!("{prefix}millrace/owner.json")
+    format!("{prefix}{NAME}")
 }

@@ -39,7 +39,7 @@ pub(super) struct FoundTopic {
 
 /// A segment whose manifest has been read.
 pub(super) struct OpenSegment<'a> {
-    store: &'a dyn Store,
+    bucket: &'a Bucket,
     pub keys: ObjectKeys,
     pub manifest: Manifest,
     checksums: Option<Indexes<Checksum>>,
@@ -65,7 +65,26 @@ impl Bucket {
 
     pub async fn read<M: Message>(&self, key: &str) -> Result<Option<M>> {
         let object = if_found(self.store.get(key, OBJECT_BYTES_MAX).await)?;
-        object.map(|it| format::decode(&it.bytes).map_err(with_key(key))).transpose()
+        object.map(|it| format::decode(&it.bytes).map_err(self.with_key(key))).transpose()
+    }
+
+    fn with_key(&self, key: &str) -> impl Fn(StoreError) -> StoreError {
+        move |error| StoreError::new(error.kind, format!("{}: {error}", self.config.describe(key)))
+    }
+
+    /// The cluster that has written the newest checkpoint.
+    pub async fn last_writer(&self) -> Result<Option<String>> {
+        let (all, mut newest) = (format::clusters_folder(&self.config.key_prefix), None);
+        format::for_each_object(&self.store, &all, |object| {
+            let Some((id, _)) = object.key.strip_prefix(&all).and_then(|it| it.split_once('/'))
+            else {
+                return;
+            };
+            let name = ObjectName::parse(&self.folder(id), &object.key);
+            newest = newest.take().max(name.map(|name| (name, id.to_owned())));
+        })
+        .await?;
+        Ok(newest.map(|(_, id)| id))
     }
 
     pub fn keys(&self, name: &SegmentName) -> Result<ObjectKeys> {
@@ -75,8 +94,8 @@ impl Bucket {
     pub async fn open(&self, name: &SegmentName) -> Result<OpenSegment<'_>> {
         let keys = self.keys(name)?;
         let stored = StoredManifest::download(&self.store, &keys).await?;
-        let (manifest, checksums) = stored.decode().map_err(with_key(&keys.manifest))?;
-        Ok(OpenSegment { store: &self.store, keys, manifest, checksums })
+        let (manifest, checksums) = stored.decode().map_err(self.with_key(&keys.manifest))?;
+        Ok(OpenSegment { bucket: self, keys, manifest, checksums })
     }
 
     /// Lists the bucket, and reads every manifest.
@@ -108,7 +127,7 @@ impl Bucket {
                         topic.name.clone_from(&name.topic);
                         topic.partitions.entry(name.partition).or_default().push(segment);
                     }
-                    Ok(None) => incomplete.push(self.keys(name)?.log),
+                    Ok(None) => incomplete.push(self.config.describe(&self.keys(name)?.log)),
                     Err(error) if error.kind == ErrorKind::Corrupt => {
                         report.losses.push(error.message)
                     }
@@ -138,6 +157,7 @@ impl Bucket {
             [(&keys.log, manifest.chunks.stored_bytes()), (&keys.indexes, manifest.indexes_bytes())]
         {
             if sizes.get(key) != Some(&size) {
+                let key = self.config.describe(key);
                 return Err(StoreError::corrupt(format!(
                     "{key} is missing, or does not have {size} bytes"
                 )));
@@ -148,9 +168,10 @@ impl Bucket {
         match RemoteSegment::from_manifest(&manifest)
             .filter(|it| is_own && (0..it.end).contains(&it.start))
         {
-            None => {
-                Err(StoreError::corrupt(format!("{} does not describe its segment", keys.manifest)))
-            }
+            None => Err(StoreError::corrupt(format!(
+                "{} does not describe its segment",
+                self.config.describe(&keys.manifest)
+            ))),
             segment => Ok(segment),
         }
     }
@@ -163,7 +184,7 @@ impl OpenSegment<'_> {
         if size > OBJECT_BYTES_MAX {
             return Err(self.corrupt("its indexes are too large"));
         }
-        let all = self.store.get_range(&self.keys.indexes, 0..size).await?;
+        let all = self.bucket.store.get_range(&self.keys.indexes, 0..size).await?;
         let indexes =
             self.manifest.indexes.clone().map(|it| all.slice(it.start as usize..it.end as usize));
         match &self.checksums {
@@ -186,12 +207,12 @@ impl OpenSegment<'_> {
 
     pub async fn piece(&self, position: u64) -> Result<Bytes> {
         let span = self.manifest.chunks.span(position..position + self.piece_bytes());
-        let stored = self.store.get_range(&self.keys.log, span.stored.clone()).await?;
+        let stored = self.bucket.store.get_range(&self.keys.log, span.stored.clone()).await?;
         span.decode(stored).map_err(|error| self.corrupt(error))
     }
 
     pub fn corrupt(&self, reason: impl std::fmt::Display) -> StoreError {
-        let key = &self.keys.manifest;
+        let key = self.bucket.config.describe(&self.keys.manifest);
         StoreError::corrupt(format!(
             "a segment is corrupt: {reason} (to restore without it, remove {key})"
         ))
@@ -203,8 +224,4 @@ fn if_found<T>(result: Result<T>) -> Result<Option<T>> {
         Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
-}
-
-fn with_key(key: &str) -> impl Fn(StoreError) -> StoreError {
-    move |error| StoreError::new(error.kind, format!("{key}: {error}"))
 }

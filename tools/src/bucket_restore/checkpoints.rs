@@ -14,6 +14,10 @@ use super::bucket::Bucket;
 use super::plan::Plan;
 use super::report::Report;
 use super::{Result, refuse};
+use crate::quantity::quantity;
+
+/// A round that is further after the start of the command comes from a wrong clock. As the cut, it would show parts of transactions.
+const AHEAD_MS_MAX: i64 = 600_000;
 
 /// Committed offsets, by their partition of `__consumer_offsets` or `__share_group_state`.
 pub(super) type Groups = BTreeMap<i32, Vec<SavedOffset>>;
@@ -41,14 +45,24 @@ pub(super) fn id_of(log: &SavedLog) -> TopicPartition {
 }
 
 impl<'a> Checkpoints<'a> {
-    pub async fn list(bucket: &'a Bucket, cluster_id: &str) -> Result<Self> {
-        let plan = bucket.plan(cluster_id).await?;
-        Ok(Self {
-            bucket,
-            folder: bucket.folder(cluster_id),
-            names: bucket.names(cluster_id).await?,
-            plan,
-        })
+    pub async fn list(
+        bucket: &'a Bucket,
+        cluster_id: &str,
+        now_ms: TimestampMs,
+        report: &mut Report,
+    ) -> Result<Self> {
+        let (plan, mut names) = (bucket.plan(cluster_id).await?, bucket.names(cluster_id).await?);
+        let count = names.len();
+        names.retain(|it| {
+            it.content != Content::Checkpoint || it.number <= now_ms.saturating_add(AHEAD_MS_MAX)
+        });
+        if names.len() < count {
+            let count = quantity(count - names.len(), "checkpoint");
+            report.losses.push(format!(
+                "the restore ignores {count} from the future (check the clock of this machine)"
+            ));
+        }
+        Ok(Self { bucket, folder: bucket.folder(cluster_id), names, plan })
     }
 
     /// The newest intact metadata.
@@ -65,7 +79,10 @@ impl<'a> Checkpoints<'a> {
         }
         match &self.plan {
             Some(plan) => Ok(plan.metadata.clone()),
-            None => refuse(format!("the bucket has no intact metadata in {}", self.folder)),
+            None => refuse(format!(
+                "the bucket has no intact metadata in {}",
+                self.bucket.config.describe(&self.folder)
+            )),
         }
     }
 

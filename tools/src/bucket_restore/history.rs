@@ -54,7 +54,15 @@ impl Chain {
                 .map_err(|error| segment.corrupt(error))?;
         }
         let mut chain = Self::choose(&Segments::new(topic, usable), &epochs, saved.start);
-        chain.obsolete.extend(foreign);
+        // An operator may have put back what the earlier restore lacked. The brokers find it again.
+        let gaps: Vec<_> =
+            chain.holes.iter().cloned().chain(Some(saved.start..chain.offsets.start)).collect();
+        let fills_gap = |it: &RemoteSegment| {
+            gaps.iter().any(|gap| it.start.max(gap.start) < it.end.min(gap.end))
+        };
+        chain
+            .obsolete
+            .extend(foreign.into_iter().filter(|it| it.broker == REWRITER || !fills_gap(it)));
         Ok(chain)
     }
 

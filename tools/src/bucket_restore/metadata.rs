@@ -2,9 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 
+use millrace::config::BrokerConfig;
+use millrace::config::dynamic::ServerProperties;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::bootstrap::unsupported_features;
+use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::internal_topics::remote_log_metadata;
 use millrace_engine::metadata::controller::topic_name::{
@@ -14,8 +18,9 @@ use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::record::{self, MetadataRecord};
 use millrace_engine::metadata::support::is_tiered;
 use millrace_engine::metadata::topics::DIRECTORY_UNASSIGNED;
-use millrace_engine::types::{NodeId, TimestampMs, TopicId};
-use millrace_tiering::checkpoint::format::SavedMetadata;
+use millrace_engine::topic_config::TopicConfig;
+use millrace_engine::types::{NodeId, TimestampMs, TopicId, TopicPartition};
+use millrace_tiering::checkpoint::format::{self, SavedMetadata};
 
 use super::bucket::FoundTopic;
 use super::checkpoints::Latest;
@@ -84,6 +89,7 @@ pub(super) fn derive(
             .warnings
             .extend(warning.map(|text| format!("topic {} with id {id} {text}", topic.name)));
     }
+    new.keep_retention(restore.config, latest, report)?;
     new.remove(TRANSACTION_STATE)?;
     let (catalog, id) = (remote_log_metadata(&restore.settings.metadata_topic), random_uuid());
     new.create(&catalog.name, id)?;
@@ -159,6 +165,39 @@ impl Builder {
                 .or(has_grown
                     .then_some("got partitions after the last checkpoint: check their number")),
         )
+    }
+
+    /// Gives tiered topics their old limits as settings of their own, where the defaults of this node would delete more.
+    fn keep_retention(
+        &mut self,
+        config: &BrokerConfig,
+        latest: &Latest,
+        report: &mut Report,
+    ) -> io::Result<()> {
+        let image = self.image.image().clone();
+        let overrides = BrokerOverrides::of(&image.configs, config.node_id);
+        let defaults =
+            &ServerProperties(Arc::new(config.clone())).current(&overrides).topic_defaults;
+        // No limit sorts last.
+        let rank = i64::cast_unsigned;
+        for topic in image.topics.iter().filter(|it| is_tiered(&image.configs, &it.name)) {
+            let own = image.configs.get_topic(&topic.name).cloned().unwrap_or_default();
+            let limits = format::retention(&TopicConfig::parse_lenient(&own, defaults).0);
+            let saved = topic.partitions.iter().filter_map(|it| {
+                latest.logs.get(&TopicPartition { topic_id: topic.id, partition: it.index })
+            });
+            let saved: Vec<_> = saved.map(|it| [it.retention_ms, it.retention_bytes]).collect();
+            for (index, name) in ["retention.ms", "retention.bytes"].into_iter().enumerate() {
+                let old = saved.iter().map(|it| it[index]).max_by_key(|it| rank(*it));
+                if let Some(old) =
+                    old.filter(|old| !own.contains_key(name) && rank(*old) > rank(limits[index]))
+                {
+                    self.configure(&topic.name, name, Some(&old.to_string()))?;
+                    report.warnings.push(format!("topic {} gets {name}={old}, because the default of this node is lower than that of its old brokers", topic.name));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn apply(&mut self, record: impl Into<MetadataRecord>) -> io::Result<()> {

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use millrace::config::BrokerConfig;
 use millrace_engine::types::{NodeId, TimestampMs, Uuid};
-use millrace_store::{Condition, ErrorKind, StoreClient, StoreError, Version};
-use millrace_tiering::ownership::Owner;
+use millrace_store::{Condition, ErrorKind, StoreClient, StoreError};
+use millrace_tiering::ownership::{self, Owner};
 use millrace_tiering::settings::TieringSettings;
 
 use self::bucket::Bucket;
@@ -96,7 +96,8 @@ impl<'a> Restore<'a> {
 
     /// Finds out what a restore would do, and changes nothing.
     pub async fn examine(&self) -> Result<Report> {
-        Ok(Draft::new(self, &self.owner().await?.0).await?.report)
+        let (owner, condition) = self.owner().await?;
+        Ok(self.draft(&owner, &condition).await?.report)
     }
 
     /// Writes the directories of this node for the cluster `id`. Returns `None` if it has them already.
@@ -111,7 +112,7 @@ impl<'a> Restore<'a> {
             return self.check_owner(id).await.map(|()| None);
         }
         let plan = self.bucket.plan(id).await?;
-        let ((owner, version), written) = (self.owner().await?, self.bucket.names(id).await?);
+        let ((owner, condition), written) = (self.owner().await?, self.bucket.names(id).await?);
         // A node may be late for its cluster, but it must not take one that has run back to its beginning.
         let is_used = match &plan {
             Some(plan) => {
@@ -128,7 +129,7 @@ impl<'a> Restore<'a> {
         }
         let plan = match plan {
             Some(plan) => plan,
-            None => self.make_plan(owner, version, id).await?,
+            None => self.make_plan(owner, condition, id).await?,
         };
         if self.is_single_node() && (plan.founder != node_id || plan.brokers != [node_id]) {
             return refuse(format!(
@@ -143,18 +144,26 @@ impl<'a> Restore<'a> {
         self.config.cluster.is_none() && self.config.controller.is_none()
     }
 
-    async fn owner(&self) -> Result<(Owner, Version)> {
+    /// The owner, and the condition for replacing it. If its object is lost, that is the cluster that has written last.
+    async fn owner(&self) -> Result<(Owner, Condition)> {
         let Bucket { store, config } = &self.bucket;
-        match Owner::read(store, &config.key_prefix).await? {
-            Some(owner) => Ok(owner),
-            None => refuse(format!(
+        if let Some((owner, version)) = Owner::read(store, &config.key_prefix).await? {
+            return Ok((owner, Condition::Matches(version)));
+        }
+        let Some(cluster_id) = self.bucket.last_writer().await? else {
+            return refuse(format!(
                 "no cluster of millrace owns {}: check the bucket and rsm.config.key.prefix",
                 config.location()
-            )),
-        }
+            ));
+        };
+        let lease_ms = ownership::LEASE_MS_MAX;
+        Ok((
+            Owner { cluster_id, restored_from: None, is_unused: false, lease_ms },
+            Condition::Absent,
+        ))
     }
 
-    async fn make_plan(&self, mut owner: Owner, version: Version, id: &str) -> Result<Plan> {
+    async fn make_plan(&self, mut owner: Owner, condition: Condition, id: &str) -> Result<Plan> {
         if self.config.controller.is_none() && !self.is_single_node() {
             return refuse("restore a controller first, with the same --cluster-id");
         }
@@ -168,7 +177,7 @@ impl<'a> Restore<'a> {
             }
             // A restore that cannot succeed leaves the bucket to its owner.
             let Report { source_cluster_id: source, checkpoint_ms, .. } =
-                self.accepted_draft(&owner).await?.report;
+                self.accept(self.draft(&owner, &condition).await?)?.report;
             let age_ms = self.options.now_ms.saturating_sub(checkpoint_ms);
             let is_recent =
                 age_ms / SILENT_INTERVALS_MIN < self.settings.checkpoint_interval_ms.cast_signed();
@@ -185,13 +194,13 @@ impl<'a> Restore<'a> {
                 is_unused: true,
                 ..owner
             };
-            match owner.write(store, &config.key_prefix, Condition::Matches(version)).await {
+            match owner.write(store, &config.key_prefix, condition).await {
                 Err(error) if error.kind == ErrorKind::Conflict => self.check_owner(id).await?,
                 result => result?,
             }
         }
         sleep(Duration::from_millis(owner.lease_ms));
-        let plan = self.accepted_draft(&owner).await?.commit(self, id).await?;
+        let plan = self.accept(Draft::new(self, &owner).await?)?.commit(self, id).await?;
         self.check_owner(id).await.map(|()| plan)
     }
 
@@ -204,8 +213,18 @@ impl<'a> Restore<'a> {
         }
     }
 
-    async fn accepted_draft(&self, owner: &Owner) -> Result<Draft> {
-        let draft = Draft::new(self, owner).await?;
+    async fn draft(&self, owner: &Owner, condition: &Condition) -> Result<Draft> {
+        let mut draft = Draft::new(self, owner).await?;
+        if *condition == Condition::Absent {
+            let (name, id) = (ownership::NAME, &owner.cluster_id);
+            draft.report.losses.push(format!(
+                "{name} is missing, so the restore takes {id}, which has the newest checkpoint"
+            ));
+        }
+        Ok(draft)
+    }
+
+    fn accept(&self, draft: Draft) -> Result<Draft> {
         match draft.report.losses.first().filter(|_| !self.options.accepts_loss) {
             Some(loss) => refuse(format!(
                 "{loss}: run without --execute to see all losses, and add --accept-loss to continue"

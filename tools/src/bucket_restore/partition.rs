@@ -65,7 +65,9 @@ impl Partition {
     }
 
     fn empty_log(&self) -> SavedLog {
-        SavedLog { topic_id: self.id.topic_id, partition: self.id.partition, ..SavedLog::default() }
+        let SavedLog { retention_ms, retention_bytes, .. } = self.saved.clone().unwrap_or_default();
+        let TopicPartition { topic_id, partition } = self.id;
+        SavedLog { topic_id, partition, retention_ms, retention_bytes, ..SavedLog::default() }
     }
 
     pub async fn choose_segments(
@@ -124,6 +126,8 @@ impl Partition {
             "{name} lacks the offsets {} to {}: consumers and retention stop there until you delete the records before {}",
             hole.start, hole.end - 1, hole.end)));
         match &self.saved {
+            Some(saved) if saved.start < start && saved.retention_ms < 0 && saved.retention_bytes < 0 => report.losses.push(format!(
+                "{name} begins at offset {start} instead of {}, although it has unlimited retention", saved.start)),
             Some(saved) if saved.start < start => report.warnings.push(format!(
                 "{name} begins at offset {start} instead of {}: older segments have expired or are lost", saved.start)),
             Some(saved) if saved.has_transactions && !self.is_tiered => report.warnings.push(format!(

@@ -43,13 +43,14 @@ impl Draft {
     pub async fn new(restore: &Restore<'_>, owner: &Owner) -> Result<Self> {
         let (bucket, source) = (&restore.bucket, owner.last_writer());
         let mut report = Report { source_cluster_id: source.to_owned(), ..Report::default() };
-        let checkpoints = Checkpoints::list(bucket, source).await?;
+        let checkpoints =
+            Checkpoints::list(bucket, source, restore.options.now_ms, &mut report).await?;
         let saved = checkpoints.metadata(&mut report).await?;
         let mut latest = checkpoints.latest(saved.time_ms, &mut report).await?;
         let found = bucket.find_segments(&mut report).await?;
         if checkpoints.plan.is_none() && owner.restored_from.is_some() && owner.cluster_id == source
         {
-            let key = bucket.plan_key(source);
+            let key = bucket.config.describe(&bucket.plan_key(source));
             report.losses.push(format!(
                 "{key} is missing, so the segments that an earlier restore has rewritten are lost"
             ));

@@ -114,6 +114,13 @@ const RULES: &[(&str, Rule)] = &[
     ("segment.manifest.cache.", Ignored),
 ];
 
+/// The part of a key that may be shown. If the `=` after the name of a secret is missing, the rest is that secret.
+pub fn without_secret(key: &str) -> &str {
+    let secrets = RULES.iter().filter(|(_, rule)| matches!(rule, Secret));
+    let end = secrets.filter_map(|(name, _)| Some(key.find(name)? + name.len())).next();
+    &key[..end.unwrap_or(key.len())]
+}
+
 impl Rule {
     pub(super) fn of(key: &str) -> Option<Self> {
         let matches = |name: &str| key == name || (name.ends_with('.') && key.starts_with(name));

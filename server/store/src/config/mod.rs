@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use keys::Rule;
+pub use keys::without_secret;
 
 use crate::format::{CHUNK_BYTES_MAX, CustomFields};
 
@@ -112,6 +113,9 @@ impl StoreConfig {
         let (mut values, mut ignored) = (Values::default(), Vec::new());
         for (key, value) in settings {
             match (Rule::of(key), value.trim()) {
+                (None, _) if without_secret(key) != key => {
+                    return Err(error(without_secret(key), "its name must be followed by `=`"));
+                }
                 (None, _) => return Err(error(key, "Aiven's plugin has no such setting")),
                 (Some(Rule::Ignored), _) => ignored.push(key.clone()),
                 // Otherwise a secret that failed to load would select other credentials.

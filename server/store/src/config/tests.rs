@@ -70,6 +70,12 @@ fn bad_settings_are_refused_by_name_without_their_values() {
 }
 
 #[test]
+fn a_secret_without_its_equals_sign_is_not_shown() {
+    let error = parse("storage.root=/b storage.aws.secret.access.keyhidden=").unwrap_err();
+    assert_eq!(error.key, "storage.aws.secret.access.key");
+}
+
+#[test]
 fn connection_string_equals_its_settings() {
     let azure = |text: &str| {
         parse(&format!("+container.name=b {text}").replace('+', "storage.azure.")).unwrap()

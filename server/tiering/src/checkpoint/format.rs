@@ -10,6 +10,7 @@ use millrace_engine::message;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::snapshot::{self, SnapshotId};
 use millrace_engine::record::crc;
+use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use millrace_store::{ErrorKind, Listed, Store, StoreError};
 
@@ -52,6 +53,9 @@ message! {
         start: Offset,
         end: Offset,
         has_transactions: bool,
+        /// The limits that were in effect, which may come from the broker's defaults. Negative without a limit.
+        retention_ms: i64,
+        retention_bytes: i64,
         /// The content of `leader-epoch-checkpoint`, if the log is tiered.
         epochs: Bytes,
     }
@@ -114,7 +118,8 @@ impl ObjectName {
         Ok(names)
     }
 
-    fn parse(folder: &str, key: &str) -> Option<Self> {
+    /// The inverse of [`ObjectName::key`].
+    pub fn parse(folder: &str, key: &str) -> Option<Self> {
         let (number, broker) = key.strip_prefix(folder)?.split_once('.')?.0.split_once('-')?;
         let (number, broker) = (number.parse().ok()?, broker.parse().ok()?);
         let names = [Content::Metadata, Content::Checkpoint].map(|content| Self {
@@ -139,10 +144,24 @@ impl SavedMetadata {
     }
 }
 
+/// The limits of [`SavedLog`] under these settings.
+pub fn retention(config: &TopicConfig) -> [i64; 2] {
+    if config.cleanup_policy.delete {
+        [config.retention_ms, config.retention_bytes]
+    } else {
+        [-1; 2]
+    }
+}
+
 /// The folder of a cluster, with its final slash.
 pub fn folder(prefix: &str, cluster_id: &str) -> String {
     let name = cluster_id.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_");
-    format!("{prefix}millrace/clusters/{name}/")
+    format!("{}{name}/", clusters_folder(prefix))
+}
+
+/// The parent of each [`folder`].
+pub fn clusters_folder(prefix: &str) -> String {
+    format!("{prefix}millrace/clusters/")
 }
 
 /// Lists all objects below a folder.

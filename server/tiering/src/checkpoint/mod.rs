@@ -87,8 +87,12 @@ pub(crate) async fn run(tiering: Rc<Tiering>) {
             continue;
         }
         // The offsets would be ahead of a clock that was set back, and would miss tombstones after a long outage.
-        if std::mem::replace(&mut last, index) > index || is_failing {
+        let is_set_back = std::mem::replace(&mut last, index) > index;
+        if is_set_back || is_failing {
             saver.groups.clear();
+        }
+        if is_set_back {
+            (saver.checkpoint, saver.writes_until_thinning) = (Bytes::new(), 0);
         }
         let result = saver.save(Round { time_ms: index * interval_ms, margin_ms }).await;
         if let Err(error) = &result {
@@ -190,8 +194,9 @@ impl Saver {
     async fn thin(&mut self) -> Result<(), TieringError> {
         let tiering = &self.tiering;
         let names = ObjectName::list(&*tiering.store, &self.folder).await?;
-        let obsolete =
-            tiering.host.compute(Urgency::Background, move || thinning::obsolete(&names)).await?;
+        let (broker, now_ms) = (tiering.host.node_id(), tiering.host.wall_ms());
+        let obsolete = move || thinning::obsolete(names, broker, now_ms);
+        let obsolete = tiering.host.compute(Urgency::Background, obsolete).await?;
         if !obsolete.is_empty() {
             ownership::ensure(tiering).await?;
             tiering
@@ -212,6 +217,7 @@ async fn describe(host: &dyn Host, topic: &TopicImage) -> Vec<SavedLog> {
             some.iter().filter(|it| it.leader == host.node_id()).map(|partition| async move {
                 let id = TopicPartition { topic_id: topic.id, partition: partition.index };
                 let log = host.call(host.owner(id), DescribeLog(id)).await.ok()?;
+                let [retention_ms, retention_bytes] = format::retention(&log.config);
                 (log.is_leader && log.version.leader_epoch == partition.leader_epoch).then(|| {
                     SavedLog {
                         topic_id: topic.id,
@@ -220,6 +226,8 @@ async fn describe(host: &dyn Host, topic: &TopicImage) -> Vec<SavedLog> {
                         start: log.offsets.log_start(),
                         end: log.offsets.log_end(),
                         has_transactions: log.has_transactions,
+                        retention_ms,
+                        retention_bytes,
                         epochs: if log.is_tiered {
                             log.epochs.to_text().into()
                         } else {

@@ -97,7 +97,7 @@ fn few_complete_rounds_of_every_age_stay() {
     for minute in 1..=2_000 {
         names.push(name(minute, 1));
         names.extend((minute % 3 > 0).then(|| name(minute, 2)));
-        let obsolete = thinning::obsolete(&names);
+        let obsolete = thinning::obsolete(names.clone(), 1, minute * 60_000);
         names.retain(|name| !obsolete.contains(name));
     }
     assert!(names.len() < 120 && names.contains(&name(0, 9)), "{names:?}");
@@ -106,6 +106,16 @@ fn few_complete_rounds_of_every_age_stay() {
             |age: i64| [1, 2].iter().all(|broker| names.contains(&name(2_000 - age, *broker)));
         assert!((age..=age * 3 / 2).any(is_complete), "{age}");
     }
+}
+
+#[test]
+fn a_broker_deletes_its_own_rounds_from_the_future() {
+    let names = [(10, 1), (20, 1), (900, 1), (900, 2)].map(|(number, broker)| ObjectName {
+        content: Content::Checkpoint,
+        number,
+        broker,
+    });
+    assert_eq!(thinning::obsolete(names.to_vec(), 1, 25), [names[2]]);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use millrace_engine::types::{NodeId, TimestampMs};
+
 use super::format::{Content, ObjectName};
 
 /// Each broker's newest objects stay, because an idle broker writes no others, and one may be corrupt.
@@ -10,7 +12,16 @@ const NEWEST_KEPT: usize = 2;
 const SPANS_PER_AGE: i64 = 4;
 
 /// `names` are sorted. Spans are aligned powers of two, so brokers that decide at different times keep the same rounds.
-pub(super) fn obsolete(names: &[ObjectName]) -> Vec<ObjectName> {
+///
+/// A broker also deletes its rounds from before its clock was set back, because their logs end too early for their time.
+pub(super) fn obsolete(
+    mut names: Vec<ObjectName>,
+    broker: NodeId,
+    now_ms: TimestampMs,
+) -> Vec<ObjectName> {
+    let future = names.split_off(
+        names.partition_point(|it| (it.content, it.number) <= (Content::Checkpoint, now_ms)),
+    );
     let mut rounds = BTreeMap::<i64, usize>::new();
     for name in names.iter().filter(|name| name.content == Content::Checkpoint) {
         *rounds.entry(name.number).or_default() += 1;
@@ -27,5 +38,6 @@ pub(super) fn obsolete(names: &[ObjectName]) -> Vec<ObjectName> {
         *count += 1;
         *count > NEWEST_KEPT && (name.content == Content::Metadata || !is_best(name.number))
     };
-    names.iter().rev().copied().filter(is_obsolete).collect()
+    let own = future.into_iter().filter(|name| name.broker == broker);
+    names.iter().rev().copied().filter(is_obsolete).chain(own).collect()
 }

@@ -59,7 +59,10 @@ impl LostTopics {
         }
         let first = serde_json::from_slice(&store.get(&key, OBJECT_BYTES_MAX).await?.bytes)
             .map_err(|error| {
-                StoreError::corrupt(format!("{key} is malformed: {error} (delete it)"))
+                StoreError::corrupt(format!(
+                    "{} is malformed: {error} (delete it)",
+                    config.describe(&key)
+                ))
             })?;
         self.survivors.replace(Some(first));
         self.recovery.set(Some(id));

@@ -432,7 +432,12 @@ fn forward_or_handle<E: Env>(
 ) -> Result<ResponseFuture, RequestError> {
     let timer = RequestTimer::start(&broker, &context, false);
     let forwarded = forwarding::start(&broker, &context, &reader);
-    Ok(timer.measure(forwarded.unwrap_or_else(|| handle(broker, context, reader))?))
+    let handled = forwarded.unwrap_or_else(|| match context.header.api {
+        ApiKey::StreamsGroupHeartbeat => handle(Rc::clone(&broker), context.clone(), reader)
+            .or_else(|error| streams_group_heartbeat::refuse_huge(broker, context, error)),
+        _ => handle(broker, context, reader),
+    });
+    Ok(timer.measure(handled?))
 }
 
 struct FrameInfo {

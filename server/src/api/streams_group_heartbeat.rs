@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use millrace_engine::codec::{Message, Reader, Str};
+use millrace_engine::codec::{DecodeError, Message, Reader, Str};
 use millrace_engine::group::epochs::JOIN_EPOCH;
 use millrace_engine::group::streams::call::{
     EndpointPartitions, StatusCode, StreamsHeartbeatCall, StreamsHeartbeatReply,
@@ -27,7 +27,7 @@ use millrace_engine::metadata::support::assignor_refusal;
 use super::api_error::{ApiError, shortened};
 use super::authorization::{Operation, Resource};
 use super::epoch_groups::{self, HeartbeatFields, STREAMS, check_rules};
-use super::{Broker, RequestContext, auto_create};
+use super::{Broker, RequestContext, RequestError, ResponseFuture, auto_create, respond};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::streams_group_heartbeat::{
     StreamsEndpoint, StreamsGroupHeartbeatResponseEndpoint, StreamsGroupHeartbeatResponseStatus,
@@ -50,12 +50,34 @@ pub(super) async fn handle<E: Env>(
 ) -> StreamsGroupHeartbeatResponse {
     match heartbeat(broker, context, &request).await {
         Ok(reply) => response(request.member_id, reply),
-        Err(error) => StreamsGroupHeartbeatResponse {
-            error_code: error.code,
-            error_message: error.message,
-            ..StreamsGroupHeartbeatResponse::default()
-        },
+        Err(error) => refusal(error),
     }
+}
+
+/// Answers a request that exceeds the memory limit for decoding. If its connection were closed, Kafka Streams would repeat it for ever.
+pub(super) fn refuse_huge<E: Env>(
+    broker: Rc<Broker<E>>,
+    context: RequestContext,
+    error: RequestError,
+) -> Result<ResponseFuture, RequestError> {
+    let RequestError::MalformedBody { cause: DecodeError::Budget, .. } = error else {
+        return Err(error);
+    };
+    Ok(Box::pin(async move {
+        respond::<E, StreamsGroupHeartbeatRequest>(&broker, &context, refusal(too_large()))
+    }))
+}
+
+fn refusal(error: ApiError) -> StreamsGroupHeartbeatResponse {
+    StreamsGroupHeartbeatResponse {
+        error_code: error.code,
+        error_message: error.message,
+        ..StreamsGroupHeartbeatResponse::default()
+    }
+}
+
+fn too_large() -> ApiError {
+    ApiError::with_message(ErrorCode::StreamsInvalidTopology, "The topology is too large.")
 }
 
 async fn heartbeat<E: Env>(
@@ -103,9 +125,7 @@ fn check_assignor(configs: &Configs, group_id: &str) -> Result<(), ApiError> {
 fn stored_topology(topology: &StreamsTopology) -> Result<Topology, ApiError> {
     let bytes = topology.to_bytes(0).ok().filter(|bytes| bytes.len() <= TOPOLOGY_BYTES_MAX);
     let stored = bytes.and_then(|bytes| Topology::decode(0, &mut Reader::trusted(bytes)).ok());
-    stored.ok_or_else(|| {
-        ApiError::with_message(ErrorCode::StreamsInvalidTopology, "The topology is too large.")
-    })
+    stored.ok_or_else(too_large)
 }
 
 fn check_names(topics: &BTreeSet<&str>) -> Result<(), ApiError> {

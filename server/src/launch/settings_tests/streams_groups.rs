@@ -202,6 +202,14 @@ fn a_topology_may_have_thousands_of_subtopologies() {
             ..request
         };
         assert_eq!(client.send(&next).await.error_code, 0);
+        for count in [10_000, 40_000] {
+            let mut request = join("b");
+            request.topology.as_mut().unwrap().subtopologies = (0..count).map(part).collect();
+            assert_eq!(
+                code(client.send(&request).await.error_code),
+                ErrorCode::StreamsInvalidTopology
+            );
+        }
     });
 }
 

@@ -454,15 +454,10 @@ impl<E: Env> Member<E> {
     fn is_disk_full(&self) -> bool {
         let (image, now) = (self.client.image(), self.client.env().now());
         let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-        let failed_writes = self.client.signals().disks.full_count();
-        let wants_fence = self.full_disk.borrow_mut().wants_fence(
-            now,
-            failed_writes,
-            self.settings.node_id,
-            partitions.map(|partition| &**partition),
-        );
-        let is_needed = || is_needed_for_uploads(&image, self.settings.node_id);
-        if self.full_disk.borrow_mut().stays_for_uploads(now, is_needed) {
+        let (failed, id) = (self.client.signals().disks.full_count(), self.settings.node_id);
+        let mut disk = self.full_disk.borrow_mut();
+        let wants_fence = disk.wants_fence(now, failed, id, partitions.map(|it| &**it));
+        if disk.stays_for_uploads(now, || is_needed_for_uploads(&image, id)) {
             return false;
         }
         if wants_fence && !self.is_fenced.get() {

@@ -7,7 +7,9 @@ use millrace_engine::metadata::record::PartitionChange;
 use millrace_engine::partition::epochs::EpochStart;
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::types::{Offset, Uuid};
-use millrace_store::format::{ChunkIndex, Indexes, Manifest, ObjectKeys, SegmentSummary};
+use millrace_store::format::{
+    ChunkIndex, Indexes, Manifest, ObjectKeys, SegmentSummary, StoredManifest,
+};
 
 use super::SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
 use super::*;
@@ -103,12 +105,11 @@ impl Node {
             indexes: Indexes::default(),
             segment: Some(summary),
         };
-        let (keys, bytes) =
-            (self.tiering.keys(P, "t", &nth(n)).unwrap(), manifest.encode().unwrap());
-        self.store
-            .objects
-            .borrow_mut()
-            .extend(keys.clone().all().into_iter().map(|key| (key, bytes.clone())));
+        let keys = self.tiering.keys(P, "t", &nth(n)).unwrap();
+        let stored = StoredManifest::new(&manifest, Some(Indexes::default().checksums())).unwrap();
+        let mut objects = self.store.objects.borrow_mut();
+        objects.extend(keys.clone().all().into_iter().map(|key| (key, stored.manifest.clone())));
+        objects.insert(keys.checksums.clone(), stored.checksums.unwrap());
         keys
     }
 }
@@ -214,10 +215,13 @@ fn complete_segments_are_recovered_after_the_topic_was_deleted() {
     assert_eq!(node.list().len(), 300);
     node.store.objects.borrow_mut().remove(&keys[1].log);
     node.store.objects.borrow_mut().insert(keys[2].manifest.clone(), "{".into());
+    let text = String::from_utf8(node.store.objects.borrow()[&keys[3].manifest].to_vec()).unwrap();
+    let changed = text.replace("\"endOffset\":3", "\"endOffset\":7");
+    node.store.objects.borrow_mut().insert(keys[3].manifest.clone(), changed.into());
     node.host.delete_topic(node.log().topic_id);
     assert!(node.tiering.catalog.cached(P).is_none());
     assert_eq!(node.restarted().list(), []);
-    for (is_down, expected) in [(true, 0..0), (false, 3..290), (false, 3..290)] {
+    for (is_down, expected) in [(true, 0..0), (false, 4..290), (false, 4..290)] {
         node.store.is_down.set(is_down);
         assert!(!recover(&node.tiering, P, 1..290));
         node.sleep_ms(2_000);

@@ -9,6 +9,7 @@ use millrace_engine::metadata::record;
 use millrace_engine::shard::call::{Call, Reply};
 use millrace_engine::shard::tiering::{SegmentExport, TieredLog, TieringCall, TieringReply};
 use millrace_engine::types::Offset;
+use millrace_store::format::StoredManifest;
 use millrace_store::{
     Condition, ErrorKind, Listed, Object, Pending, Store, StoreError, Upload, Version,
 };
@@ -276,9 +277,8 @@ fn deletion_that_is_recorded_after_the_local_one_loses_nothing() {
     broker.after(2);
     let contents = || {
         let objects = broker.store.memory.objects.borrow();
-        Vec::from_iter(
-            objects.iter().filter(|it| !it.0.ends_with("manifest")).map(|it| it.1.clone()),
-        )
+        let has_id = |key: &str| key.ends_with("manifest") || key.ends_with("checksums");
+        Vec::from_iter(objects.iter().filter(|it| !has_id(it.0)).map(|it| it.1.clone()))
     };
     let (before, catalog) = (contents(), &broker.tiering.catalog);
     let partition = broker.change(|log| log.version.partition);
@@ -291,6 +291,11 @@ fn deletion_that_is_recorded_after_the_local_one_loses_nothing() {
     assert_eq!(broker.after(40), (30, 12));
     assert_eq!(contents(), before);
     assert_eq!(catalog.cached(partition).unwrap().finished_from(0).count(), 3);
+    for segment in catalog.cached(partition).unwrap().finished_from(0) {
+        let keys = broker.tiering.keys(partition, "orders", segment).unwrap();
+        let stored = broker.host.run(StoredManifest::download(&*broker.store, &keys)).unwrap();
+        assert!(stored.decode().unwrap().1.is_some());
+    }
     assert_eq!(broker.change(|log| log.offsets.log_start()), 0);
 }
 

@@ -114,7 +114,7 @@ def repaired_gap(context: Context) -> None:
         expect(found == expected, f"the partition has the offsets {[offset for offset, _ in found]}")
 
 
-@check("tiered logs: a backup aborts a later transaction also in the segments that are uploaded meanwhile", **OPTIONS)
+@check("tiered logs: a backup aborts a later transaction also in the segments that are uploaded meanwhile", **OPTIONS, long=True)
 def backup_during_commit(context: Context) -> None:
     from confluent_kafka import Producer
     with context.fresh(settings(context) | {"transaction.state.log.num.partitions": 1}) as context.broker:

@@ -12,6 +12,7 @@ from loop_disk import LoopDisk
 from . import confluent, controllers
 from .confluent import until
 from .disks import Filler, expect_acknowledged
+from .startup import wait_for_log
 from .tiered_logs import ENABLE, OPTIONS, UNTIERED, settings
 from .tiered_upload import OFF, SECONDS, SETTINGS, TIERED, Topic
 
@@ -52,6 +53,8 @@ def full_disk(context: Context) -> None:
     def restart(_: Filler) -> None:
         broker.kill()
         broker.start()
+        # Recovery needs some of the space that the start has freed.
+        wait_for_log(broker, "recovered from an unclean shutdown", seconds=SECONDS)
         with open(broker.data.parent / "rest", "wb") as file, suppress(OSError):
             while True:
                 os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, 1024)

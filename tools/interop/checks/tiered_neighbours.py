@@ -13,7 +13,7 @@ from .controllers import OPTIONS, three_nodes
 from .share_workers import JOBS, call
 from .startup import wait_for_log
 from .tiered_operations import REMOTE, metric
-from .tiered_reads import CORRUPT_MESSAGE, EARLIEST_LOCAL, SETTINGS, TIERED, fetch, lookup, move_to_store
+from .tiered_reads import CORRUPT_MESSAGE, EARLIEST_LOCAL, FILLER, SETTINGS, TIERED, fetch, lookup, move_to_store
 from .tiered_restore_cases import tool
 from .tiered_store import expect_hidden
 

@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::s3_server::{S3Server, broker_settings};
 use super::table::Figures;
+use crate::batch::payload::Payload;
 use crate::cli::compare::CompareError;
 use crate::cli::disk_limits::scenario_load;
 use crate::cli::load::LoadArgs;
@@ -71,10 +72,11 @@ impl Plan {
         self.common.start.with_defaults(settings).open(&TargetSpec::Millrace(None), "tiering")
     }
 
-    /// Large batches at maximum rate.
+    /// Large batches at maximum rate. SeaweedFS would spend most of its time on compressing other values than random ones.
     pub(super) fn bulk_load(&self) -> Result<LoadArgs, SessionError> {
         let load = scenario_load("bulk-produce").map_err(SessionError::Usage)?;
-        Ok(LoadArgs { duration: self.duration, warmup: self.warmup, await_writes: false, ..load })
+        let (duration, warmup) = (self.duration, self.warmup);
+        Ok(LoadArgs { duration, warmup, payload: Payload::Random, await_writes: false, ..load })
     }
 
     /// Fails unless the run is complete and has no errors.

@@ -199,8 +199,8 @@ macro_rules! topic_settings {
         )+
             /// Whether the broker has a store for tiered storage.
             pub has_store: bool,
-            /// How often the quorum has been recovered, which may remove `remote.storage.enable=true`. 0 without a store.
-            pub quorum_recoveries: i64,
+            /// The last recovery of the quorum, which may have removed `remote.storage.enable=true`. 0 without one, or without a store.
+            pub quorum_recovery: i64,
             /// `millrace.tiering.roll.ms` of the broker; negative for no limit.
             pub tiering_roll_ms: i64,
         }
@@ -219,7 +219,7 @@ macro_rules! topic_settings {
 
         impl Default for TopicConfig {
             fn default() -> Self {
-                Self {$($field: default_of($name),)+ has_store: false, quorum_recoveries: 0, tiering_roll_ms: -1}
+                Self {$($field: default_of($name),)+ has_store: false, quorum_recovery: 0, tiering_roll_ms: -1}
             }
         }
 

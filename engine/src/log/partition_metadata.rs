@@ -25,7 +25,7 @@ const TRANSACTION_INDEXES: &str = "millrace.txnindex";
 const GAPS_END: &str = "millrace.gaps.end";
 const LOG_START: &str = "millrace.log.start";
 const TIERED: &str = "millrace.tiered";
-const TIERED_RECOVERIES: &str = "millrace.tiered.recoveries";
+const TIERED_RECOVERY: &str = "millrace.tiered.recovery";
 const LOST_END: &str = "millrace.lost.end";
 
 /// Contents of the file.
@@ -47,8 +47,8 @@ pub struct PartitionMetadata {
     pub log_start: Option<Offset>,
     /// Whether the log may start before its first segment. `log_start` is kept up to date then.
     pub is_tiered: bool,
-    /// The number of recoveries of the quorum after which the topic was still known to be tiered.
-    pub tiered_recoveries: i64,
+    /// The last recovery of the quorum after which the topic was still known to be tiered.
+    pub tiered_recovery: i64,
     /// An operator has accepted the loss of the records between the last remote segment and this offset.
     pub lost_end: Option<Offset>,
     /// A change of the segment files that was started and may be incomplete.
@@ -90,7 +90,7 @@ impl PartitionMetadata {
             gaps_end: None,
             log_start: None,
             is_tiered: false,
-            tiered_recoveries: 0,
+            tiered_recovery: 0,
             lost_end: None,
             pending_change: None,
         }
@@ -237,8 +237,8 @@ impl PartitionMetadata {
         if self.is_tiered {
             line(TIERED, &true);
         }
-        if self.tiered_recoveries != 0 {
-            line(TIERED_RECOVERIES, &self.tiered_recoveries);
+        if self.tiered_recovery != 0 {
+            line(TIERED_RECOVERY, &self.tiered_recovery);
         }
         if let Some(lost_end) = self.lost_end {
             line(LOST_END, &lost_end);
@@ -275,7 +275,7 @@ impl PartitionMetadata {
                 REDO_START => metadata.redo_start = parse(REDO_START, value)?,
                 COMPACTED => metadata.is_compacted = parse(COMPACTED, value)?,
                 TIERED => metadata.is_tiered = parse(TIERED, value)?,
-                TIERED_RECOVERIES => metadata.tiered_recoveries = parse(TIERED_RECOVERIES, value)?,
+                TIERED_RECOVERY => metadata.tiered_recovery = parse(TIERED_RECOVERY, value)?,
                 LOST_END => metadata.lost_end = Some(parse(LOST_END, value)?),
                 GAPS_END => metadata.gaps_end = Some(parse(GAPS_END, value)?),
                 LOG_START => metadata.log_start = Some(parse(LOG_START, value)?),

@@ -24,14 +24,8 @@ pub struct Provenance {
 impl Provenance {
     /// The position before the first record.
     pub const NONE: Self = Self { offset: -1, epoch: -1, timestamp_ms: -1 };
-    /// A recovery of the quorum adds this to the offset, and to the next producer id.
+    /// A recovery of the quorum adds this to the offset, and a multiple of it to the next producer id.
     pub const RECOVERY_MARGIN: Offset = 1_000_000_000;
-
-    /// How many recoveries of the quorum may have lost earlier records.
-    #[must_use]
-    pub const fn recoveries(&self) -> i64 {
-        self.offset / Self::RECOVERY_MARGIN
-    }
 }
 
 impl Default for Provenance {
@@ -63,6 +57,13 @@ pub struct MetadataImage {
 }
 
 impl MetadataImage {
+    /// Identifies the last recovery of the quorum, which may have lost records, or is 0. It differs even between two from the same copy.
+    #[must_use]
+    pub const fn recovery(&self) -> i64 {
+        let margin = Provenance::RECOVERY_MARGIN;
+        if self.provenance.offset < margin { 0 } else { self.next_producer_id / margin }
+    }
+
     /// Whether there is no metadata, whatever the position.
     #[must_use]
     pub fn is_empty(&self) -> bool {

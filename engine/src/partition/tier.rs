@@ -17,9 +17,9 @@ pub struct Tier {
     changes: u32,
     /// The log start in `partition.metadata`, if that says that the log is tiered.
     stored_start: Option<Offset>,
-    /// [`TopicConfig::quorum_recoveries`] when the settings last asked for tiering, and as that file has it.
-    recoveries: i64,
-    stored_recoveries: i64,
+    /// [`TopicConfig::quorum_recovery`] when the settings last asked for tiering, and as that file has it.
+    recovery: i64,
+    stored_recovery: i64,
     lost_end: Option<Offset>,
     /// The log start may be too low, because records were deleted without updating that file.
     is_start_uncertain: bool,
@@ -36,8 +36,8 @@ pub struct TierSave {
     pub is_tiered: bool,
     /// The log start.
     pub log_start: Offset,
-    /// [`PartitionMetadata::tiered_recoveries`].
-    pub recoveries: i64,
+    /// [`PartitionMetadata::tiered_recovery`].
+    pub recovery: i64,
     /// Whether `partition.metadata` has these already.
     pub is_stored: bool,
     /// The leader epochs.
@@ -56,7 +56,7 @@ pub struct SavedTier {
     /// As in the request.
     pub log_start: Offset,
     /// As in the request.
-    pub recoveries: i64,
+    pub recovery: i64,
     /// Whether `partition.metadata` has these. On a full disk, segments are deleted without that.
     pub is_stored: bool,
     /// Recovery does not need the segments before this offset.
@@ -76,8 +76,8 @@ impl Tier {
         Self {
             is_on,
             stored_start: metadata.is_tiered.then_some(stored_start),
-            recoveries: metadata.tiered_recoveries,
-            stored_recoveries: metadata.tiered_recoveries,
+            recovery: metadata.tiered_recovery,
+            stored_recovery: metadata.tiered_recovery,
             lost_end: metadata.lost_end,
             is_start_uncertain,
             ..Self::default()
@@ -85,11 +85,11 @@ impl Tier {
     }
 
     /// Whether a log is tiered under these settings. A broker without a store leaves a tiered log as it is, and so does a setting that
-    /// may have been lost since the log has seen it, which was after this number of `recoveries`.
+    /// may have been lost since the log has seen it, which was after this `recovery` of the quorum.
     #[must_use]
-    pub fn applies(config: &TopicConfig, was_tiered: bool, recoveries: i64) -> bool {
-        let may_be_lost =
-            config.quorum_recoveries > recoveries && !config.remote_log_delete_on_disable;
+    pub fn applies(config: &TopicConfig, was_tiered: bool, recovery: i64) -> bool {
+        let may_be_lost = ![0, recovery].contains(&config.quorum_recovery)
+            && !config.remote_log_delete_on_disable;
         config.is_tiered() || (was_tiered && (config.remote_storage_enable || may_be_lost))
     }
 
@@ -136,7 +136,7 @@ impl Tier {
         let before = (self.stored_start, self.saved.end);
         if saved.is_stored {
             self.stored_start = saved.is_tiered.then_some(saved.log_start);
-            self.stored_recoveries = saved.recoveries;
+            self.stored_recovery = saved.recovery;
         }
         self.saved = saved;
         before != (self.stored_start, saved.end)
@@ -178,7 +178,7 @@ impl<W> Partition<W> {
 
     /// Turns tiering on or off as the settings say. Turning it off removes the remote part from the log.
     pub fn apply_tier_config(&mut self) {
-        let is_on = Tier::applies(&self.config, self.tier.is_on, self.tier.recoveries);
+        let is_on = Tier::applies(&self.config, self.tier.is_on, self.tier.recovery);
         if is_on != self.tier.is_on {
             self.advance_log_start(self.local_start());
             let changes = self.tier.changes.wrapping_add(1);
@@ -204,12 +204,12 @@ impl<W> Partition<W> {
         let end = self.first_open_segment();
         self.sealed.close_gaps(end);
         if self.config.is_tiered() {
-            self.tier.recoveries = self.config.quorum_recoveries;
+            self.tier.recovery = self.config.quorum_recovery;
         }
         let (tier, log_start) = (self.tier, self.offsets.log_start());
         let uploaded = self.sealed.ending_by(tier.uploaded_end);
         let is_stored = tier.stored_start == tier.is_on.then_some(log_start)
-            && tier.stored_recoveries == tier.recoveries;
+            && tier.stored_recovery == tier.recovery;
         let is_due =
             !is_stored || uploaded.last().is_some_and(|last| last.next_offset > tier.saved.end);
         let is_uncertain = tier.is_start_uncertain && self.has_remote_part();
@@ -220,7 +220,7 @@ impl<W> Partition<W> {
         Some(TierSave {
             is_tiered: tier.is_on,
             log_start,
-            recoveries: tier.recoveries,
+            recovery: tier.recovery,
             is_stored,
             epochs: self.epochs.clone(),
             uploaded: uploaded.to_vec(),

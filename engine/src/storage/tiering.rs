@@ -62,7 +62,7 @@ fn unless_full(written: Result<(), StorageError>) -> Result<bool, StorageError> 
 
 impl<E: Env> TieredFiles<'_, E> {
     async fn save(&self, save: &TierSave) -> Result<SavedTier, TieredLogError> {
-        let TierSave { is_tiered, log_start, recoveries, saved_end: mut end, .. } = *save;
+        let TierSave { is_tiered, log_start, recovery, saved_end: mut end, .. } = *save;
         let is_stored = self.save_metadata(save).await?;
         let epochs_end = self.save_epochs(save).await?;
         for (index, segment) in save.uploaded.iter().enumerate() {
@@ -76,7 +76,7 @@ impl<E: Env> TieredFiles<'_, E> {
             }
             end = segment.next_offset;
         }
-        Ok(SavedTier { is_tiered, log_start, recoveries, is_stored, end })
+        Ok(SavedTier { is_tiered, log_start, recovery, is_stored, end })
     }
 
     async fn save_metadata(&self, save: &TierSave) -> Result<bool, StorageError> {
@@ -89,7 +89,7 @@ impl<E: Env> TieredFiles<'_, E> {
         let log_start = Some(save.log_start).filter(|start| *start > 0);
         let metadata = PartitionMetadata {
             is_tiered: save.is_tiered,
-            tiered_recoveries: save.recoveries,
+            tiered_recovery: save.recovery,
             log_start,
             ..stored
         };

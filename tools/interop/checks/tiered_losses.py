@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from check import Context, check, expect
+from cluster import Cluster
 from loop_disk import LoopDisk
 
 from . import confluent, controllers
@@ -179,3 +180,33 @@ def missed_end(context: Context) -> None:
         absent.start()
         file = absent.data / "orders-0" / "partition.metadata"
         until(lambda: "millrace.tiered:" not in file.read_text(), "the replica stays tiered", SECONDS)
+
+
+@check("tiered losses: a second recovery from the same copy loses no remote records", **OPTIONS, long=True)
+def recovered_twice(context: Context) -> None:
+    own = settings(context) | controllers.SHORT_SESSIONS
+    context.broker = cluster = Cluster(context.work / "cluster", controllers=1, brokers=1, overrides=own, controller_kind="millrace")
+    with cluster:
+        [controller], broker, copy = cluster.controllers.values(), cluster.brokers[1], context.work / "copy"
+        until(lambda: list(broker.data.glob(f"{CATALOG}-*")), "there is no catalog", SECONDS)
+        switched = Topic(context, None, "switched", UNTIERED)
+        cluster.stop()
+        shutil.copytree(controller.data, copy)
+
+        def recover() -> None:
+            for path in controller.data, broker.data / controllers.METADATA:
+                shutil.rmtree(path, ignore_errors=True)
+            shutil.copytree(copy, controller.data)
+            controllers.recover_quorum(controller, "--execute")
+            cluster.start()
+        recover()
+        switched.alter(ENABLE)
+        for topic in switched, Topic(context, None, "lost"):
+            topic.produce(3)
+            topic.wait_for_local_retention(broker.data)
+        objects = set((context.work / "bucket").rglob("*.log"))
+        cluster.stop()
+        recover()
+        wait_for_log(broker, "keeping the objects of a topic", seconds=SECONDS)
+        switched.verify()
+        expect(set((context.work / "bucket").rglob("*.log")) == objects, "objects were deleted")

@@ -178,13 +178,13 @@ impl Shard {
 
     fn config_of(&self, topic: &str) -> Arc<TopicConfig> {
         let defaults = &self.dynamic_settings.topic_defaults;
-        let recoveries = if defaults.has_store { self.image.provenance.recoveries() } else { 0 };
-        let empty = (recoveries > 0).then(Arc::default);
+        let recovery = if defaults.has_store { self.image.recovery() } else { 0 };
+        let empty = (recovery != 0).then(Arc::default);
         let Some(overrides) = self.image.configs.get_topic(topic).or(empty.as_ref()) else {
             return Arc::clone(defaults);
         };
         let (mut config, errors) = TopicConfig::parse_lenient(overrides, defaults);
-        config.quorum_recoveries = recoveries;
+        config.quorum_recovery = recovery;
         config.remote_storage_enable &= can_tier(topic);
         // The default policy of the broker may have changed since tiering was turned on.
         config.cleanup_policy.compact &= !config.is_tiered();

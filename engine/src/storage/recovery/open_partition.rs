@@ -140,7 +140,7 @@ async fn open_dir<E: Env>(
         }
         None => listing,
     };
-    let is_tiered = Tier::applies(&open.config, metadata.is_tiered, metadata.tiered_recoveries);
+    let is_tiered = Tier::applies(&open.config, metadata.is_tiered, metadata.tiered_recovery);
     let permit = match listing.segments.is_empty() && open.redo.is_empty() {
         true => None,
         false => Some(storage.0.scan_permits.acquire_with_key(dir.incarnation).await),
@@ -182,7 +182,7 @@ async fn recover<E: Env>(
         Some(LogChange::Restart { .. }) => None,
         _ => read_epochs(storage, dir).await?,
     };
-    let is_tiered = Tier::applies(&open.config, metadata.is_tiered, metadata.tiered_recoveries);
+    let is_tiered = Tier::applies(&open.config, metadata.is_tiered, metadata.tiered_recovery);
     let remote_start = match (is_tiered, stored_epochs.as_ref()) {
         (true, known) => find_remote_start(storage, dir, metadata, log_start_offset, known).await?,
         (false, _) => Offset::MAX,

@@ -110,11 +110,8 @@ fn few_complete_rounds_of_every_age_stay() {
 
 #[test]
 fn a_broker_deletes_its_own_rounds_from_the_future() {
-    let names = [(10, 1), (20, 1), (900, 1), (900, 2)].map(|(number, broker)| ObjectName {
-        content: Content::Checkpoint,
-        number,
-        broker,
-    });
+    let names = [(10, 1), (20, 1), (900, 1), (900, 2), (9_000_000, 1)]
+        .map(|(number, broker)| ObjectName { content: Content::Checkpoint, number, broker });
     assert_eq!(thinning::obsolete(names.to_vec(), 1, 25), [names[2]]);
 }
 

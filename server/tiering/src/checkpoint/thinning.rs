@@ -10,6 +10,8 @@ use super::format::{Content, ObjectName};
 const NEWEST_KEPT: usize = 2;
 /// A round competes with those in a span of at most this fraction of its age.
 const SPANS_PER_AGE: i64 = 4;
+/// A round that is further in the future stays until its time approaches, because the clock may be wrong now.
+const AHEAD_MS_MAX: i64 = 3_600_000;
 
 /// `names` are sorted. Spans are aligned powers of two, so brokers that decide at different times keep the same rounds.
 ///
@@ -38,6 +40,8 @@ pub(super) fn obsolete(
         *count += 1;
         *count > NEWEST_KEPT && (name.content == Content::Metadata || !is_best(name.number))
     };
-    let own = future.into_iter().filter(|name| name.broker == broker);
+    let own = future
+        .into_iter()
+        .filter(|name| name.broker == broker && name.number.saturating_sub(now_ms) < AHEAD_MS_MAX);
     names.iter().rev().copied().filter(is_obsolete).chain(own).collect()
 }

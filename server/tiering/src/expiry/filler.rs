@@ -17,11 +17,11 @@ use crate::{Tiering, TieringError, local_log, manifest, ownership};
 pub(super) async fn upload(
     tiering: &Tiering,
     log: &TieredLog,
-    segments: &Segments,
     hole: Range<Offset>,
 ) -> Result<(), TieringError> {
     let Tiering { host, store, catalog, config, .. } = tiering;
     let (partition, topic) = (log.version.partition, &*log.topic);
+    let segments = catalog.current(partition).await?;
     let before = segments.finished_from(hole.start - 1).find(|it| it.end == hole.start);
     let epoch =
         log.epochs.epoch_of(hole.start).or_else(|| Some(before?.epochs.last()?.epoch)).unwrap_or(0);
@@ -30,7 +30,7 @@ pub(super) async fn upload(
     let end =
         hole.end.min(later.unwrap_or(Offset::MAX)).min(hole.start.saturating_add(i32::MAX.into()));
     let batches = Bytes::from(empty_batches(hole.start..end, epoch));
-    let segment = RemoteSegment {
+    let new = RemoteSegment {
         id: host.random_id(),
         start: hole.start,
         end,
@@ -43,9 +43,15 @@ pub(super) async fn upload(
         epochs: [EpochStart { epoch, start_offset: hole.start }].into(),
         ..RemoteSegment::default()
     };
+    // A failed attempt is continued, so that an outage does not grow the catalog.
+    let is_same = |it: &RemoteSegment| {
+        *it == RemoteSegment { id: it.id, changed_ms: it.changed_ms, ..new.clone() }
+    };
+    let earlier = segments.iter().find(|it| it.start == new.start && is_same(it));
+    let segment = earlier.map_or_else(|| new.clone(), |it| (**it).clone());
     let files = Indexes {
         producer_snapshot: producer_snapshot::encode(&[]).into(),
-        leader_epoch: epochs_up_to(log, segments, &segment).to_text().into(),
+        leader_epoch: epochs_up_to(log, &segments, &segment).to_text().into(),
         ..Indexes::<Bytes>::default()
     };
     let (checksums, (pieces, indexes)) = (files.checksums(), files.join());
@@ -53,7 +59,9 @@ pub(super) async fn upload(
     let own = Manifest { chunks, indexes, segment: Some(segment.summary(partition, topic)) };
     let keys = tiering.keys(partition, topic, &segment)?;
     ownership::ensure(tiering).await?;
-    catalog.add(partition, topic, &segment).await?;
+    if earlier.is_none() {
+        catalog.add(partition, topic, &segment).await?;
+    }
     for (key, pieces) in [(&keys.indexes, pieces), (&keys.log, vec![batches])] {
         ownership::ensure(tiering).await?;
         store.put(key, pieces).await?;

@@ -6,7 +6,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use millrace_engine::metadata::MetadataImage;
-use millrace_engine::metadata::image::Provenance;
 use millrace_engine::metadata::support::is_tiered;
 use millrace_engine::types::{TimestampMs, TopicId, TopicPartition};
 use millrace_store::{Condition, ErrorKind, StoreError};
@@ -26,7 +25,7 @@ struct Survivors {
 
 #[derive(Default)]
 pub(super) struct LostTopics {
-    recovery: Cell<Option<i64>>,
+    recovery: Cell<i64>,
     survivors: RefCell<Option<Survivors>>,
     reported: RefCell<BTreeSet<TopicId>>,
 }
@@ -39,9 +38,8 @@ impl LostTopics {
         image: &MetadataImage,
     ) -> Result<(), TieringError> {
         let Tiering { host, store, config, .. } = tiering;
-        // Unlike the offset, this differs between two recoveries from the same copy.
-        let id = image.next_producer_id / Provenance::RECOVERY_MARGIN;
-        if image.provenance.recoveries() == 0 || self.recovery.get() == Some(id) {
+        let id = image.recovery();
+        if id == self.recovery.get() {
             return Ok(());
         }
         let tiered = image.topics.iter().filter(|it| is_tiered(&image.configs, &it.name));
@@ -65,7 +63,7 @@ impl LostTopics {
                 ))
             })?;
         self.survivors.replace(Some(first));
-        self.recovery.set(Some(id));
+        self.recovery.set(id);
         Ok(())
     }
 

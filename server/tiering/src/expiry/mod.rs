@@ -10,12 +10,13 @@ mod rescue;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::inject_fault;
 use millrace_engine::shard::tiering::{RaiseLogStart, TieredLog, TieredLogError};
-use millrace_engine::types::{Nanos, TopicPartition, Uuid};
+use millrace_engine::types::{Nanos, Offset, TopicPartition, Uuid};
 
 use crate::catalog::{self, RemoteSegment, SegmentState, Segments};
 use crate::shared_task::SharedTask;
@@ -73,13 +74,8 @@ impl Expiry {
         }
         let start = log.offsets.log_start();
         // A hole may come from lost metadata, so retention waits until the store has been searched.
-        let hole = plan::hole(log, &segments, start);
-        let is_searched =
-            hole.clone().is_none_or(|hole| catalog::recover(&self.tiering, partition, hole));
-        if let Some(hole) = hole.filter(|it| is_searched && Some(it.end) == log.lost_end) {
-            self.prove_leadership(log).await?;
-            return Box::pin(filler::upload(&self.tiering, log, &segments, hole)).await;
-        }
+        let is_searched = plan::hole(log, &segments, start)
+            .is_none_or(|hole| catalog::recover(&self.tiering, partition, hole));
         let offset =
             if is_searched { plan::retained_start(log, &segments, host.wall_ms()) } else { start };
         let mut raised = None;
@@ -108,12 +104,29 @@ impl Expiry {
             self.prove_leadership(log).await?;
             self.finish(partition, &log.topic, &due).await?;
         }
-        hole.filter(|_| is_searched).map_or(Ok(()), |hole| {
-            Err(TieringError::Unavailable(format!(
-                "no remote segment is known for the offsets {hole:?} (if they are lost, delete the records before {})",
-                hole.end
-            )))
-        })
+        match hole.filter(|_| is_searched) {
+            Some(hole) => Box::pin(self.handle_hole(log, hole)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Fills a hole that an operator has accepted, unless another replica may have its records. That would take the filler for its upload.
+    async fn handle_hole(&self, log: &TieredLog, hole: Range<Offset>) -> Result<(), TieringError> {
+        if Some(hole.end) == log.lost_end {
+            self.prove_leadership(log).await?;
+            let image = self.tiering.host.image();
+            if image
+                .topics
+                .partition(log.version.partition)
+                .is_some_and(|it| it.replicas.len() == 1)
+            {
+                return filler::upload(&self.tiering, log, hole).await;
+            }
+        }
+        Err(TieringError::Unavailable(format!(
+            "no remote segment is known for the offsets {hole:?} (if they are lost, delete the records before {})",
+            hole.end
+        )))
     }
 
     /// Deletes the segments of deleted topics, as far as this broker leads their partitions of `__remote_log_metadata`.

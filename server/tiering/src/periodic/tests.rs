@@ -319,9 +319,11 @@ fn leader_that_has_recorded_a_deletion_late_leaves_the_objects() {
 
 #[test]
 fn lost_segments_are_uploaded_again_unless_the_bucket_may_be_the_wrong_one() {
-    for (first_lost, expected) in [(10, (30, 12)), (0, (10, 0))] {
+    for (local, first_lost, expected) in
+        [(10, 10, (30, 12)), (10, 0, (10, 0)), (0, 10, (30, 12)), (0, 0, (0, 0))]
+    {
         let broker = Broker::uploaded();
-        broker.change(|it| *it = TieredLog { local_start: 10, ..log(&[(0, 0)], &[10, 20, 30]) });
+        broker.change(|it| *it = log(&[(0, 0)], &Vec::from_iter((local..=30).step_by(10))));
         let first = format!("{first_lost:020}");
         let is_kept = |key: &str| key.split_once("/0/").is_none_or(|(_, name)| *name < *first);
         broker.store.memory.objects.borrow_mut().retain(|key, _| is_kept(key));
@@ -336,6 +338,38 @@ fn only_an_accepted_gap_is_filled() {
         broker.change(|it| *it = TieredLog { lost_end, uploaded_end: 45, ..log(&[(0, 0)], &[45]) });
         assert_eq!(broker.after(10).1, objects);
     }
+}
+
+#[test]
+fn a_failing_filler_adds_one_record() {
+    let broker = Broker::uploaded();
+    let records = || broker.host.logs.borrow().values().flatten().count();
+    let before = records();
+    broker.store.is_stuck.set(|key| key.ends_with("indexes"));
+    broker.change(|it| *it = TieredLog { lost_end: Some(45), ..log(&[(0, 0)], &[45]) });
+    broker.after(100);
+    assert_eq!(records(), before + 1);
+    broker.store.is_stuck.set(|_| false);
+    assert_eq!(broker.after(20).1, 16);
+}
+
+#[test]
+fn a_gap_is_not_filled_while_another_replica_may_have_its_records() {
+    let broker = Broker::uploaded();
+    let topic_id = broker.change(|log| log.version.partition.topic_id);
+    let (replicas, leader) =
+        (vec![broker.tiering.host.node_id(), 9], broker.tiering.host.node_id());
+    broker.host.apply(record::Partition {
+        topic_id,
+        partition_id: 0,
+        isr: replicas.clone(),
+        replicas,
+        leader,
+        leader_epoch: 0,
+        ..Default::default()
+    });
+    broker.change(|it| *it = TieredLog { lost_end: Some(45), ..log(&[(0, 0)], &[45]) });
+    assert_eq!(broker.after(20).1, 12);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use millrace_store::format::MANIFEST_BYTES_MAX;
 
 use super::plan;
 use crate::catalog::{RemoteSegment, SegmentState, recover};
-use crate::checkpoint::format::{ObjectName, folder};
+use crate::checkpoint::format::{Content, ObjectName, folder};
 use crate::local_log::{self, history_from};
 use crate::slots::Slots;
 use crate::{Tiering, TieringError, ownership};
@@ -102,7 +102,10 @@ async fn look_up(
 async fn give_up(tiering: &Tiering, log: &TieredLog, offset: Offset) -> Result<(), TieringError> {
     let (segment, _) = segment_at(tiering, log, offset)?;
     let is_local = segment.start.max(log.offsets.log_start()) >= log.local_start;
-    if is_local && !log.config.remote_log_copy_disable && is_right_bucket(tiering, log).await? {
+    if is_local
+        && !log.config.remote_log_copy_disable
+        && is_right_bucket(tiering, log, &segment).await?
+    {
         tracing::warn!(partition = %local_log::name(log), offset, "the store has lost a segment: uploading it again");
         let state = SegmentState::DeleteStarted;
         tiering.catalog.set_state(log.version.partition, &[segment.id], state).await?;
@@ -110,14 +113,29 @@ async fn give_up(tiering: &Tiering, log: &TieredLog, offset: Offset) -> Result<(
     Ok(())
 }
 
-/// Whether the store has the end of the log's remote part, and objects of its other replicas. A broker with a wrong bucket or prefix
-/// must not replace segments that are intact in the right one.
-async fn is_right_bucket(tiering: &Tiering, log: &TieredLog) -> Result<bool, TieringError> {
+/// Whether the store has something that is older than the `lost` segment, and objects of the log's other replicas. A broker with a wrong
+/// bucket or prefix must not replace segments that are intact in the right one.
+async fn is_right_bucket(
+    tiering: &Tiering,
+    log: &TieredLog,
+    lost: &RemoteSegment,
+) -> Result<bool, TieringError> {
     let Tiering { host, store, config, .. } = tiering;
-    if log.local_start > log.offsets.log_start() {
-        look_up(tiering, log, log.local_start - 1).await?;
+    let is_first = lost.start <= log.offsets.log_start();
+    if !is_first {
+        look_up(tiering, log, lost.start - 1).await?;
     }
     let names = ObjectName::list(&**store, &folder(&config.key_prefix, host.cluster_id())).await?;
+    // A checkpoint is written up to two intervals after the time in its name.
+    let round_ms = host.settings().checkpoint_interval_ms.cast_signed().saturating_mul(2);
+    if is_first
+        && !names.iter().any(|it| {
+            it.content == Content::Checkpoint
+                && it.number < lost.changed_ms.saturating_sub(round_ms)
+        })
+    {
+        return Ok(false);
+    }
     let shares_it = |id: &NodeId| *id == host.node_id() || names.iter().any(|it| it.broker == *id);
     let image = host.image();
     Ok(image

@@ -106,8 +106,14 @@ impl Health {
         };
         let mut pause = call.console.settings.sample_interval
             + PAUSE_PER_ITEM * (items * (entries.len() + 1)) as u32;
-        if symptoms != entry.symptoms {
+        let has_changed = symptoms != entry.symptoms;
+        // The same number of brokers may have been silent for another reason, such as their start.
+        let is_doubtful = symptoms.reporting_brokers < snapshot.brokers.len()
+            && entry.started.is_some_and(|it| it.elapsed() >= 2 * pause);
+        if has_changed {
             pause /= 4;
+        }
+        if has_changed || is_doubtful {
             // The next check takes seconds if a broker hangs, and the page must not say "healthy" meanwhile.
             entry.latest.lock().take_if(|it| it.findings.is_empty());
         }

@@ -1,4 +1,4 @@
-//! Fills the gap of records that `repair --accept-loss` has given up, so that consumers and retention continue behind it.
+//! Uploads empty batches for the offsets that `repair --accept-loss` has discarded, so that consumers and retention can pass them.
 
 use std::ops::Range;
 

@@ -75,7 +75,8 @@ class Crates:
         if (item := self.resolve(crate, number)) in self.names and item:
             return self.names[item]
         entry = self.documents[crate]["paths"].get(str(number))
-        if not entry or entry["path"][0] in self.documents:
+        # Our crates without a document are internal.
+        if not entry or entry["path"][0].startswith("millrace"):
             raise UnnameableError
         root, *modules, name = entry["path"]
         root = FACADES.get(root, root)

@@ -34,7 +34,7 @@ ALL_OPTIONS = {"broker": {**ROLE_OPTIONS, "walStorage": {"size": "4Gi"}}, "contr
                                   "externalTrafficPolicy": "Local", "brokerAnnotations": [{"id": str(id)} for id in range(3)]},
                "networkPolicy": {"clients": [], "metrics": [{"namespaceSelector": {"matchLabels": {"team": "monitoring"}}}]}}
 # The commits of the charts that have been released.
-EARLIER_CHARTS = ("9c65348b", "cab35002")
+EARLIER_CHARTS = ("9c65348b", "cab35002", "f3ecabbc")
 
 
 @check("chart: Kubernetes admits its pods as restricted, and small releases serve clients inside and outside", needs=NEEDS, seconds=400,

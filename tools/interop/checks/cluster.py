@@ -5,6 +5,7 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import target as targets
 from check import FRESH, IS_LONG, check, expect
@@ -139,12 +140,13 @@ def wait_in_sync(context, what, seconds=40, answers=1):
 
 def compare_replicas(context, cluster):
     """Expects that all replicas are identical, according to millrace-tools and to kafka-dump-log."""
-    directories = [broker.data for broker in cluster.brokers.values()]
+    directories = [Path(each) for node in cluster.brokers.values() for each in str(node.overrides.get("log.dirs", node.data)).split(",")]
     out, _ = run([targets.Millrace.binary.with_name("millrace-tools"), "compare", "--complete", *directories], code=None)
     bad = [line for line in out.splitlines() if line.startswith("BAD")]
     expect(not bad and "all good" in out, f"replicas differ: {bad[:3] or out[-500:]}")
-    results = tools([(DUMP, "--files", ",".join(map(str, sorted((directory / f"{TOPIC}-0").glob("*.log")))))
-                     for directory in directories])
+    replicas = [files for directory in directories if (files := sorted((directory / f"{TOPIC}-0").glob("*.log")))]
+    expect(len(replicas) == len(cluster.brokers), f"{TOPIC}-0 has {len(replicas)} replicas")
+    results = tools([(DUMP, "--files", ",".join(map(str, files))) for files in replicas])
     # Replicas may begin a new segment at different offsets.
     dumps = [re.sub(r" position: \d+", "", "\n".join(re.findall("^baseOffset: .*", text, re.M))) for _, text in results]
     expect(dumps[0] and all(dump == dumps[0] for dump in dumps), "kafka-dump-log shows different batches")

@@ -115,12 +115,12 @@ def write_second_run(client, directory):
         client.append(topic, [LAST_VALUE], partition)
 
 
-def pack(directory, archive):
-    """Packs the log directories and the WAL directories. Blocks of zeros become holes, which take no time to unpack."""
+def pack(directory, archive, folders=(*LOG_DIRS, WAL_VOLUME)):
+    """Packs all folders of a directory. Blocks of zeros become holes, which take no time to unpack."""
     sparse = directory.with_name("sparse")
     subprocess.run(["cp", "-r", "--sparse=always", directory, sparse], check=True)
     subprocess.run(["tar", "--create", "--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--remove-files",
-                    "--use-compress-program=gzip -9n", "--file", archive, "--directory", sparse, *LOG_DIRS, WAL_VOLUME], check=True)
+                    "--use-compress-program=gzip -9n", "--file", archive, "--directory", sparse, *folders], check=True)
     sparse.rmdir()
 
 

@@ -8,34 +8,38 @@ import zlib
 from pathlib import Path
 
 import provision
-from check import FRESH, check, expect
+from check import FRESH, IS_LONG, Context, check, expect
 from client import run
-from cluster import Cluster
+from cluster import Cluster, CombinedCluster
 
 import target as targets
 
-from . import release_data, release_features
+from . import release_cluster, release_data, release_features
 from .cluster import NEEDS, SETTINGS, Keys, Load, compare_replicas, elect_preferred, wait_in_sync
 from .release_client import Client
 from .release_data import broker_on, describe
 
 RELEASES = provision.ROOT / "tools/releases"
 FIRST_RELEASE, FIRST_WITH_CLUSTERS, FIRST_WITH_TRANSACTIONS = "426322f", "dc4b4bf", "9c65348"
+FIRST_WITH_QUORUM = "f3ecabb"
 OURS = {"stage": FRESH, "targets": ("millrace",)}
 BUILD_SECONDS = 1500
 
 
-def unpack(context, folder, state):
+def unpack(context, folder, state, served="served.txt"):
     """Returns the directory with the log directories that a folder has recorded, and the lines that describe what they must serve."""
     directory = context.work / f"{folder.name}-{state}"
     directory.mkdir(parents=True)
     run(["tar", "--extract", "--file", folder / f"{state}.tar.gz", "--directory", directory])
-    return directory, (folder / "served.txt").read_text().splitlines()
+    return directory, (folder / served).read_text().splitlines()
+
+
+def expect_same(served: list[str], expected: list[str], what: str) -> None:
+    expect(served == expected, f"{what}: missing {sorted({*expected} - {*served})}, unexpected {sorted({*served} - {*expected})}")
 
 
 def expect_served(broker, expected, what):
-    served = describe(broker)
-    expect(served == expected, f"{what}: missing {sorted({*expected} - {*served})}, unexpected {sorted({*served} - {*expected})}")
+    expect_same(describe(broker), expected, what)
     errors = [line for line in broker.log.read_bytes()[broker.log_start:].decode().splitlines() if "ERROR" in line]
     expect(not errors, f"{what}: {errors}")
 
@@ -74,6 +78,24 @@ def released_data(context):
             expect(migrations == (2 if release == FIRST_RELEASE else 0), f"{directory.name}: the log reports {migrations} migrations")
 
 
+def expect_cluster_served(context: Context, folder: Path, state: str, shards: int) -> None:
+    directory, expected = unpack(context, folder, f"cluster-{state}", "cluster-served.txt")
+    with release_cluster.cluster_on(directory, shards) as cluster:
+        expect_same(release_cluster.describe(cluster), expected, directory.name)
+        release_cluster.expect_to_continue(cluster, directory)
+
+
+@check("releases: the quorum, the share and streams groups and the tiered topic of each release are served whole",
+       needs=release_cluster.NEEDS, seconds=300, **OURS)
+def released_clusters(context: Context) -> None:
+    folders = sorted(file.parent for file in RELEASES.glob("*/cluster-served.txt"))
+    expect(RELEASES / FIRST_WITH_QUORUM in folders, f"only these releases have a cluster: {folders}")
+    for folder in folders:
+        expect_cluster_served(context, folder, "killed", shards=7)
+        if IS_LONG:
+            expect_cluster_served(context, folder, "clean", shards=2)
+
+
 def contents(directory):
     return {path: path.is_file() and (path.stat().st_mtime_ns, zlib.crc32(path.read_bytes())) for path in directory.rglob("*")}
 
@@ -101,10 +123,12 @@ def newer_release(context):
     expect(contents(directory) == before, "files have changed")
 
 
-@check("releases: the data of a release can be recorded", seconds=180, long=True, **OURS)
+@check("releases: the data of a release can be recorded", needs=release_cluster.NEEDS, seconds=300, long=True, **OURS)
 def recording(context):
     """`tools/releases/add` runs this with the program of the release."""
-    release_data.record(context, Path(os.environ.get("INTEROP_RECORD_INTO", context.work)))
+    folder = Path(os.environ.get("INTEROP_RECORD_INTO", context.work))
+    release_data.record(context, folder)
+    release_cluster.record(context.work, folder)
 
 
 @contextlib.contextmanager
@@ -149,19 +173,33 @@ def going_back(context):
 
 @check("releases: 9c65348b serves what the broker has made of its data, and of new data", seconds=BUILD_SECONDS + 300, long=True, **OURS)
 def going_back_with_transactions(context):
+    go_back_in_place(context, FIRST_WITH_TRANSACTIONS)
+
+
+@check("releases: f3ecabbc serves what the broker has made of its data, and of new data", needs=release_cluster.NEEDS,
+       seconds=BUILD_SECONDS + 600, long=True, **OURS)
+def going_back_with_quorum(context: Context) -> None:
+    go_back_in_place(context, FIRST_WITH_QUORUM)
+    release_cluster.record(context.work, context.work / "current")
+    with program_of(FIRST_WITH_QUORUM):
+        for state in ("killed", "clean"):
+            expect_cluster_served(context, context.work / "current", state, shards=4)
+
+
+def go_back_in_place(context: Context, release: str) -> None:
     recorded = context.work / "current"
     recorded.mkdir(parents=True)
     release_data.record(context, recorded)
     for state in ("killed", "clean"):
         directory, served = unpack(context, recorded, state)
-        with program_of(FIRST_WITH_TRANSACTIONS), broker_on(context, directory, 2) as broker:
-            expect_served(broker, served, f"{FIRST_WITH_TRANSACTIONS} on {directory.name}")
+        with program_of(release), broker_on(context, directory, 2) as broker:
+            expect_served(broker, served, f"{release} on {directory.name}")
             continue_and_kill(broker)
-    directory, _ = unpack(context, RELEASES / FIRST_WITH_TRANSACTIONS, "killed")
+    directory, _ = unpack(context, RELEASES / release, "killed")
     with broker_on(context, directory, 2) as broker:
         served = continue_and_kill(broker)
-    with program_of(FIRST_WITH_TRANSACTIONS, directory), broker:
-        expect_served(broker, served, f"{FIRST_WITH_TRANSACTIONS} after the upgrade")
+    with program_of(release, directory), broker:
+        expect_served(broker, served, f"{release} after the upgrade")
         served = continue_and_kill(broker)
     with broker:
         expect_served(broker, served, "after the second upgrade")
@@ -171,18 +209,26 @@ def going_back_with_transactions(context):
        seconds=BUILD_SECONDS + 600, long=True, **OURS)
 def rolling_upgrade_without_transactions(context):
     lacking = [f"{name}.version=0" for name in ("transaction", "group", "share", "streams", "eligible.leader.replicas")]
-    rolling_upgrade(context, FIRST_WITH_CLUSTERS, lacking)
+    rolling_upgrade(context, FIRST_WITH_CLUSTERS, Cluster(context.work, controllers=1, overrides=SETTINGS, features=lacking))
 
 
 @check("releases: a cluster of 9c65348b is upgraded one broker at a time under load, and one broker goes back", needs=NEEDS,
        seconds=BUILD_SECONDS + 600, long=True, **OURS)
 def rolling_upgrade_with_transactions(context):
-    rolling_upgrade(context, FIRST_WITH_TRANSACTIONS, lacking=())
+    rolling_upgrade(context, FIRST_WITH_TRANSACTIONS, Cluster(context.work, controllers=1, overrides=SETTINGS))
 
 
-def rolling_upgrade(context, release, lacking):
-    """`lacking` disables the features that the release does not have."""
-    cluster = context.broker = Cluster(context.work, controllers=1, overrides=SETTINGS, features=lacking)
+@check("releases: combined nodes of f3ecabbc with seven shards and two log directories are upgraded under load, and one goes back",
+       needs=NEEDS, seconds=BUILD_SECONDS + 600, long=True, **OURS)
+def rolling_upgrade_with_quorum(context: Context) -> None:
+    cluster = CombinedCluster(context.work, SETTINGS | {"millrace.shards": 7})
+    for node in cluster.nodes:
+        node.overrides["log.dirs"] = ",".join(str(node.data / name) for name in release_data.LOG_DIRS)
+    rolling_upgrade(context, FIRST_WITH_QUORUM, cluster)
+
+
+def rolling_upgrade(context, release, cluster):
+    context.broker = cluster
     with contextlib.ExitStack() as running:
         with program_of(release) as program:
             running.enter_context(cluster)

@@ -23,6 +23,7 @@ mod session;
 mod stages;
 mod streams_groups;
 mod stub;
+mod sweep;
 mod sys;
 mod target;
 mod terminal;
@@ -90,6 +91,9 @@ fn execute(args: Vec<OsString>) -> Result<ExitCode, CliFailure> {
     let line = command_line::translate(BENCH, args, &mut std::io::stderr());
     match Cli::parse_from(&line).command {
         Command::Run(args) => Ok(args.execute()?),
+        Command::Compare(ref args) if let Some(counts) = &args.shards => {
+            Ok(cli::table::sweep::execute(args, counts, &line[2..], &Cli::command())?)
+        }
         Command::Compare(args) if args.has_scenarios() => {
             Ok(cli::table::execute(&args, &line[2..], &Cli::command())?)
         }

@@ -18,16 +18,17 @@ macro_rules! scenarios {
 scenarios! {
     "producers-1", "producers-4", "producers-50", "producers-400",
     "bulk-produce", "heavy-produce", "small-produce",
-    "app", "app-5-groups", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "app-moderate", "java",
+    "app", "app-shards", "app-5-groups", "app-lz4", "app-zstd", "app-gzip", "app-snappy", "app-moderate", "java",
     "transactions-1", "transactions-64", "replay-recent",
     "cloud-zstd", "cloud-zstd-200", "cloud-zstd-wal", "ten-times",
     "queue", "queue-workers", "queue-latency", "queue-groups",
-    "replay", "replay-large", "tls-produce", "tls-consume",
-    "cluster", "cluster-app", "cluster-app-lz4", "cluster-app-moderate", "follower-reads",
+    "replay", "replay-shards", "replay-large", "tls-produce", "tls-consume",
+    "cluster", "cluster-app", "cluster-app-shards", "cluster-app-lz4", "cluster-app-moderate", "follower-reads",
     "ext4", "xfs", "replay-producers",
     "two-shards", "small-shards", "cloud-shards", "cloud-shards-16", "cloud-shards-max", "cloud-shards-16-max",
     "pacing", "acls", "greedy-client", "console-closed", "console-open",
     "keyed-small", "partitions-1000", "catch-up", "retention", "slow-consumer", "console-pages",
+    "shards", "wide-app", "wide-tail", "wide-replay",
     "kill", "disk-full", "soak",
 }
 

@@ -63,7 +63,7 @@ pub struct Session<'s> {
     pub is_shared: bool,
     /// Limit of what the broker writes.
     pub disk_limit: Option<DiskLimitSummary>,
-    /// The core that the load generator is pinned to.
+    /// The first of the cores that the load generator is pinned to.
     pub core: Option<usize>,
     /// Where the libraries of the Java clients are kept. `None` is the cache directory of the user.
     pub kafka_cache: Option<&'s Path>,
@@ -132,11 +132,15 @@ impl Session<'_> {
                 .map_err(io_error("cannot pin the load generator to the given core"))?;
         }
         sys::minimize_timer_slack().map_err(io_error("cannot set the timer slack"))?;
-        let prefill = |bytes| prefill(&self.load.prefill_workload(spec, bytes), target);
+        let first_core = self.core;
+        let prefill = |bytes| {
+            prefill(&Workload { first_core, ..self.load.prefill_workload(spec, bytes) }, target)
+        };
         let prefilled = self.load.prefill.map(prefill).transpose()?;
         let prefilled = prefilled.filter(|_| self.load.read_from == ReadFrom::Prefill);
         let transactions = self.load.transactions(target)?;
-        let workload = Workload { transactions, prefilled, ..self.load.to_workload(spec) };
+        let workload =
+            Workload { transactions, prefilled, first_core, ..self.load.to_workload(spec) };
         if let Some(pid) = self.broker_pid
             && broker_process::command_line(pid).is_none()
         {

@@ -150,12 +150,27 @@ pub struct Workload {
     pub timeout_ns: u64,
     /// Poll without sleeping.
     pub busy_poll: bool,
+    pub threads_max: usize,
+    /// The core of the first thread. The others get the next ones.
+    pub first_core: Option<usize>,
     pub seed: u64,
 }
 
 impl Workload {
     pub fn total_consumers(&self) -> usize {
         self.consumers * self.groups.max(1)
+    }
+
+    /// A thread needs a producer or a consumer.
+    pub fn used_threads(&self) -> usize {
+        self.threads_max.min(self.producers + self.total_consumers()).max(1)
+    }
+
+    /// The partitions of producer or group `index`. Successive clients get successive ranges.
+    pub fn client_share(&self, partitions: &[i32], index: usize) -> Vec<i32> {
+        let count = self.client_partitions.unwrap_or(usize::MAX).min(partitions.len());
+        let first = index * count % partitions.len().max(1);
+        partitions.iter().cycle().skip(first).take(count).copied().collect()
     }
 
     /// The version of Produce requests, if the target supports those up to `newest`.
@@ -205,6 +220,8 @@ pub struct WorkloadSummary {
     pub fetch_bytes: i32,
     #[serde(default)]
     pub busy_poll: bool,
+    /// Null in results that do not state it.
+    pub threads: Option<usize>,
     pub warmup_s: f64,
     pub duration_s: f64,
     pub seed: u64,

@@ -2,7 +2,6 @@
 //! whole machine when the limit is reached. Such pauses are part of every latency that is measured on it.
 
 use std::io;
-use std::num::NonZero;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -36,7 +35,7 @@ pub fn measure_during(
 ) -> io::Result<WakeUps> {
     // New threads inherit it.
     sys::minimize_timer_slack()?;
-    let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let cores = crate::sys::available_cores();
     std::thread::scope(|scope| {
         let sleepers: Vec<_> = (0..cores).map(|_| scope.spawn(|| wake_up(duration))).collect();
         work()?;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use clap::Args;
 
 use super::load::LoadArgs;
+use super::shard_counts::ShardCounts;
 use super::target::{
-    RunningTarget, StartArgs, TargetSpec, parse_flush_policy, switch_to, target_pair,
+    RunningTarget, StartArgs, TargetSpec, all_targets, parse_flush_policy, switch_to, target_pair,
 };
 use crate::baseline::flushed_writes::fastest_patterns;
 use crate::compare::comparison::Comparison;
@@ -34,6 +35,8 @@ const EXAMPLES: &str = "Examples:
     millrace-bench compare kafka kafka --rate 10k
   Print a table of all scenarios:
     millrace-bench compare millrace kafka --all-scenarios --broker-core 0 --client-core 1
+  Plot how millrace scales with its shards:
+    millrace-bench compare millrace --shards 1,7,15 --threads 4 --client-core 0 --out sweep
 Exit status: 0 success, 1 failure, 2 wrong usage, 4 interrupted or ended early.";
 
 /// Flags of `compare`.
@@ -54,8 +57,12 @@ pub struct CompareArgs {
     #[arg(long, conflicts_with_all = ["scenario", "out"])]
     all_scenarios: bool,
     /// Print that table with only these scenarios: names or files, separated by commas.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with = "out")]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub scenario: Vec<String>,
+    /// Run each --scenario with these numbers of shards, such as 1,7,15, or auto for up to as many as --threads leaves cores. Any number
+    /// of targets is allowed, and the report in --out plots their results against the shards.
+    #[arg(long, value_name = "COUNTS|auto", conflicts_with = "all_scenarios")]
+    pub shards: Option<ShardCounts>,
     /// Number of pairs of runs, in the order A B, B A, A B, ...
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(2..))]
     pub pairs: u16,
@@ -83,7 +90,7 @@ pub struct CompareArgs {
     pub load: LoadArgs,
     /// Output directory for report.html, result.json, pairs.csv and the results of both targets.
     #[arg(long)]
-    out: Option<PathBuf>,
+    pub out: Option<PathBuf>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -150,6 +157,10 @@ impl ClusterIds {
 impl CompareArgs {
     pub fn has_scenarios(&self) -> bool {
         self.all_scenarios || !self.scenario.is_empty()
+    }
+
+    pub fn all_targets(&self) -> Vec<TargetSpec> {
+        all_targets(&self.targets, self.millrace, self.kafka)
     }
 
     pub fn target_pair(&self) -> Result<[TargetSpec; 2], StartError> {

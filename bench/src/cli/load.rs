@@ -20,6 +20,7 @@ use crate::client::setup::{Target, TopicSpec};
 use crate::client::transaction;
 use crate::clock::Clock;
 use crate::console_viewer::OpenPages;
+use crate::sys;
 use crate::units::parse::{self, Rate};
 use crate::wire::TOPIC_PREFIX;
 use crate::workload::{
@@ -27,6 +28,7 @@ use crate::workload::{
 };
 
 const RAMP_STEPS: u32 = 20;
+const THREADS_MAX: usize = 1024;
 
 /// The `acks` setting of producers.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -78,6 +80,10 @@ pub struct LoadArgs {
     /// Client that generates the load.
     #[arg(long, value_enum, default_value = "builtin")]
     pub client: ClientKind,
+    /// Threads of the built-in client, which divide the producers and consumers among themselves, or auto for a quarter of the cores.
+    /// With --client-core, they get that core and the following ones.
+    #[arg(long, value_name = "N|auto", default_value = "1", value_parser = parse_threads)]
+    pub threads: usize,
     /// Number of producers, each with one connection.
     #[arg(long, visible_alias = "connections", default_value_t = 1)]
     pub producers: usize,
@@ -163,7 +169,7 @@ pub struct LoadArgs {
     /// End the run if a response takes longer. A new topic has this long to become ready, but at least 30 s.
     #[arg(long, default_value = "30s", value_parser = parse::duration)]
     pub timeout: Duration,
-    /// Poll without sleeping. Uses a whole core and removes wake-up delays from the latencies.
+    /// Poll without sleeping. Uses a whole core for each thread and removes wake-up delays from the latencies.
     #[arg(long)]
     pub busy_poll: bool,
     /// Wait after each run until the broker has written what it postponed, so that the write amplification is exact.
@@ -195,6 +201,14 @@ fn parse_read_from(text: &str) -> Result<ReadFrom, String> {
         Some(("window", size)) => parse::bytes(size).map(ReadFrom::Window),
         _ => Err("expected latest, earliest, prefill or window:SIZE".into()),
     }
+}
+
+fn parse_threads(text: &str) -> Result<usize, String> {
+    if text == "auto" {
+        return Ok((sys::available_cores() / 4).max(1));
+    }
+    let count = text.parse().ok().filter(|count| (1..=THREADS_MAX).contains(count));
+    count.ok_or_else(|| format!("expected auto, or a number from 1 to {THREADS_MAX}"))
 }
 
 /// Bytes per second. The alias keeps clap from treating the flag as optional.
@@ -232,6 +246,7 @@ impl LoadArgs {
         self.client.version()?;
         let builtin_only = [
             (self.busy_poll, "--busy-poll"),
+            (self.threads > 1, "--threads"),
             (self.client_partitions.is_some(), "--client-partitions"),
             (self.read_from == ReadFrom::Prefill, "--read-from prefill"),
             (self.fetch_from == FetchFrom::Follower, "--fetch-from follower"),
@@ -463,18 +478,18 @@ impl LoadArgs {
             reconnect: self.reconnect,
             timeout_ns: as_nanos(self.timeout),
             busy_poll: self.busy_poll,
+            threads_max: self.threads,
+            first_core: None,
             seed: self.seed,
         }
     }
 
     /// A closed loop with large batches that writes `bytes` of record values.
     pub fn prefill_workload(&self, topic: &TopicSpec, bytes: u64) -> Workload {
+        let producers =
+            if self.read_from == ReadFrom::Prefill { 4 } else { self.producers.clamp(1, 4) };
         Workload {
-            producers: if self.read_from == ReadFrom::Prefill {
-                4
-            } else {
-                self.producers.clamp(1, 4)
-            },
+            producers: producers.max(self.threads),
             in_flight: 5,
             load_model: LoadModel::Closed,
             batch_bytes: (self.batch_size as usize).max(128 << 10),
@@ -529,6 +544,7 @@ impl LoadArgs {
             fetch_from: workload.fetch_from,
             fetch_bytes: workload.fetch_bytes,
             busy_poll: workload.busy_poll,
+            threads: Some(workload.used_threads()),
             warmup_s: self.warmup.as_secs_f64(),
             duration_s: self.measured_duration().as_secs_f64(),
             seed: workload.seed,

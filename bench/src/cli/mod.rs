@@ -17,6 +17,7 @@ pub mod restarts;
 pub mod run;
 pub mod scenario;
 mod security;
+mod shard_counts;
 mod share;
 pub mod side_by_side;
 pub mod streams_groups;

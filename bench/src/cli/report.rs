@@ -8,10 +8,10 @@ use millrace_formats::user_file::{self, FileFormat};
 
 use crate::compare::comparison::Comparison;
 use crate::report::html::{NamedRun, Page};
-use crate::report::save;
+use crate::report::{save, sweep_figures};
 use crate::result::RunResult;
 use crate::session::SessionError;
-use crate::terminal;
+use crate::{sweep, terminal};
 
 /// Renders saved results side by side on one HTML page.
 #[derive(Debug, Args)]
@@ -38,13 +38,30 @@ fn load_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, SessionEr
 }
 
 impl ReportArgs {
+    fn render_sweep(&self, path: &Path) -> Result<(), SessionError> {
+        if self.files.len() > 1 {
+            return Err(read_error(path, "a sweep needs a page of its own (name no other file)"));
+        }
+        let sweep = load_json(path)?;
+        if self.text {
+            sweep_figures::lines(&sweep).iter().for_each(|line| terminal::print_line(line));
+        }
+        save::write_sweep_html(&self.out, &sweep)?;
+        terminal::print_line(&format!("wrote {}", self.out.display()));
+        Ok(())
+    }
+
     pub fn execute(&self) -> Result<(), SessionError> {
         let mut runs: Vec<(String, RunResult)> = Vec::new();
         let mut comparison: Option<Comparison> = None;
         for file in &self.files {
             let path = if file.is_dir() { file.join("result.json") } else { file.clone() };
             let value: serde_json::Value = load_json(&path)?;
-            if value.get("kind").and_then(serde_json::Value::as_str) != Some("comparison") {
+            let kind = value.get("kind").and_then(serde_json::Value::as_str);
+            if kind == Some(sweep::KIND) {
+                return self.render_sweep(&path);
+            }
+            if kind != Some("comparison") {
                 let result: RunResult = load_json(&path)?;
                 runs.push((save::run_label(&result), result));
                 continue;

@@ -18,7 +18,7 @@ pub struct ScenarioArgs {
     /// Name of the scenario, or the path of a scenario or workload file.
     #[arg(required_unless_present = "list")]
     name: Option<String>,
-    /// Further flags of `run` or `verify`, whichever the scenario uses: the target (--bootstrap HOST:PORT, --millrace
+    /// Further flags of `run`, `verify` or `compare`, whichever the scenario uses: the target (--bootstrap HOST:PORT, --millrace
     /// or --kafka), --out DIR, and any flag of the scenario to override it.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAGS")]
     flags: Vec<OsString>,

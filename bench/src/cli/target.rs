@@ -128,6 +128,18 @@ impl FromStr for TargetSpec {
     }
 }
 
+impl TargetSpec {
+    /// Its name in tables.
+    pub fn name(&self) -> String {
+        match self {
+            Self::Address(address) => address.clone(),
+            Self::Millrace(None) => "millrace".into(),
+            Self::Millrace(Some(program)) => program.display().to_string(),
+            Self::Kafka(flush_policy) => flush_policy.label(),
+        }
+    }
+}
+
 /// Whether `text` is a host and a port. The host may be an IPv6 address in brackets.
 fn is_address(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
@@ -183,19 +195,24 @@ impl RunningTarget {
     }
 }
 
-/// The two targets of a comparison, from arguments and flags.
+/// The targets of a command, from arguments and flags.
+pub fn all_targets(
+    arguments: &[TargetSpec],
+    millrace: bool,
+    kafka: Option<FlushPolicy>,
+) -> Vec<TargetSpec> {
+    let flagged = [millrace.then_some(TargetSpec::Millrace(None)), kafka.map(TargetSpec::Kafka)];
+    arguments.iter().cloned().chain(flagged.into_iter().flatten()).collect()
+}
+
+/// The two targets of a comparison.
 pub fn target_pair(
     command: &str,
     arguments: &[TargetSpec],
     millrace: bool,
     kafka: Option<FlushPolicy>,
 ) -> Result<[TargetSpec; 2], StartError> {
-    let mut targets = arguments.to_vec();
-    if millrace {
-        targets.push(TargetSpec::Millrace(None));
-    }
-    targets.extend(kafka.map(TargetSpec::Kafka));
-    targets.try_into().map_err(|targets: Vec<_>| {
+    all_targets(arguments, millrace, kafka).try_into().map_err(|targets: Vec<_>| {
         StartError::Usage(format!(
             "{command} needs two targets, not {} (HOST:PORT, millrace, kafka or kafka:flush)",
             targets.len()

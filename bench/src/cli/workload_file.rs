@@ -13,7 +13,7 @@ use crate::{scenario, terminal};
 const WORKLOAD_FLAG: &str = "--workload";
 
 /// The commands that a scenario can name. The first is the default.
-const SCENARIO_COMMANDS: [&str; 2] = ["run", "verify"];
+const SCENARIO_COMMANDS: [&str; 3] = ["run", "verify", "compare"];
 
 /// The command line that a file describes.
 #[derive(Debug, PartialEq)]

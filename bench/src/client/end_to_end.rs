@@ -1,25 +1,35 @@
 //! Measures the end-to-end latency of batches without a stamp. Matches acknowledgements with arrivals at consumers by
 //! partition and offset.
+#![expect(
+    clippy::disallowed_types,
+    reason = "the producer and the consumers of a batch may be on different threads"
+)]
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::measure::recorder::Recorder;
 
-/// When more batches wait for their acknowledgement or arrival, those with the lowest partition and offset are dropped.
+/// When more batches of a stripe wait for their acknowledgement or arrival, those with the lowest partition and offset are dropped.
 const TRACKED_BATCHES_MAX: usize = 200_000;
 
 /// Partition and base offset.
 type BatchPosition = (i32, i64);
 
 /// Scheduled send times of the records of a batch, as `(scheduled_ns, records)`.
-type ScheduledTimes = Rc<[(u64, u64)]>;
+type ScheduledTimes = Box<[(u64, u64)]>;
 
-/// The default value tracks nothing.
-#[derive(Default)]
+/// The default value tracks nothing. Clones share their batches.
+#[derive(Clone, Default)]
 pub struct EndToEndTracker {
     /// How many consumers receive each record. Zero disables tracking.
     consumers: usize,
+    /// Divided by partition, so that threads rarely wait for each other.
+    stripes: Arc<[Mutex<PendingBatches>]>,
+}
+
+#[derive(Default)]
+struct PendingBatches {
     /// Batches that have not reached all consumers, with the number of consumers still missing.
     acknowledged: BTreeMap<BatchPosition, (ScheduledTimes, usize)>,
     /// Arrival times of batches that reached a consumer before their acknowledgement reached the producer.
@@ -27,8 +37,13 @@ pub struct EndToEndTracker {
 }
 
 impl EndToEndTracker {
-    pub fn new(consumers: usize) -> Self {
-        Self { consumers, ..Self::default() }
+    pub fn new(consumers: usize, threads: usize) -> Self {
+        Self { consumers, stripes: (0..threads).map(|_| Mutex::default()).collect() }
+    }
+
+    fn pending(&self, partition: i32) -> MutexGuard<'_, PendingBatches> {
+        let stripe = &self.stripes[partition.unsigned_abs() as usize % self.stripes.len()];
+        stripe.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -43,14 +58,15 @@ impl EndToEndTracker {
         recorder: &mut Recorder,
     ) {
         let scheduled_times: ScheduledTimes = scheduled_times.collect();
-        let early = self.early_arrivals.remove(&(partition, offset)).unwrap_or_default();
+        let mut pending = self.pending(partition);
+        let early = pending.early_arrivals.remove(&(partition, offset)).unwrap_or_default();
         for now_ns in &early {
             record_latencies(&scheduled_times, *now_ns, recorder);
         }
         if early.len() < self.consumers {
             let missing = self.consumers - early.len();
-            self.acknowledged.insert((partition, offset), (scheduled_times, missing));
-            self.limit_size();
+            pending.acknowledged.insert((partition, offset), (scheduled_times, missing));
+            pending.limit_size();
         }
     }
 
@@ -61,18 +77,20 @@ impl EndToEndTracker {
         now_ns: u64,
         recorder: &mut Recorder,
     ) {
-        let position = (partition, offset);
-        let Some((scheduled_times, missing)) = self.acknowledged.get_mut(&position) else {
-            self.early_arrivals.entry(position).or_default().push(now_ns);
-            return self.limit_size();
+        let (position, mut pending) = ((partition, offset), self.pending(partition));
+        let Some((scheduled_times, missing)) = pending.acknowledged.get_mut(&position) else {
+            pending.early_arrivals.entry(position).or_default().push(now_ns);
+            return pending.limit_size();
         };
         record_latencies(scheduled_times, now_ns, recorder);
         *missing -= 1;
         if *missing == 0 {
-            self.acknowledged.remove(&position);
+            pending.acknowledged.remove(&position);
         }
     }
+}
 
+impl PendingBatches {
     fn limit_size(&mut self) {
         if self.acknowledged.len() > TRACKED_BATCHES_MAX {
             self.acknowledged.pop_first();
@@ -96,13 +114,14 @@ mod tests {
     #[test]
     fn arrival_and_acknowledgement_may_come_in_any_order() {
         let mut recorder = Recorder::new(0..1_000_000, &[]);
-        let mut tracker = EndToEndTracker::new(2);
+        let mut tracker = EndToEndTracker::new(2, 1);
         tracker.record_arrival(0, 10, 5_000, &mut recorder);
         tracker.record_ack(0, 10, [(1_000, 3)].into_iter(), &mut recorder);
         assert_eq!(recorder.end_to_end.len(), 3);
         tracker.record_arrival(0, 10, 9_000, &mut recorder);
         assert_eq!(recorder.end_to_end.len(), 6);
-        assert!(tracker.acknowledged.is_empty() && tracker.early_arrivals.is_empty());
+        let pending = tracker.pending(0);
+        assert!(pending.acknowledged.is_empty() && pending.early_arrivals.is_empty());
         assert_eq!(recorder.end_to_end.max() / 1000, 8);
     }
 }

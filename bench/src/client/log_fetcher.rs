@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use millrace_client::error_code;
 
@@ -17,7 +17,7 @@ use crate::wire::reader::Malformed;
 const NO_SESSION: FetchSession = FetchSession { id: 0, epoch: 0 };
 
 pub struct LogFetcher {
-    codec: Rc<FetchCodec>,
+    codec: Arc<FetchCodec>,
     positions: BTreeMap<i32, ReadPosition>,
     session: FetchSession,
     /// Partitions whose offset differs from the one in the fetch session.
@@ -25,9 +25,9 @@ pub struct LogFetcher {
 }
 
 impl LogFetcher {
-    pub fn new(codec: &Rc<FetchCodec>, positions: BTreeMap<i32, ReadPosition>) -> Self {
+    pub fn new(codec: &Arc<FetchCodec>, positions: BTreeMap<i32, ReadPosition>) -> Self {
         Self {
-            codec: Rc::clone(codec),
+            codec: Arc::clone(codec),
             positions,
             session: NO_SESSION,
             changed_offsets: Vec::new(),

@@ -1,6 +1,6 @@
 //! The clients that generate load.
 //!
-//! The built-in client is one thread with one epoll set and many pipelined connections. It is cheap because batches are
+//! The built-in client has an epoll set and many pipelined connections in each thread. It is cheap because batches are
 //! encoded once (`batch::template`), requests share the bytes of their records and go to the kernel with vectored
 //! writes, responses are decoded in place, and nothing is allocated per request once the buffers have grown. It uses
 //! epoll because io_uring costs the same here: on loopback sockets there are no disk writes to submit together with the
@@ -15,8 +15,11 @@ pub mod client_pool;
 pub mod connection;
 pub mod consumer;
 mod consumer_group_join;
+mod consumer_plan;
 pub mod driver;
 pub mod end_to_end;
+mod event_loop;
+mod event_loops;
 mod fetch_sources;
 pub mod group_join;
 pub mod group_member;

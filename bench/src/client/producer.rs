@@ -96,9 +96,9 @@ impl Producer {
         }
     }
 
-    /// Without a schedule the producer runs in a closed loop.
-    pub fn set_schedule(&mut self, schedule: Option<Schedule>) {
-        self.schedule = schedule;
+    /// Takes its schedule from those of all producers. Without one it runs in a closed loop.
+    pub fn choose_schedule(&mut self, schedules: &[Option<Schedule>]) {
+        self.schedule.clone_from(&schedules[self.index as usize]);
     }
 
     pub fn stop(&mut self) {

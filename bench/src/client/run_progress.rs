@@ -86,10 +86,15 @@ impl RunProgress {
             self.end_sample.get_or_insert(sample);
             action = RunAction::StopSending;
         }
-        if now_ns >= self.second_timer.next_close_ns {
+        if self.is_second_over(now_ns) {
             on_second(self.second_timer.close_second(recorder, now_ns));
         }
         action
+    }
+
+    /// Whether `advance` will end the current second.
+    pub fn is_second_over(&self, now_ns: u64) -> bool {
+        now_ns >= self.second_timer.next_close_ns
     }
 
     fn sample(&self) -> ResourceSample {
@@ -130,12 +135,12 @@ impl RunProgress {
 /// means that the end-to-end latency of the workload can be measured.
 pub fn is_awaiting_arrivals(
     workload: &Workload,
-    recorder: &Recorder,
+    (acknowledged, arrived): (u64, u64),
     is_tracked: bool,
     (idle_ns, now_ns): (u64, u64),
 ) -> bool {
     let is_tailing = workload.consumers > 0 && workload.read_from == ReadFrom::Latest;
-    let expected = recorder.produce.len() * workload.groups.max(1) as u64;
-    let is_missing = recorder.end_to_end.len() < expected;
+    let expected = acknowledged * workload.groups.max(1) as u64;
+    let is_missing = arrived < expected;
     is_tailing && is_tracked && is_missing && now_ns < idle_ns + ARRIVAL_TIMEOUT_NS
 }

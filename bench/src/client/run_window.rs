@@ -13,9 +13,14 @@ const START_DELAY_NS: u64 = 20_000_000;
 /// Returns the start of the load, in nanoseconds of `clock`, and a recorder for the measured window.
 pub fn start_recorder(workload: &Workload, clock: Clock) -> (u64, Recorder) {
     let begin_ns = clock.now_ns() + START_DELAY_NS;
+    (begin_ns, recorder_from(workload, begin_ns))
+}
+
+/// A recorder for a load that starts at `begin_ns`.
+pub fn recorder_from(workload: &Workload, begin_ns: u64) -> Recorder {
     let measured_ns = begin_ns + workload.warmup_ns;
     let window = measured_ns..measured_ns.saturating_add(workload.duration_ns);
-    (begin_ns, Recorder::new(window, &phase_spans(workload, begin_ns)))
+    Recorder::new(window, &phase_spans(workload, begin_ns))
 }
 
 /// The spans of a workload with several rates, without the warm-up. Empty for a constant rate.

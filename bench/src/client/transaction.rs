@@ -87,6 +87,7 @@ impl Transactions {
         (workload, target, poll): (&Workload, &Target, &Poll),
         TransactionSpec { records, protocol }: TransactionSpec,
         (run_id, producer_index): (u32, usize),
+        token: usize,
         partitions: Rc<[i32]>,
     ) -> Result<Self, RunError> {
         let transactional_id = format!("{}-{run_id:08x}-{producer_index}", wire::CLIENT_ID);
@@ -95,7 +96,7 @@ impl Transactions {
             client.transaction_request_version(ApiKey::AddPartitionsToTxn, protocol)?;
         let end_version = client.transaction_request_version(ApiKey::EndTxn, protocol)?;
         let what = "cannot register a connection with epoll";
-        let coordinator = Connection::new(client, producer_index as u64, poll)
+        let coordinator = Connection::new(client, token as u64, poll)
             .map_err(|source| RunError::Io { what, source })?;
         Ok(Self {
             id,

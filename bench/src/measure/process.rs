@@ -17,6 +17,8 @@ pub struct ProcessSample {
     pub context_switches: u64,
     /// Bytes written to the block layer.
     pub written_bytes: u64,
+    /// Bytes read from the block layer.
+    pub read_bytes: u64,
     pub threads: u64,
 }
 
@@ -30,6 +32,7 @@ impl ProcessSample {
             rss_max_bytes: sum.rss_max_bytes + sample.rss_max_bytes,
             context_switches: sum.context_switches + sample.context_switches,
             written_bytes: sum.written_bytes + sample.written_bytes,
+            read_bytes: sum.read_bytes + sample.read_bytes,
             threads: sum.threads + sample.threads,
         })
     }
@@ -53,6 +56,7 @@ impl ProcessSample {
             rss_max_bytes: parse_field(&status, "VmHWM:") * 1024,
             threads: parse_field(&status, "Threads:"),
             written_bytes: parse_field(&io, "write_bytes:"),
+            read_bytes: parse_field(&io, "read_bytes:"),
             context_switches,
         })
     }

@@ -37,9 +37,7 @@ pub struct Recorder {
     /// By name, including those outside the measured window.
     pub errors: BTreeMap<String, u64>,
     pub phases: Vec<Phase>,
-    second_produce: Histogram<u64>,
-    second_end_to_end: Histogram<u64>,
-    second: SecondCounters,
+    second: OpenSecond,
     pub seconds: Vec<SecondStats>,
     /// The histograms of each second. They are kept encoded, because histograms would need too much memory in a long
     /// run.
@@ -55,12 +53,32 @@ pub struct AckedBatch {
     pub acked_ns: u64,
 }
 
-#[derive(Default)]
-struct SecondCounters {
+/// What has been recorded since the last entry of the time series.
+pub struct OpenSecond {
+    produce: Histogram<u64>,
+    end_to_end: Histogram<u64>,
     produced_records: u64,
     produced_bytes: u64,
     consumed_bytes: u64,
     errors: u64,
+}
+
+impl OpenSecond {
+    fn new() -> Self {
+        let (produce, end_to_end) = (new_histogram(), new_histogram());
+        Self {
+            produce,
+            end_to_end,
+            produced_records: 0,
+            produced_bytes: 0,
+            consumed_bytes: 0,
+            errors: 0,
+        }
+    }
+}
+
+fn add_histogram(sum: &mut Histogram<u64>, more: &Histogram<u64>) {
+    sum.add(more).expect("all histograms of a run have the same bounds");
 }
 
 impl Recorder {
@@ -81,9 +99,7 @@ impl Recorder {
             transactions: TransactionRecorder::new(),
             errors: BTreeMap::new(),
             phases: phases.iter().map(phase).collect(),
-            second_produce: new_histogram(),
-            second_end_to_end: new_histogram(),
-            second: SecondCounters::default(),
+            second: OpenSecond::new(),
             seconds: Vec::new(),
             histogram_log: HistogramLog::default(),
         }
@@ -98,7 +114,7 @@ impl Recorder {
     ) {
         for (scheduled_ns, records) in scheduled_times {
             let latency = acked.acked_ns.saturating_sub(scheduled_ns);
-            self.second_produce.saturating_record_n(latency, records);
+            self.second.produce.saturating_record_n(latency, records);
             if self.window.contains(&scheduled_ns) {
                 self.produce.saturating_record_n(latency, records);
             }
@@ -150,7 +166,7 @@ impl Recorder {
     /// Records the end-to-end latency of `records` with the same scheduled send time.
     pub fn record_arrival(&mut self, scheduled_ns: u64, records: u64, now_ns: u64) {
         let latency = now_ns.saturating_sub(scheduled_ns);
-        self.second_end_to_end.saturating_record_n(latency, records);
+        self.second.end_to_end.saturating_record_n(latency, records);
         if self.window.contains(&scheduled_ns) {
             self.end_to_end.saturating_record_n(latency, records);
         }
@@ -193,6 +209,20 @@ impl Recorder {
         self.errors.values().sum()
     }
 
+    pub fn take_second(&mut self) -> OpenSecond {
+        std::mem::replace(&mut self.second, OpenSecond::new())
+    }
+
+    /// Adds a thread's part of the current second.
+    pub fn add_second(&mut self, part: &OpenSecond) {
+        add_histogram(&mut self.second.produce, &part.produce);
+        add_histogram(&mut self.second.end_to_end, &part.end_to_end);
+        self.second.produced_records += part.produced_records;
+        self.second.produced_bytes += part.produced_bytes;
+        self.second.consumed_bytes += part.consumed_bytes;
+        self.second.errors += part.errors;
+    }
+
     /// Appends the entry of the second `span` to the time series. The load started at `begin_ns`.
     pub fn close_second(
         &mut self,
@@ -201,32 +231,48 @@ impl Recorder {
         broker_cpu_s: Option<f64>,
         client_cpu_s: f64,
     ) -> &SecondStats {
-        let SecondCounters { produced_records, produced_bytes, consumed_bytes, errors } =
-            std::mem::take(&mut self.second);
+        let OpenSecond {
+            produce,
+            end_to_end,
+            produced_records,
+            produced_bytes,
+            consumed_bytes,
+            errors,
+        } = self.take_second();
         let second = SecondStats {
             at_s: span.end.saturating_sub(begin_ns) as f64 / 1e9,
             warmup: span.start + span.end < 2 * self.window.start,
             produced_records,
             produced_bytes,
             consumed_bytes,
-            produce_latency_us: LatencySummary::of(&self.second_produce),
-            end_to_end_latency_us: LatencySummary::of(&self.second_end_to_end),
+            produce_latency_us: LatencySummary::of(&produce),
+            end_to_end_latency_us: LatencySummary::of(&end_to_end),
             broker_cpu_s,
             client_cpu_s,
             errors,
-            produce_heatmap: heatmap(&self.second_produce),
-            end_to_end_heatmap: heatmap(&self.second_end_to_end),
+            produce_heatmap: heatmap(&produce),
+            end_to_end_heatmap: heatmap(&end_to_end),
         };
-        self.histogram_log.push("produce", &span, &self.second_produce);
-        self.histogram_log.push("end_to_end", &span, &self.second_end_to_end);
-        self.second_produce.reset();
-        self.second_end_to_end.reset();
+        self.histogram_log.push("produce", &span, &produce);
+        self.histogram_log.push("end_to_end", &span, &end_to_end);
         self.seconds.push(second);
         &self.seconds[self.seconds.len() - 1]
     }
 
     /// Appends another run. Its time series follows this one.
     pub fn merge(&mut self, other: &Self) {
+        self.add_totals(other);
+        let offset_s = self.seconds.last().map_or(0.0, |second| second.at_s);
+        self.seconds.extend(other.seconds.iter().map(|second| {
+            let mut second = second.clone();
+            second.at_s += offset_s;
+            second
+        }));
+        self.histogram_log.append(&other.histogram_log);
+    }
+
+    /// Adds everything but the time series.
+    pub fn add_totals(&mut self, other: &Self) {
         self.counters.add(&other.counters);
         self.transactions.merge(&other.transactions);
         for (mine, theirs) in [
@@ -235,24 +281,15 @@ impl Recorder {
             (&mut self.end_to_end, &other.end_to_end),
             (&mut self.wakeup_latency, &other.wakeup_latency),
         ] {
-            mine.add(theirs).expect("all histograms of a run have the same bounds");
+            add_histogram(mine, theirs);
         }
         for (name, count) in &other.errors {
             *self.errors.entry(name.clone()).or_default() += count;
         }
         for (mine, theirs) in self.phases.iter_mut().zip(&other.phases) {
-            mine.produce
-                .add(&theirs.produce)
-                .expect("all histograms of a run have the same bounds");
+            add_histogram(&mut mine.produce, &theirs.produce);
             mine.acked_records += theirs.acked_records;
         }
-        let offset_s = self.seconds.last().map_or(0.0, |second| second.at_s);
-        self.seconds.extend(other.seconds.iter().map(|second| {
-            let mut second = second.clone();
-            second.at_s += offset_s;
-            second
-        }));
-        self.histogram_log.append(&other.histogram_log);
     }
 }
 

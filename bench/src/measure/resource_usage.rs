@@ -20,6 +20,8 @@ pub struct ResourceUsage {
     pub elapsed_ns: u64,
     /// The memory is the maximum.
     pub client: Rusage,
+    /// Known only for the built-in client.
+    pub busiest_thread_cpu_us: Option<u64>,
     /// All brokers together. `None` if their processes are unknown. The memory is that at the end.
     pub broker: Option<ProcessSample>,
     pub device: DeviceSample,
@@ -40,6 +42,7 @@ impl ResourceSample {
             cpu_us: after.cpu_us.saturating_sub(before.cpu_us),
             context_switches: after.context_switches.saturating_sub(before.context_switches),
             written_bytes: after.written_bytes.saturating_sub(before.written_bytes),
+            read_bytes: after.read_bytes.saturating_sub(before.read_bytes),
             ..after
         });
         let device = |field: fn(&DeviceSample) -> u64| {
@@ -55,6 +58,7 @@ impl ResourceSample {
                     .saturating_sub(before.client.context_switches),
                 rss_max_bytes: self.client.rss_max_bytes,
             },
+            busiest_thread_cpu_us: None,
             broker,
             device: DeviceSample {
                 written_bytes: device(|sample| sample.written_bytes),
@@ -72,10 +76,13 @@ impl ResourceUsage {
         self.client.cpu_us += other.client.cpu_us;
         self.client.context_switches += other.client.context_switches;
         self.client.rss_max_bytes = self.client.rss_max_bytes.max(other.client.rss_max_bytes);
+        self.busiest_thread_cpu_us =
+            self.busiest_thread_cpu_us.zip(other.busiest_thread_cpu_us).map(|(a, b)| a + b);
         self.broker = self.broker.zip(other.broker).map(|(mine, theirs)| ProcessSample {
             cpu_us: mine.cpu_us + theirs.cpu_us,
             context_switches: mine.context_switches + theirs.context_switches,
             written_bytes: mine.written_bytes + theirs.written_bytes,
+            read_bytes: mine.read_bytes + theirs.read_bytes,
             rss_bytes: mine.rss_bytes.max(theirs.rss_bytes),
             rss_max_bytes: mine.rss_max_bytes.max(theirs.rss_max_bytes),
             threads: mine.threads.max(theirs.threads),

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use super::sweep_figures::FIGURES;
 use super::{stage_text, workload_text};
 use crate::compare::comparison::Comparison;
 use crate::result::RunResult;
+use crate::sweep::Sweep;
 
 const STYLE: &str = include_str!("page/page.css");
 const SCRIPT: [&str; 3] =
@@ -50,9 +52,18 @@ pub fn render_page(page: &Page<'_>) -> Result<String, serde_json::Error> {
         workloads: results().map(workload_text::describe).collect(),
         slowest_at_s: results().map(slowest_times).collect(),
     };
+    render(&page.title, &data)
+}
+
+pub fn render_sweep(sweep: &Sweep) -> Result<String, serde_json::Error> {
+    let title = "millrace-bench: scaling with shards";
+    render(title, &serde_json::json!({ "title": title, "sweep": sweep, "figures": FIGURES }))
+}
+
+fn render(title: &str, data: &impl Serialize) -> Result<String, serde_json::Error> {
     // `</script` would end the script element, and `<!--` would start a comment.
-    let data = serde_json::to_string(&data)?.replace('<', "\\u003c");
-    let title = page.title.replace('&', "&amp;").replace('<', "&lt;");
+    let data = serde_json::to_string(data)?.replace('<', "\\u003c");
+    let title = title.replace('&', "&amp;").replace('<', "&lt;");
     Ok(format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<meta name=\"color-scheme\" content=\"light dark\">\n<title>{title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n<main id=\"page\"><noscript>This page draws its charts with JavaScript; the measurements are in result.json.</noscript></main>\n<script id=\"data\" type=\"application/json\">{data}</script>\n<script>\n\"use strict\";\n{}\n</script>\n</body>\n</html>\n",
         SCRIPT.join("\n")

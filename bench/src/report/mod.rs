@@ -9,6 +9,7 @@ pub mod live;
 pub mod save;
 pub mod scenario_table;
 mod stage_text;
+pub mod sweep_figures;
 pub mod table;
 pub mod text;
 pub mod workload_row;

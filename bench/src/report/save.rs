@@ -8,9 +8,10 @@ use millrace_formats::deprecated::json::{Document, WithDeprecated};
 use serde::Serialize;
 
 use super::csv;
-use super::html::{NamedRun, Page, render_page};
+use super::html::{NamedRun, Page, render_page, render_sweep};
 use crate::compare::comparison::Comparison;
 use crate::session::{Measurement, SessionError};
+use crate::sweep::Sweep;
 use crate::terminal;
 
 fn write_error(path: &Path, source: io::Error) -> SessionError {
@@ -128,6 +129,18 @@ pub fn write_comparison(
         comparison: Some(comparison),
     };
     write_html(&directory.join("report.html"), &content)
+}
+
+/// Replaces the result in `directory`.
+pub fn write_sweep(directory: &Path, sweep: &Sweep) -> Result<(), SessionError> {
+    remove_old_results(directory)?;
+    write_json(&directory.join("result.json"), sweep)?;
+    write_sweep_html(&directory.join("report.html"), sweep)
+}
+
+pub fn write_sweep_html(path: &Path, sweep: &Sweep) -> Result<(), SessionError> {
+    let text = render_sweep(sweep).map_err(|error| write_error(path, io::Error::other(error)))?;
+    write_file(path, text.as_bytes())
 }
 
 pub fn run_label(result: &crate::result::RunResult) -> String {

@@ -3,8 +3,12 @@
 use crate::compare::stats::{self, Ratio};
 use crate::measure::latency::LatencySummary;
 use crate::restart::RestartRow;
-use crate::result::{RunResult, TrafficStats};
+use crate::result::RunResult;
+use crate::result::rates::{
+    batch_bytes_per_s, counted_bytes_per_s, cpu_s_per_gb, has_constant_rate, throughput,
+};
 use crate::stages::overhead::Overhead;
+use crate::units::format::number;
 use crate::workload::FetchFrom;
 
 /// A target that is this close to the other one has kept up with a constant rate.
@@ -59,34 +63,6 @@ const COLUMNS: [Column; 4] = [
     Column { title: LATENCY_TITLE, more_is_better: false, read: p99_ms },
     Column { title: WRITTEN_TITLE, more_is_better: false, read: written_per_byte },
 ];
-
-/// Batches count as they are sent and stored, so compression does not inflate the figures.
-pub fn batch_bytes_per_s(traffic: &TrafficStats) -> f64 {
-    traffic.batch_bytes_per_s.unwrap_or(traffic.bytes_per_s)
-}
-
-fn has_constant_rate(run: &RunResult) -> bool {
-    run.produce.is_some() && run.workload.rate.is_some()
-}
-
-/// At a constant rate only records count, because a target that answers sooner gets them in more batches, each with a header.
-fn counted_bytes_per_s(run: &RunResult, traffic: &TrafficStats) -> f64 {
-    if has_constant_rate(run) { traffic.bytes_per_s } else { batch_bytes_per_s(traffic) }
-}
-
-/// The rate of a queue is that of its consumers.
-fn throughput(run: &RunResult) -> Option<f64> {
-    let produced = run.produce.as_ref().map(|produce| &produce.traffic);
-    let produced = produced.filter(|_| run.workload.share.is_none());
-    produced.or(run.consume.as_ref()).map(|traffic| counted_bytes_per_s(run, traffic))
-}
-
-fn cpu_s_per_gb(run: &RunResult) -> Option<f64> {
-    let produced = run.produce.iter().map(|produce| &produce.traffic);
-    let counted = |traffic| counted_bytes_per_s(run, traffic);
-    let bytes_per_s: f64 = produced.chain(&run.consume).map(counted).sum();
-    Some(run.broker.cores? / (bytes_per_s / 1e9))
-}
 
 /// Of the delivery to a share group, or of a commit if there are transactions, or else of an acknowledgement.
 fn p99_ms(run: &RunResult) -> Option<f64> {
@@ -179,11 +155,6 @@ fn format_pairs(pairs: &[(f64, f64)], more_is_better: bool, is_constant: bool) -
     } else {
         format!("**{median} ({shown})**")
     }
-}
-
-fn number(value: f64) -> String {
-    let decimals = [100.0, 10.0].iter().take_while(|limit| value < **limit).count();
-    format!("{value:.decimals$}")
 }
 
 fn median_note(results: &RowResults) -> Option<String> {

@@ -16,6 +16,8 @@ pub fn describe(result: &RunResult) -> Vec<String> {
     }
     lines.push(consumers(workload));
     lines.extend(workload.share.as_ref().map(share_settings));
+    let threads = workload.threads.filter(|count| *count > 1);
+    lines.extend(threads.map(|count| format!("{count} threads generated the load")));
     let warmup = if workload.warmup_s > 0.0 {
         format!("after {} s of warm-up", workload.warmup_s)
     } else {

@@ -12,6 +12,7 @@ use crate::measure::latency::{LatencySummary, quantiles};
 use crate::measure::recorder::{Phase, Recorder};
 use crate::stages::fetch_breakdown::FetchBreakdown;
 use crate::stages::produce_breakdown::ProduceBreakdown;
+use crate::stages::window::StageWindow;
 
 fn ratio(amount: f64, units: f64) -> Option<f64> {
     (units > 0.0).then(|| amount / units)
@@ -59,7 +60,7 @@ impl RunResult {
             )
         });
         let client = client_stats(workload.client, outcome, measured_s, (gb, requests));
-        let cores = (!workload.busy_poll).then_some(client.cores);
+        let cores = (!workload.busy_poll).then_some(client.limiting_cores());
         let (device, written) = (&resource_usage.device, resource_usage.device.written_bytes);
         let stages = outcome.stages.as_ref().ok();
         let mut result = Self {
@@ -98,9 +99,7 @@ impl RunResult {
             other_clients_records: outcome.other_clients_records,
             phases: phase_summaries(recorder),
             produce_stages: stages.and_then(ProduceBreakdown::of),
-            fetch_stages: stages
-                .and_then(|stages| stages.fetch.as_ref())
-                .and_then(FetchBreakdown::of),
+            fetch_stages: stages.and_then(fetch_stages),
             baseline: None,
             latency_quantiles: LatencyQuantiles {
                 produce: quantiles(&recorder.produce),
@@ -114,6 +113,12 @@ impl RunResult {
         result.notes = notes(&result, outcome);
         result
     }
+}
+
+fn fetch_stages(stages: &StageWindow) -> Option<FetchBreakdown> {
+    let fetches = FetchBreakdown::of(stages.fetch.as_ref()?)?;
+    let overhead_per_request = stages.overhead.map(|total| total.per(fetches.requests));
+    Some(FetchBreakdown { overhead_per_request, ..fetches })
 }
 
 fn transaction_stats(recorder: &Recorder, measured_s: f64) -> TransactionStats {
@@ -141,6 +146,10 @@ fn client_stats(
         name: format!("{} {}", kind.name(), kind.version().unwrap_or_default()),
         cpu_s: round(cpu_s),
         cores: round(cores),
+        busiest_thread_cores: resource_usage
+            .busiest_thread_cpu_us
+            .and_then(|cpu_us| ratio(cpu_us as f64 / 1e6, measured_s))
+            .map(round),
         cpu_s_per_gb: ratio(cpu_s, gb).map(round),
         cpu_us_per_request: ratio(cpu_s * 1e6, requests).map(round),
         rss_max_bytes: resource_usage.client.rss_max_bytes,
@@ -169,6 +178,7 @@ fn broker_stats(
         context_switches: broker.map(|broker| broker.context_switches),
         threads: broker.map(|broker| broker.threads),
         written_bytes: broker.map(|broker| broker.written_bytes),
+        read_bytes: broker.map(|broker| broker.read_bytes),
         write_amplification: write_amplification(outcome).map(round),
         writes_awaited: outcome.complete_writes.is_some(),
     }

@@ -2,14 +2,14 @@
 
 use crate::measure::counters::Counters;
 
-/// CPU usage from which on the load generator cannot do more. It has one thread.
+/// CPU usage from which on a thread of the load generator cannot do more.
 const SATURATED_CORES_MIN: f64 = 0.95;
 /// With less CPU usage, short delays come from the scheduler of the machine, whatever the rate is.
 const BUSY_CORES_MIN: f64 = 0.5;
 /// A larger share of delayed records changes the result.
 const DELAYED_SHARE_MAX: f64 = 0.05;
 
-/// `cores` is the CPU usage of the load generator, or `None` if it polled without sleeping and so always used a core.
+/// `cores` is the CPU usage of the busiest thread, or `None` if it polled without sleeping and so always used a core.
 pub fn is_client_limited(cores: Option<f64>, counters: &Counters) -> bool {
     let uses = |min: f64| cores.is_some_and(|cores| cores >= min);
     let are_many =

@@ -5,6 +5,7 @@
 mod build;
 mod client_limit;
 pub mod notes;
+pub mod rates;
 
 use std::collections::BTreeMap;
 
@@ -158,12 +159,21 @@ pub struct ClientStats {
     pub cpu_s: f64,
     /// Average CPU usage; 1.0 is one core.
     pub cores: f64,
+    /// The same for the busiest thread. Null with librdkafka and Java.
+    pub busiest_thread_cores: Option<f64>,
     pub cpu_s_per_gb: Option<f64>,
     pub cpu_us_per_request: Option<f64>,
     pub rss_max_bytes: u64,
     pub context_switches: u64,
     /// How late the event loop of the load generator woke up.
     pub wakeup_latency_us: LatencySummary,
+}
+
+impl ClientStats {
+    /// The CPU usage that cannot exceed one core.
+    fn limiting_cores(&self) -> f64 {
+        self.busiest_thread_cores.unwrap_or(self.cores)
+    }
 }
 
 /// All values are null if the broker's process is unknown.
@@ -181,6 +191,8 @@ pub struct BrokerStats {
     pub threads: Option<u64>,
     /// Bytes written to the disk, counted when a direct write is submitted or a page of the page cache becomes dirty.
     pub written_bytes: Option<u64>,
+    /// Bytes read from the disk, without those that the page cache had.
+    pub read_bytes: Option<u64>,
     /// Bytes written to the disk per byte of record values.
     pub write_amplification: Option<f64>,
     /// Whether `write_amplification` includes writes after the run (`--await-writes`).

@@ -126,9 +126,10 @@ fn client_note(result: &RunResult) -> Option<String> {
     let late = format!("{:.1} % of the records", late_share * 100.0);
     if result.client_limited {
         let late = if is_late { format!(" and sent {late} late") } else { String::new() };
+        let subject = if result.workload.threads > Some(1) { "its busiest thread" } else { "it" };
         return Some(format!(
-            "the load generator was the bottleneck: it used {:.0} % of a core{late}; the target may be able to do more",
-            result.client.cores * 100.0
+            "the load generator was the bottleneck: {subject} used {:.0} % of a core{late}; the target may be able to do more",
+            result.client.limiting_cores() * 100.0
         ));
     }
     is_late.then(|| {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::fetch_window::FetchWindow;
 use super::interval_histogram::IntervalHistogram;
+use super::overhead::Overhead;
 use super::percentiles::LatencyPercentiles;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -16,6 +17,8 @@ pub struct FetchBreakdown {
     pub by_stage: Vec<FetchStageLatency>,
     /// Requests that waited for data. Null if none did.
     pub waited: Option<FetchStageLatency>,
+    /// Of the whole broker, also for Produce requests. Null if it does not report it.
+    pub overhead_per_request: Option<Overhead>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,6 +47,7 @@ impl FetchBreakdown {
             total_us: LatencyPercentiles::of(&window.total),
             by_stage: window.stages.iter().zip(&window.by_stage).filter_map(stage).collect(),
             waited: FetchStageLatency::of("waited", &window.waited),
+            overhead_per_request: None,
         })
     }
 }

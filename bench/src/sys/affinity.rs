@@ -5,6 +5,11 @@ use std::io;
 pub use rustix::thread::CpuSet;
 use rustix::thread::{sched_getaffinity, sched_setaffinity};
 
+/// How many cores the calling thread can use, also under a CPU quota.
+pub fn available_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Pins the calling thread to one core.
 pub fn pin_to_core(core: usize) -> io::Result<()> {
     if core >= CpuSet::MAX_CPU {

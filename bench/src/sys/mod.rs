@@ -10,7 +10,7 @@ mod syscall;
 mod timer;
 mod usage;
 
-pub use affinity::{CpuSet, pin_to_core, set_thread_affinity, thread_affinity};
+pub use affinity::{CpuSet, available_cores, pin_to_core, set_thread_affinity, thread_affinity};
 pub use epoll::{Poll, PollEvent};
 pub use event_waiter::EventWaiter;
 pub use rustix::fs::sync as sync_disks;

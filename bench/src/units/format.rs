@@ -41,3 +41,9 @@ pub fn micros(us: f64) -> String {
         format!("{us:.0} us")
     }
 }
+
+/// Up to two decimals, and fewer for large values.
+pub fn number(value: f64) -> String {
+    let decimals = [100.0, 10.0].iter().take_while(|limit| value < **limit).count();
+    format!("{value:.decimals$}")
+}

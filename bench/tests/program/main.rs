@@ -20,7 +20,9 @@ mod stalls;
 mod streams_groups;
 #[path = "../support/mod.rs"]
 mod support;
+mod sweep;
 mod table;
 mod targets;
+mod threads;
 mod transactions;
 mod workloads;

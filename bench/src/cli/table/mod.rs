@@ -2,18 +2,20 @@
 
 mod row;
 mod side;
+pub mod sweep;
+mod turns;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use super::compare::{CompareArgs, CompareError, INTERRUPTED_REASON};
-use super::target::TargetSpec;
 use crate::exit_status::EXIT_INCOMPLETE;
 use crate::report::scenario_table::{self, RowResults};
 use crate::target::start_error::StartError;
 use crate::{sys, terminal};
 use row::{Row, SidePlan};
 use side::Side;
+use turns::Turns;
 
 /// `flags` is the command line that `args` was parsed from, without the program and the command.
 pub fn execute(
@@ -22,8 +24,10 @@ pub fn execute(
     cli: &clap::Command,
 ) -> Result<ExitCode, CompareError> {
     let targets = args.target_pair()?;
-    if targets.iter().any(|target| matches!(target, TargetSpec::Address(_))) {
-        let text = "a table of scenarios starts its targets (use millrace, kafka or kafka:flush)";
+    turns::check_targets(&targets)?;
+    if args.out.is_some() {
+        let text =
+            "--scenario prints a table, and cannot be used with --out unless --shards is given";
         return Err(StartError::Usage(text.into()).into());
     }
     let rows = row::read_all(&args.scenario, &targets, flags, cli).map_err(StartError::Usage)?;
@@ -40,22 +44,13 @@ pub fn execute(
         } else {
             measure(row, &mut sides)
         };
-        let reference = row.variant_title.clone().unwrap_or_else(|| target_name(&targets[1]));
+        let reference = row.variant_title.clone().unwrap_or_else(|| targets[1].name());
         is_complete &= measured.is_ok();
         terminal::print_output(&scenario_table::format_row(&row.title, &reference, &measured));
     }
     terminal::print_output("");
-    terminal::print_output(&scenario_table::legend(&target_name(&targets[0])));
+    terminal::print_output(&scenario_table::legend(&targets[0].name()));
     Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::from(EXIT_INCOMPLETE) })
-}
-
-fn target_name(target: &TargetSpec) -> String {
-    match target {
-        TargetSpec::Address(address) => address.clone(),
-        TargetSpec::Millrace(None) => "millrace".into(),
-        TargetSpec::Millrace(Some(program)) => program.display().to_string(),
-        TargetSpec::Kafka(flush_policy) => flush_policy.label(),
-    }
 }
 
 /// Fails with the reason for the table.
@@ -73,24 +68,8 @@ fn measure_sides(
     plans: &[SidePlan; 2],
     sides: &mut [Side; 2],
 ) -> Result<RowResults, String> {
-    let mut step = |index: usize, what: &str, action: &mut dyn FnMut(&mut Side) -> _| {
-        let name = target_name(&plans[index].target);
-        terminal::print_line(&format!("{title}: {what}, {name}"));
-        let outcome: Result<(), CompareError> = action(&mut sides[index]);
-        outcome.map_err(|error| {
-            // Its state is unknown, and it may still have the topic.
-            sides[index].discard();
-            // An interrupt shortens every timeout, so the error would blame the broker.
-            if sys::is_interrupted() {
-                return INTERRUPTED_REASON.to_owned();
-            }
-            terminal::print_error(&format!("error: {error}"));
-            format!("{name}: {}", summarize(&error))
-        })
-    };
-    for (index, plan) in plans.iter().enumerate() {
-        step(index, "warming up", &mut |side| side.begin_row(plan))?;
-    }
+    let mut turns = Turns { title, plans, sides };
+    (0..plans.len()).try_for_each(|index| turns.warm_up(index))?;
     let mut results = RowResults {
         is_latency_only: plans[0].section.latency_only,
         is_footprint_only: plans[0].section.footprint_only,
@@ -98,34 +77,13 @@ fn measure_sides(
         shows_overhead: plans[0].section.overhead,
         ..RowResults::default()
     };
-    for pair in 0..plans[0].args.pairs {
-        for index in if pair % 2 == 0 { [0, 1] } else { [1, 0] } {
-            step(index, &format!("pair {}", pair + 1), &mut |side| {
-                let result = side.run(&plans[index])?;
-                terminal::print_line(&scenario_table::format_run(&result));
-                results.runs[index].push(result);
-                Ok(())
-            })?;
-        }
-    }
+    turns.measure(&mut results.runs)?;
     for (index, plan) in plans.iter().enumerate() {
         let Some(partitions) = plan.section.restarts else { break };
-        step(index, "restarting", &mut |side| {
+        turns.step(index, "restarting", |side| {
             results.restarts.push(side.measure_restarts(plan, partitions.get().into())?);
             Ok(())
         })?;
     }
     Ok(results)
-}
-
-/// One line. A broker that does not start explains why at the end of its log.
-fn summarize(error: &CompareError) -> String {
-    match error {
-        CompareError::Start(StartError::NotReady { problem, tail, .. }) => {
-            let lines = || tail.lines().rev().filter(|line| !line.trim().is_empty());
-            let cause = lines().find(|line| line.to_lowercase().contains("error"));
-            format!("{problem}: {}", cause.or_else(|| lines().next()).unwrap_or("no output"))
-        }
-        other => other.to_string().lines().next().unwrap_or_default().to_owned(),
-    }
 }

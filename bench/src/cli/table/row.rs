@@ -91,56 +91,77 @@ pub fn read_all(
             names.extend(scenario.row()?.map(|_| scenario.name));
         }
     }
-    let read = |name| {
-        let row = to_row(name, find(name, cli)?, targets, flags);
-        row.map_err(|error| format!("scenario {name}: {error}"))
-    };
+    let read = |name| Ok(RowScenario::read(name, flags, cli)?.to_row(targets));
     names.into_iter().map(read).collect()
 }
 
-fn to_row(
-    name: &str,
-    scenario: Invocation,
-    [first, second]: &[TargetSpec; 2],
-    given: &[OsString],
-) -> Result<Row, String> {
-    if scenario.command != "run" {
-        return Err(format!("it is a scenario for {}, which compares nothing", scenario.command));
+/// A scenario together with the command line.
+pub struct RowScenario {
+    pub title: String,
+    section: RowSection,
+    line: Vec<OsString>,
+}
+
+impl RowScenario {
+    /// `given` are the flags of the command line.
+    pub fn read(name: &str, given: &[OsString], cli: &clap::Command) -> Result<Self, String> {
+        Self::new(name, find(name, cli)?, given)
+            .map_err(|error| format!("scenario {name}: {error}"))
     }
-    let section = scenario.row.map(toml::Value::try_into::<RowSection>).transpose();
-    let section = section.map_err(|error| format!("[row]: {error}"))?.unwrap_or_default();
-    let mut line = scenario.flags;
-    line.extend(TABLE_FLAGS.map(str::to_owned));
-    let needed = to_flags(&section.flags)?;
-    let plan = |side: usize, target: &TargetSpec, last: &toml::Table| {
-        let line = line.iter().map(OsString::from).chain(given.iter().cloned());
-        let line = line.chain(needed.iter().map(OsString::from));
-        let line = line.chain(to_flags(last)?.into_iter().map(OsString::from));
+
+    fn new(name: &str, scenario: Invocation, given: &[OsString]) -> Result<Self, String> {
+        if scenario.command != "run" {
+            return Err(format!(
+                "it is a scenario for {}, and a row needs one for run",
+                scenario.command
+            ));
+        }
+        let section = scenario.row.map(toml::Value::try_into::<RowSection>).transpose();
+        let section = section.map_err(|error| format!("[row]: {error}"))?.unwrap_or_default();
+
+        let mut line: Vec<_> = scenario.flags.into_iter().map(OsString::from).collect();
+        line.extend(TABLE_FLAGS.map(OsString::from));
+        line.extend_from_slice(given);
+        line.extend(to_flags(&section.flags)?.into_iter().map(OsString::from));
+        Ok(Self { title: section.title.clone().unwrap_or_else(|| name.to_owned()), section, line })
+    }
+
+    /// The flags `last` override all others.
+    pub fn plan(
+        &self,
+        side: usize,
+        target: &TargetSpec,
+        last: &[String],
+    ) -> Result<SidePlan, String> {
+        let line = self.line.iter().cloned().chain(last.iter().map(OsString::from));
         let first_line = |error: clap::Error| {
             let text = error.to_string();
             text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
         };
         let mut args = RowCommandLine::try_parse_from(line).map_err(first_line)?.args;
         args.load.check()?;
-        args.start = args.start.for_pair()[side].clone();
-        if section.all_cores {
+        args.start = args.start.for_pair()[side.min(1)].clone();
+        if self.section.all_cores {
             (args.start.broker_core, args.client_core) = (None, None);
         }
-        Ok::<_, String>(SidePlan { target: target.clone(), args, section: section.clone() })
-    };
-    // Two builds are compared with each other in every row.
-    let is_other_build = matches!(second, TargetSpec::Millrace(_)) && second != first;
-    let variant = section.variant.as_ref().filter(|_| !is_other_build);
-    let unchanged = toml::Table::new();
-    let reference = match variant {
-        Some(variant) => plan(1, first, &variant.flags),
-        None => plan(1, second, &unchanged),
-    };
-    Ok(Row {
-        sides: plan(0, first, &unchanged).and_then(|own| Ok([own, reference?])),
-        title: section.title.clone().unwrap_or_else(|| name.to_owned()),
-        variant_title: variant.map(|variant| variant.title.clone()),
-    })
+        Ok(SidePlan { target: target.clone(), args, section: self.section.clone() })
+    }
+
+    fn to_row(&self, [first, second]: &[TargetSpec; 2]) -> Row {
+        // Two builds are compared with each other in every row.
+        let is_other_build = matches!(second, TargetSpec::Millrace(_)) && second != first;
+        let variant = self.section.variant.as_ref().filter(|_| !is_other_build);
+
+        let reference = match variant {
+            Some(variant) => to_flags(&variant.flags).and_then(|last| self.plan(1, first, &last)),
+            None => self.plan(1, second, &[]),
+        };
+        Row {
+            sides: self.plan(0, first, &[]).and_then(|own| Ok([own, reference?])),
+            title: self.title.clone(),
+            variant_title: variant.map(|variant| variant.title.clone()),
+        }
+    }
 }
 
 #[cfg(test)]

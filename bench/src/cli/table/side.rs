@@ -15,9 +15,9 @@ use crate::cli::load::LoadArgs;
 use crate::cli::target::{RunningTarget, StartArgs, TargetSpec};
 use crate::client::setup::REQUEST_TIMEOUT;
 use crate::clock::{Clock, sleep};
-use crate::report::scenario_table::batch_bytes_per_s;
 use crate::restart::{self, RestartRow};
 use crate::result::RunResult;
+use crate::result::rates::batch_bytes_per_s;
 use crate::sys::{self, CpuSet};
 use crate::target::broker::BrokerProcess;
 use crate::target::loop_volume::{FileSystem, LoopVolume};
@@ -47,7 +47,7 @@ const WAL_VOLUME_BYTES: u64 = 640 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Side {
-    name: &'static str,
+    name: String,
     /// How many brokers this side has started. One that fails to start leaves its directory behind.
     started: usize,
     running: Option<RunningTarget>,
@@ -64,11 +64,11 @@ pub struct Side {
 }
 
 impl Side {
-    pub fn new(name: &'static str) -> Result<Self, StartError> {
+    pub fn new(name: &str) -> Result<Self, StartError> {
         let cores = sys::thread_affinity().map_err(io_error("cannot read the CPU affinity"))?;
         let configuration = String::new();
         Ok(Self {
-            name,
+            name: name.to_owned(),
             started: 0,
             running: None,
             configuration,
@@ -112,6 +112,10 @@ impl Side {
             load.prefill = repeated_prefill(&load);
         }
         Ok(())
+    }
+
+    pub fn has_broker(&self) -> bool {
+        self.running.is_some()
     }
 
     /// Returns whether the broker has served an earlier row.

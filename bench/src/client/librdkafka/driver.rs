@@ -184,7 +184,7 @@ impl<'w> Driver<'w> {
             && workload.acks != 0
             && workload.read_from == ReadFrom::Latest
         {
-            EndToEndTracker::new(workload.groups.max(1))
+            EndToEndTracker::new(workload.groups.max(1), 1)
         } else {
             EndToEndTracker::default()
         };
@@ -280,7 +280,8 @@ impl<'w> Driver<'w> {
         }
         let idle_ns = *self.idle_since_ns.get_or_insert(now_ns);
         let is_tracked = self.has_stamps || self.end_to_end.is_enabled();
-        !is_awaiting_arrivals(self.workload, &self.recorder, is_tracked, (idle_ns, now_ns))
+        let records = (self.recorder.produce.len(), self.recorder.end_to_end.len());
+        !is_awaiting_arrivals(self.workload, records, is_tracked, (idle_ns, now_ns))
     }
 
     /// Passes scheduled records to the producers, then handles the events that have arrived.

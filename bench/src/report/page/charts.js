@@ -100,6 +100,25 @@ function overTime(runs, series, name, log, wide) {
   return make("div", {}, legend(lines.map((line) => [line.title, line.stroke, line.dashed])), plot.svg);
 }
 
+// One figure of a sweep against the shards: a line through the medians of each target, and a dot for each run.
+function overShards(targets, allPoints, name) {
+  const points = allPoints.filter(({ figures }) => figures[name]);
+  if (points.length === 0) return null;
+  const counts = [...new Set(allPoints.map(({ shards }) => shards))];
+  const high = Math.max(...points.flatMap(({ figures }) => figures[name].runs)) * 1.08 || 1;
+  const plot = new Plot(plotWidth(), 220, { log: true, from: counts[0] / 1.1, to: counts.at(-1) * 1.1 }, { from: 0, to: high });
+  plot.axes(counts.map((shards) => [shards, String(shards)]), linear(high, count), "shards");
+  const shown = [...new Set(points.map(({ target }) => target))];
+  for (const index of shown) {
+    plot.line(points.filter(({ target }) => target === index).map(({ shards, figures }) => [shards, figures[name].median]), colour(index), index > 0);
+  }
+  for (const { shards, target, figures } of points) {
+    plot.svg.append(...figures[name].runs.map((value) => make("circle", { cx: plot.px(shards), cy: plot.py(value), r: 3, opacity: 0.6, style: `fill:${colour(target)}` },
+      make("title", {}, `${targets[target]}: ${count(value)}`))));
+  }
+  return make("div", {}, legend(shown.map((index) => [targets[index], colour(index), index > 0])), plot.svg);
+}
+
 // One bar whose parts are [name, value, colour, text]. It takes `share` of the available width.
 function stackedBar(parts, share = 1) {
   const total = parts.reduce((sum, [, value]) => sum + value, 0);

@@ -1,6 +1,6 @@
 // Builds the page from the embedded data.
 const data = JSON.parse(document.getElementById("data").textContent);
-const { runs, comparison } = data;
+const { runs, comparison, sweep } = data;
 const page = document.getElementById("page");
 
 function card(title, content, wide, note) {
@@ -18,9 +18,11 @@ const GUARANTEES = {
   flushed: "to disk, by its settings", "page-cache": "not on disk when acknowledged", memory: "not on a disk at all", none: "not acknowledged",
 };
 
+const sentences = (lines) => lines.map((line) => line.replace(/^(?!acks)./, (first) => first.toUpperCase()) + ".").join(" ");
+
 // What was measured. Runs with the same workload share one description.
 function workloads() {
-  const texts = data.workloads.map((lines) => lines.map((line) => line.replace(/^(?!acks)./, (first) => first.toUpperCase()) + ".").join(" "));
+  const texts = data.workloads.map(sentences);
   const isShared = comparison || texts.every((text) => text === texts[0]);
   return (isShared ? [texts[0]] : texts.map((text, index) => `${runs[index].label}: ${text}`)).map((text) => make("p", { class: "workload" }, text));
 }
@@ -276,9 +278,25 @@ function cards() {
   return cards;
 }
 
+function sweepCards() {
+  const list = (notes) => make("ul", {}, ...notes.map((note) => make("li", {}, note)));
+  const method = card("Method", make("div", {},
+    make("p", {}, `The brokers and the load generator had ${sweep.cores} cores together. Lines connect the medians, and dots are single runs. `
+      + "Counts are per Produce request, or per Fetch request without producers. A call between shards and its reply are two messages."),
+    make("p", {}, make("code", {}, sweep.command.join(" "))), list(sweep.notes)), true, sweep.tool);
+  const sections = sweep.workloads.map(({ title, description, notes, points }) => {
+    const kinds = data.figures.filter(({ name }) => points.some(({ figures }) => figures[name]));
+    const medians = table(["target", "shards", ...kinds.map(({ column }) => column)], points.map(({ target, shards, figures }) =>
+      [sweep.targets[target], String(shards), ...kinds.map(({ name }) => count(figures[name]?.median))]));
+    return [card(title, make("div", {}, make("p", {}, sentences(description)), list(notes), make("details", {}, make("summary", {}, "Medians"), medians)), true),
+      ...kinds.map((kind) => card(kind.title, overShards(sweep.targets, points, kind.name)))];
+  });
+  return make("div", {}, ...[[method], ...sections].map((parts) => make("div", { class: "cards" }, ...parts)));
+}
+
 function render() {
-  const started = new Date(runs[0].result.started_unix_ms).toISOString().replace("T", " ").slice(0, 19);
-  page.replaceChildren(make("h1", {}, data.title), make("p", { class: "soft" }, `${started} UTC`), cards());
+  const started = new Date((sweep ?? runs[0].result).started_unix_ms).toISOString().replace("T", " ").slice(0, 19);
+  page.replaceChildren(make("h1", {}, data.title), make("p", { class: "soft" }, `${started} UTC`), sweep ? sweepCards() : cards());
 }
 render();
 small.addEventListener("change", render);

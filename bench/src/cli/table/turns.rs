@@ -1,0 +1,79 @@
+//! Measures the sides of a row in turn.
+
+use super::row::SidePlan;
+use super::side::Side;
+use crate::cli::compare::{CompareError, INTERRUPTED_REASON};
+use crate::cli::target::TargetSpec;
+use crate::report::scenario_table;
+use crate::result::RunResult;
+use crate::target::start_error::StartError;
+use crate::{sys, terminal};
+
+pub fn check_targets(targets: &[TargetSpec]) -> Result<(), StartError> {
+    if targets.iter().any(|target| matches!(target, TargetSpec::Address(_))) {
+        let text = "a table of scenarios starts its targets (use millrace, kafka or kafka:flush)";
+        return Err(StartError::Usage(text.into()));
+    }
+    Ok(())
+}
+
+/// Its methods fail with a reason for the table.
+pub struct Turns<'t> {
+    pub title: &'t str,
+    /// One for each side.
+    pub plans: &'t [SidePlan],
+    pub sides: &'t mut [Side],
+}
+
+impl Turns<'_> {
+    pub fn warm_up(&mut self, index: usize) -> Result<(), String> {
+        let plan = &self.plans[index];
+        self.step(index, "warming up", |side| side.begin_row(plan))
+    }
+
+    /// Appends to the `runs` of each side. The order alternates, so that a drift of the machine affects all sides.
+    pub fn measure(&mut self, runs: &mut [Vec<RunResult>]) -> Result<(), String> {
+        let mut order: Vec<_> = self.plans.iter().enumerate().collect();
+        for pair in 1..=self.plans[0].args.pairs {
+            for (index, plan) in &order {
+                let result = self.step(*index, &format!("pair {pair}"), |side| side.run(plan))?;
+                terminal::print_line(&scenario_table::format_run(&result));
+                runs[*index].push(result);
+            }
+            order.reverse();
+        }
+        Ok(())
+    }
+
+    pub fn step<T>(
+        &mut self,
+        index: usize,
+        what: &str,
+        action: impl FnOnce(&mut Side) -> Result<T, CompareError>,
+    ) -> Result<T, String> {
+        let (name, side) = (self.plans[index].target.name(), &mut self.sides[index]);
+        terminal::print_line(&format!("{}: {what}, {name}", self.title));
+        action(side).map_err(|error| {
+            // Its state is unknown, and it may still have the topic.
+            side.discard();
+            // An interrupt shortens every timeout, so the error would blame the broker.
+            if sys::is_interrupted() {
+                return INTERRUPTED_REASON.to_owned();
+            }
+            terminal::print_error(&format!("error: {error}"));
+            format!("{name}: {}", summarize(&error))
+        })
+    }
+}
+
+/// One line. A broker that does not start explains why at the end of its log.
+fn summarize(error: &CompareError) -> String {
+    match error {
+        CompareError::Start(StartError::NotReady { problem, tail, .. }) => {
+            let lines = || tail.lines().rev().filter(|line| !line.trim().is_empty());
+            let cause = lines().find(|line| line.to_lowercase().contains("error"));
+            format!("{problem}: {}", cause.or_else(|| lines().next()).unwrap_or("no output"))
+        }
+        other => other.to_string().lines().next().unwrap_or_default().to_owned(),
+    }
+}

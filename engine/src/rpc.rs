@@ -210,7 +210,7 @@ impl<E: Env> ShardClient<E> {
         *self.0.log_dirs.borrow_mut() = log_dirs;
     }
 
-    /// The latest metadata that this shard has applied.
+    /// The latest metadata that this shard has applied. No-op records advance their offset only on shard 0.
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.0.image.borrow())

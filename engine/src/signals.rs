@@ -266,6 +266,14 @@ impl Watchdog {
         self.wakers.wake_all();
     }
 
+    /// Wakes one shard in the same way.
+    pub fn wake(&self, shard: ShardId) {
+        if let Some(pending) = self.pending.get(usize::from(shard)) {
+            pending.store(true, Ordering::SeqCst);
+            self.wakers.wake(shard);
+        }
+    }
+
     /// Whether a shard has not completed an event-loop iteration since it was woken.
     #[must_use]
     pub fn is_unresponsive(&self, shard: ShardId) -> bool {

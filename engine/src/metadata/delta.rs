@@ -46,6 +46,13 @@ impl MetadataUpdate {
         Self::between(&MetadataImage::default(), image)
     }
 
+    /// Whether the update changes nothing but the position of the `previous` image, like a no-op record.
+    pub(crate) fn only_advances(&self, previous: &MetadataImage) -> bool {
+        self.delta.is_empty()
+            && previous.provenance != Provenance::NONE
+            && previous.recovery() == self.image.recovery()
+    }
+
     /// Splits an update that deletes topics and creates others with their names: the second part creates these topics, and the first
     /// part has everything else. Returns `None` if there are no such topics. `previous` belongs to the update before this one.
     #[must_use]

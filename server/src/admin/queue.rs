@@ -196,7 +196,7 @@ async fn receive_all<T>(
     running: &RunningBroker,
     replies: Vec<(ShardId, oneshot::Receiver<T>)>,
 ) -> Result<Vec<T>, ShardUnresponsive> {
-    running.signals.watchdog.wake_all();
+    replies.iter().for_each(|(shard, _)| running.signals.watchdog.wake(*shard));
     let mut received = Vec::with_capacity(replies.len());
     for (shard, reply) in replies {
         match timeout(Duration::from_millis(ADMIN_SHARD_TIMEOUT_MS), reply).await {

@@ -120,6 +120,7 @@ use authorization::{Operation, Permission, ResourceType};
 pub(crate) use auto_create::create_for_broker;
 pub use context::{Broker, RequestContext};
 pub use describe_log_dirs::disk_space;
+pub(crate) use other_shards::on_shard;
 pub use other_shards::serve_other_shards;
 pub use peer::{Peer, Principal};
 pub use quotas::Rate;

@@ -11,12 +11,12 @@ use millrace_engine::types::ShardId;
 use super::Broker;
 
 /// The result of work that has started.
-pub(super) type Started<T> = Pin<Box<dyn Future<Output = T>>>;
+pub(crate) type Started<T> = Pin<Box<dyn Future<Output = T>>>;
 
 type Work<E> = Box<dyn FnOnce(Rc<Broker<E>>) -> Started<Box<dyn Any + Send>> + Send>;
 
 /// Calls `work` on a shard, in the order of these calls, and even if the result is dropped. The future of `work` may then be dropped too.
-pub(super) fn on_shard<E: Env, T: Send + 'static, F: Future<Output = T> + 'static>(
+pub(crate) fn on_shard<E: Env, T: Send + 'static, F: Future<Output = T> + 'static>(
     broker: &Rc<Broker<E>>,
     shard: ShardId,
     work: impl FnOnce(Rc<Broker<E>>) -> F + Send + 'static,

@@ -38,6 +38,7 @@ pub(crate) struct ConsoleQueues {
 }
 
 struct Queue {
+    shard: ShardId,
     tasks: ArrayQueue<Task>,
     /// Set once the shard serves the queue.
     signals: OnceLock<BrokerSignals>,
@@ -45,7 +46,8 @@ struct Queue {
 
 impl ConsoleQueues {
     pub(super) fn new(shards: ShardId) -> Self {
-        let queue = |_| Queue { tasks: ArrayQueue::new(JOBS_MAX), signals: OnceLock::new() };
+        let queue =
+            |shard| Queue { shard, tasks: ArrayQueue::new(JOBS_MAX), signals: OnceLock::new() };
         Self { shards: (0..shards.max(1)).map(queue).collect(), node: Arc::default() }
     }
 
@@ -79,9 +81,7 @@ impl ConsoleQueues {
         job: Job,
         timeout: Duration,
     ) -> Result<T, HostError> {
-        let pending = self.queue(key).push(job, timeout)?;
-        pending.signals.watchdog.wake_all();
-        typed(pending.wait())
+        typed(self.queue(key).push(job, timeout)?.wait())
     }
 
     /// Asks all shards at once, and joins their parts on this thread.
@@ -90,7 +90,6 @@ impl ConsoleQueues {
         for queue in self.shards.iter() {
             all.push(queue.push(Job::Report(Arc::clone(&query)), SHARD_TIMEOUT)?);
         }
-        self.running()?.watchdog.wake_all();
         for pending in all {
             parts.push(typed(pending.wait())?);
         }
@@ -139,6 +138,7 @@ impl Queue {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let task = Task { job, timeout_ms, reply, waiter: Arc::downgrade(&waiter) };
         self.tasks.push(task).map_err(|_full| unavailable("the broker is overloaded"))?;
+        signals.watchdog.wake(self.shard);
         Ok(Pending { signals, result, timeout, _waiter: waiter })
     }
 }

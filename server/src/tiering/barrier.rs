@@ -1,11 +1,15 @@
 //! Waits until a shard has the metadata that the controller has committed.
 
+use std::future::ready;
+use std::rc::Rc;
+
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::CreateTopics;
 use millrace_engine::metadata::controller::topic_name::CLUSTER_METADATA;
 
-use crate::api::Broker;
+use crate::api::{Broker, on_shard};
 use crate::cluster::controller_channel::ControllerChannel;
+use crate::fanout::CONTROLLER_SHARD;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::DescribeQuorumRequest;
 use crate::protocol::messages::describe_quorum::{
@@ -15,7 +19,7 @@ use crate::protocol::messages::describe_quorum::{
 const POLL_INTERVAL_MS: u64 = 100;
 
 /// The caller limits the time.
-pub(super) async fn wait<E: Env>(broker: &Broker<E>) -> Result<(), String> {
+pub(super) async fn wait<E: Env>(broker: &Rc<Broker<E>>) -> Result<(), String> {
     let Some(cluster) = &broker.config.cluster else {
         // Every reply waits until all shards have the earlier changes.
         let nothing = CreateTopics { topics: Vec::new(), validate_only: true };
@@ -33,7 +37,9 @@ pub(super) async fn wait<E: Env>(broker: &Broker<E>) -> Result<(), String> {
             return Err("the active controller has changed".to_owned());
         }
     }
-    while broker.image().provenance.offset < latest.high_watermark - 1 {
+    // Only shard 0 knows the offsets of no-op records. Its reply arrives after the updates that it has published.
+    let offset = |first: Rc<Broker<E>>| ready(first.image().provenance.offset);
+    while on_shard(broker, CONTROLLER_SHARD, offset).await < latest.high_watermark - 1 {
         env.sleep_until(env.now().plus_ms(POLL_INTERVAL_MS)).await;
     }
     Ok(())

@@ -31,14 +31,17 @@ impl Shard {
         }
     }
 
-    /// Writes the high watermarks, also without changes: otherwise a disk that fails while its partitions are idle would not be noticed,
-    /// and others would count on these replicas.
+    /// Writes the high watermarks. The first shard of a log directory also does without changes: otherwise a disk that fails while its
+    /// partitions are idle would not be noticed, and others would count on these replicas.
     pub(in crate::shard) fn checkpoint_high_watermarks(
         &mut self,
         _: Clock,
         effects: &mut Vec<Effect>,
     ) {
         self.replication.next_checkpoint = None;
+        if self.log_dirs.first_shard_beside(self.settings.shard) != self.settings.shard {
+            return self.save_high_watermarks(effects);
+        }
         let entries = self.replicated_offsets();
         self.write_high_watermarks(entries, effects);
     }

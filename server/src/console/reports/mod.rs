@@ -89,6 +89,9 @@ async fn visit_clients<E: Env>(broker: &Broker<E>, visit: &mut dyn FnMut(&Arc<Cl
 async fn add_unread<E: Env>(broker: &Broker<E>, offsets: &[UnreadOffsets], part: &mut Part) {
     let client = &broker.client;
     for (number, slice) in offsets.chunks(UNREAD_SLICE_ITEMS).enumerate() {
+        if number > 0 {
+            pause(client.env()).await;
+        }
         let (mut positions, mut own) = (Vec::new(), Vec::new());
         for (position, it) in (number * UNREAD_SLICE_ITEMS..).zip(slice) {
             let id = TopicPartition { topic_id: it.topic, partition: it.partition };
@@ -100,7 +103,6 @@ async fn add_unread<E: Env>(broker: &Broker<E>, offsets: &[UnreadOffsets], part:
             }
         }
         part.unread.extend(positions.into_iter().zip(describe_unread(broker, own).await));
-        pause(client.env()).await;
     }
 }
 

@@ -3,6 +3,8 @@
 //! The response is sent when the outcome is committed, and the markers are written afterwards. From version 5 on, the end of a
 //! transaction is also that of the producer's epoch (KIP-890).
 
+use std::rc::Rc;
+
 use millrace_engine::coordinator::ProducerIdAndEpoch;
 use millrace_engine::io::Env;
 use millrace_engine::transaction::call::EndTransaction;
@@ -15,7 +17,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndTxnRequest, EndTxnResponse};
 
 pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     context: &RequestContext,
     request: EndTxnRequest,
 ) -> EndTxnResponse {
@@ -33,7 +35,7 @@ pub(super) async fn handle<E: Env>(
 }
 
 async fn end<E: Env>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     context: &RequestContext,
     request: &EndTxnRequest,
 ) -> Result<ProducerIdAndEpoch, ErrorCode> {

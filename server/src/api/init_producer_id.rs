@@ -5,6 +5,8 @@
 //!
 //! A producer with a transactional id gets its producer id and epoch from the coordinator of that id.
 
+use std::rc::Rc;
+
 use millrace_engine::coordinator::ProducerIdAndEpoch;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::{AllocateProducerIds, ProducerIdBlock};
@@ -15,17 +17,17 @@ use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::ProducerId;
 
 use super::authorization::{Operation, Resource};
-use super::{Broker, RequestContext};
+use super::{Broker, RequestContext, on_shard};
 use crate::cluster::forwarding::Controllers;
 use crate::error_mapping::{ToErrorCode, fenced_before};
-use crate::fanout::call_transaction;
+use crate::fanout::{CONTROLLER_SHARD, call_transaction};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
 
-/// The producer ids that a shard can assign.
+/// The producer ids that the broker can assign. Only shard 0 has some.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
     next: ProducerId,
@@ -50,7 +52,7 @@ impl ProducerIds {
 }
 
 pub(super) async fn handle<E: Env>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     context: &RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
@@ -72,7 +74,7 @@ pub(super) async fn handle<E: Env>(
 }
 
 async fn init<E: Env>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     context: &RequestContext,
     request: &InitProducerIdRequest,
 ) -> Result<ProducerIdAndEpoch, ErrorCode> {
@@ -103,7 +105,7 @@ async fn init<E: Env>(
 
 /// Calls the coordinator of a transactional id, and once more with an unused producer id if it asks for one.
 pub(super) async fn call_with_producer_id<E: Env, C>(
-    broker: &Broker<E>,
+    broker: &Rc<Broker<E>>,
     transactional_id: &str,
     call: impl Fn(Option<ProducerId>) -> C,
 ) -> Result<ProducerIdAndEpoch, ErrorCode>
@@ -118,7 +120,12 @@ where
     reply.map_err(|error| error.error_code())
 }
 
-async fn next_producer_id<E: Env>(broker: &Broker<E>) -> Result<ProducerId, ErrorCode> {
+/// All shards use one block, because each allocation changes the metadata and needs the controllers.
+async fn next_producer_id<E: Env>(broker: &Rc<Broker<E>>) -> Result<ProducerId, ErrorCode> {
+    on_shard(broker, CONTROLLER_SHARD, |first| async move { take_or_allocate(&first).await }).await
+}
+
+async fn take_or_allocate<E: Env>(broker: &Broker<E>) -> Result<ProducerId, ErrorCode> {
     if let Some(id) = broker.producer_ids.borrow_mut().take() {
         return Ok(id);
     }

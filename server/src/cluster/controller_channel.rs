@@ -15,6 +15,9 @@ use crate::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic}
 use crate::protocol::messages::{FetchRequest, Request};
 use crate::protocol::{ApiKey, ErrorCode};
 
+/// The lowest and the highest version of each API.
+pub(crate) type Versions = BTreeMap<ApiKey, (i16, i16)>;
+
 /// A connection to the active controller, which several tasks of a shard can use at the same time.
 pub struct ControllerChannel<E: Env> {
     env: E,
@@ -29,7 +32,7 @@ pub struct ControllerChannel<E: Env> {
     connection: RefCell<Option<Rc<NodeConnection<E>>>>,
     is_searching: Cell<bool>,
     /// The versions that the last active controller supports.
-    versions: RefCell<BTreeMap<ApiKey, (i16, i16)>>,
+    pub(super) versions: RefCell<Versions>,
     /// The levels of the cluster's features at that time, by name.
     features: RefCell<BTreeMap<String, i16>>,
 }

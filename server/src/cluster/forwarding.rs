@@ -9,7 +9,7 @@ use millrace_engine::message;
 use millrace_engine::types::{NodeId, ProducerId};
 
 use super::connection::{NodeError, NodeErrorCause};
-use super::controller_channel::ControllerChannel;
+use super::controller_channel::{ControllerChannel, Versions};
 use crate::protocol::frame::{SIZE_BYTES, request_frame};
 use crate::protocol::header::get_response_header;
 use crate::protocol::messages::{AllocateProducerIdsRequest, EnvelopeRequest, Request};
@@ -118,6 +118,16 @@ impl<E: Env> Controllers<E> {
     #[must_use]
     pub fn versions_of(&self, api: ApiKey) -> Option<(i16, i16)> {
         self.channel.versions_of(api)
+    }
+
+    /// The same for all APIs.
+    pub(crate) fn versions(&self) -> Versions {
+        self.channel.versions.borrow().clone()
+    }
+
+    /// Uses the versions that another shard has learned, until this one connects.
+    pub(crate) fn assume_versions(&self, versions: Versions) {
+        self.channel.versions.replace(versions);
     }
 
     /// Forwards the header and body of a client's request. Returns the header and body of the response.

@@ -1,18 +1,22 @@
-//! Sends the changes of in-sync replicas that a shard proposes to the controller (AlterPartition, KIP-497).
+//! Sends the changes of in-sync replicas that the shards propose to the controller (AlterPartition, KIP-497).
 //!
-//! There is one request at a time. It contains what all partitions of the shard have proposed in the meantime.
+//! There is one request at a time. It contains what all shards have proposed in the meantime, so a follower that fails or returns causes
+//! few changes of the metadata, which each wake every shard of the cluster.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::in_sync::{
     AwaitInSyncChanges, FinishInSyncChanges, InSyncChange, InSyncDecision, InSyncOutcome,
 };
-use millrace_engine::types::{NodeId, TopicPartition, Uuid};
+use millrace_engine::types::{NodeId, ShardId, TopicPartition, Uuid};
 
 use super::connection::api_versions_request;
 use super::controller_channel::ControllerChannel;
+use crate::event::Event;
 use crate::limits::CONTROLLER_RETRY_MS;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_partition::{
@@ -21,15 +25,53 @@ use crate::protocol::messages::alter_partition::{
 };
 use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
-/// Sends the proposals of the shard that `client` is on, until the broker stops.
+/// A request with this many partitions takes no further shards. Controllers limit the records of one request.
+const PARTITIONS_TARGET: usize = 2_000;
+
+/// The proposals that wait for a request, by shard and in the order of their arrival.
+#[derive(Default)]
+struct Proposals {
+    waiting: RefCell<Vec<(ShardId, Vec<InSyncChange>)>>,
+    has_arrived: Event,
+}
+
+impl Proposals {
+    /// Adds the next proposals of a shard when it has some.
+    fn watch<E: Env>(self: &Rc<Self>, client: &ShardClient<E>, shard: ShardId) {
+        let (own, reply) = (Rc::clone(self), client.call(shard, AwaitInSyncChanges));
+        client.env().spawn(async move {
+            let changes = reply.await;
+            own.waiting.borrow_mut().push((shard, changes));
+            own.has_arrived.raise();
+        });
+    }
+
+    /// Removes those of the next request. It names no partition twice, although one that moves can have proposals of two shards.
+    fn take(&self) -> Vec<(ShardId, Vec<InSyncChange>)> {
+        let mut named = BTreeSet::new();
+        let fits = |(_, changes): &mut (ShardId, Vec<InSyncChange>)| {
+            named.len() < PARTITIONS_TARGET && changes.iter().all(|it| named.insert(it.partition))
+        };
+        self.waiting.borrow_mut().extract_if(.., fits).collect()
+    }
+}
+
+/// Sends the proposals of all shards, until the broker stops.
 pub async fn run<E: Env>(
     client: ShardClient<E>,
     controller: ControllerChannel<E>,
     node_id: NodeId,
 ) {
     let env = client.env();
+    let proposals = Rc::new(Proposals::default());
+    (0..client.shards()).for_each(|shard| proposals.watch(&client, shard));
     while !client.is_stopping() {
-        let changes = client.call(client.shard(), AwaitInSyncChanges).await;
+        let by_shard = proposals.take();
+        if by_shard.is_empty() {
+            proposals.has_arrived.wait().await;
+            continue;
+        }
+        let changes: Vec<_> = by_shard.iter().flat_map(|(_, own)| own).cloned().collect();
         let request = request(&changes, node_id, client.broker_epoch());
         // If the controller hears this broker, but not the other way round, the proposal would make this broker the only one that can lead.
         // So it needs an answer first.
@@ -49,7 +91,12 @@ pub async fn run<E: Env>(
         if decisions.iter().any(must_retry) {
             env.sleep_until(env.now().plus_ms(CONTROLLER_RETRY_MS)).await;
         }
-        client.call(client.shard(), FinishInSyncChanges(decisions)).await;
+        let mut decisions = decisions.into_iter();
+        for (shard, own) in by_shard {
+            let own = decisions.by_ref().take(own.len()).collect();
+            drop(client.call(shard, FinishInSyncChanges(own)));
+            proposals.watch(&client, shard);
+        }
     }
 }
 
@@ -168,6 +215,28 @@ mod tests {
             vec![AlterPartitionResponseTopic { topic_id: TOPIC, partitions: vec![result] }];
         let response = AlterPartitionResponse { topics, ..Default::default() };
         decisions(&[change(0)], &response).remove(0).outcome
+    }
+
+    #[test]
+    fn shards_share_a_request_unless_it_is_full_or_names_their_partition() {
+        let requests = |shards: ShardId, each: i32, step: i32| {
+            let proposals = Proposals::default();
+            let change = |partition| InSyncChange {
+                partition: TopicPartition { topic_id: Uuid(1), partition },
+                leader_epoch: 0,
+                partition_epoch: 0,
+                in_sync: Vec::new(),
+            };
+            let own = |shard| (0..each).map(|it| change(i32::from(shard) * step + it)).collect();
+            proposals.waiting.replace((0..shards).map(|shard| (shard, own(shard))).collect());
+            let sizes = std::iter::repeat_with(|| proposals.take().len());
+            Vec::from_iter(sizes.take_while(|shards| *shards > 0))
+        };
+        for shards in [1, 7, 31] {
+            assert_eq!(requests(shards, 6, 6), [usize::from(shards)]);
+        }
+        assert_eq!(requests(31, 100, 100), [20, 11]);
+        assert_eq!(requests(2, 6, 5), [1, 1]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The server of one shard: listeners, request handling, and the shard's part of the admin API.
 
 use std::cell::RefCell;
+use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -17,7 +18,7 @@ use super::engine_settings::{engine_settings, request_memory_bytes};
 use super::listeners::Addresses;
 use super::{LaunchError, certificates, token_keys};
 use crate::admin::queue::AdminQueue;
-use crate::api::{Broker, deliver_markers, serve_other_shards};
+use crate::api::{Broker, deliver_markers, on_shard, serve_other_shards};
 use crate::cluster::controlled_shutdown::ShutdownRequest;
 use crate::cluster::controller_channel::ControllerChannel;
 use crate::cluster::forwarding::Controllers;
@@ -119,7 +120,7 @@ impl ServerTemplate {
         let counters = self.counters.get(usize::from(client.shard())).map(Arc::clone);
         let counters = counters.expect("there are counters for every shard");
         let mut broker = Broker::new(client, config, &identity.cluster_id, counters);
-        broker.controllers = connect_to_controllers(&broker).await;
+        broker.controllers = controllers_of(&broker);
         let acceptor = Rc::new(Acceptor {
             broker: Rc::new(broker),
             request_memory: MemoryBudget::new(bytes),
@@ -129,6 +130,7 @@ impl ServerTemplate {
         self.console_queues.serve(&acceptor.broker);
         token_keys::watch(&acceptor.broker);
         let mut result = certificates::open(&acceptor.broker).await;
+        learn_controller_versions(&acceptor.broker).await;
         if result.is_ok() {
             result = listen(&acceptor, &self.addresses).await;
         }
@@ -160,12 +162,20 @@ pub(super) async fn listen<E: Env>(
 }
 
 /// The connection for requests that the controllers of a cluster process. `None` in a single node.
-async fn connect_to_controllers<E: Env>(broker: &Broker<E>) -> Option<Controllers<E>> {
+fn controllers_of<E: Env>(broker: &Broker<E>) -> Option<Controllers<E>> {
     let cluster = broker.config.cluster.as_ref()?;
     let channel = ControllerChannel::of_broker(broker.client.env(), cluster, broker.node_id());
-    let controllers = Controllers::new(channel, broker.node_id());
-    controllers.connect().await;
-    Some(controllers)
+    Some(Controllers::new(channel, broker.node_id()))
+}
+
+/// Learns which versions of forwarded requests to offer. Only shard 0 connects for that, and the others when they have a request.
+async fn learn_controller_versions<E: Env>(broker: &Rc<Broker<E>>) {
+    let Some(controllers) = &broker.controllers else { return };
+    if broker.client.shard() == 0 {
+        return controllers.connect().await;
+    }
+    let known = |first: Rc<Broker<E>>| ready(first.controllers.as_ref().map(Controllers::versions));
+    controllers.assume_versions(on_shard(broker, 0, known).await.unwrap_or_default());
 }
 
 /// Starts the tasks of a shard that talk to other nodes of the cluster.
@@ -175,11 +185,11 @@ fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
     let replication =
         replica_fetcher::replicate(client.clone(), Arc::new(cluster.clone()), node_id);
     client.env().spawn(replication);
-    // Forwarded requests may take long, so they have a connection of their own.
-    let controller = ControllerChannel::of_broker(client.env(), cluster, node_id);
-    client.env().spawn(in_sync_replicas::run(client.clone(), controller, node_id));
     if client.shard() == 0 {
         let (env, reader) = (client.env(), client.clone());
+        // Forwarded requests may take long, so they have a connection of their own.
+        let controller = ControllerChannel::of_broker(env, cluster, node_id);
+        env.spawn(in_sync_replicas::run(client.clone(), controller, node_id));
         let controller = ControllerChannel::of_broker(env, cluster, node_id);
         env.spawn(offsets_topic::keep_recorded(env.clone(), move || reader.image(), controller));
     }

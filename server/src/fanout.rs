@@ -46,10 +46,10 @@ impl<E: Env, C: TypedCall<Call>> Scatter<E, C> {
         }
         let leading_count = leading.len();
         let mut by_shard = vec![(first, Vec::from_iter(0..leading_count), leading)];
+        let mut positions = vec![None; client.shards().into()];
+        positions[usize::from(first)] = Some(0);
         for (index, (owner, item)) in (leading_count..).zip(items) {
-            // There are few shards, so searching a list is faster than a map.
-            let position = by_shard.iter().position(|(shard, ..)| *shard == owner);
-            let position = position.unwrap_or_else(|| {
+            let position = *positions[usize::from(owner)].get_or_insert_with(|| {
                 by_shard.push((owner, Vec::new(), Vec::new()));
                 by_shard.len() - 1
             });

@@ -1,12 +1,13 @@
 //! The client at the other end of a connection: who it is, and what it may send next.
 
 use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use millrace_engine::codec::Str;
-use millrace_engine::types::Nanos;
+use millrace_engine::types::{Nanos, ShardId};
 
 use super::activity::ConnectionActivity;
 use super::authorization::Grants;
@@ -55,8 +56,8 @@ pub struct Peer {
     pub(super) sasl: SaslSession,
     pub(super) throttle: Throttle,
     pub(crate) activity: ConnectionActivity,
-    /// Identifies the connection once it has opened a share session.
-    pub(super) share_connection: OnceCell<u64>,
+    /// Identifies the connection once it has opened a share session, and lists the shards of its sessions.
+    pub(super) share_connection: OnceCell<(u64, RefCell<BTreeSet<ShardId>>)>,
     paused_until: Cell<Option<Nanos>>,
 }
 

@@ -69,6 +69,15 @@ struct Session {
     next_epoch: i32,
     partitions: BTreeSet<TopicPartition>,
     route: Arc<Route>,
+    /// Where the member may hold records or wait, also of partitions that it has forgotten or that have moved.
+    shards: BTreeSet<ShardId>,
+}
+
+impl Session {
+    /// Adds the shards of the present partitions. A running fetch follows partitions that move, without changing the route.
+    fn note_shards<E: Env>(&mut self, broker: &Broker<E>) {
+        self.shards.extend(self.partitions.iter().map(|id| broker.client.owner(*id)));
+    }
 }
 
 /// The sessions of one shard.
@@ -135,7 +144,10 @@ pub(in crate::api) async fn advance<E: Env>(
 ) -> Result<SessionView, ApiError> {
     let connection = (change.epoch == OPENING_EPOCH).then(|| {
         let env = broker.client.env();
-        *context.peer.share_connection.get_or_init(|| env.random())
+        let new = || (env.random(), RefCell::default());
+        let (id, shards) = context.peer.share_connection.get_or_init(new);
+        shards.borrow_mut().insert(key.shard(broker));
+        *id
     });
     on_shard(broker, key.shard(broker), move |broker| {
         let opened = connection.map_or(Ok(()), |connection| open(&broker, &key, connection));
@@ -147,9 +159,10 @@ pub(in crate::api) async fn advance<E: Env>(
 /// As in Kafka, a member that replaces its session keeps its records.
 fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result<(), ApiError> {
     let mut sessions = broker.share.sessions.0.borrow_mut();
-    let holder = if let Some(Session { member, .. }) = sessions.get(key) {
-        member.is_gone.store(true, Ordering::SeqCst);
-        member.holder
+    let (holder, shards) = if let Some(mut replaced) = sessions.remove(key) {
+        replaced.member.is_gone.store(true, Ordering::SeqCst);
+        replaced.note_shards(broker);
+        (replaced.member.holder, replaced.shards)
     } else {
         let one_more =
             |count| (count < broker.config.share.delivery.sessions_max).then_some(count + 1);
@@ -159,7 +172,7 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
             one_more,
         );
         counted.map_err(|_| ErrorCode::ShareSessionLimitReached)?;
-        Holder(broker.client.env().random())
+        (Holder(broker.client.env().random()), BTreeSet::new())
     };
     let member = Arc::new(Member {
         key: key.clone(),
@@ -175,6 +188,7 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
             next_epoch: OPENING_EPOCH,
             partitions: BTreeSet::new(),
             route: Arc::default(),
+            shards,
         },
     );
     Ok(())
@@ -212,9 +226,11 @@ fn apply<E: Env>(
         let is_excessive = added.iter().any(|id| is_unknown(&id))
             && partitions.iter().filter(is_unknown).count() > UNKNOWN_PARTITIONS_MAX;
         check_rules([(is_excessive, "The session names too many partitions that do not exist.")])?;
+        session.note_shards(broker);
         (session.partitions, session.route) = (partitions, Arc::default());
     }
     if !session.route.version.is_current(broker) {
+        session.note_shards(broker);
         session.route = Arc::new(Route::new(broker, &session.partitions));
     }
     session.next_epoch = change.epoch.checked_add(1).unwrap_or(1);
@@ -231,8 +247,8 @@ pub(in crate::api) fn close<E: Env>(broker: &Rc<Broker<E>>, member: Arc<Member>)
 impl<E: Env> Broker<E> {
     /// Ends the share sessions that a connection has opened.
     pub(crate) fn close_share_sessions(self: &Rc<Self>, peer: &Peer) {
-        let Some(&connection) = peer.share_connection.get() else { return };
-        for shard in 0..self.client.shards() {
+        let Some(&(connection, ref shards)) = peer.share_connection.get() else { return };
+        for shard in shards.take() {
             tell_shard(self, shard, move |broker| {
                 remove_where(broker, &|session| session.connection == connection)
             });
@@ -248,11 +264,12 @@ fn remove_where<E: Env>(broker: &Rc<Broker<E>>, is_ended: &dyn Fn(&Session) -> b
         .borrow_mut()
         .extract_if(.., |_, session| is_ended(session))
         .collect();
-    for (SessionKey { group, .. }, Session { member, .. }) in ended {
+    for (SessionKey { group, .. }, mut session) in ended {
+        session.note_shards(broker);
+        let Session { member, shards, .. } = session;
         broker.client.signals().share_sessions.fetch_sub(1, Ordering::Relaxed);
         member.is_gone.store(true, Ordering::SeqCst);
-        // It may hold records of partitions that it has forgotten.
-        for shard in 0..broker.client.shards() {
+        for shard in shards {
             let (group, holder) = (Arc::clone(&group), member.holder);
             tell_shard(broker, shard, move |broker| hosted::release(broker, &group, holder));
         }

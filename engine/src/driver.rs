@@ -2,9 +2,11 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 
 use futures_lite::future;
 
+use crate::background_turns::BackgroundTurn;
 use crate::disk_health::DiskMonitor;
 use crate::io::Env;
 use crate::io::shard_queue::ShardQueueReceiver;
@@ -15,10 +17,10 @@ use crate::metadata::controller::call::ReportOfflineLogDirs;
 use crate::partition::append::Clock;
 use crate::prefault::Prefaulter;
 use crate::rpc::{Message, ShardClient};
-use crate::shard::Shard;
 use crate::shard::call::{ApplyMetadata, Reply};
 use crate::shard::event::{Effect, Event, Job};
 use crate::shard::housekeeping::NamedOffset;
+use crate::shard::{BackgroundWork, Shard};
 use crate::storage::Storage;
 use crate::types::{Nanos, ShardId};
 
@@ -49,6 +51,7 @@ pub struct Driver<E: Env> {
     client: ShardClient<E>,
     storage: Storage<E>,
     disks: DiskMonitor,
+    turns: [(BackgroundWork, BackgroundTurn); 2],
     prefaulter: Prefaulter,
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
@@ -69,6 +72,15 @@ impl<E: Env> Driver<E> {
         let env = client.env().clone();
         let log_dir = client.log_dirs().index_for_shard(client.shard());
         let disks = DiskMonitor::new(client.signals().disks.clone(), log_dir);
+        let (signals, log_dirs) = (client.signals(), client.log_dirs());
+        let peers = || (0..client.shards()).filter(|it| log_dirs.index_for_shard(*it) == log_dir);
+        let turns = [
+            (BackgroundWork::Cleaning, &signals.cleanings),
+            (BackgroundWork::Scrub, &signals.scrubs),
+        ];
+        let turns = turns
+            .map(|(work, all)| (work, all.of_shard(client.shard(), log_dir, peers().collect())));
+        storage.share_cleaner_rate(signals.cleanings.running());
         let prefaulter = Prefaulter::default();
         Self {
             env,
@@ -76,6 +88,7 @@ impl<E: Env> Driver<E> {
             client,
             storage,
             disks,
+            turns,
             prefaulter,
             receivers,
             effects: Vec::new(),
@@ -159,6 +172,7 @@ impl<E: Env> Driver<E> {
             self.deliver(now, Event::Tick);
             taken += 1;
         }
+        self.take_turns(now);
         // Processing the events took time.
         let end = if taken > 0 { Clock { monotonic: self.env.now(), ..now } } else { now };
         self.shard.end_iteration(end, &mut self.effects);
@@ -175,6 +189,23 @@ impl<E: Env> Driver<E> {
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full
+    }
+
+    /// Passes on the turns whose work has ended, and starts the work whose turn has come.
+    fn take_turns(&mut self, now: Clock) {
+        for &mut (work, ref mut turn) in &mut self.turns {
+            while !self.is_sealed && !self.shard.is_running(work) {
+                if turn.is_held() {
+                    turn.end(self.shard.turns_max(work));
+                }
+                if !self.shard.wants_turn(work) || !turn.try_begin(self.shard.turns_max(work)) {
+                    break;
+                }
+                self.shard.use_turn(work, now, &mut self.effects);
+            }
+        }
+        let cleanings = self.client.signals().cleanings.running();
+        self.shard.set_running_cleanings(cleanings.load(Ordering::Relaxed));
     }
 
     fn deliver(&mut self, now: Clock, event: Event) {

@@ -8,6 +8,7 @@
 #[cfg_attr(doc, doc(hidden))]
 pub mod fault_injection;
 
+mod background_turns;
 #[cfg_attr(doc, doc(hidden))]
 pub mod boot;
 #[cfg_attr(doc, doc(hidden))]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering, fence};
 use std::task::Waker;
 
+use crate::background_turns::BackgroundTurns;
 use crate::disk_health::DiskHealth;
 use crate::io::Wake;
 use crate::io::notify::Notify;
@@ -26,6 +27,8 @@ pub struct BrokerSignals {
     pub readiness: Readiness,
     /// What the shards that share a write-ahead log know about each other.
     pub activity: Activity,
+    pub(crate) cleanings: BackgroundTurns,
+    pub(crate) scrubs: BackgroundTurns,
     /// The epoch of the broker's registration in a cluster.
     pub broker_epoch: BrokerEpoch,
     /// Whether the broker serves no client at present.
@@ -52,6 +55,8 @@ impl BrokerSignals {
                 shards: (0..shards).map(|_| ShardActivity::default()).collect(),
                 wakers: wakers.clone(),
             },
+            cleanings: BackgroundTurns::new(shards, wakers.clone()),
+            scrubs: BackgroundTurns::new(shards, wakers.clone()),
             watchdog: Watchdog {
                 pending: (0..shards).map(|_| AtomicBool::new(false)).collect(),
                 wakers,

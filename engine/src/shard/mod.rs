@@ -27,6 +27,7 @@ mod timers;
 pub use commit::{append, conversion, stages, write_path};
 pub use coordinators::{controller_host, metadata_follower};
 pub use fetch::{purgatory, query, read};
+pub(crate) use maintenance::background::BackgroundWork;
 pub use maintenance::{checkpoint, cleaner, housekeeping, log_dir_moves, scrub};
 pub use partitions::{memory_budget, opening, reconcile, recovery, truncation};
 pub use replication::{in_sync, leadership, record_deletions, replica_changes, timeline};

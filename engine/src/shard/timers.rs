@@ -47,12 +47,12 @@ const TIMERS: &[Timer] = &[
     Timer {
         schedule: Shard::schedule_scrub,
         deadline: |shard| shard.scrubbing.next(),
-        run: Shard::begin_scrub,
+        run: |shard, _, _| shard.scrubbing.ask_for_turn(),
     },
     Timer {
         schedule: Shard::schedule_cleaning,
         deadline: |shard| shard.cleaner.next(),
-        run: Shard::clean_next_log,
+        run: Shard::look_for_dirty_log,
     },
     Timer {
         schedule: Shard::schedule_checkpoint,

@@ -22,6 +22,7 @@ use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 pub use descriptor_budget::DescriptorBudget;
 use integrity::corrupt_ranges::CorruptRanges;
@@ -95,6 +96,8 @@ struct Inner<E: Env> {
     disk_pressure: DiskPressure,
     checkpoint_removal: Semaphore,
     move_permits: Semaphore,
+    /// See [`Storage::share_cleaner_rate`].
+    cleanings: RefCell<Arc<AtomicUsize>>,
     /// Whether the segment checkpoints from before this start were removed.
     has_removed_checkpoints: Cell<bool>,
     /// See [`Storage::take_over_from_kafka`].
@@ -164,6 +167,7 @@ impl<E: Env> Storage<E> {
             disk_pressure: DiskPressure::default(),
             checkpoint_removal: Semaphore::new(1),
             move_permits: Semaphore::new(1),
+            cleanings: RefCell::default(),
             has_removed_checkpoints: Cell::new(false),
             is_from_kafka: Cell::new(false),
             data_progress: Cell::new(None),
@@ -179,6 +183,11 @@ impl<E: Env> Storage<E> {
     /// Declares that only Apache Kafka has used the log directory before, so that its transaction indexes need no rebuild.
     pub fn take_over_from_kafka(&self) {
         self.0.is_from_kafka.set(true);
+    }
+
+    /// Makes a cleaning divide its I/O rate by this number of cleanings in the broker.
+    pub(crate) fn share_cleaner_rate(&self, cleanings: &Arc<AtomicUsize>) {
+        self.0.cleanings.replace(Arc::clone(cleanings));
     }
 
     fn env(&self) -> &E {

@@ -222,10 +222,17 @@ pub async fn append_value(
     topic: &str,
     value: &[u8],
 ) -> Result<i64, AppendError> {
-    let partition = partition(client, topic);
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.push(client.env().wall_ms(), None, Some(value), &[]).expect("it fits");
-    let records: Bytes = builder.finish();
+    append_batch(client, topic, builder.finish()).await
+}
+
+pub async fn append_batch(
+    client: &SimClient,
+    topic: &str,
+    records: Bytes,
+) -> Result<i64, AppendError> {
+    let partition = partition(client, topic);
     let items = vec![AppendItem { partition, records }];
     let append = Append {
         items,

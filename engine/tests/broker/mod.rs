@@ -2,6 +2,7 @@
 
 #![expect(clippy::cast_possible_truncation, clippy::unwrap_used, reason = "tests")]
 
+mod background_turns;
 mod checkpoints;
 mod cluster_member;
 mod descriptors;

@@ -190,7 +190,8 @@ const FETCHERS: &str = "each shard replicates with one connection to each other 
 const REPLICATION_QUOTAS: &str = "the size of each transfer decides when the next one may begin";
 const CLASSES: &str = "millrace cannot load Java classes";
 const CORDONED: &str = "a single node has no other broker for new partitions";
-const CLEANER_THREADS: &str = "each shard cleans one log at a time";
+const CLEANER_THREADS: &str =
+    "one log is cleaned at a time for every 32 MiB of `log.cleaner.dedupe.buffer.size`";
 const CLEANER_BUFFERS: &str = "the log cleaner reads and writes in large blocks of a fixed size";
 const FLUSH: &str = "records are flushed before they are acknowledged, see `millrace.durability`";
 const IN_FLIGHT: &str = "requests in flight are limited by size, see `queued.max.request.bytes`";

@@ -127,7 +127,12 @@ pub const ENGINE: &[Layer] = &[
     layer("wakers", &["io", "types"], &[]),
     layer("disk_health", &["shard", "wakers"], &[]),
     layer("quota_usage", &["types"], &[]),
-    layer("signals", &["disk_health", "io", "quota_usage", "types", "wakers"], &[]),
+    layer("background_turns", &["types", "wakers"], &[]),
+    layer(
+        "signals",
+        &["background_turns", "disk_health", "io", "quota_usage", "types", "wakers"],
+        &[],
+    ),
     layer(
         "rpc",
         &[
@@ -152,6 +157,7 @@ pub const ENGINE: &[Layer] = &[
     layer(
         "driver",
         &[
+            "background_turns",
             "disk_health",
             "io",
             "log_dir_move",

@@ -1,11 +1,11 @@
 //! The log cleaner: decides which compacted log to clean next, and keeps track of how far each log is clean.
 //!
 //! A shard cleans one log at a time, the one with the largest dirty part first, by the rules of Apache Kafka's
-//! `LogCleanerManager`.
+//! `LogCleanerManager`. Only a few shards clean at once, so that each has a large offset map.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::compaction::settings::CleanerLimits;
+use crate::compaction::settings::CleaningLimits;
 use crate::limits::CLEANER_BACKOFF_MS_MIN;
 use crate::log::offset_checkpoint::LogOffsets;
 use crate::log::segment::SealedSegment;
@@ -22,7 +22,10 @@ use crate::types::{LogId, Nanos, Offset, TimestampMs, TopicPartition};
 pub struct LogCleaner {
     /// When to look for a log to clean.
     at: Option<Nanos>,
+    pub(super) wants_turn: bool,
     running: Option<RunningCleaning>,
+    /// How many shards of the broker are cleaning.
+    running_in_broker: usize,
     /// For each log, the offset up to which it is clean.
     clean_offsets: LogOffsets,
     /// Whether `clean_offsets` has changed since it was written to disk.
@@ -126,14 +129,29 @@ impl LogCleaner {
 }
 
 impl Shard {
-    /// The limits of a cleaning on this shard.
-    pub(in crate::shard) fn cleaner_limits(&self) -> CleanerLimits {
+    pub(super) fn cleaning_limits(&self) -> CleaningLimits {
         let ShardSettings { shards, memory_bytes, .. } = self.settings;
-        self.dynamic_settings.cleaner.limits.for_shard(shards, memory_bytes)
+        self.dynamic_settings.cleaner.limits.divide(shards, self.log_dirs.count(), memory_bytes)
+    }
+
+    /// Notes how many shards of the broker are cleaning.
+    pub(crate) const fn set_running_cleanings(&mut self, count: usize) {
+        self.cleaner.running_in_broker = count;
+    }
+
+    /// What this shard contributes to the offset maps of all running cleanings. Bytes.
+    pub(in crate::shard) fn cleaner_memory_bytes(&self) -> usize {
+        let running = self.cleaner.running_in_broker.max(self.cleaner.is_running().into());
+        if running == 0 {
+            return 0;
+        }
+        let CleaningLimits { in_broker, each, .. } = self.cleaning_limits();
+        each.dedupe_buffer_bytes * running.min(in_broker) / usize::from(self.settings.shards)
     }
 
     pub(in crate::shard) fn schedule_cleaning(&mut self, now: Clock) {
-        let is_idle = self.cleaner.at.is_none() && !self.cleaner.is_running();
+        let is_idle =
+            self.cleaner.at.is_none() && !self.cleaner.wants_turn && !self.cleaner.is_running();
         let settings = &self.dynamic_settings.cleaner;
         if settings.is_enabled && is_idle && !self.is_offline && !self.partitions.is_empty() {
             let backoff_ms = settings.backoff_ms.max(CLEANER_BACKOFF_MS_MIN);
@@ -141,8 +159,16 @@ impl Shard {
         }
     }
 
-    pub(in crate::shard) fn clean_next_log(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+    pub(in crate::shard) fn look_for_dirty_log(&mut self, now: Clock, effects: &mut Vec<Effect>) {
         self.cleaner.at = None;
+        if self.settings.shards == 1 {
+            return self.clean_next_log(now, effects);
+        }
+        self.cleaner.wants_turn = self.find_filthiest_log(now.wall_ms).is_some();
+    }
+
+    pub(super) fn clean_next_log(&mut self, now: Clock, effects: &mut Vec<Effect>) {
+        self.cleaner.wants_turn = false;
         if !self.is_offline
             && !self.is_closing
             && let Some((id, dirty)) = self.find_filthiest_log(now.wall_ms)
@@ -184,7 +210,7 @@ impl Shard {
         dirty: &DirtyLog,
         effects: &mut Vec<Effect>,
     ) {
-        let limits = self.cleaner_limits();
+        let limits = self.cleaning_limits().each;
         let Some(partition) = self.partition_mut(id) else { return };
         let compaction = Compaction {
             partition: id,

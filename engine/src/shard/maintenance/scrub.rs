@@ -12,7 +12,7 @@ use crate::types::{Nanos, TimestampMs};
 pub struct ScrubSettings {
     /// Time between the end of one pass and the start of the next; 0 disables verification. Milliseconds.
     pub interval_ms: u64,
-    /// Maximum read rate.
+    /// Maximum read rate in each log directory, whose shards take turns.
     pub bytes_per_second: u64,
 }
 
@@ -20,7 +20,8 @@ pub struct ScrubSettings {
 #[derive(Debug, Default)]
 pub struct Scrubbing {
     at: Option<Nanos>,
-    is_running: bool,
+    pub(super) wants_turn: bool,
+    pub(super) is_running: bool,
     /// Bytes that were read since the start.
     bytes: u64,
     /// Wall-clock time at which the last pass ended.
@@ -28,6 +29,10 @@ pub struct Scrubbing {
 }
 
 impl Scrubbing {
+    pub(in crate::shard) const fn ask_for_turn(&mut self) {
+        (self.at, self.wants_turn) = (None, true);
+    }
+
     pub(in crate::shard) fn scrubbed_bytes(&self) -> u64 {
         self.bytes
     }
@@ -46,14 +51,15 @@ impl Scrubbing {
 impl Shard {
     pub(in crate::shard) fn schedule_scrub(&mut self, now: Clock) {
         let interval_ms = self.settings.scrub.interval_ms;
-        let is_idle = self.scrubbing.at.is_none() && !self.scrubbing.is_running;
+        let Scrubbing { at, wants_turn, is_running, .. } = self.scrubbing;
+        let is_idle = at.is_none() && !wants_turn && !is_running;
         if interval_ms > 0 && is_idle && !self.partitions.is_empty() {
             self.scrubbing.at = Some(now.monotonic.plus_ms(interval_ms));
         }
     }
 
-    pub(in crate::shard) fn begin_scrub(&mut self, _: Clock, effects: &mut Vec<Effect>) {
-        (self.scrubbing.at, self.scrubbing.is_running) = (None, true);
+    pub(super) fn begin_scrub(&mut self, effects: &mut Vec<Effect>) {
+        (self.scrubbing.wants_turn, self.scrubbing.is_running) = (false, true);
         let open = self.partitions.values().filter_map(|slot| match slot {
             PartitionState::Open(partition) if !partition.sealed().is_empty() => Some(ScrubLog {
                 dir: Arc::clone(&partition.dir),

@@ -56,11 +56,7 @@ impl TailMemory {
 impl Shard {
     /// The memory for recent records. While a log is cleaned, the offset map of the cleaner takes a part of it. Bytes.
     fn tail_bytes_max(&self) -> usize {
-        let cleaner = match self.cleaner.is_running() {
-            true => self.cleaner_limits().dedupe_buffer_bytes,
-            false => 0,
-        };
-        self.settings.memory_bytes.saturating_sub(cleaner)
+        self.settings.memory_bytes.saturating_sub(self.cleaner_memory_bytes())
     }
 
     /// While tails use more than this, partitions give up cached records although they have readers. Bytes.

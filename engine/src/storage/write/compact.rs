@@ -5,6 +5,7 @@
 //! it deletes.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use crate::compaction::filter::{InvalidBatch, KeyCollector, RecordFilter, RetentionRules};
 use crate::compaction::groups::group_segments;
@@ -295,6 +296,8 @@ impl<E: Env> LogCleaner<'_, E> {
     async fn pace(&mut self, bytes: u64) -> Result<(), Abort> {
         let env = self.storage.env();
         if let Some(bytes_per_second) = self.bytes_per_second {
+            let cleanings = self.storage.0.cleanings.borrow().load(Ordering::Relaxed);
+            let bytes_per_second = bytes_per_second / cleanings.max(1) as u64;
             let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(bytes_per_second.max(1));
             let nanos = u64::try_from(nanos).unwrap_or(u64::MAX);
             self.next_io = Nanos(self.next_io.max(env.now()).0.saturating_add(nanos));

@@ -1,7 +1,7 @@
 //! InitProducerId, versions 0 to 5.
 //!
 //! Assigns a producer id to an idempotent producer (KIP-98). The controller allocates producer ids in blocks of
-//! 1,000. Each shard has its own block; ids left in it when the broker stops are never assigned.
+//! 1,000. Ids that are left when the broker stops are never assigned.
 //!
 //! A producer with a transactional id gets its producer id and epoch from the coordinator of that id.
 

@@ -102,6 +102,8 @@ class Run:
         """Runs the checks that use the shared broker, and then those of its files."""
         try:
             self.shared = self.target(self.work, "shared", targets.TEST_SETTINGS)
+            self.shared.overrides["millrace.shards"] = os.environ.get("INTEROP_SHARDS", "31" if check.IS_LONG else "7")
+            self.shared.add_log_dir()
             self.shared.start()
             for each in self.stage(SHARED):
                 self.run_check(each)

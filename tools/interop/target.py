@@ -45,6 +45,14 @@ class Broker:
         return f"{self.host}:{self.port}"
 
     @property
+    def log_dirs(self) -> list[Path]:
+        return [Path(each) for each in str(self.overrides.get("log.dirs", self.data)).split(",")]
+
+    def add_log_dir(self) -> None:
+        """Gives a broker that has not started yet a second log directory."""
+        self.overrides["log.dirs"] = f"{self.data},{self.data}-second"
+
+    @property
     def pid(self):
         return self.process.pid
 

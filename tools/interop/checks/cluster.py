@@ -5,7 +5,6 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import target as targets
 from check import FRESH, IS_LONG, check, expect
@@ -36,10 +35,10 @@ FEATURES = "org.apache.kafka.tools.FeatureCommand"
 class Load:
     """An idempotent producer of librdkafka and one of Java, and a consumer group, which run while nodes fail."""
 
-    def __init__(self, context, seed):
-        self.context, self.expected = context, ExpectedState(PARTITIONS)
-        for topic in (TOPIC, "java"):
-            confluent.create(context, topic, PARTITIONS, replicas=REPLICAS)
+    def __init__(self, context, seed, partitions=PARTITIONS):
+        self.context, self.expected = context, ExpectedState(partitions)
+        confluent.create(context, TOPIC, partitions, replicas=REPLICAS)
+        confluent.create(context, "java", PARTITIONS, replicas=REPLICAS)
         # The records must fit on the disk, also on a fast machine and in a long run.
         # Only Java pipelines its requests: librdkafka can duplicate a batch if the leader changes between two, also with Kafka.
         pause = 0.02 if ROUNDS else 0.01 if IS_LONG else 0.05
@@ -78,7 +77,7 @@ class Load:
         problems = self.expected.problems + self.java.verify()[:10]
         expect(not problems, "; ".join(problems))
         expect(total == sum(self.expected.sent), f"{sum(self.expected.sent)} records were acknowledged, {total} were read")
-        expect(len(self.expected.commits) == PARTITIONS, f"committed offsets: {self.expected.commits}")
+        expect(len(self.expected.commits) == len(self.expected.sent), f"committed offsets: {self.expected.commits}")
         self.context.note(f"records: {total} of librdkafka, {len(self.java.acked)} of Java")
 
 
@@ -140,7 +139,7 @@ def wait_in_sync(context, what, seconds=40, answers=1):
 
 def compare_replicas(context, cluster):
     """Expects that all replicas are identical, according to millrace-tools and to kafka-dump-log."""
-    directories = [Path(each) for node in cluster.brokers.values() for each in str(node.overrides.get("log.dirs", node.data)).split(",")]
+    directories = [log_dir for broker in cluster.brokers.values() for log_dir in broker.log_dirs]
     out, _ = run([targets.Millrace.binary.with_name("millrace-tools"), "compare", "--complete", *directories], code=None)
     bad = [line for line in out.splitlines() if line.startswith("BAD")]
     expect(not bad and "all good" in out, f"replicas differ: {bad[:3] or out[-500:]}")

@@ -2,8 +2,9 @@
 
 import re
 import struct
+from pathlib import Path
 
-from check import STOPPED, check, expect
+from check import STOPPED, Context, check, expect
 from client import SMALL_JVM, kafka_node, run
 from target import segments
 
@@ -25,17 +26,22 @@ def dump(files, *arguments, seconds=110):
     return out
 
 
-def dump_segments(data):
-    """Dumps every segment in a log directory with deep iteration. Returns the number of files and records."""
-    files = segments(data)
-    expect(files, f"no segments in {data}")
+def shared_files(context: Context, suffixes: tuple[str, ...] = (".log",)) -> list[Path]:
+    """Returns the files of segments in all log directories of the shared broker."""
+    return [file for log_dir in context.broker.log_dirs for file in segments(log_dir, suffixes)]
+
+
+def dump_segments(*log_dirs):
+    """Dumps every segment in these log directories with deep iteration. Returns the number of files and records."""
+    files = [file for log_dir in log_dirs for file in segments(log_dir)]
+    expect(files, f"no segments in {log_dirs}")
     out = dump(files, "--deep-iteration")
     return len(files), sum(map(int, re.findall(r"^baseOffset: .* count: (\d+) ", out, re.M)))
 
 
 @check("kafka-dump-log --deep-iteration: every segment", needs=NEEDS, stage=STOPPED, seconds=120)
 def deep(context):
-    files, records = dump_segments(context.data)
+    files, records = dump_segments(*context.broker.log_dirs)
     context.note(f"{files} segments, {records} records")
     expect(records > 0, "the segments have no records")
 
@@ -43,7 +49,7 @@ def deep(context):
 @check("kafka-dump-log: offset and time indexes agree with their segments", needs=NEEDS, stage=STOPPED,
        seconds=120)
 def indexes(context):
-    files = segments(context.data, (".index", ".timeindex"))
+    files = shared_files(context, (".index", ".timeindex"))
     expect(any(file.suffix == ".index" and file.stat().st_size for file in files),
            "all offset indexes are empty or missing")
     dump(files, "--verify-index-only")
@@ -52,7 +58,7 @@ def indexes(context):
 
 @check("kafka-dump-log: producer snapshots", needs=NEEDS, stage=STOPPED)
 def snapshots(context):
-    files = segments(context.data, (".snapshot",))
+    files = shared_files(context, (".snapshot",))
     expect(files, "no producer snapshots")
     out = dump(files)
     context.note(f"{len(files)} snapshots, {out.count('producerId: ')} producers")
@@ -60,7 +66,7 @@ def snapshots(context):
 
 @check("kafka-dump-log --offsets-decoder: __consumer_offsets", needs=NEEDS, stage=STOPPED)
 def offsets(context):
-    files = [file for file in segments(context.data) if file.parent.name.startswith("__consumer_offsets-")]
+    files = [file for file in shared_files(context) if file.parent.name.startswith("__consumer_offsets-")]
     expect(files, "__consumer_offsets is missing")
     out = dump(files, "--offsets-decoder")
     for kind in ("offset_commit|OFFSET_COMMIT", "group_metadata|GROUP_METADATA"):
@@ -72,7 +78,7 @@ def offsets(context):
 
 @check("kafka-dump-log --cluster-metadata-decoder: __cluster_metadata-0", needs=NEEDS, stage=STOPPED)
 def metadata(context):
-    files = [file for file in segments(context.data) if file.parent.name == "__cluster_metadata-0"]
+    files = [file for file in shared_files(context) if file.parent.name == "__cluster_metadata-0"]
     expect(files, "__cluster_metadata-0 is missing")
     out = dump(files, "--cluster-metadata-decoder")
     kinds = set(re.findall(r'payload: \{"type":"([A-Z_]+)"', out))
@@ -82,7 +88,7 @@ def metadata(context):
 
 @check("log directory: segments end with their last batch, and every directory name is valid in Kafka", stage=STOPPED)
 def tails(context):
-    for file in segments(context.data):
+    for file in shared_files(context):
         size, at = file.stat().st_size, 0
         with open(file, "rb") as log:
             while at < size:
@@ -93,7 +99,7 @@ def tails(context):
                 expect(length > 0 and magic == 2, f"{file}: no batch at {at} (length {length}, magic {magic})")
                 at += 12 + length
         expect(at == size, f"{file}: the last batch ends at {at}, the file at {size}")
-    invalid = [entry.name for entry in context.data.iterdir()
+    invalid = [entry.name for log_dir in context.broker.log_dirs for entry in log_dir.iterdir()
                if entry.is_dir() and not re.fullmatch(r".+-\d+(\.[0-9a-f]{32}-(delete|stray|future))?", entry.name)]
     expect(not invalid, f"Kafka would not start with these directories: {invalid}")
     lines = (context.data / "meta.properties").read_text().splitlines()

@@ -5,8 +5,7 @@ import sys
 from pathlib import Path
 
 from check import FRESH, STOPPED, Failed, check, expect
-from target import segments
-from .files import dump_segments
+from .files import dump_segments, shared_files
 from .expected_state import ExpectedState, value
 
 SUITE = Path(__file__).parent.parent
@@ -63,7 +62,7 @@ def expected_state(context):
        stage=STOPPED)
 def dumping(context):
     # The smallest segment is copied whole, because a truncated one would be invalid as well.
-    source = min((file for file in segments(context.data) if file.stat().st_size > 200),
+    source = min((file for file in shared_files(context) if file.stat().st_size > 200),
                  key=lambda file: file.stat().st_size)
     content = source.read_bytes()
     variants = {"valid": content, "tail": content + bytes(4096),

@@ -4,6 +4,7 @@ import json
 
 from check import check, expect
 from client import tools
+from . import confluent
 
 TOOLS = "org.apache.kafka.tools."
 ACLS, CLUSTER, TRANSACTIONS = TOOLS + "AclCommand", TOOLS + "ClusterTool", TOOLS + "TransactionsCommand"
@@ -86,12 +87,13 @@ def with_server(command, bootstrap):
     return (*command[:at], "--bootstrap-server", bootstrap, *command[at:])
 
 
-@check("kafka-acls, -client-metrics, -reassign-partitions and others: a single node answers like Kafka", needs=("jars",),
+@check("kafka-acls, -client-metrics, -reassign-partitions and others: a single node answers like Kafka", needs=("jars", "venv"),
        seconds=120)
 def single_node(context):
     context.work.mkdir(parents=True, exist_ok=True)
-    create = (TOOLS + "TopicCommand", "--create", "--topic", TOPIC, "--partitions", 1)
-    cases = [(create, 0, f"Created topic {TOPIC}.\n"), *security(), *brokers(context.work, str(context.data), 1)]
+    confluent.create(context, TOPIC)
+    [log_dir] = confluent.until(lambda: [each for each in context.broker.log_dirs if (each / f"{TOPIC}-0").exists()], "no log")
+    cases = [*security(), *brokers(context.work, str(log_dir), 1)]
     results = tools([with_server(command, context.bootstrap) for command, _, _ in cases])
     wrong = [f"{' '.join(map(str, command))}\nexit code {result[0]}, {result[1]}expected {code}, {text}"
              for (command, code, text), result in zip(cases, results) if result != (code, text)]

@@ -1,0 +1,142 @@
+"""Clusters whose brokers have as many shards as on a large server."""
+
+import re
+import struct
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+
+import kafka_node
+from check import FRESH, IS_LONG, Context, check, expect
+from cluster import CombinedCluster, Node
+
+from . import confluent, wire
+from .applications import JavaMember
+from .cluster import NEEDS, SETTINGS, TOPIC, Load, compare_replicas, wait_in_sync
+from .controllers import IDS, OPTIONS, three_nodes, wait_for_brokers
+from .expected_state import parse
+
+SHARDS = 15
+INIT_PRODUCER_ID = 22
+IDLE_SECONDS = 5
+
+
+def replay(context: Context, load: Load) -> int:
+    """Reads librdkafka's topic from its start, and expects all that had been consumed before, in order. Returns the number of records."""
+    known = [len(consumed) for consumed in load.expected.consumed]
+    found = confluent.read_partitions(context, TOPIC, len(known))
+    for partition, records in enumerate(found):
+        numbers = [parse(value) for _, value in records]
+        wanted = [(partition, number) for number in range(max(len(records), known[partition]))]
+        expect(numbers == wanted, f"the replay of partition {partition} has {numbers}, expected {len(wanted)} records in order")
+    return sum(map(len, found))
+
+
+def expect_all_read(member: JavaMember, numbers: set[int]) -> None:
+    def missing() -> set[int]:
+        member.update()
+        return numbers - member.seen
+
+    confluent.until(lambda: not missing(), lambda: f"{member.name} has not read {sorted(missing())[:10]}", 120)
+    member.close()
+
+
+@check("many shards: three brokers with 15 shards and two log directories lose nothing of Java and librdkafka across a SIGKILL",
+       needs=NEEDS, stage=FRESH, targets=("millrace",), seconds=400, quick=False)
+def main_job(context: Context) -> None:
+    with three_nodes(context, {**SETTINGS, "millrace.shards": SHARDS}) as cluster, ThreadPoolExecutor() as pool:
+        for node in cluster.nodes:
+            node.add_log_dir()
+        cluster.start()
+        wait_for_brokers(cluster)
+        load = Load(context, 1, partitions=3 * SHARDS)
+        members = [JavaMember(context, "tail", "java", "consumer")]
+        confluent.until(lambda: members[0].update() or members[0].seen, "Java's consumer gets no records", 120)
+        load.expect_progress("start", 60)
+        for node in cluster.nodes if IS_LONG else [cluster.active_controller()]:
+            replayed = pool.submit(replay, context, load)
+            node.kill()
+            load.expect_progress(f"SIGKILL of broker {node.id}", 60)
+            node.start()
+            wait_in_sync(context, f"restart of broker {node.id}", 90)
+            context.note(f"{replayed.result()} records replayed during the kill")
+        members.append(JavaMember(context, "replay", "java", "classic"))
+        load.expect_progress("end", 60)
+        load.producer.finish()
+        confluent.until(lambda: list(map(len, load.expected.consumed)) == load.expected.sent, "librdkafka does not reach the tail", 90)
+        load.finish()
+        for member in members:
+            expect_all_read(member, set(load.java.acked))
+        wait_in_sync(context, "end")
+        codes = cluster.stop()
+        expect(codes == dict.fromkeys(IDS, 0), f"exit codes: {codes}")
+        expect(all(any(path.glob(f"{TOPIC}-*")) for node in cluster.nodes for path in node.log_dirs), "a log directory is not used")
+        compare_replicas(context, cluster)
+
+
+def calls_between_shards(node: Node) -> int:
+    with urllib.request.urlopen(f"http://{node.overrides['millrace.admin.listener']}/metrics", timeout=30) as response:
+        values = re.findall(r"(?m)^millrace_cross_shard_calls_sent_total{.*} (\d+)$", response.read().decode())
+    expect(len(values) == node.overrides["millrace.shards"], f"calls of the shards: {values}")
+    return sum(map(int, values))
+
+
+def wake_ups(node: Node) -> int:
+    """Returns how often the shards other than the first have slept."""
+    threads = []
+    for task in Path(f"/proc/{node.pid}/task").iterdir():
+        # Helper threads end when they are idle.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            threads.append((task / "status").read_text())
+    shards = [text for text in threads if re.match(r"Name:\s+shard-[1-9]", text)]
+    expect(len(shards) >= node.overrides["millrace.shards"] - 1, f"only {len(shards)} threads of further shards")
+    return sum(int(text.split("\nvoluntary_ctxt_switches:")[1].split()[0]) for text in shards)
+
+
+def idle_work(node: Node) -> list[str]:
+    """Watches a broker without partitions for a while. Returns what its shards did needlessly."""
+    def written() -> set[tuple[str, int]]:
+        return {(file.name, file.stat().st_mtime_ns) for file in node.data.glob("millrace-high-watermarks-*[0-9]")}
+
+    began, files, calls, sleeps = time.monotonic(), written(), calls_between_shards(node), wake_ups(node)
+    time.sleep(IDLE_SECONDS)
+    rate = (wake_ups(node) - sleeps) / node.overrides["millrace.shards"] / (time.monotonic() - began)
+    calls = calls_between_shards(node) - calls
+    rewritten = [name for name, _ in written() - files]
+    findings = {f"{calls} calls between shards": calls > 0, f"{rate:.1f} wake-ups of a shard per second": rate > 2,
+                f"wrote {rewritten}": rewritten != ["millrace-high-watermarks-0"]}
+    return [f"broker {node.id}: {text}" for text, applies in findings.items() if applies]
+
+
+def controller_connections(cluster: CombinedCluster) -> int:
+    ports = {f"{node.controller_port:04X}" for node in cluster.nodes}
+    rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:])
+    return sum(local[-4:] in ports and state == "01" for _, local, _, state, *_ in rows)
+
+
+def new_producer_id(node: Node) -> int:
+    with wire.Connection(node.port, seconds=60) as connection:
+        _, error, producer_id, _ = struct.unpack(">ihqh", connection.call(INIT_PRODUCER_ID, 1, struct.pack(">hi", -1, 1000)))
+    expect(error == 0, f"InitProducerId: error {error}")
+    return producer_id
+
+
+@check("many shards: idle shards sleep, and brokers with 1, 7 and 31 shards need the controllers equally little", **OPTIONS)
+def counts(context: Context) -> None:
+    with three_nodes(context, {"millrace.wal.bytes": 16 << 20}) as cluster, ThreadPoolExecutor() as pool:
+        for node, shards in zip(cluster.nodes, (1, 7, 31), strict=True):
+            node.overrides = {"millrace.shards": shards, "millrace.admin.listener": f"127.0.0.1:{kafka_node.free_port()}"}
+        cluster.start()
+        for node in cluster.nodes:
+            ids = [new_producer_id(node) for _ in range(30)]
+            expect(ids == list(range(ids[0], ids[0] + 30)), f"broker {node.id} has used several blocks of producer ids: {ids}")
+        # The work of the start ends at some time.
+        for _ in range(12):
+            if not (needless := [text for found in pool.map(idle_work, cluster.nodes) for text in found]):
+                break
+        expect(not needless, "; ".join(needless))
+        connections = controller_connections(cluster)
+        context.note(f"{connections} connections to controllers")
+        expect(0 < connections < 31, f"the controllers have {connections} connections")

@@ -300,7 +300,7 @@ impl<E: Env> Driver<E> {
             }
             Effect::Serve(reply, call) => self.client.queue_server_call(reply, call),
             Effect::Send { id, markers } => self.client.queue_markers(id, markers),
-            // Controllers write such a record twice a second. Only the heartbeats of this shard report its offset.
+            // Kafka's controllers write such a record twice a second. Only the heartbeats of this shard report its offset.
             Effect::PublishMetadata(update) if update.only_advances(&self.client.image()) => {
                 self.client.set_image(update.image);
                 self.client.push(Event::MetadataApplied);

@@ -59,6 +59,7 @@ impl BrokerSignals {
             scrubs: BackgroundTurns::new(shards, wakers.clone()),
             watchdog: Watchdog {
                 pending: (0..shards).map(|_| AtomicBool::new(false)).collect(),
+                is_quiet: (0..shards).map(|_| AtomicBool::new(false)).collect(),
                 wakers,
             },
             readiness: Readiness((0..shards).map(|_| ShardReadiness::default()).collect()),
@@ -261,17 +262,22 @@ impl ShutdownSignal {
 pub struct Watchdog {
     /// Per shard: whether it has been woken and has not noticed yet.
     pending: Arc<[AtomicBool]>,
+    /// Per shard: whether it has not run since the last probe.
+    is_quiet: Arc<[AtomicBool]>,
     wakers: Wakers,
 }
 
 impl Watchdog {
-    /// Wakes every shard, which ends its [`ShardWakeUp::wait`].
-    pub fn wake_all(&self) {
-        self.pending.iter().for_each(|pending| pending.store(true, Ordering::SeqCst));
-        self.wakers.wake_all();
+    /// Wakes the shards that have not run since the previous probe. The others have shown that they are not stuck.
+    pub fn probe(&self) {
+        for (shard, is_quiet) in (0..).zip(&*self.is_quiet) {
+            if is_quiet.swap(true, Ordering::Relaxed) {
+                self.wake(shard);
+            }
+        }
     }
 
-    /// Wakes one shard in the same way.
+    /// Wakes a shard, which ends its [`ShardWakeUp::wait`].
     pub fn wake(&self, shard: ShardId) {
         if let Some(pending) = self.pending.get(usize::from(shard)) {
             pending.store(true, Ordering::SeqCst);
@@ -286,14 +292,19 @@ impl Watchdog {
         pending.is_some_and(|pending| pending.load(Ordering::SeqCst))
     }
 
+    /// Notes that a shard runs. Returns whether it has been woken.
     fn take_pending(&self, shard: ShardId) -> bool {
-        let pending = self.pending.get(usize::from(shard));
-        // The load keeps the cache line shared in the usual case.
-        pending.is_some_and(|p| p.load(Ordering::Relaxed) && p.swap(false, Ordering::SeqCst))
+        let take = |flags: &[AtomicBool]| {
+            let flag = flags.get(usize::from(shard));
+            // The load keeps the cache line shared in the usual case.
+            flag.is_some_and(|it| it.load(Ordering::Relaxed) && it.swap(false, Ordering::SeqCst))
+        };
+        take(&self.is_quiet);
+        take(&self.pending)
     }
 }
 
-/// The receiving end of [`Watchdog::wake_all`] on one shard.
+/// The receiving end of [`Watchdog::wake`] on one shard.
 pub struct ShardWakeUp {
     shard: ShardId,
     watchdog: Watchdog,

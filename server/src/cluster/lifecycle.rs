@@ -23,6 +23,7 @@ use super::controller_channel::ControllerChannel;
 use super::features::{supported_features, unsupported_features};
 use super::full_disk::{FullDisk, is_needed_for_uploads};
 use super::log_dir_assignments;
+use super::polling::next_poll;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
 use crate::config::dynamic::ServerProperties;
@@ -511,7 +512,7 @@ impl<E: Env> Member<E> {
         let due = env.now().plus_ms(interval_ms);
         while env.now() < due && !self.client.is_stopping() && self.status() == *sent {
             let was_connected = self.controllers.is_connected();
-            let check_at = due.min(env.now().plus_ms(HEARTBEAT_CHECK_INTERVAL_MS));
+            let check_at = due.min(next_poll(env.now(), HEARTBEAT_CHECK_INTERVAL_MS));
             race(env.sleep_until(check_at), self.recovered.wait()).await;
             if was_connected && !self.controllers.is_connected() {
                 return;
@@ -524,7 +525,7 @@ impl<E: Env> Member<E> {
         let env = self.client.env();
         let (mut reported, mut repeat_at) = (Vec::new(), env.now());
         while !self.client.is_stopping() {
-            self.pause(HEARTBEAT_CHECK_INTERVAL_MS).await;
+            env.sleep_until(next_poll(env.now(), HEARTBEAT_CHECK_INTERVAL_MS)).await;
             let replicas = self.unreported_log_dirs().await;
             // The metadata contain them soon after the controllers have accepted the report.
             if replicas.is_empty() || (replicas == reported && env.now() < repeat_at) {

@@ -22,6 +22,7 @@ mod log_dir_assignments;
 mod login;
 pub mod metadata_fetcher;
 pub mod offsets_topic;
+mod polling;
 pub mod replica_fetcher;
 #[cfg(test)]
 mod replica_fetcher_tests;

@@ -10,6 +10,7 @@ use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::controller::offsets_topic::OffsetsTopic;
 
 use super::controller_channel::ControllerChannel;
+use super::polling::next_poll;
 use crate::limits::{METADATA_WAIT_MS, OFFSETS_TOPIC_CHECK_INTERVAL_MS};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::IncrementalAlterConfigsRequest;
@@ -26,7 +27,7 @@ pub async fn keep_recorded<E: Env>(
     let mut known: Option<OffsetsTopic> = None;
     let mut has_failed = false;
     loop {
-        let mut pause_ms = OFFSETS_TOPIC_CHECK_INTERVAL_MS;
+        let mut next = next_poll(env.now(), OFFSETS_TOPIC_CHECK_INTERVAL_MS);
         if let Some(seen) = OffsetsTopic::of(&image()) {
             // The topic may grow before the record is written, and AlterConfigs removes all settings that it does not name.
             let earlier = known.filter(|known| known.id == seen.id).and_then(|it| it.recorded);
@@ -47,10 +48,10 @@ pub async fn keep_recorded<E: Env>(
                     tracing::warn!(%error, "cannot record the number of partitions of __consumer_offsets: trying again");
                 }
                 has_failed = result.is_err();
-                pause_ms = METADATA_WAIT_MS;
+                next = env.now().plus_ms(METADATA_WAIT_MS);
             }
         }
-        env.sleep_until(env.now().plus_ms(pause_ms)).await;
+        env.sleep_until(next).await;
     }
 }
 

@@ -224,7 +224,7 @@ impl Node<'_> {
                 self.repeated.end_interval();
             }
             if let Some(signals) = broker {
-                signals.watchdog.wake_all();
+                signals.watchdog.probe();
             }
             if let Some(name) = self.termination.wait(Duration::from_millis(WATCHDOG_INTERVAL_MS)) {
                 tracing::info!("shutting down after {name}");

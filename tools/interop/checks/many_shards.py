@@ -105,7 +105,7 @@ def idle_work(node: Node) -> list[str]:
     rate = (wake_ups(node) - sleeps) / node.overrides["millrace.shards"] / (time.monotonic() - began)
     calls = calls_between_shards(node) - calls
     rewritten = [name for name, _ in written() - files]
-    findings = {f"{calls} calls between shards": calls > 0, f"{rate:.1f} wake-ups of a shard per second": rate > 2,
+    findings = {f"{calls} calls between shards": calls > 0, f"{rate:.1f} wake-ups of a shard per second": rate > 1.5,
                 f"wrote {rewritten}": rewritten != ["millrace-high-watermarks-0"]}
     return [f"broker {node.id}: {text}" for text, applies in findings.items() if applies]
 
@@ -125,7 +125,9 @@ def new_producer_id(node: Node) -> int:
 
 @check("many shards: idle shards sleep, and brokers with 1, 7 and 31 shards need the controllers equally little", **OPTIONS)
 def counts(context: Context) -> None:
-    with three_nodes(context, {"millrace.wal.bytes": 16 << 20}) as cluster, ThreadPoolExecutor() as pool:
+    # Kafka's controllers write no-op records by default.
+    settings = {"millrace.wal.bytes": 16 << 20, "metadata.max.idle.interval.ms": 500}
+    with three_nodes(context, settings) as cluster, ThreadPoolExecutor() as pool:
         for node, shards in zip(cluster.nodes, (1, 7, 31), strict=True):
             node.overrides = {"millrace.shards": shards, "millrace.admin.listener": f"127.0.0.1:{kafka_node.free_port()}"}
         cluster.start()

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use millrace_engine::io::Env;
 use millrace_engine::metadata::controller::call::CreateTopics;
 use millrace_engine::metadata::controller::topic_name::CLUSTER_METADATA;
+use millrace_engine::rpc::CONTROLLER_SHARD;
 
 use crate::api::{Broker, on_shard};
 use crate::cluster::controller_channel::ControllerChannel;
-use crate::fanout::CONTROLLER_SHARD;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::DescribeQuorumRequest;
 use crate::protocol::messages::describe_quorum::{

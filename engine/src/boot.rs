@@ -4,6 +4,7 @@
 //! registers the broker with the embedded controller. The resulting metadata image makes every shard open its partitions,
 //! and the broker accepts connections.
 
+mod checkpoint_handover;
 pub mod cluster;
 pub mod directory_format;
 mod downgrade;
@@ -22,6 +23,7 @@ mod partition_dirs;
 mod recovery;
 mod refusals;
 mod reserved_space;
+mod shard_tasks;
 mod shutdown;
 mod start;
 mod unfinished_moves;

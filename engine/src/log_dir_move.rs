@@ -8,14 +8,14 @@ use crate::io::Env;
 use crate::limits::FULL_DISK_RETRY_MS;
 use crate::log::segment::SealedSegment;
 use crate::metadata::controller::call::AssignLogDir;
-use crate::rpc::ShardClient;
+use crate::rpc::{CONTROLLER_SHARD, ShardClient};
 use crate::shard::log_dir_moves::{
     AbandonMove, AnnouncePartition, ClosedLog, ContinueMove, CopiedLog, MoveStep,
-    OpenMovedPartition, StartedMove,
+    OpenMovedPartition, ReserveShard, StartedMove,
 };
 use crate::storage::write::copy_log::LogCopy;
 use crate::storage::{Abort, Storage};
-use crate::types::Nanos;
+use crate::types::{Nanos, ShardId};
 
 /// Time between two questions to the shard while it writes or seals a segment, in milliseconds.
 const POLL_MS: u64 = 2;
@@ -59,14 +59,17 @@ impl<E: Env> Move<'_, E> {
             copy.create_dir(partition.topic_id).await?;
             let log = self.copy_sealed_segments(&copy).await?;
             copy.finish(&log).await?;
-            match self.client.signals().disks.has_failed(self.started.log_dir) {
-                true => Err(Abort::Cancelled),
-                false => Ok(log),
+            let log_dir = self.started.log_dir;
+            if self.client.signals().disks.has_failed(log_dir) {
+                return Err(Abort::Cancelled);
             }
+            let reserve = ReserveShard { partition: *partition, log_dir };
+            let shard = self.client.call(CONTROLLER_SHARD, reserve).await;
+            Ok((log, shard.ok_or(Abort::Cancelled)?))
         };
         let copied = copied.await;
         match copied {
-            Ok(log) => self.hand_over(log, path).await,
+            Ok((log, shard)) => self.hand_over(log, path, shard).await,
             Err(abort) if self.client.is_stopping() => Err(abort),
             Err(abort) => {
                 let abandon = AbandonMove { partition: *partition, number: *number };
@@ -148,11 +151,10 @@ impl<E: Env> Move<'_, E> {
     }
 
     /// Gives the partition to the shard of the other log directory. The commit point is the record in the metadata log.
-    async fn hand_over(&self, log: ClosedLog, copy: PathBuf) -> Result<(), Abort> {
+    async fn hand_over(&self, log: ClosedLog, copy: PathBuf, shard: ShardId) -> Result<(), Abort> {
         let StartedMove { partition, log_dir, .. } = *self.started;
         let (client, env) = (self.client, self.client.env());
         let log_dirs = client.log_dirs();
-        let shard = log_dirs.shard_in_dir(log_dir, partition, client.shards());
         let copy: Arc<Path> = Arc::from(copy);
         client.call(shard, AnnouncePartition { log, copy: Arc::clone(&copy) }).await;
         let assign = AssignLogDir { partition, log_dir: log_dirs.id(log_dir).unwrap_or_default() };

@@ -65,7 +65,9 @@ pub enum Message {
     },
     /// From this other shard of the log directory.
     Commit(ShardId, CommitMessage),
-    /// The first message from shard 0: the state recovered from disk for the receiving shard.
+    /// From shard 0, before [`Message::Start`]: a part of the work of the start.
+    StartTask(Box<dyn Any + Send>),
+    /// From shard 0, before any call: the state recovered from disk for the receiving shard.
     Start(Box<(RecoveredState, BrokerIdentity)>),
     /// From shard 0: the broker is registered, and connections may be accepted.
     Serve,
@@ -189,7 +191,7 @@ impl<E: Env> ShardClient<E> {
     /// The shard that owns a partition.
     #[must_use]
     pub fn owner(&self, partition: TopicPartition) -> ShardId {
-        self.0.log_dirs.borrow().shard_for(&self.0.image.borrow(), partition, self.0.shards)
+        if self.0.shards == 1 { 0 } else { self.0.image.borrow().owners.shard_of(partition) }
     }
 
     /// The log directories.
@@ -408,6 +410,12 @@ impl<E: Env> ShardClient<E> {
         self.0.inbox.borrow_mut().pop_front()
     }
 
+    /// Hands work to a shard that has not started yet.
+    pub(crate) fn send_start_task(&self, shard: ShardId, task: Box<dyn Any + Send>) {
+        self.send(shard, Message::StartTask(task));
+        self.flush_queues();
+    }
+
     /// Hands another shard the state that was recovered from disk for it.
     pub(crate) fn start_shard(
         &self,
@@ -450,7 +458,7 @@ impl<E: Env> ShardClient<E> {
                 None
             }
             Message::Commit(from, message) => Some(Event::Told(from, message)),
-            Message::Start(_) => None,
+            Message::StartTask(_) | Message::Start(_) => None,
             Message::Serve => {
                 self.0.may_serve.set(true);
                 None

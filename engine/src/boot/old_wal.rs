@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::durability::record_durability;
 use super::recovery::RecoveredBrokerState;
+use super::shard_tasks::run_on_shards;
 use super::{BootError, EngineSettings};
 use crate::io::join_all::join_all;
 use crate::io::{DirEntry, Env, File, OpenMode};
@@ -22,7 +23,7 @@ use crate::wal::extents::RedoIndex;
 use crate::wal::format::{FormatError, VOID_SHARD, read_superblock};
 use crate::wal::replay::{self, RedoByPartition};
 
-/// Files that are read at the same time, at most, because start-up time is disk time.
+/// Files that a shard reads at the same time, at most, because start-up time is disk time.
 const CONCURRENT_FILES_MAX: usize = 8;
 /// This part of the memory for recent records is for files that are being read, and as much for the newest files, which recovery is most
 /// likely to need.
@@ -153,20 +154,50 @@ async fn void_or_remove<E: Env>(
     Ok(None)
 }
 
-/// Verifies the entries of the files and returns their redo records. If a file cannot be read, `on_failure` gets the index of its log
+/// Verifies the entries of the files on all shards, and returns their redo records. If a file cannot be read, `on_failure` gets the index of its log
 /// directory, and decides whether the broker can start without it.
 pub(super) async fn index_wal_files<E: Env>(
-    env: &E,
+    client: &ShardClient<E>,
     settings: &EngineSettings,
     files: &[WalFileFound],
     mut on_failure: impl FnMut(usize, BootError) -> Result<(), BootError>,
 ) -> Result<RedoByPartition, BootError> {
-    let mut used: Vec<_> = files.iter().filter(|found| found.may_have_entries()).collect();
+    let mut used: Vec<_> = files.iter().filter(|found| found.may_have_entries()).cloned().collect();
     used.sort_by_key(|found| found.sequence);
-    let mut index = RedoIndex::new(used.iter().map(|found| found.path.clone()));
     let files_in_memory = settings.memory_bytes / MEMORY_DIVISOR / WAL_FILE_BYTES as usize;
-    let numbered: Vec<_> = used.iter().enumerate().collect();
-    for concurrent in numbered.chunks(files_in_memory.clamp(1, CONCURRENT_FILES_MAX)) {
+    let shards = files_in_memory.clamp(1, settings.shards.into());
+    // Two files keep a shard busy, and more would only take memory.
+    let concurrent = (files_in_memory.min(CONCURRENT_FILES_MAX.max(2 * shards)) / shards).max(1);
+    // Each shard gets consecutive files, so that it can merge their records, and the results only have to be concatenated.
+    let mut uncached = used.len().saturating_sub(files_in_memory);
+    let tasks = used.chunks(used.len().div_ceil(shards).max(1)).map(|files| {
+        let (files, first_cached) = (files.to_vec(), uncached);
+        uncached = uncached.saturating_sub(files.len());
+        async move |env: E| verify_files(&env, &files, concurrent, first_cached).await
+    });
+    let mut all = RedoByPartition::new();
+    for (redo, failures) in run_on_shards(client, tasks.collect()).await? {
+        failures.into_iter().try_for_each(|(directory, error)| on_failure(directory, error))?;
+        for (partition, records) in redo {
+            all.entry(partition).or_default().extend(records);
+        }
+    }
+    all.values_mut().for_each(Vec::shrink_to_fit);
+    Ok(all)
+}
+
+/// Reads `concurrent` files at a time, and keeps those from the index `first_cached` in memory. Returns their redo records, and the log
+/// directories of unreadable files.
+async fn verify_files<E: Env>(
+    env: &E,
+    files: &[WalFileFound],
+    concurrent: usize,
+    first_cached: usize,
+) -> (RedoByPartition, Vec<(usize, BootError)>) {
+    let mut index = RedoIndex::new(files.iter().map(|found| found.path.clone()));
+    let mut failures = Vec::new();
+    let numbered: Vec<_> = files.iter().enumerate().collect();
+    for concurrent in numbered.chunks(concurrent) {
         let reads = join_all(concurrent.iter().map(|(_, found)| read_wal_file(env, &found.path)));
         for (&(number, found), read) in concurrent.iter().zip(reads.await) {
             let parsed = read.and_then(|bytes| {
@@ -176,7 +207,7 @@ pub(super) async fn index_wal_files<E: Env>(
             let (content, bytes) = match parsed {
                 Ok(parsed) => parsed,
                 Err(source) => {
-                    on_failure(found.directory, read_failure(&found.path, source))?;
+                    failures.push((found.directory, read_failure(&found.path, source)));
                     continue;
                 }
             };
@@ -185,12 +216,12 @@ pub(super) async fn index_wal_files<E: Env>(
                     "corrupt entry in the write-ahead log; its records may still be in the segments");
             }
             index.add_file(number, &bytes, content.redo);
-            if used.len() - number <= files_in_memory {
+            if number >= first_cached {
                 index.cache(number, bytes);
             }
         }
     }
-    Ok(index.finish())
+    (index.finish(), failures)
 }
 
 /// Once every partition is open, segments hold everything from the old write-ahead log files: removes these files and lets the shards

@@ -1,6 +1,5 @@
 //! Reads the state that the log directories hold at start-up: identity, checkpoint files and write-ahead logs.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,6 +12,7 @@ use super::error::BootError;
 use super::migration::{Generations, migrate};
 use super::old_wal::{WalFileFound, find_wal_files, index_wal_files, void_old_wal_files};
 use super::wal_dirs::{read_wal_dir, renew_link};
+use crate::io::join_all::join_all;
 use crate::io::shortage::remedy_for;
 use crate::io::{DirEntry, Env};
 use crate::log::clean_shutdown::{CLEAN_SHUTDOWN, parse_clean_shutdown};
@@ -22,9 +22,10 @@ use crate::log::offset_checkpoint::{
 };
 use crate::log::wal_identity::WalLink;
 use crate::metadata::MetadataImage;
+use crate::metadata::owners::Owners;
 use crate::metadata::placement::LogDirs;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
-use crate::rpc::BrokerIdentity;
+use crate::rpc::{BrokerIdentity, ShardClient};
 use crate::shard::RecoveredState;
 use crate::shard::controller_host::METADATA_PARTITION;
 use crate::shard::event::CheckpointFile;
@@ -137,12 +138,12 @@ impl LogDirContents {
 /// `identify` gets the cluster id of the directories, if they are not new, and what they contain. It returns the cluster id to use.
 /// If it fails, the logs are still as the last run has left them.
 pub(super) async fn recover_state<E: Env>(
-    env: &E,
+    client: &ShardClient<E>,
     settings: &EngineSettings,
     in_cluster: bool,
     identify: impl AsyncFnOnce(Option<String>, &[LogDirContents]) -> Result<String, BootError>,
 ) -> Result<RecoveredBrokerState, BootError> {
-    let mut seen = Vec::new();
+    let (env, mut seen) = (client.env(), Vec::new());
     let mut failed = settings.failed_log_dirs.clone();
     for index in 0..settings.log_dirs.len() {
         if failed.contains(&index) {
@@ -209,7 +210,7 @@ pub(super) async fn recover_state<E: Env>(
             }
             Ok(())
         };
-        redo = index_wal_files(env, settings, &inherited.wal_files, on_failure).await?;
+        redo = index_wal_files(client, settings, &inherited.wal_files, on_failure).await?;
         inherited.wal_files.retain(|found| !failed.contains(&found.directory));
         inherited.kafka_checkpoints.retain(|(index, _)| !failed.contains(index));
     }
@@ -271,8 +272,10 @@ async fn void_wal<E: Env>(
     let files = seen.iter().flat_map(|directory| &directory.wal_files);
     let sequence = files.filter_map(|found| found.sequence).max().unwrap_or(0) + 1;
     let mut voided = Vec::new();
-    for directory in seen {
-        match void_old_wal_files(env, &directory.wal_files, sequence).await {
+    let voids = seen.iter().map(|it| void_old_wal_files(env, &it.wal_files, sequence));
+    let results = join_all(voids).await;
+    for (directory, result) in seen.into_iter().zip(results) {
+        match result {
             Ok(wal_files) => voided.push(LogDirContents { wal_files, ..directory }),
             Err(error) => failed.push(take_offline(settings, directory.index, error)?),
         }
@@ -423,13 +426,20 @@ impl RecoveredBrokerState {
         }
     }
 
-    /// Splits the state by shard. `moved` are the partitions that are in another log directory than recorded in the metadata.
+    /// Splits the state by shard. Unless the checkpoints have been handed over, every shard keeps the log start offsets of all
+    /// partitions, so that they stay in its file.
     pub(super) fn distribute(
         &mut self,
         settings: &EngineSettings,
-        image: &MetadataImage,
-        moved: &BTreeMap<TopicPartition, Uuid>,
+        owners: &Owners,
+        is_handed_over: bool,
     ) -> Vec<RecoveredState> {
+        let take_owned = |offsets: &mut LogOffsets| -> Vec<_> {
+            let is_owned = |log: &LogId| is_handed_over && owners.placed(log.partition).is_some();
+            offsets.extract_if(.., |log, _| is_owned(log)).collect()
+        };
+        let log_starts = take_owned(&mut self.common.log_starts);
+        let clean_offsets = take_owned(&mut self.common.clean_offsets);
         let is_needed = !self.common.was_clean;
         let directories = &self.common.log_dirs;
         let is_of = |file: &WalFileFound, shard| {
@@ -455,30 +465,20 @@ impl RecoveredBrokerState {
                 }
             })
             .collect();
-        let index_of = |partition| {
-            let found = moved.get(&partition).map(|id| directories.index_of(*id));
-            let recorded = || {
-                image
-                    .topics
-                    .partition(partition)
-                    .map(|image| directories.index_for_partition(image))
-            };
-            found.or_else(recorded).flatten()
-        };
-        let shard_in = |index, partition| {
-            usize::from(directories.shard_in_dir(index, partition, settings.shards))
-        };
+        let owner = |partition| usize::from(owners.shard_of(partition));
+        for (log, offset) in log_starts {
+            by_shard[owner(log.partition)].log_starts.insert(log, offset);
+        }
+        for (log, offset) in clean_offsets {
+            by_shard[owner(log.partition)].clean_offsets.insert(log, offset);
+        }
         for (partition, redo) in std::mem::take(&mut self.redo) {
-            let shard = shard_in(index_of(partition).unwrap_or(0), partition);
-            if let Some(recovered) = by_shard.get_mut(shard) {
-                recovered.redo.insert(partition, redo);
-            }
+            by_shard[owner(partition)].redo.insert(partition, redo);
         }
         for (index, partition, checkpoint) in std::mem::take(&mut self.segment_checkpoints) {
             // A checkpoint in another log directory dates from before the partition was moved.
-            if index_of(partition) == Some(index)
-                && let Some(recovered) = by_shard.get_mut(shard_in(index, partition))
-            {
+            if owners.placed(partition).is_some_and(|it| directories.index_for_shard(it) == index) {
+                let recovered = &mut by_shard[owner(partition)];
                 let known = recovered.segment_checkpoints.entry(partition);
                 let known = known.or_insert_with(|| Arc::new(checkpoint.clone()));
                 if known.offset < checkpoint.offset {
@@ -503,8 +503,7 @@ pub(super) async fn convert_kafka_checkpoints<E: Env>(
     env: &E,
     settings: &EngineSettings,
     image: &MetadataImage,
-    named: Vec<(usize, [OffsetsByName; 4])>,
-    shards: &mut [RecoveredState],
+    broker: &mut RecoveredBrokerState,
 ) -> Result<(), BootError> {
     let by_id = |named: OffsetsByName| {
         let ids = named.into_iter().filter_map(|((topic, partition), offset)| {
@@ -514,9 +513,8 @@ pub(super) async fn convert_kafka_checkpoints<E: Env>(
         });
         ids.collect::<LogOffsets>()
     };
-    let (mut all_starts, mut all_points) = (LogOffsets::new(), LogOffsets::new());
-    let (mut all_clean, mut all_committed) = (LogOffsets::new(), LogOffsets::new());
-    for (index, named) in named {
+    let common = &mut broker.common;
+    for (index, named) in std::mem::take(&mut broker.kafka_checkpoints) {
         let [starts, points, clean, committed] = named.map(by_id);
         // The first shard of a log directory has the directory's index.
         let shard = ShardId::try_from(index).unwrap_or_default();
@@ -535,24 +533,14 @@ pub(super) async fn convert_kafka_checkpoints<E: Env>(
             let written = env.write_file_atomically(&path, Bytes::from(text)).await;
             written.map_err(|source| BootError::Io { path, source })?;
         }
-        merge_offsets(&mut all_starts, starts);
-        merge_offsets(&mut all_points, points);
-        merge_offsets(&mut all_clean, clean);
-        merge_offsets(&mut all_committed, committed);
+        merge_offsets(&mut common.log_starts, starts);
+        merge_offsets(Arc::make_mut(&mut common.recovery_points), points);
+        merge_offsets(&mut common.clean_offsets, clean);
+        merge_offsets(Arc::make_mut(&mut common.high_watermarks), committed);
     }
-    if let Some(common) = shards.first() {
-        merge_offsets(&mut all_points, common.recovery_points.as_ref().clone());
-        merge_offsets(&mut all_committed, common.high_watermarks.as_ref().clone());
-    }
-    let (points, committed) = (Arc::new(all_points), Arc::new(all_committed));
-    for shard in shards {
-        shard.log_starts.extend(all_starts.iter().map(|(id, offset)| (*id, *offset)));
-        // Drop the offsets of deleted topics, which would be kept forever.
-        shard.log_starts.retain(|log, _| image.topics.partition(log.partition).is_some());
-        merge_offsets(&mut shard.clean_offsets, all_clean.clone());
-        shard.clean_offsets.retain(|log, _| image.topics.partition(log.partition).is_some());
-        shard.recovery_points = Arc::clone(&points);
-        shard.high_watermarks = Arc::clone(&committed);
+    // Drop the offsets of deleted topics, which would be kept forever.
+    for offsets in [&mut common.log_starts, &mut common.clean_offsets] {
+        offsets.retain(|log, _| image.topics.partition(log.partition).is_some());
     }
     Ok(())
 }

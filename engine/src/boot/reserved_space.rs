@@ -5,12 +5,14 @@ use std::io;
 use std::path::Path;
 
 use super::recovery::RecoveredBrokerState;
+use super::shard_tasks::run_on_shards;
 use super::{BootError, EngineSettings};
 use crate::io::{DirEntry, Env, File, OpenMode};
 use crate::limits::{METADATA_RESERVED_BYTES, WAL_FILE_BYTES};
 use crate::log::file_names::{FileKind, LogFileName};
 use crate::log::segment::OpenSegment;
 use crate::memory::align_up;
+use crate::rpc::ShardClient;
 use crate::shard::RecoveredState;
 use crate::storage::write::wal_file::is_reserve_file_name;
 use crate::storage::write::wal_file::is_temporary_wal_file_name;
@@ -66,23 +68,28 @@ pub(super) async fn reserve_for_start<E: Env>(
 /// Reserves space for the next start, and recovery space for the write-ahead log files that will be reused. Discards the files if the
 /// disk is full.
 pub(super) async fn reserve_for_wal_files<E: Env>(
-    env: &E,
+    client: &ShardClient<E>,
     settings: &EngineSettings,
     shards: &mut [RecoveredState],
     broker: &mut RecoveredBrokerState,
 ) -> Result<(), BootError> {
-    for (shard, recovered) in (0 as ShardId..).zip(shards) {
-        let log_dir = settings.log_dir_of(shard);
-        // Only the first shard of each log directory.
-        let index = usize::from(shard);
-        if index < settings.log_dirs.len() && !broker.failed_log_dirs.contains(&index) {
-            reserve_for_start(env, log_dir, shard).await?;
+    // The first shard of each log directory has the directory's index.
+    for (shard, log_dir) in (0..).zip(&settings.log_dirs) {
+        if !broker.failed_log_dirs.contains(&usize::from(shard)) {
+            reserve_for_start(client.env(), log_dir, shard).await?;
         }
+    }
+    let tasks = (0..).zip(&*shards).map(|(shard, recovered)| {
+        let log_dir = settings.log_dir_of(shard).to_owned();
         let bytes = recovered.reusable_wal_files.len() as u64 * WAL_FILE_BYTES;
-        if bytes == 0 {
-            continue;
+        async move |env: E| match bytes {
+            0 => Ok(0),
+            _ => reserve_recovery_space(&env, &log_dir, shard, bytes).await,
         }
-        match reserve_recovery_space(env, log_dir, shard, bytes).await {
+    });
+    let results = run_on_shards(client, tasks.collect()).await?;
+    for ((shard, recovered), result) in (0 as ShardId..).zip(shards).zip(results) {
+        match result {
             Ok(_) => {}
             Err(failure) if failure.is_full => {
                 tracing::warn!(%failure, shard, "disk full: discarding the old write-ahead log files of this shard");

@@ -1,4 +1,4 @@
-//! Starts the shards. Shard 0 recovers the state of all of them from disk and hands it out; the others wait for it.
+//! Starts the shards. Shard 0 recovers the state of all of them from disk and hands it out; the others help, and wait for it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 
+use super::checkpoint_handover::hand_over_checkpoints;
 use super::cluster::{ClusterMember, ClusterMetadata, JoinContext};
 use super::identity::new_id;
 use super::initial_users::add_initial_records;
@@ -23,6 +24,7 @@ use super::recovery::{
     LogDirContents, RecoveredBrokerState, convert_kafka_checkpoints, recover_state,
 };
 use super::refusals::check_first_metadata;
+use super::shard_tasks::run_received;
 use super::unfinished_moves::{complete_moves, restart_moves};
 use super::wal_dirs::link_wal_dirs;
 use super::{BootError, EngineSettings};
@@ -40,6 +42,7 @@ use crate::metadata::bootstrap::{self, NewEpoch};
 use crate::metadata::controller::Controller;
 use crate::metadata::controller::call::BrokerRegistration;
 use crate::metadata::quorum_state::{QUORUM_STATE, QuorumState};
+use crate::metadata::shard_assignments::ShardAssignments;
 use crate::metadata::snapshot::SnapshotId;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::metadata::topics::DIRECTORY_LOST;
@@ -250,7 +253,7 @@ pub async fn run_shard<E: Env>(
         metadata_of_cluster = Some(loaded);
         Ok(id)
     };
-    let mut broker = recover_state(&env, &settings, cluster.is_some(), identify).await?;
+    let mut broker = recover_state(&client, &settings, cluster.is_some(), identify).await?;
     let log_dirs = broker.identity.log_dirs.clone();
     client.set_log_dirs(log_dirs.clone());
     broker.failed_log_dirs.iter().for_each(|log_dir| client.signals().disks.mark_failed(*log_dir));
@@ -267,17 +270,21 @@ pub async fn run_shard<E: Env>(
     let image = &metadata.image();
     let registration = image.cluster.broker(settings.node_id).filter(|_| cluster.is_some());
     broker.common.old_registration = registration.map(|registration| registration.epoch);
-    let mut shards = broker.distribute(&settings, image, &moved);
+    let assignments = ShardAssignments::new(log_dirs, settings.shards, image, &moved);
+    let owners = assignments.owners();
+    convert_kafka_checkpoints(&env, &settings, image, &mut broker).await?;
+    let is_handed_over = hand_over_checkpoints(&client, &settings, image, owners).await?;
+    let mut shards = broker.distribute(&settings, owners, is_handed_over);
     link_wal_dirs(&env, &settings, &mut broker.metas, &mut shards).await?;
     let is_flushed = settings.fsync && !broker.common.may_have_holes;
     super::durability::record_durability(&env, &settings, &broker, is_flushed).await?;
-    super::reserved_space::reserve_for_wal_files(&env, &settings, &mut shards, &mut broker).await?;
-    let named = std::mem::take(&mut broker.kafka_checkpoints);
-    convert_kafka_checkpoints(&env, &settings, image, named, &mut shards).await?;
+    super::reserved_space::reserve_for_wal_files(&client, &settings, &mut shards, &mut broker)
+        .await?;
     let mut others = shards.split_off(1);
     let own = shards.pop().unwrap_or_default();
     let storage = storage_for(&own);
     let mut core = Shard::new(settings.shard_settings(0), Arc::clone(env.pool()), own);
+    core.assign_shards(assignments);
     let metadata = metadata.attach(&env, &settings, &mut core);
     let identity = broker.identity.clone();
     for (shard, recovered) in (1..settings.shards).zip(others.drain(..)) {
@@ -432,16 +439,13 @@ async fn wait_for_recovered_state<E: Env>(
     loop {
         // Read before the queue: a shard that has guests must not stop at once if these may have started.
         let is_stopping = client.is_stopping();
-        for receiver in receivers {
-            // It is the first message in the queue.
-            if let Some(Message::Start(begin)) = receiver.pop() {
-                return Some(*begin);
-            }
+        match receivers.iter().find_map(ShardQueueReceiver::pop) {
+            Some(Message::StartTask(task)) => run_received(client.env(), task).await,
+            // Only tasks precede it in the queue.
+            Some(Message::Start(begin)) => return Some(*begin),
+            _ if is_stopping => return None,
+            _ => client.env().notified().await,
         }
-        if is_stopping {
-            return None;
-        }
-        client.env().notified().await;
     }
 }
 

@@ -118,7 +118,12 @@ pub struct PartitionOfTopic<'a> {
     pub partition: &'a Arc<PartitionImage>,
 }
 
-impl PartitionOfTopic<'_> {
+impl<'a> PartitionOfTopic<'a> {
+    /// All partitions of a topic.
+    pub fn all(topic: &'a Arc<TopicImage>) -> impl Iterator<Item = Self> {
+        topic.partitions.iter().map(move |partition| Self { topic, partition })
+    }
+
     /// The id of the partition.
     #[must_use]
     pub fn id(&self) -> TopicPartition {

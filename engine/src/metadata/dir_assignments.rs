@@ -13,10 +13,10 @@ use super::broker_config::DynamicSettings;
 use super::configs::ResourceKind;
 use super::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic, TopicChange};
 use super::image::MetadataImage;
-use super::placement::{LogDirLoads, LogDirs};
+use super::placement::LogDirs;
 use super::record::LEVEL_DIRECTORIES;
 use super::support;
-use super::topics::{DIRECTORY_LOST, NO_LEADER, PartitionImage, TopicImage};
+use super::topics::{DIRECTORY_LOST, NO_LEADER, PartitionImage};
 use crate::types::{NodeId, TopicPartition, Uuid};
 
 /// The log directories that the metadata of the cluster do not name yet.
@@ -64,29 +64,26 @@ impl DirAssignments {
     ) -> Self {
         let online =
             log_dirs.uncordoned(log_dirs.available().collect(), &settings.cordoned_log_dirs);
-        let mut loads = LogDirLoads::new(&image.topics);
-        moved.values().for_each(|dir| loads.add(*dir));
+        let mut unplaced = Vec::new();
         let needs_choice = Self::needs_choice(&log_dirs, image);
         let lost = moved.iter().filter(|(_, dir)| **dir == DIRECTORY_LOST);
         let lost = lost.map(|(at, _)| *at).collect();
         let has_store = settings.topic_defaults.has_store;
         let mut assignments = Self { node_id, log_dirs, has_store, lost, ..Self::default() };
-        for of in image.topics.iter_by_id().flat_map(partitions_of) {
+        for of in image.topics.iter_by_id().flat_map(PartitionOfTopic::all) {
             let Some(recorded) = of.partition.directory_on(node_id) else { continue };
             let log_dirs = &assignments.log_dirs;
             let is_new = !log_dirs.contains(recorded) && log_dirs.index_of(recorded).is_some();
             let is_replaced = inject_fault!(ReplaceBeforeRegistration)
                 && !log_dirs.contains(recorded)
                 && of.partition.is_in_sync_elsewhere(node_id);
-            let actual = match moved.get(&of.id()) {
-                Some(actual) => Some(*actual),
-                None if needs_choice && (is_new || is_replaced) => {
-                    loads.choose(online.iter().copied())
-                }
-                None => None,
-            };
-            assignments.assign(image, of, actual.unwrap_or(recorded));
+            let found = moved.get(&of.id()).copied();
+            if found.is_none() && needs_choice && (is_new || is_replaced) {
+                unplaced.push(of);
+            }
+            assignments.assign(image, of, found.unwrap_or(recorded));
         }
+        assignments.spread(image, &unplaced, &online);
         assignments.published = Arc::new(assignments.with_actual_dirs(image));
         assignments
     }
@@ -126,20 +123,18 @@ impl DirAssignments {
         log_dirs.count() > 1 || image.features.metadata_version() >= LEVEL_DIRECTORIES
     }
 
-    /// Assigns new replicas to the directories in `online` that have the fewest. Returns the update with the directories that the replicas are
-    /// in.
+    /// Spreads new replicas over the directories in `online`. Returns the update with the directories that the replicas are in.
     #[must_use]
     pub fn apply(&mut self, update: MetadataUpdate, online: &[Uuid]) -> MetadataUpdate {
         let MetadataUpdate { image, delta } = update;
         let mut topics: BTreeSet<_> = self.unrecorded.keys().map(|at| at.topic_id).collect();
-        let mut loads = LogDirLoads::new(&image.topics);
-        self.unrecorded.values().for_each(|assignment| loads.add(assignment.actual));
+        let mut unplaced = Vec::new();
         let registration = image.cluster.broker(self.node_id).map(|broker| broker.epoch);
         let has_registered =
             !self.is_registered && registration.is_some() && registration == self.broker_epoch;
         self.is_registered |= has_registered;
         for of in self.affected(&image, &delta, has_registered) {
-            if let Some(actual) = self.locate(&image, of, &mut loads, online) {
+            if let Some(actual) = self.locate(&image, of, &mut unplaced, online) {
                 self.assign(&image, of, actual);
             }
         }
@@ -151,6 +146,7 @@ impl DirAssignments {
         self.preferred.retain(|at, _| image.topics.partition(*at).is_some());
         self.moving.retain(|at, _| has_replica(at));
         self.unrecorded.retain(|at, _| has_replica(at));
+        self.spread(&image, &unplaced, online);
         topics.extend(self.unrecorded.keys().map(|at| at.topic_id));
         let image = match topics.is_empty() {
             true => image,
@@ -181,13 +177,13 @@ impl DirAssignments {
         has_registered: bool,
     ) -> Vec<PartitionOfTopic<'a>> {
         let mut affected: Vec<_> = if has_registered {
-            image.topics.iter_by_id().flat_map(partitions_of).collect()
+            image.topics.iter_by_id().flat_map(PartitionOfTopic::all).collect()
         } else {
             let configured = delta.configs.keys().filter(|of| of.kind == ResourceKind::TOPIC);
             let configured = configured.filter_map(|of| image.topics.by_name(&of.name));
             let moving = self.moving.keys().filter_map(|at| image.topics.by_id(at.topic_id));
             let changed = delta.partitions_created().chain(delta.partitions_changed());
-            changed.chain(configured.chain(moving).flat_map(partitions_of)).collect()
+            changed.chain(configured.chain(moving).flat_map(PartitionOfTopic::all)).collect()
         };
         affected.retain(|of| of.partition.replicas.contains(&self.node_id));
         affected.sort_by_key(PartitionOfTopic::id);
@@ -195,12 +191,12 @@ impl DirAssignments {
         affected
     }
 
-    /// The directory of a replica after an update.
-    fn locate(
+    /// The directory of a replica after an update. If it needs a new one, it is also added to `unplaced`.
+    fn locate<'a>(
         &mut self,
         image: &MetadataImage,
-        of: PartitionOfTopic<'_>,
-        loads: &mut LogDirLoads<'_>,
+        of: PartitionOfTopic<'a>,
+        unplaced: &mut Vec<PartitionOfTopic<'a>>,
         online: &[Uuid],
     ) -> Option<Uuid> {
         let at = of.id();
@@ -221,8 +217,33 @@ impl DirAssignments {
             Some((_, None)) | None => {}
         }
         let preferred = self.preferred.remove(&at).filter(|dir| online.contains(dir));
-        let allowed = online.iter().copied().filter(|dir| preferred.is_none_or(|it| it == *dir));
-        loads.choose(allowed).or(before).or(Some(recorded))
+        if preferred.is_none() {
+            unplaced.push(of);
+        }
+        preferred.or(before).or(Some(recorded))
+    }
+
+    /// Chooses directories among `online` for replicas, which are ordered by topic.
+    fn spread(
+        &mut self,
+        image: &MetadataImage,
+        unplaced: &[PartitionOfTopic<'_>],
+        online: &[Uuid],
+    ) {
+        if unplaced.is_empty() {
+            return;
+        }
+        let actual = self.with_actual_dirs(image).topics;
+        let mut loads = actual.dir_loads().clone();
+        for replicas in unplaced.chunk_by(|one, next| one.topic.id == next.topic.id) {
+            let topic = replicas.first().and_then(|of| actual.by_id(of.topic.id));
+            let placed = topic.into_iter().flat_map(|topic| topic.directories_on(self.node_id));
+            let leaders: Vec<_> =
+                replicas.iter().map(|of| of.partition.preferred_leader()).collect();
+            for (of, dir) in replicas.iter().zip(loads.spread(online, placed, &leaders)) {
+                self.assign(image, *of, dir);
+            }
+        }
     }
 
     /// Whether a replica whose records are missing can begin again: no directory is unavailable, where they might be, and it cannot be
@@ -255,7 +276,7 @@ impl DirAssignments {
 
     /// Logs the partitions that stay offline because this broker had their last in-sync replica, and does not have it any more.
     fn log_last_replicas(&self) {
-        let all = self.published.topics.iter().flat_map(partitions_of);
+        let all = self.published.topics.iter().flat_map(PartitionOfTopic::all);
         let mut offline = all.filter(|of| {
             of.partition.isr == [self.node_id]
                 && self.log_dirs.index_for_partition(of.partition).is_none()
@@ -283,10 +304,6 @@ impl DirAssignments {
         }
         image
     }
-}
-
-fn partitions_of(topic: &Arc<TopicImage>) -> impl Iterator<Item = PartitionOfTopic<'_>> {
-    topic.partitions.iter().map(move |partition| PartitionOfTopic { topic, partition })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use super::access::{AccessControl, Quotas};
 use super::cluster::Cluster;
 use super::configs::Configs;
 use super::features::{Features, METADATA_VERSION};
+use super::owners::Owners;
 use super::record::{self, MetadataRecord};
 use super::topics::Topics;
 use crate::types::{LeaderEpoch, Offset, ProducerId, TimestampMs};
@@ -54,6 +55,8 @@ pub struct MetadataImage {
     pub next_producer_id: ProducerId,
     /// Access control entries, credentials and tokens.
     pub access: Arc<AccessControl>,
+    /// The shards of this broker's replicas. No record has them: they are added when the image is published.
+    pub owners: Owners,
 }
 
 impl MetadataImage {
@@ -70,10 +73,11 @@ impl MetadataImage {
         Self { provenance: Provenance::NONE, ..self.clone() } == Self::default()
     }
 
-    /// Whether both images have the same metadata, whatever their positions.
+    /// Whether both images have the same metadata, whatever their positions and owners.
     #[must_use]
     pub fn is_same_state(&self, other: &Self) -> bool {
-        let other = Self { provenance: self.provenance, ..other.clone() };
+        let other =
+            Self { provenance: self.provenance, owners: self.owners.clone(), ..other.clone() };
         *self == other
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::loads::Loads;
 use super::persistent_map::PersistentMap;
 use super::record;
 use crate::codec::Str;
@@ -67,6 +68,12 @@ impl PartitionImage {
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
         }
+    }
+
+    /// The broker that leads the partition whenever it can.
+    #[must_use]
+    pub fn preferred_leader(&self) -> NodeId {
+        self.replicas.first().copied().unwrap_or(NO_LEADER)
     }
 
     /// Whether a reassignment is in progress.
@@ -183,6 +190,12 @@ impl TopicImage {
         i16::try_from(count).unwrap_or(i16::MAX)
     }
 
+    /// The log directory and the preferred leader of each replica on a broker.
+    pub(super) fn directories_on(&self, broker: NodeId) -> impl Iterator<Item = (Uuid, NodeId)> {
+        let partitions = self.partitions.iter();
+        partitions.filter_map(move |it| Some((it.directory_on(broker)?, it.preferred_leader())))
+    }
+
     /// The position of a partition in `partitions`, or the one at which to insert it.
     fn position(&self, index: i32) -> Result<usize, usize> {
         // Without gaps, the position is the index.
@@ -201,7 +214,7 @@ pub struct Topics {
     by_name: PersistentMap<Arc<str>, TopicId>,
     partition_count: usize,
     /// The number of replicas in each log directory that has any.
-    replicas_by_dir: PersistentMap<Uuid, usize>,
+    replicas_by_dir: Loads<Uuid>,
 }
 
 impl Topics {
@@ -247,9 +260,9 @@ impl Topics {
         self.partition_count
     }
 
-    /// The number of replicas in a log directory.
-    pub(super) fn replicas_in_dir(&self, directory: Uuid) -> usize {
-        self.replicas_by_dir.get(&directory).copied().unwrap_or_default()
+    /// The number of replicas in each log directory.
+    pub(super) const fn dir_loads(&self) -> &Loads<Uuid> {
+        &self.replicas_by_dir
     }
 
     /// All topics in the order of their names.
@@ -305,8 +318,7 @@ impl Topics {
             }
         };
         for directory in &partition.directories {
-            let count = self.replicas_in_dir(*directory) + 1;
-            self.replicas_by_dir.insert(*directory, count);
+            self.replicas_by_dir.add(*directory, partition.preferred_leader());
         }
         if let Some(replaced) = replaced {
             self.uncount_replicas(&replaced);
@@ -316,10 +328,7 @@ impl Topics {
 
     fn uncount_replicas(&mut self, partition: &PartitionImage) {
         for directory in &partition.directories {
-            match self.replicas_in_dir(*directory) {
-                0 | 1 => drop(self.replicas_by_dir.remove(directory)),
-                count => drop(self.replicas_by_dir.insert(*directory, count - 1)),
-            }
+            self.replicas_by_dir.remove(*directory, partition.preferred_leader());
         }
     }
 }

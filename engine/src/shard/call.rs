@@ -15,7 +15,7 @@ use super::inventory::{
 };
 use super::log_dir_moves::{
     AbandonMove, AnnouncePartition, ContinueMove, FutureReplica, MoveError, MovePartition,
-    MoveStep, OpenMovedPartition,
+    MoveStep, OpenMovedPartition, ReserveShard,
 };
 use super::replica_changes::{GetReplicaChanges, ReplicaChanges};
 pub use super::replication::{
@@ -178,6 +178,8 @@ typed_calls! {
     GetLogDirAssignments(GetLogDirAssignments) -> Vec<AssignLogDir>,
     /// Tells shard 0 in which log directory a replica shall be created when a broker of a cluster gets it.
     PreferLogDir(PreferLogDir) -> (),
+    /// Asks shard 0 for the shard that a partition moves to.
+    ReserveShard(ReserveShard) -> Option<ShardId>,
     /// Hands the shard new metadata. The reply comes when the shard has applied them.
     ApplyMetadata(ApplyMetadata) -> (),
 }

@@ -76,6 +76,7 @@ use crate::metadata::MetadataImage;
 use crate::metadata::broker_config::{BrokerOverrides, DynamicBrokerConfig, DynamicSettings};
 use crate::metadata::placement::LogDirs;
 use crate::metadata::publisher::MetadataPublisher;
+use crate::metadata::shard_assignments::ShardAssignments;
 use crate::partition::Partition;
 use crate::partition::append::Clock;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
@@ -193,6 +194,8 @@ pub struct Shard {
     metadata_follower: Option<MetadataFollower>,
     /// Only shard 0 publishes.
     metadata_publisher: MetadataPublisher,
+    /// Only shard 0 assigns.
+    shard_assignments: ShardAssignments,
     housekeeping: Housekeeping,
     full_disk: FullDisk,
     /// When the last iteration started.
@@ -302,6 +305,7 @@ impl Shard {
             controller: None,
             metadata_follower: None,
             metadata_publisher: MetadataPublisher::default(),
+            shard_assignments: ShardAssignments::default(),
             housekeeping: Housekeeping::default(),
             full_disk: FullDisk::default(),
             last_iteration: Nanos::default(),
@@ -423,6 +427,7 @@ impl Shard {
                 self.abandon_move(now, call, effects);
                 effects.push(caller.of(&call).with(()));
             }
+            Call::ReserveShard(call) => effects.push(caller.of(&call).with(self.reserve(call))),
             Call::AnnouncePartition(call) => {
                 effects.push(caller.of(&call).with(()));
                 self.on_partition_announced(call);

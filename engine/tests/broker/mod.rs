@@ -15,6 +15,7 @@ mod many_partitions;
 mod memory_at_start;
 mod missing_logs;
 mod old_formats;
+mod placement;
 mod read_cache;
 mod releases;
 mod replication;

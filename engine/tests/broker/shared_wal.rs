@@ -266,7 +266,7 @@ fn guests_give_up_the_files_that_their_host_may_have() {
     // As if the shard had filled a log of its own.
     let env = sim.env(0);
     let add_files = async move {
-        for file in 1..FILES {
+        for file in 0..FILES {
             let path = Path::new(LOG_DIR).join(wal_file_name(1, file));
             let zeros = vec![0; WAL_FILE_BYTES as usize];
             env.write_file_atomically(&path, zeros.into()).await.unwrap();

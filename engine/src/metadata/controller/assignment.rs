@@ -1,12 +1,13 @@
 //! Assigns the replicas of new partitions to brokers and log directories.
 
+use std::collections::BTreeMap;
+
 use super::error::ControllerError;
 use super::racks::Racks;
 use super::{Controller, Random};
 use crate::metadata::cluster::{BrokerImage, Cluster};
-use crate::metadata::placement::LogDirLoads;
-use crate::metadata::record;
 use crate::metadata::topics::DIRECTORY_MIGRATING;
+use crate::metadata::{MetadataImage, record};
 use crate::types::{NodeId, TopicId};
 
 impl Controller {
@@ -19,36 +20,53 @@ impl Controller {
         usize::try_from(random() % 1_000_003).unwrap_or_default()
     }
 
-    /// Returns the record of a new partition; `None` if no replica can lead it. The brokers of a cluster choose their log directories
+    /// Returns the records of a topic's new partitions, whose indexes start at `first`. The brokers of a cluster choose their log directories
     /// themselves.
-    pub(super) fn new_partition(
+    ///
+    /// # Errors
+    /// The index and the number of replicas of a partition that no replica can lead.
+    pub(super) fn new_partitions(
         &self,
-        cluster: &Cluster,
-        loads: &mut LogDirLoads<'_>,
+        image: &MetadataImage,
         topic_id: TopicId,
-        partition_id: i32,
-        replicas: Vec<NodeId>,
-    ) -> Option<record::Partition> {
+        first: i32,
+        replicas: Vec<Vec<NodeId>>,
+    ) -> Result<Vec<record::MetadataRecord>, (i32, usize)> {
+        let cluster = &image.cluster;
+        let mut chosen = BTreeMap::new();
+        for broker in cluster.brokers.values().filter(|_| self.is_embedded) {
+            let own = replicas.iter().filter(|replicas| replicas.contains(&broker.id));
+            let leaders: Vec<_> = own.filter_map(|replicas| replicas.first().copied()).collect();
+            let topic = image.topics.by_id(topic_id).into_iter();
+            let placed = topic.flat_map(|topic| topic.directories_on(broker.id));
+            let dirs: Vec<_> = broker.uncordoned_dirs().collect();
+            let dirs = image.topics.dir_loads().clone().spread(&dirs, placed, &leaders);
+            chosen.insert(broker.id, dirs.into_iter());
+        }
         let mut directory = |id: &NodeId| {
-            let chosen = cluster.broker(*id).and_then(|broker| match self.is_embedded {
-                true => loads.choose(broker.uncordoned_dirs()),
-                false => Some(broker.default_dir()),
-            });
-            chosen.unwrap_or(DIRECTORY_MIGRATING)
+            let dir = match chosen.get_mut(id) {
+                Some(dirs) => dirs.next(),
+                None => cluster.broker(*id).map(|broker| broker.default_dir()),
+            };
+            dir.unwrap_or(DIRECTORY_MIGRATING)
         };
-        let isr: Vec<NodeId> =
-            replicas.iter().copied().filter(|id| cluster.is_active(*id)).collect();
-        Some(record::Partition {
-            partition_id,
-            topic_id,
-            leader: *isr.first()?,
-            isr,
-            directories: replicas.iter().map(&mut directory).collect(),
-            replicas,
-            leader_epoch: 0,
-            partition_epoch: 0,
-            ..record::Partition::default()
-        })
+        let partitions = (first..).zip(replicas).map(|(partition_id, replicas)| {
+            let isr: Vec<NodeId> =
+                replicas.iter().copied().filter(|id| cluster.is_active(*id)).collect();
+            let partition = record::Partition {
+                partition_id,
+                topic_id,
+                leader: *isr.first().ok_or((partition_id, replicas.len()))?,
+                isr,
+                directories: replicas.iter().map(&mut directory).collect(),
+                replicas,
+                leader_epoch: 0,
+                partition_epoch: 0,
+                ..record::Partition::default()
+            };
+            Ok(partition.into())
+        });
+        partitions.collect()
     }
 }
 

@@ -10,7 +10,6 @@ use super::offsets_topic::OffsetsTopic;
 use super::topic_name::OF_FIXED_SIZE;
 use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment};
-use crate::metadata::placement::LogDirLoads;
 use crate::metadata::topics::TopicImage;
 use crate::types::NodeId;
 
@@ -73,15 +72,9 @@ impl Controller {
         self.check_partition_limit(batch, usize::try_from(additional).unwrap_or(usize::MAX))?;
         let start = self.placement_start(count, random);
         let replicas = assign_replicas(batch, &topic, requested, additional, start)?;
-        let mut records = Vec::with_capacity(replicas.len());
-        let (cluster, mut loads) =
-            (&batch.image().cluster, LogDirLoads::new(&batch.image().topics));
-        for (index, replicas) in (count..).zip(replicas) {
-            let len = replicas.len();
-            let partition = self.new_partition(cluster, &mut loads, topic.id, index, replicas);
-            let manual = requested.assignments.is_some();
-            records.push(partition.ok_or_else(|| no_leader_error(manual, index, len))?.into());
-        }
+        let manual = requested.assignments.is_some();
+        let partitions = self.new_partitions(batch.image(), topic.id, count, replicas);
+        let mut records = partitions.map_err(|(index, len)| no_leader_error(manual, index, len))?;
         let offsets = OffsetsTopic::of(batch.image()).filter(|offsets| offsets.id == topic.id);
         records.extend(offsets.map(OffsetsTopic::to_record));
         batch.push(records)

@@ -9,7 +9,6 @@ use super::write_batch::WriteBatch;
 use super::{CALL_PARTITIONS_MAX, Controller, Random, assignment, topic_name};
 use crate::limits::PARTITIONS_MAX;
 use crate::metadata::configs::{ConfigMap, ResourceKind};
-use crate::metadata::placement::LogDirLoads;
 use crate::metadata::record;
 use crate::types::{NodeId, TopicId, Uuid};
 
@@ -84,14 +83,8 @@ impl Controller {
             .into()
         }));
         let manual = !topic.assignments.is_empty();
-        let (cluster, mut loads) =
-            (&batch.image().cluster, LogDirLoads::new(&batch.image().topics));
-        for (index, replicas) in (0..).zip(replicas) {
-            let count = replicas.len();
-            let partition = self.new_partition(cluster, &mut loads, topic_id, index, replicas);
-            let partition = partition.ok_or_else(|| no_leader_error(manual, index, count))?;
-            records.push(partition.into());
-        }
+        let partitions = self.new_partitions(batch.image(), topic_id, 0, replicas);
+        records.extend(partitions.map_err(|(index, count)| no_leader_error(manual, index, count))?);
         batch.push(records)?;
         if let Some(key) = topic_name::collision_key(&topic.name) {
             keys.insert(key, topic.name);

@@ -168,7 +168,7 @@ proptest! {
                 partition.directories.iter().filter(|dir| **dir == LOG_DIR).count()
             };
             let replicas: usize = new.partitions().values().map(in_dir).sum();
-            prop_assert_eq!(update.image.topics.replicas_in_dir(LOG_DIR), replicas);
+            prop_assert_eq!(update.image.topics.dir_loads().replicas(LOG_DIR), replicas);
 
             old.apply(delta);
             prop_assert_eq!(&old, &new);

@@ -96,7 +96,12 @@ impl Shard {
     /// Creates another file if the log needs one.
     pub(super) fn grow_wal(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let WalGrowth { is_allowed, held_until, .. } = self.commits.wal_growth;
+        // Otherwise the first start would fill a file with zeros, and reserve as much, for each core.
+        let shard = self.settings.shard;
+        let has_use =
+            !self.partitions.is_empty() || self.log_dirs.first_shard_beside(shard) == shard;
         if is_allowed
+            && has_use
             && !self.is_offline
             && held_until <= now
             && let Some(file) = self.commits.wal.next_file_to_create()

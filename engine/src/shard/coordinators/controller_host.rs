@@ -14,6 +14,7 @@ use crate::coordinator::to_batch;
 use crate::metadata::MetadataImage;
 use crate::metadata::controller::{Controller, ControllerCall, ControllerReply};
 use crate::metadata::delta::MetadataUpdate;
+use crate::metadata::shard_assignments::ShardAssignments;
 use crate::metadata::snapshot_schedule::SnapshotSchedule;
 use crate::partition::Partition;
 use crate::partition::append::Clock;
@@ -204,13 +205,24 @@ impl Shard {
     /// Publishes an update whose records are committed. Every source of metadata ends here.
     pub(super) fn commit_metadata(&mut self, update: MetadataUpdate, effects: &mut Vec<Effect>) {
         self.metadata_publisher.commit(update);
-        effects.extend(self.metadata_publisher.next_update().map(Effect::PublishMetadata));
+        self.publish_next_update(effects);
+    }
+
+    /// Makes this shard, which must be shard 0, continue the assignments by which the recovered state was divided.
+    pub(crate) fn assign_shards(&mut self, assignments: ShardAssignments) {
+        self.shard_assignments = assignments;
+    }
+
+    fn publish_next_update(&mut self, effects: &mut Vec<Effect>) {
+        if let Some(update) = self.metadata_publisher.next_update() {
+            effects.push(Effect::PublishMetadata(self.shard_assignments.apply(update)));
+        }
     }
 
     /// Every shard has applied the update that was published last.
     pub(in crate::shard) fn on_metadata_applied(&mut self, effects: &mut Vec<Effect>) {
         let offset = self.metadata_publisher.on_applied();
-        effects.extend(self.metadata_publisher.next_update().map(Effect::PublishMetadata));
+        self.publish_next_update(effects);
         let Some(offset) = offset else { return };
         if let Some(follower) = &mut self.metadata_follower {
             follower.on_published(self.settings.node_id, offset, effects);

@@ -90,7 +90,8 @@ impl MetadataFollower {
         effects: &mut Vec<Effect>,
     ) {
         if offset == self.image.provenance.offset {
-            let image = Arc::clone(&self.image);
+            // A directory that only the controllers name may come from an earlier report, and has not moved the replica.
+            let image = self.assignments.published();
             let is_recorded = |(moved, _): &mut (AssignLogDir, _)| {
                 let partition = image.topics.partition(moved.partition);
                 // Deleting the partition or its replica ends the move as well.

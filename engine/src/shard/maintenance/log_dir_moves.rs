@@ -19,7 +19,7 @@ use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::Effect;
 use crate::shard::opening::QueuedItem;
 use crate::shard::{PartitionState, Shard};
-use crate::types::{LogId, Offset, TopicPartition};
+use crate::types::{LogId, Offset, ShardId, TopicPartition};
 
 /// Moves a partition to a log directory. If the partition is there already, its current move is cancelled.
 #[derive(Debug)]
@@ -121,6 +121,15 @@ pub struct CompleteCopy {
     pub path: Arc<Path>,
     /// Offset after its last record. If the files end earlier, records were lost.
     pub end_offset: Offset,
+}
+
+/// Asks shard 0 which shard of another log directory will have a partition. There is none if the replica was removed.
+#[derive(Debug, Clone, Copy)]
+pub struct ReserveShard {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// Index of the log directory in `log.dirs`.
+    pub log_dir: usize,
 }
 
 /// Announces a partition to the shard that will have it.
@@ -342,6 +351,10 @@ impl Shard {
         }
     }
 
+    pub(in crate::shard) fn reserve(&mut self, call: ReserveShard) -> Option<ShardId> {
+        self.shard_assignments.reserve(call.partition, call.log_dir)
+    }
+
     /// Prepares for a partition that this shard gets from another one.
     pub(in crate::shard) fn on_partition_announced(&mut self, announced: AnnouncePartition) {
         let AnnouncePartition { log: closed, copy: path } = announced;
@@ -363,8 +376,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         let id = changed.id();
-        let owner = self.log_dirs.shard_for(&self.image, id, self.settings.shards);
-        let is_here = owner == self.settings.shard;
+        let is_here = self.image.owners.shard_of(id) == self.settings.shard;
         if !is_here && self.moves.is_closed(id) {
             self.remove_partition(now, changed, effects);
         } else if is_here && self.moves.incoming.contains_key(&id) {
@@ -372,13 +384,14 @@ impl Shard {
         }
     }
 
-    /// Opens a partition that has been moved here. Returns false if it was deleted meanwhile.
+    /// Opens a partition that has been moved here. Returns false if the replica was removed meanwhile.
     pub(in crate::shard) fn open_moved_partition(
         &mut self,
         id: TopicPartition,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let topic = self.image.topics.by_id(id.topic_id).cloned();
+        let is_here = self.image.owners.placed(id) == Some(self.settings.shard);
+        let topic = self.image.topics.by_id(id.topic_id).filter(|_| is_here).cloned();
         let partition = topic.as_ref().and_then(|topic| topic.partition(id.partition));
         let (Some(topic), Some(partition)) = (&topic, partition) else {
             self.moves.incoming.remove(&id);

@@ -109,7 +109,7 @@ impl Shard {
 
     /// Whether this shard has a replica of the partition.
     fn is_local(&self, of: PartitionOfTopic<'_>) -> bool {
-        self.log_dirs.shard_for(&self.image, of.id(), self.settings.shards) == self.settings.shard
+        self.image.owners.shard_of(of.id()) == self.settings.shard
             && of.partition.replicas.contains(&self.settings.node_id)
     }
 

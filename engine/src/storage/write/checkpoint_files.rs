@@ -135,8 +135,8 @@ pub fn is_offsets_file_name(file: CheckpointFile, name: &str) -> bool {
     shard.is_some_and(|shard: ShardId| shard != NO_SHARD)
 }
 
-/// Reads the offsets that all shards wrote to their files. A partition may appear in several of them if the number of
-/// shards has changed; the largest offset wins, because the offsets of one log only grow. None if there is no such file:
+/// Reads the offsets that all shards wrote to their files. A partition may appear in several of them if it has been on
+/// other shards before; the largest offset wins, because the offsets of one log only grow. None if there is no such file:
 /// then Kafka's files count.
 ///
 /// # Errors
@@ -182,7 +182,7 @@ pub async fn read_offsets_by_name<E: Env>(
     Ok(offsets.map(|offsets| offsets.into_iter().map(by_name).collect()))
 }
 
-pub(super) async fn read_text_file<E: Env, T>(
+pub(crate) async fn read_text_file<E: Env, T>(
     env: &E,
     path: &Path,
     parse: impl Fn(&str) -> Result<T, TextFileError>,

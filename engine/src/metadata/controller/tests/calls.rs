@@ -417,7 +417,7 @@ fn partitions_by_dir(host: &Harness, topic: &str) -> [usize; 2] {
 }
 
 #[test]
-fn new_partitions_go_to_the_log_dir_with_the_fewest() {
+fn topics_are_spread_and_the_rest_goes_to_the_log_dir_with_the_fewest() {
     let mut host = Harness::new();
     host.create(topic("old", 3, 1)).unwrap();
     let both = vec![Uuid(500), Uuid(501)];
@@ -429,7 +429,7 @@ fn new_partitions_go_to_the_log_dir_with_the_fewest() {
     host.call(Box::new(two(vec![]))).unwrap();
     host.create(topic("new", 5, 1)).unwrap();
     assert_eq!(partitions_by_dir(&host, "old"), [3, 0]);
-    assert_eq!(partitions_by_dir(&host, "new"), [1, 4]);
+    assert_eq!(partitions_by_dir(&host, "new"), [2, 3]);
 
     // Partitions that were found in another directory are recorded and counted there.
     let topic_id = host.image.topics.id_of("old").unwrap();
@@ -438,8 +438,8 @@ fn new_partitions_go_to_the_log_dir_with_the_fewest() {
     assert_eq!(partitions_by_dir(&host, "old"), [2, 1]);
     let partition = host.image.topics.by_id(topic_id).unwrap().partition(1).unwrap();
     assert_eq!((partition.leader, partition.leader_epoch), (1, 0));
-    host.create(topic("next", 2, 1)).unwrap();
-    assert_eq!(partitions_by_dir(&host, "next"), [2, 0]);
+    host.create(topic("next", 3, 1)).unwrap();
+    assert_eq!(partitions_by_dir(&host, "next"), [2, 1]);
 
     // A failed directory gets no new partitions.
     let failed = |log_dirs| ReportOfflineLogDirs { broker_id: 1, log_dirs };

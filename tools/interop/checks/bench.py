@@ -8,7 +8,7 @@ import kafka_node
 import provision
 import target as targets
 from browser import Browser
-from check import FRESH, check, expect
+from check import FRESH, Context, check, expect
 from client import SMALL_JVM, run
 from loop_disk import LoopDisk
 
@@ -138,6 +138,19 @@ def page(context):
             errors, _ = browser.open(page / "report.html", "light", width=390)
             wide = browser.value(WIDE)
             expect(not errors and not wide, f"{page.name} does not fit into 390 px: {wide} {errors}")
+
+
+@check("bench: report.html of a sweep plots each figure against the shards", needs=("chromium",), stage=FRESH, seconds=240, long=True,
+       targets=MILLRACE)
+def sweep_page(context: Context) -> None:
+    out = context.work / "sweep"
+    bench("scenario", "shards", "--millrace", "--shards=1,3", "--scenario=wide-tail", "--partitions=6", "--rate=100", "--pairs=2",
+          "--duration=1s", "--initial-warmup=0s", "--no-memory-warmer", f"--millrace-override=millrace.wal.bytes={16 << 20}",
+          "--data-dir", context.work / "data", "--out", out, seconds=180)
+    with Browser() as browser:
+        drawn = {title: card["drawn"] for title, card in cards(context, browser, out / "report.html", "dark").items() if card["charts"]}
+    # Each plot has a line, and a dot for each of the four runs.
+    expect(list(drawn.values()) == [5] * 10, f"shapes by plot: {drawn}")
 
 
 def distribution(log, tag, out):

@@ -119,8 +119,14 @@ pub(super) async fn reserve_after_metadata_log<E: Env>(
         // The first write copies the file, and reserves the space.
         return Ok(());
     }
-    let len = align_up(active.bytes()) + METADATA_RESERVED_BYTES;
-    match file.allocate(len).await {
+    let mut len = align_up(active.bytes()) + METADATA_RESERVED_BYTES;
+    let mut allocated = file.allocate(len).await;
+    if allocated.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull) {
+        // This start has to append to the log, and `reserve_for_start` would take the last space.
+        len = align_up(active.bytes() + START_BYTES / 4);
+        allocated = file.allocate(len).await;
+    }
+    match allocated {
         Ok(()) => active.allocated_bytes = len,
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {

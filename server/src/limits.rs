@@ -49,9 +49,21 @@ pub const FRAME_GROWTH_FACTOR: usize = 4;
 /// Maximum size of a receive operation. It bounds how much a slow client has to send to show progress. Bytes.
 pub const RECEIVE_BYTES: usize = 1024 * 1024;
 
-/// How long a frame may wait for memory before its connection is closed. This resolves deadlocks between connections that hold
-/// memory and wait for more. Milliseconds.
+/// The connection of a frame that waits for memory is closed if no waiting frame has got any for this long. Milliseconds.
 pub const MEMORY_WAIT_MS: u64 = 10_000;
+
+/// How long a client may pause in the middle of a request while others wait for its memory. It allows for several retransmissions.
+/// Milliseconds.
+pub const SENDER_STALL_TIMEOUT_MS: u64 = 3_000;
+
+/// Part of the request memory for the beginnings of large frames. Frames that have arrived completely get the same amount again.
+pub const FRAME_MEMORY_DIVISOR: usize = 8;
+
+/// Part of a shared budget that all shards together take ahead of their needs.
+pub const MEMORY_ADVANCE_DIVISOR: usize = 32;
+
+/// The most that one shard takes ahead of its needs. Bytes.
+pub const MEMORY_ADVANCE_BYTES_MAX: usize = 256 * 1024;
 
 /// Part of `millrace.memory.bytes` for requests in flight, unless `queued.max.request.bytes` is set.
 pub const REQUEST_MEMORY_DIVISOR: u64 = 4;

@@ -1,18 +1,55 @@
-//! Memory budgets of one shard, for requests and for fetched records.
+//! Memory budgets for requests and for fetched records, which the shards of a broker share.
 //!
 //! A reservation that does not fit waits until memory is released; waiters are served in order. Responses
 //! have two budgets, so that clients that stop reading cannot use up the memory of those that read.
 
-use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+mod account;
+mod ledger;
+mod sharing;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use account::Account;
+use ledger::{Claim, Ledger, Ticket};
+pub use sharing::SharedBudgets;
 
 use crate::limits::{
-    FOLLOWER_MEMORY_DIVISOR, STALLED_MEMORY_DIVISOR, UNPROVEN_READER_MEMORY_DIVISOR,
+    FOLLOWER_MEMORY_DIVISOR, FRAME_MEMORY_DIVISOR, STALLED_MEMORY_DIVISOR,
+    UNPROVEN_READER_MEMORY_DIVISOR,
 };
+
+/// The memory for requests that cannot use their main budget. `net/frame_memory.rs` has the rules.
+#[derive(Debug)]
+pub struct FrameBudgets {
+    /// For the beginnings of large frames.
+    pub growing: MemoryBudget,
+    /// For frames that have arrived completely.
+    pub arrived: MemoryBudget,
+    /// Admits one frame at a time, in addition to the other budgets.
+    pub oversize: MemoryBudget,
+    /// The size of the main budget.
+    pub main_bytes: usize,
+}
+
+impl FrameBudgets {
+    /// Divides the memory for all requests.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        let part = bytes / FRAME_MEMORY_DIVISOR;
+        let [growing, arrived, oversize] = [part, part, 0].map(MemoryBudget::new);
+        Self { growing, arrived, oversize, main_bytes: bytes - 2 * part }
+    }
+
+    /// All budgets, for [`SharedBudgets::join`].
+    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 3] {
+        [&mut self.growing, &mut self.arrived, &mut self.oversize]
+    }
+}
 
 /// Memory for fetched records until they are sent.
 #[derive(Debug)]
@@ -35,6 +72,11 @@ impl ResponseMemory {
         }
     }
 
+    /// All budgets, for [`SharedBudgets::join`].
+    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 3] {
+        [&mut self.active_readers, &mut self.unproven_readers, &mut self.followers]
+    }
+
     /// The budget for followers, so that consumers and replication do not slow each other down.
     #[must_use]
     pub const fn followers(&self) -> &MemoryBudget {
@@ -54,108 +96,75 @@ impl ResponseMemory {
     }
 }
 
-/// A limited amount of memory, shared by the connections of a shard.
+/// A limited amount of memory for the connections of a shard, or after [`SharedBudgets::join`] for those of all shards.
 #[derive(Debug, Clone)]
-pub struct MemoryBudget(Rc<Inner>);
-
-#[derive(Debug)]
-struct Inner {
-    max: usize,
-    used: Cell<usize>,
-    /// The part of `used` that belongs to clients that have stopped reading.
-    stalled: Cell<usize>,
-    reserve_calls: Cell<u64>,
-    waiters: RefCell<VecDeque<Waiter>>,
-    next_waiter_id: Cell<u64>,
-}
-
-#[derive(Debug)]
-struct Waiter {
-    id: u64,
-    /// What its reservation has already.
-    held_bytes: usize,
-    waker: Waker,
-}
+pub struct MemoryBudget(Rc<Account>);
 
 impl MemoryBudget {
     /// Creates a budget of `max` bytes.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        Self(Rc::new(Inner {
-            max,
-            used: Cell::new(0),
-            stalled: Cell::new(0),
-            reserve_calls: Cell::new(0),
-            waiters: RefCell::default(),
-            next_waiter_id: Cell::new(0),
-        }))
+        Self(Rc::new(Account::new(Arc::new(Ledger::new(max, 1)), 0, 0)))
+    }
+
+    /// The size of the budget in bytes.
+    #[must_use]
+    pub fn max(&self) -> usize {
+        self.0.ledger.max
     }
 
     /// The reserved bytes.
     #[must_use]
     pub fn used(&self) -> usize {
-        self.0.used.get()
+        self.0.used()
     }
 
     /// The bytes that are not reserved.
     #[must_use]
     pub fn free(&self) -> usize {
-        self.0.max.saturating_sub(self.used())
+        self.max().saturating_sub(self.used())
     }
 
     /// Whether a reservation is waiting for memory.
     #[must_use]
     pub fn has_waiters(&self) -> bool {
-        !self.0.waiters.borrow().is_empty()
+        self.0.ledger.has_waiters()
     }
 
     /// How many reservations have had to wait so far.
     #[must_use]
     pub fn wait_count(&self) -> u64 {
-        self.0.next_waiter_id.get()
+        self.0.ledger.wait_count()
+    }
+
+    /// How many of them have got their memory.
+    #[must_use]
+    pub fn served_count(&self) -> u64 {
+        self.0.ledger.served_count()
     }
 
     /// How many calls to [`Reservation::reserve`] there have been so far.
     #[must_use]
     pub fn reserve_calls(&self) -> u64 {
-        self.0.reserve_calls.get()
+        self.0.ledger.reserve_calls()
     }
 
     /// Whether stalled clients hold more than their share of the budget.
     #[must_use]
     pub fn exceeds_stalled_limit(&self) -> bool {
-        self.0.stalled.get() > self.0.max / STALLED_MEMORY_DIVISOR
+        self.0.ledger.stalled.load(Ordering::Relaxed) > self.max() / STALLED_MEMORY_DIVISOR
     }
 
     /// Whether memory is plentiful: only a small part of the budget is reserved.
     #[must_use]
     pub fn is_mostly_free(&self) -> bool {
-        self.used() <= self.0.max / STALLED_MEMORY_DIVISOR
+        self.used() <= self.max() / STALLED_MEMORY_DIVISOR
     }
 
     /// Creates an empty reservation.
     #[must_use]
     pub fn reservation(&self) -> Reservation {
         Reservation { budget: self.clone(), bytes: 0, is_stalled: false }
-    }
-
-    /// The only reservation may exceed the budget, so that no request is too large for it.
-    fn fits(&self, bytes: usize) -> bool {
-        let used = self.0.used.get();
-        used == 0 || used.saturating_add(bytes) <= self.0.max
-    }
-
-    /// Whether a reservation of this size is the only one. It grows ahead of the waiters, because they wait for its memory.
-    fn is_held_by(&self, bytes: usize) -> bool {
-        bytes > 0 && bytes == self.used()
-    }
-
-    fn wake_next(&self) {
-        let waiters = self.0.waiters.borrow();
-        let only_holder = waiters.iter().find(|waiter| self.is_held_by(waiter.held_bytes));
-        if let Some(waiter) = only_holder.or_else(|| waiters.front()) {
-            waiter.waker.wake_by_ref();
-        }
     }
 }
 
@@ -184,20 +193,23 @@ impl Reservation {
     pub fn set_stalled(&mut self, is_stalled: bool) {
         if self.is_stalled != is_stalled {
             self.is_stalled = is_stalled;
-            let stalled = &self.budget.0.stalled;
-            stalled.set(match is_stalled {
-                true => stalled.get() + self.bytes,
-                false => stalled.get() - self.bytes,
-            });
+            let stalled = &self.budget.0.ledger.stalled;
+            match is_stalled {
+                true => stalled.fetch_add(self.bytes, Ordering::Relaxed),
+                false => stalled.fetch_sub(self.bytes, Ordering::Relaxed),
+            };
         }
     }
 
     /// Adds `bytes` to the reservation. Waits until they are free and all earlier waiters have been served, unless this
     /// reservation holds all memory that is in use.
     pub fn reserve(&mut self, bytes: usize) -> ReserveFuture<'_> {
-        let calls = &self.budget.0.reserve_calls;
-        calls.set(calls.get() + 1);
-        ReserveFuture { reservation: self, bytes, id: None }
+        self.budget.0.ledger.count_reserve_call(self.budget.0.shard);
+        ReserveFuture { reservation: self, bytes, ticket: None }
+    }
+
+    fn claim(&self, bytes: usize) -> Claim {
+        Claim { shard: self.budget.0.shard, bytes, held_bytes: self.bytes }
     }
 
     /// Changes the reservation to exactly `bytes`, if that is possible without waiting.
@@ -207,11 +219,8 @@ impl Reservation {
             self.release(self.bytes - bytes);
             return true;
         };
-        let is_only = self.budget.used() == self.bytes;
-        let fits = is_only || (!self.budget.has_waiters() && self.budget.fits(missing));
+        let fits = self.budget.0.try_reserve(self.claim(missing));
         if fits {
-            let used = &self.budget.0.used;
-            used.set(used.get() + missing);
             self.bytes = bytes;
         }
         fits
@@ -222,9 +231,7 @@ impl Reservation {
         let bytes = bytes.min(self.bytes);
         if bytes > 0 {
             self.bytes -= bytes;
-            let inner = &self.budget.0;
-            inner.used.set(inner.used.get() - bytes);
-            self.budget.wake_next();
+            self.budget.0.release(bytes);
         }
     }
 
@@ -248,59 +255,39 @@ impl Drop for Reservation {
 pub struct ReserveFuture<'a> {
     reservation: &'a mut Reservation,
     bytes: usize,
-    id: Option<u64>,
+    ticket: Option<Ticket>,
 }
 
 impl Future for ReserveFuture<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let inner = Rc::clone(&self.reservation.budget.0);
-        let mut waiters = inner.waiters.borrow_mut();
-        let is_first = waiters.front().is_none_or(|first| Some(first.id) == self.id);
-        let (budget, held_bytes) = (&self.reservation.budget, self.reservation.bytes);
-        if (is_first && budget.fits(self.bytes)) || budget.is_held_by(held_bytes) {
-            if let Some(id) = self.id.take()
-                && let Some(index) = waiters.iter().position(|waiter| waiter.id == id)
-            {
-                waiters.remove(index);
-            }
-            drop(waiters);
-            inner.used.set(inner.used.get() + self.bytes);
-            self.reservation.bytes += self.bytes;
-            // The next waiter may fit as well.
-            self.reservation.budget.wake_next();
-            return Poll::Ready(());
-        }
-        let waker = cx.waker().clone();
-        match self.id {
-            Some(id) => {
-                if let Some(waiter) = waiters.iter_mut().find(|waiter| waiter.id == id) {
-                    waiter.waker = waker;
-                }
-            }
-            None => {
-                let id = inner.next_waiter_id.get();
-                inner.next_waiter_id.set(id + 1);
-                waiters.push_back(Waiter { id, held_bytes, waker });
-                self.id = Some(id);
+        let Self { reservation, bytes, ticket } = &mut *self;
+        let (account, claim) = (&reservation.budget.0, reservation.claim(*bytes));
+        if ticket.is_some() || !account.try_reserve(claim) {
+            let waiter = *ticket.get_or_insert_with(|| account.enqueue(claim, cx.waker()));
+            if !account.collect(waiter, *bytes, cx.waker()) {
+                return Poll::Pending;
             }
         }
-        Poll::Pending
+        *ticket = None;
+        reservation.bytes += *bytes;
+        Poll::Ready(())
     }
 }
 
 impl Drop for ReserveFuture<'_> {
     fn drop(&mut self) {
-        if let Some(id) = self.id {
-            self.reservation.budget.0.waiters.borrow_mut().retain(|waiter| waiter.id != id);
-            self.reservation.budget.wake_next();
+        if let Some(ticket) = self.ticket {
+            self.reservation.budget.0.cancel(ticket, self.bytes);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::task::Waker;
+
     use super::*;
 
     fn poll(reserve: &mut ReserveFuture<'_>) -> bool {
@@ -318,10 +305,11 @@ mod tests {
         let mut small = c.reserve(10);
         assert!(!poll(&mut large));
         assert!(!poll(&mut small), "it would fit, but the large reservation was first");
-        a.release(80);
+        a.release(30);
         assert!(!poll(&mut small));
         assert!(poll(&mut large));
         drop(large);
+        a.release(50);
         assert!(poll(&mut small));
         drop(small);
         assert_eq!(budget.used(), 60);
@@ -383,7 +371,7 @@ mod tests {
         drop(a);
         assert!(!budget.exceeds_stalled_limit());
         drop(b);
-        assert_eq!((budget.used(), budget.0.stalled.get()), (0, 0));
+        assert_eq!((budget.used(), budget.0.ledger.stalled.load(Ordering::Relaxed)), (0, 0));
     }
 
     #[test]

@@ -35,7 +35,7 @@ use crate::config::dynamic::ServerProperties;
 use crate::controller::QuorumController;
 use crate::fetch_sessions::FetchSessions;
 use crate::limits::{BROKER_REQUEST_RESERVE_BYTES, RESPONSE_MEMORY_DIVISOR};
-use crate::memory_budget::{MemoryBudget, ResponseMemory};
+use crate::memory_budget::{FrameBudgets, MemoryBudget, ResponseMemory};
 use crate::metrics::{Counters, Metrics};
 use crate::pacer::Pacer;
 use crate::protocol::RequestHeader;
@@ -79,6 +79,8 @@ pub struct Broker<E: Env> {
     pub(super) transaction_requests: TransactionRequests,
     /// The memory for requests of other brokers while clients hold all other memory for requests.
     pub request_reserve: MemoryBudget,
+    /// The memory for requests that cannot use their main budget.
+    pub frame_budgets: FrameBudgets,
     /// The memory budget for fetched records.
     pub response_memory: ResponseMemory,
     /// The throttle of what followers fetch.
@@ -104,8 +106,8 @@ impl<E: Env> Broker<E> {
     ) -> Self {
         let shards = client.shards().max(1);
         let sessions_max = config.fetch.sessions_max.div_ceil(u32::from(shards));
-        let memory_bytes = config.shard_memory_bytes() / u64::from(shards);
-        let response_bytes = memory_bytes / RESPONSE_MEMORY_DIVISOR;
+        let request_bytes = usize::try_from(config.request_memory_bytes()).unwrap_or(usize::MAX);
+        let response_bytes = config.shard_memory_bytes() / RESPONSE_MEMORY_DIVISOR;
         let has_followers = config.cluster.is_some();
         let sessions = FetchSessions::new(usize::try_from(sessions_max).unwrap_or(usize::MAX));
         let current_config = CurrentConfig {
@@ -144,6 +146,7 @@ impl<E: Env> Broker<E> {
             tiering: HostedTiering::default(),
             transaction_requests: TransactionRequests::default(),
             request_reserve: MemoryBudget::new(BROKER_REQUEST_RESERVE_BYTES),
+            frame_budgets: FrameBudgets::new(request_bytes),
             response_memory: ResponseMemory::new(
                 usize::try_from(response_bytes).unwrap_or(usize::MAX),
                 has_followers,

@@ -6,6 +6,7 @@ use millrace_engine::topic_config::value::ConfigValue;
 use rustix::process::{Resource, getrlimit};
 
 use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup};
+use crate::limits::REQUEST_MEMORY_DIVISOR;
 
 const SHARDS: &str = "millrace.shards";
 const MEMORY: &str = "millrace.memory.bytes";
@@ -154,6 +155,14 @@ impl ResourceLimits {
             BYTES_PER_SHARD / MIB,
             BYTES_PER_PROCESS / MIB,
         ))
+    }
+}
+
+impl BrokerConfig {
+    /// The part of `millrace.memory.bytes` for requests in flight, for all shards together.
+    pub(crate) fn request_memory_bytes(&self) -> u64 {
+        let part = self.shard_memory_bytes() / REQUEST_MEMORY_DIVISOR;
+        self.network.queued_bytes_max.map_or(part, |bytes| bytes.min(part * 2))
     }
 }
 

@@ -24,7 +24,7 @@ use crate::controller::QuorumController;
 use crate::controller::report::ControllerReport;
 use crate::controller::transport::NodeTransport;
 use crate::limits::{CONTROLLER_REQUEST_BYTES, CONTROLLER_REQUEST_RESERVE_BYTES};
-use crate::memory_budget::MemoryBudget;
+use crate::memory_budget::{FrameBudgets, MemoryBudget};
 use crate::metrics::Counters;
 use crate::net::listener::{Acceptor, ConnectionLimits, ConnectionQuotas};
 
@@ -130,10 +130,12 @@ impl ControllerTemplate {
             Some(QuorumController::start(quorum.clone(), client, has_authorizer, report));
         broker.request_reserve = MemoryBudget::new(CONTROLLER_REQUEST_RESERVE_BYTES);
         let request_bytes = config.network.queued_bytes_max.and_then(|bytes| bytes.try_into().ok());
+        broker.frame_budgets = FrameBudgets::new(request_bytes.unwrap_or(CONTROLLER_REQUEST_BYTES));
+        let request_memory = MemoryBudget::new(broker.frame_budgets.main_bytes);
         let limits = Arc::new(ConnectionLimits::resolve(&config.network));
         let acceptor = Rc::new(Acceptor {
             broker: Rc::new(broker),
-            request_memory: MemoryBudget::new(request_bytes.unwrap_or(CONTROLLER_REQUEST_BYTES)),
+            request_memory,
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: RefCell::new((Arc::clone(&config), limits)),
         });

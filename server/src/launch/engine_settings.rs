@@ -17,14 +17,14 @@ use crate::config::broker_config::{Durability, RecordValidation, SHARDS_MAX};
 use crate::config::cluster::CLUSTER_ID;
 use crate::config::dynamic::ServerProperties;
 use crate::config::listeners::Listener;
-use crate::limits::{CACHE_MEMORY_DIVISOR, REQUEST_MEMORY_DIVISOR, RESPONSE_MEMORY_DIVISOR};
+use crate::limits::{CACHE_MEMORY_DIVISOR, RESPONSE_MEMORY_DIVISOR};
 
 /// The engine's settings. `addresses` has the ports that were chosen for listeners with port 0.
 pub(super) fn engine_settings(config: &Arc<BrokerConfig>, addresses: &Addresses) -> EngineSettings {
     let (millrace, cluster) = (&config.millrace, config.cluster.as_ref());
     let bytes = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
     let memory_bytes = config.shard_memory_bytes();
-    let pool_bytes = memory_bytes - request_memory_bytes(config);
+    let pool_bytes = memory_bytes - config.request_memory_bytes();
     let cache_bytes = memory_bytes / CACHE_MEMORY_DIVISOR;
     // Indexes, read-ahead, and records that wait to be copied to the read cache.
     let caches = 2 + u64::from(millrace.read_cache_bytes > 0);
@@ -195,12 +195,6 @@ fn allowed_cores(status: &str) -> Vec<usize> {
         Some(first.parse::<usize>().ok()?..=last.parse::<usize>().ok()?)
     });
     ranges.flatten().collect()
-}
-
-/// The part of `millrace.memory.bytes` for requests in flight, for all shards together.
-pub(super) fn request_memory_bytes(config: &BrokerConfig) -> u64 {
-    let part = config.shard_memory_bytes() / REQUEST_MEMORY_DIVISOR;
-    config.network.queued_bytes_max.map_or(part, |bytes| bytes.min(part * 2))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use millrace_engine::metadata::record::Endpoint;
 use millrace_engine::rpc::ShardClient;
 use millrace_store::Store;
 
-use super::engine_settings::{engine_settings, request_memory_bytes};
+use super::engine_settings::engine_settings;
 use super::listeners::Addresses;
 use super::{LaunchError, certificates, token_keys};
 use crate::admin::queue::AdminQueue;
@@ -30,7 +30,7 @@ use crate::cluster::replica_fetcher;
 use crate::config::BrokerConfig;
 use crate::console::{self, ConsoleQueues};
 use crate::limits::METRICS_LOG_INTERVAL_MS;
-use crate::memory_budget::MemoryBudget;
+use crate::memory_budget::{MemoryBudget, SharedBudgets};
 use crate::metrics::Counters;
 use crate::net::listener::{Acceptor, ConnectionLimits, ConnectionQuotas};
 use crate::tiering::{self, StoreSource};
@@ -41,6 +41,7 @@ pub struct ServerTemplate {
     config: Arc<BrokerConfig>,
     quotas: Arc<ConnectionQuotas>,
     limits: Arc<ConnectionLimits>,
+    budgets: SharedBudgets,
     pub(super) addresses: Arc<Addresses>,
     pub(super) admin_queue: Arc<AdminQueue>,
     pub(super) console_host: Arc<dyn Host>,
@@ -66,6 +67,7 @@ impl ServerTemplate {
         let template = Self {
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
+            budgets: SharedBudgets::default(),
             addresses: Arc::new(addresses),
             admin_queue: Arc::new(AdminQueue::new(shards)),
             counters: (0..shards).map(Counters::new).collect(),
@@ -113,17 +115,15 @@ impl ServerTemplate {
 
     /// Listens on one shard, reports whether that worked, and logs the counters until the shard stops.
     async fn serve<E: Env>(self, client: ShardClient<E>, identity: BrokerIdentity) {
-        let shards = u64::from(client.shards().max(1));
-        let bytes =
-            usize::try_from(request_memory_bytes(&self.config) / shards).unwrap_or(usize::MAX);
         let config = Arc::clone(&self.config);
         let counters = self.counters.get(usize::from(client.shard())).map(Arc::clone);
         let counters = counters.expect("there are counters for every shard");
         let mut broker = Broker::new(client, config, &identity.cluster_id, counters);
         broker.controllers = controllers_of(&broker);
+        let request_memory = share_memory(&mut broker, &self.budgets);
         let acceptor = Rc::new(Acceptor {
             broker: Rc::new(broker),
-            request_memory: MemoryBudget::new(bytes),
+            request_memory,
             quotas: self.quotas,
             limits: RefCell::new((self.config, self.limits)),
         });
@@ -145,6 +145,18 @@ impl ServerTemplate {
         acceptor.broker.client.env().spawn(async move { admin_queue.serve(ctx).await });
         log_metrics(&acceptor.broker).await;
     }
+}
+
+/// Joins the memory for requests and responses with that of the other shards. Returns the main budget for requests.
+fn share_memory<E: Env>(broker: &mut Broker<E>, shared: &SharedBudgets) -> MemoryBudget {
+    let mut requests = MemoryBudget::new(broker.frame_budgets.main_bytes);
+    let mut budgets = vec![&mut requests];
+    budgets.extend(broker.frame_budgets.budgets());
+    budgets.extend(broker.response_memory.budgets());
+    let client = broker.client.clone();
+    let relay = shared.join(client.shard().into(), client.shards().into(), budgets);
+    broker.client.env().spawn(relay.run(move |task| client.wake_up().foreign_waker(task)));
+    requests
 }
 
 /// Opens the listeners.

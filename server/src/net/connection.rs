@@ -1,7 +1,7 @@
 //! Drives one connection.
 //!
 //! Two futures run side by side: one receives requests and starts them, the other one polls them and sends
-//! their responses. Two more watch for idle connections and for clients that stop reading.
+//! their responses. Others watch for idle connections and for clients that stop reading or sending.
 //!
 //! Backpressure reaches the client through TCP: nothing is received while a request waits for memory or for
 //! earlier requests, and requests are not polled while earlier responses cannot be sent.
@@ -17,8 +17,9 @@ use millrace_engine::io::network::StreamSocket;
 use millrace_engine::types::Nanos;
 
 use super::disconnect::CloseReason;
-use super::frame_memory::FrameMemory;
+use super::frame_memory::{FrameMemory, FrameNeed};
 use super::session::{NextStep, Session};
+use super::slow_sender::SenderWatch;
 use crate::api::{self, Broker, Peer, activity};
 use crate::event::{Event, race_woken};
 use crate::limits::{
@@ -37,6 +38,7 @@ pub struct Connection<E: Env, S> {
     pub(super) session: RefCell<Session>,
     /// The memory of requests in progress.
     request_memory: RefCell<Reservation>,
+    sender: SenderWatch,
     /// Raised when requests have completed, so that further ones may start.
     progress: Event,
     /// When bytes were last received or sent.
@@ -80,6 +82,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             peer,
             session,
             request_memory: RefCell::new(budget.reservation()),
+            sender: SenderWatch::default(),
             progress: Event::default(),
             last_progress: Cell::new(now),
             queue_clock: QueueClock::default(),
@@ -99,7 +102,8 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         let send = pin!(self.send());
         let watch_idleness = pin!(self.watch_idleness());
         let watch_stalled = pin!(self.watch_stalled());
-        let reason = race_woken([receive, send, watch_idleness, watch_stalled]).await;
+        let watch_sender = pin!(self.sender.run(self.broker.client.env(), &self.stream));
+        let reason = race_woken([receive, send, watch_idleness, watch_stalled, watch_sender]).await;
         self.broker.close_share_sessions(&self.peer);
         if reason.is_error() && !self.peer.is_authenticated() {
             self.broker.metrics.count_authentication(AuthenticationResult::Failed);
@@ -120,7 +124,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
     /// Receives and starts requests.
     async fn receive(&self, shared: Reservation) -> CloseReason {
         let mut frame_memory =
-            FrameMemory { shared, reserve: self.broker.request_reserve.reservation() };
+            FrameMemory::new(shared, self.broker.frame_budgets.growing.reservation());
         loop {
             match self.receive_step(&mut frame_memory).await {
                 Ok(()) => {}
@@ -149,8 +153,8 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
 
     async fn receive_step(&self, frame_memory: &mut FrameMemory) -> Result<(), CloseReason> {
         if !self.peer.is_authenticated() {
-            frame_memory.shared.release(usize::MAX);
-            frame_memory.reserve.release(usize::MAX);
+            self.sender.stop();
+            frame_memory.release();
             return Box::pin(self.authenticate()).await;
         }
         // A frame that holds memory is completed first, because others may wait for that memory.
@@ -174,10 +178,10 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 // for it. A connection has at most one of those.
                 let is_exempt = !is_pipelined && frame.len() < DIRECT_RECEIVE_BYTES;
                 let bytes = if is_exempt { 0 } else { frame.len() };
-                self.reserve(frame_memory, bytes, bytes, frame.first_chunk().copied()).await?;
-                let bytes = bytes.min(frame_memory.shared.bytes());
-                frame_memory.shared.transfer(&mut self.request_memory.borrow_mut(), bytes);
-                frame_memory.shared.release(usize::MAX);
+                self.sender.stop();
+                let need = FrameNeed { bytes, frame_bytes: bytes, received_bytes: bytes, api_key };
+                self.reserve(frame_memory, need).await?;
+                let bytes = frame_memory.transfer(&mut self.request_memory.borrow_mut(), bytes);
                 if is_pipelined {
                     self.pace(bytes);
                 } else {
@@ -185,31 +189,56 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
                 }
                 let queued_since = self.queue_clock.queued_since();
                 let response = api::dispatch(&self.broker, &self.peer, frame, queued_since)?;
-                let response = frame_memory.lend_reserve(response);
+                let response = frame_memory.lend(response);
                 self.session.borrow_mut().push(response, bytes, is_pipelined);
             }
-            NextStep::Wait => self.progress.wait().await,
+            NextStep::Wait => {
+                self.sender.stop();
+                self.progress.wait().await;
+            }
             // The API key decides which memory the frame may use.
             NextStep::ReceiveDirect { frame_bytes } if api_key.is_some() => {
-                let mut capacity = self.session.borrow().capacity_for(frame_bytes, 0);
-                if capacity < frame_bytes {
-                    let unread = self.stream.unread_bytes()?;
-                    capacity = self.session.borrow().capacity_for(frame_bytes, unread);
-                }
-                self.reserve(frame_memory, capacity, frame_bytes, api_key).await?;
-                let (buffer, len_min) = self.session.borrow_mut().take_buffer(capacity);
-                let (buffer, count) = self.stream.recv_into(buffer, len_min).await?;
-                self.session.borrow_mut().return_buffer(buffer);
-                self.record_received(count)?;
+                self.receive_direct(frame_memory, frame_bytes).await?;
             }
-            NextStep::Receive | NextStep::ReceiveDirect { .. } => {
-                let bytes_max = self.session.borrow().receive_bytes_max();
-                let received = self.stream.recv_up_to(bytes_max).await?;
-                self.record_received(received.len())?;
-                self.session.borrow_mut().receive(&received);
-            }
+            NextStep::Receive | NextStep::ReceiveDirect { .. } => self.receive_copy().await?,
         }
         Ok(())
+    }
+
+    async fn receive_copy(&self) -> Result<(), CloseReason> {
+        let bytes_max = self.session.borrow().receive_bytes_max();
+        let received = self.stream.recv_up_to(bytes_max).await?;
+        self.record_received(received.len())?;
+        self.session.borrow_mut().receive(&received);
+        Ok(())
+    }
+
+    /// Receives a part of a large frame into its own buffer.
+    async fn receive_direct(
+        &self,
+        memory: &mut FrameMemory,
+        frame_bytes: usize,
+    ) -> Result<(), CloseReason> {
+        let received_bytes = self.session.borrow().received_bytes();
+        let mut bytes = self.session.borrow().capacity_for(frame_bytes, 0);
+        if bytes < frame_bytes {
+            let unread = self.stream.unread_bytes()?;
+            // A client that only announces a frame gets no memory.
+            if received_bytes + unread < DIRECT_RECEIVE_BYTES {
+                return self.receive_copy().await;
+            }
+            bytes = self.session.borrow().capacity_for(frame_bytes, unread);
+        }
+        if bytes > memory.bytes() {
+            self.sender.stop();
+            let api_key = self.session.borrow().announced_api_key();
+            self.reserve(memory, FrameNeed { bytes, frame_bytes, received_bytes, api_key }).await?;
+            self.sender.start(memory.budget().clone());
+        }
+        let (buffer, len_min) = self.session.borrow_mut().take_buffer(bytes);
+        let (buffer, count) = self.stream.recv_into(buffer, len_min).await?;
+        self.session.borrow_mut().return_buffer(buffer);
+        self.record_received(count)
     }
 
     /// Counts a Produce request that is about to start, which may begin a pause.

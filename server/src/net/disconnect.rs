@@ -45,6 +45,11 @@ pub enum CloseReason {
     /// The client stopped reading a response while other clients needed its memory.
     #[error("the client stopped reading for {0} ms while other clients needed the memory")]
     Stalled(u64),
+    /// The client stopped in the middle of a request while other clients needed its memory.
+    #[error(
+        "the client stopped sending a request for {0} ms while other clients needed the memory"
+    )]
+    StalledRequest(u64),
     /// The broker is shutting down.
     #[error("the broker is shutting down")]
     BrokerStopping,
@@ -65,6 +70,7 @@ impl CloseReason {
             | Self::HandshakeTimeout(_)
             | Self::SlowHandshake(_)
             | Self::MemoryTimeout
+            | Self::StalledRequest(_)
             | Self::Stalled(_) => true,
         }
     }

@@ -1,11 +1,16 @@
 //! The memory of the frame that a connection is receiving.
 //!
+//! A frame takes all of its memory from the main budget at once, so no frame waits there while it holds some, and frames cannot block
+//! each other. Three more budgets keep slow senders from blocking it:
+//! * `growing` has the buffer of a large frame until a quarter has arrived. A frame that has to wait there also asks for all of its memory.
+//! * `oversize` replaces the main budget for a frame that would take more than half of it.
+//! * `arrived` is an alternative for frames that no longer depend on their senders.
+//!
 //! Produce requests hold their memory until followers have fetched and coordinators have verified their transactions. The requests of
 //! other brokers therefore take memory from a reserve if they would have to wait.
 
-use std::pin::pin;
+use std::future::pending;
 
-use futures_lite::future::poll_once;
 use millrace_engine::io::Env;
 use millrace_engine::io::network::StreamSocket;
 
@@ -15,7 +20,7 @@ use crate::api::ResponseFuture;
 use crate::config::quotas::protected_listener;
 use crate::event::race;
 use crate::limits::MEMORY_WAIT_MS;
-use crate::memory_budget::Reservation;
+use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::protocol::ApiKey;
 
 /// The requests between brokers that can be large, and that producers wait for.
@@ -29,25 +34,60 @@ const RESERVE_APIS: [ApiKey; 4] = [
 /// The requests to a controller that can be large, and that elections and producers wait for.
 const CONTROLLER_RESERVE_APIS: [ApiKey; 2] = [ApiKey::MillraceQuorum, ApiKey::AlterPartition];
 
+/// At most one of the reservations has memory.
 pub(super) struct FrameMemory {
-    /// The part from the memory for all requests.
-    pub(super) shared: Reservation,
-    /// The part from the reserve for other brokers.
-    pub(super) reserve: Reservation,
+    main: Reservation,
+    growing: Reservation,
+    /// The whole frame, from another budget.
+    other: Option<Reservation>,
+}
+
+/// A frame that needs memory.
+#[derive(Clone, Copy)]
+pub(super) struct FrameNeed {
+    /// What its buffer needs now.
+    pub(super) bytes: usize,
+    pub(super) frame_bytes: usize,
+    pub(super) received_bytes: usize,
+    pub(super) api_key: Option<[u8; 2]>,
 }
 
 impl FrameMemory {
-    pub(super) const fn bytes(&self) -> usize {
-        self.shared.bytes() + self.reserve.bytes()
+    pub(super) const fn new(main: Reservation, growing: Reservation) -> Self {
+        Self { main, growing, other: None }
     }
 
-    /// Makes a request hold the part from the reserve until it has completed.
-    pub(super) fn lend_reserve(&mut self, response: ResponseFuture) -> ResponseFuture {
-        if self.reserve.bytes() == 0 {
-            return response;
-        }
-        let mut memory = self.reserve.budget().reservation();
-        self.reserve.transfer(&mut memory, usize::MAX);
+    fn held(&self) -> &Reservation {
+        let own = if self.growing.bytes() > 0 { &self.growing } else { &self.main };
+        self.other.as_ref().unwrap_or(own)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.held().bytes()
+    }
+
+    pub(super) fn budget(&self) -> &MemoryBudget {
+        self.held().budget()
+    }
+
+    pub(super) fn release(&mut self) {
+        self.main.release(usize::MAX);
+        self.growing.release(usize::MAX);
+        self.other = None;
+    }
+
+    /// Moves up to `bytes` of the main budget to the requests in progress, and returns how many.
+    pub(super) fn transfer(&mut self, requests: &mut Reservation, bytes: usize) -> usize {
+        let bytes = bytes.min(self.main.bytes());
+        self.main.transfer(requests, bytes);
+        bytes
+    }
+
+    /// Makes a request hold the memory from another budget until it has completed, and releases the rest.
+    pub(super) fn lend(&mut self, response: ResponseFuture) -> ResponseFuture {
+        let other = self.other.take();
+        self.release();
+        let Some(memory) = other else { return response };
         Box::pin(async move {
             let _memory = memory;
             response.await
@@ -55,40 +95,80 @@ impl FrameMemory {
     }
 }
 
+/// Waits for memory from a budget, or forever if the frame may not use it.
+async fn reserve_if(is_allowed: bool, budget: &MemoryBudget, bytes: usize) -> Option<Reservation> {
+    let mut memory = budget.reservation();
+    grow_if(is_allowed, &mut memory, bytes).await;
+    Some(memory)
+}
+
+async fn grow_if(is_allowed: bool, memory: &mut Reservation, bytes: usize) {
+    if is_allowed { memory.reserve(bytes - memory.bytes()).await } else { pending().await }
+}
+
 impl<E: Env, S: StreamSocket> Connection<E, S> {
-    /// Waits until a frame with this API key has at least `bytes`. The reserve gives all that is missing of `frame_bytes` at once,
-    /// so that no frame waits for it while it holds some.
+    /// Waits until a frame has the memory that it needs now, or all of its memory.
     pub(super) async fn reserve(
         &self,
         memory: &mut FrameMemory,
-        bytes: usize,
-        frame_bytes: usize,
-        api_key: Option<[u8; 2]>,
+        need: FrameNeed,
     ) -> Result<(), CloseReason> {
-        let missing = bytes.saturating_sub(memory.bytes());
-        if missing == 0 {
+        let is_whole = need.bytes == need.frame_bytes;
+        // A request must not keep memory that growing frames wait for.
+        if need.bytes <= memory.bytes() && !(is_whole && memory.growing.bytes() > 0) {
             return Ok(());
         }
-        let rest = frame_bytes.saturating_sub(memory.bytes());
-        let mut shared = pin!(memory.shared.reserve(missing));
-        // Memory is nearly always free, so the first attempt does without a timer.
-        if poll_once(shared.as_mut()).await.is_some() {
-            return Ok(());
+        let is_oversize = need.frame_bytes > memory.main.budget().max() / 2;
+        if !(is_whole && !is_oversize && memory.main.try_resize(need.bytes)) {
+            Box::pin(self.reserve_from_any(memory, need, is_oversize)).await?;
         }
-        let deadline = self.now().plus_ms(MEMORY_WAIT_MS);
-        let reserved = async {
-            if self.may_use_reserve(api_key) {
-                race(shared, memory.reserve.reserve(rest)).await;
-            } else {
-                shared.await;
-            }
-            Ok(())
+        if is_whole || memory.growing.bytes() < need.bytes {
+            memory.growing.release(usize::MAX);
+        }
+        Ok(())
+    }
+
+    /// Takes the memory from the first budget that has it.
+    async fn reserve_from_any(
+        &self,
+        memory: &mut FrameMemory,
+        FrameNeed { bytes, frame_bytes, received_bytes, api_key }: FrameNeed,
+        is_oversize: bool,
+    ) -> Result<(), CloseReason> {
+        let (budgets, main) = (&self.broker.frame_budgets, memory.main.budget().clone());
+        let usual = async {
+            let may_grow = bytes < frame_bytes && bytes <= budgets.growing.max();
+            let step = grow_if(may_grow, &mut memory.growing, bytes);
+            race(step, grow_if(!is_oversize, &mut memory.main, frame_bytes)).await;
+            None
         };
+        let oversize = reserve_if(is_oversize, &budgets.oversize, frame_bytes);
+        // These are only evaluated if the frame has to wait.
+        let alternatives = async {
+            let has_arrived = frame_bytes <= budgets.arrived.max()
+                && received_bytes + self.stream.unread_bytes().unwrap_or(0) >= frame_bytes;
+            let reserve = &self.broker.request_reserve;
+            let reserve = reserve_if(self.may_use_reserve(api_key), reserve, frame_bytes);
+            race(reserve, reserve_if(has_arrived, &budgets.arrived, frame_bytes)).await
+        };
+        let reserved = async { Ok(race(usual, race(oversize, alternatives)).await) };
         let timeout = async {
-            self.broker.client.env().sleep_until(deadline).await;
+            self.await_standstill(if is_oversize { &budgets.oversize } else { &main }).await;
             Err(CloseReason::MemoryTimeout)
         };
-        race(reserved, timeout).await
+        memory.other = race(reserved, timeout).await?;
+        Ok(())
+    }
+
+    /// Returns when the queue of a budget has stopped moving.
+    async fn await_standstill(&self, budget: &MemoryBudget) {
+        loop {
+            let served = budget.served_count();
+            self.broker.client.env().sleep_until(self.now().plus_ms(MEMORY_WAIT_MS)).await;
+            if budget.served_count() == served {
+                return;
+            }
+        }
     }
 
     /// Only the decoded request shows whether it comes from a broker, so the listener and the principal decide.

@@ -18,4 +18,5 @@ mod frame_memory;
 mod handshake;
 pub mod listener;
 pub mod session;
+mod slow_sender;
 pub(crate) mod tls;

@@ -53,6 +53,10 @@ impl<E: Env, S: StreamSocket> StreamSocket for EitherStream<E, S> {
         either!(self, stream => stream.acknowledged_bytes())
     }
 
+    fn arrived_bytes(&self) -> io::Result<u64> {
+        either!(self, stream => stream.arrived_bytes())
+    }
+
     fn is_all_acknowledged(&self) -> io::Result<bool> {
         either!(self, stream => stream.is_all_acknowledged())
     }

@@ -189,6 +189,10 @@ impl<E: Env, S: StreamSocket> StreamSocket for TlsStream<E, S> {
         self.inner.acknowledged_bytes()
     }
 
+    fn arrived_bytes(&self) -> io::Result<u64> {
+        self.inner.arrived_bytes()
+    }
+
     fn is_all_acknowledged(&self) -> io::Result<bool> {
         self.inner.is_all_acknowledged()
     }

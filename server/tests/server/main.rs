@@ -11,5 +11,6 @@ mod connections;
 mod controller_listener;
 mod controllers;
 mod groups;
+mod memory;
 mod session;
 mod sockets;

@@ -25,7 +25,7 @@ fn api_versions() -> ApiVersionsRequest {
     }
 }
 
-fn batch(options: BatchOptions, values: &[&[u8]]) -> Bytes {
+pub fn batch(options: BatchOptions, values: &[&[u8]]) -> Bytes {
     let mut builder = BatchBuilder::new(options);
     for value in values {
         builder.push(1_700_000_000_000, None, Some(value), &[]).unwrap();
@@ -33,7 +33,7 @@ fn batch(options: BatchOptions, values: &[&[u8]]) -> Bytes {
     builder.finish()
 }
 
-fn produce(topic: &str, acks: i16, records: Bytes) -> ProduceRequest {
+pub fn produce(topic: &str, acks: i16, records: Bytes) -> ProduceRequest {
     let records = Some(Records::from(records));
     let partition_data = vec![ProduceRequestPartition { index: 0, records }];
     let name = topic.into();
@@ -67,7 +67,7 @@ fn create(broker: &Broker, name: &str, partitions: i32) -> i16 {
 }
 
 /// Creates a topic and waits until it accepts batches.
-fn topic(broker: &Broker, name: &str) {
+pub fn topic(broker: &Broker, name: &str) {
     assert_eq!(create(broker, name, 1), 0);
     for _ in 0..200 {
         let response = broker
@@ -411,7 +411,7 @@ fn many_stalled_clients_use_little_memory_and_do_not_affect_others() {
 }
 
 /// A topic with one batch of 900,000 bytes, and a fetch of it.
-fn large_fetch(broker: &Broker) -> FetchRequest {
+pub fn large_fetch(broker: &Broker) -> FetchRequest {
     topic(broker, "t");
     let large = batch(BatchOptions::default(), &[&[7; 900_000]]);
     let response = broker.connect().call(&produce("t", -1, large), 9);

@@ -126,6 +126,7 @@ pub const BANS: &[BannedTokens] = &[
             ("server/security/src/tls/reloading.rs", "all threads use the same certificates"),
             HTTP,
             TOKEN_CLIENT,
+            ("server/src/memory_budget/ledger.rs", "requests of all shards wait in one queue"),
             ("server/security/src/sasl/oauth/key_source.rs", "all threads use the same keys"),
             (
                 "server/src/log_levels.rs",

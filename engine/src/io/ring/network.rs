@@ -59,6 +59,10 @@ impl StreamSocket for Stream {
         Self::acknowledged_bytes(self)
     }
 
+    fn arrived_bytes(&self) -> io::Result<u64> {
+        Self::arrived_bytes(self)
+    }
+
     fn is_all_acknowledged(&self) -> io::Result<bool> {
         Self::is_all_acknowledged(self)
     }

@@ -119,6 +119,10 @@ impl Stream {
         sys::tcp_info(self.socket()).map(|info| info.tcpi_bytes_acked)
     }
 
+    pub(super) fn arrived_bytes(&self) -> io::Result<u64> {
+        sys::tcp_info(self.socket()).map(|info| info.tcpi_bytes_received)
+    }
+
     /// Number of bytes in the socket's receive buffer, or 0 if the last receive has emptied it (which saves
     /// the system call).
     ///

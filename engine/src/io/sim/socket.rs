@@ -263,6 +263,10 @@ impl StreamSocket for SimStream {
         Ok(pipe.arrived_bytes.get().min(pipe.read_bytes.get() + WINDOW_BYTES))
     }
 
+    fn arrived_bytes(&self) -> io::Result<u64> {
+        Ok(self.incoming.arrived_bytes.get())
+    }
+
     fn is_all_acknowledged(&self) -> io::Result<bool> {
         Ok(self.acknowledged_bytes()? == self.outgoing.sent_bytes.get())
     }

@@ -555,8 +555,7 @@ fn principal_is_the_name_that_the_client_sends() {
 fn small_requests_and_fetches_of_brokers_do_not_wait_for_the_memory_of_producers() {
     let properties = format!("{LISTENER}{AUTHORIZER}super.users=User:bob");
     with_broker(&properties, |client| async move {
-        let mut of_producers = client.listen().await.reservation();
-        of_producers.reserve(1 << 20).await;
+        let _of_producers = client.listen_without_memory().await;
         for (user, password, partitions, is_served) in [
             ("alice", "a", 1, true),
             ("alice", "a", 1000, false),

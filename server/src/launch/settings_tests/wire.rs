@@ -11,7 +11,7 @@ use millrace_engine::io::network::{Network, StreamSocket};
 use millrace_engine::io::sim::SimStream;
 
 use crate::api::simulated_broker::Client;
-use crate::memory_budget::MemoryBudget;
+use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::net::listener::{Acceptor, ConnectionLimits, ConnectionQuotas};
 use crate::protocol::frame::{request_frame, split_frame};
 use crate::protocol::header::get_response_header;
@@ -37,6 +37,16 @@ impl Client {
         });
         acceptor.listen(&config.listeners[0].name, address()).await.unwrap();
         request_memory
+    }
+
+    /// Like [`Self::listen`], but takes all memory for the requests of clients.
+    pub(super) async fn listen_without_memory(&self) -> [Reservation; 4] {
+        let others = &self.broker.frame_budgets;
+        [&self.listen().await, &others.growing, &others.arrived, &others.oversize].map(|budget| {
+            let mut all = budget.reservation();
+            assert!(all.try_resize(budget.max() + 1));
+            all
+        })
     }
 
     pub(super) async fn connect(&self) -> Wire {

@@ -27,8 +27,7 @@ impl Client {
 #[test]
 fn large_frames_of_brokers_take_turns_with_the_reserve() {
     with_broker(LISTENER, |client| async move {
-        let mut of_producers = client.listen().await.reservation();
-        of_producers.reserve(1 << 20).await;
+        let _of_producers = client.listen_without_memory().await;
         let both =
             future::zip(client.is_answered(large_fetch()), client.is_answered(large_fetch()));
         assert_eq!(both.await, (true, true));
@@ -69,5 +68,36 @@ fn token_that_has_arrived_is_received_after_the_time_of_its_client() {
         assert!(future::poll_once(&mut waiting).await.is_none());
         wire.send(token.as_bytes()[9000..].to_vec()).await;
         assert!(wire.receive().await.is_some() && wire.is_served().await);
+    });
+}
+
+#[test]
+fn slow_senders_keep_their_connections_and_do_not_block_small_requests() {
+    with_broker(LISTENER, |client| async move {
+        let memory = client.listen().await;
+        // The first two fill the memory, and the third one waits.
+        let topic = m::produce::ProduceRequestTopic {
+            name: "t".repeat(25_000).into(),
+            ..Default::default()
+        };
+        let small = m::ProduceRequest { acks: 1, ..Default::default() };
+        let large = m::ProduceRequest { topic_data: vec![topic; 20], ..small.clone() };
+        let frame = request_frame(&large, 9, 7, None).unwrap().into_bytes();
+        let mut slow = Vec::new();
+        for _ in 0..3 {
+            slow.push(client.connect_as("alice", "a").await);
+        }
+        let mut fast = client.connect_as("alice", "a").await;
+        for part in frame.chunks(50_000) {
+            for wire in &slow {
+                wire.send(part.to_vec()).await;
+            }
+            client.sleep_ms(1_000).await;
+            assert!(fast.call(&small).await.is_some());
+        }
+        assert!(memory.wait_count() > 5);
+        for wire in &mut slow {
+            assert!(wire.receive().await.is_some());
+        }
     });
 }

@@ -62,7 +62,7 @@ impl DiskHealth {
     }
 }
 
-/// Every log directory has a shard of its own, and there are at most 64 shards.
+/// The configuration allows no more.
 const LOG_DIRS_MAX: usize = 64;
 
 const fn bit(log_dir: usize) -> u64 {

@@ -13,6 +13,7 @@ use crate::io::shard_queue::ShardQueueReceiver;
 use crate::io::shortage::remedy_for;
 use crate::limits::{EARLY_SUBMISSION_ACKS_MIN, FULL_DISK_RETRY_MS, ITERATION_CALLS_MAX};
 use crate::log_dir_move;
+use crate::memory::lending::Allowance;
 use crate::metadata::controller::call::ReportOfflineLogDirs;
 use crate::partition::append::Clock;
 use crate::prefault::Prefaulter;
@@ -55,6 +56,7 @@ pub struct Driver<E: Env> {
     prefaulter: Prefaulter,
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
+    tail_memory: Allowance,
     /// Whether the files of the partitions are complete. From then on, only the commits of other shards are served.
     is_sealed: bool,
 }
@@ -70,6 +72,9 @@ impl<E: Env> Driver<E> {
         receivers: Vec<ShardQueueReceiver<Message>>,
     ) -> Self {
         let env = client.env().clone();
+        let lenders = &client.signals().lenders;
+        let tail_memory = lenders.tails.allowance(shard.memory_limit(), client.shards());
+        storage.share_memory(lenders, client.shards());
         let log_dir = client.log_dirs().index_for_shard(client.shard());
         let disks = DiskMonitor::new(client.signals().disks.clone(), log_dir);
         let (signals, log_dirs) = (client.signals(), client.log_dirs());
@@ -92,6 +97,7 @@ impl<E: Env> Driver<E> {
             prefaulter,
             receivers,
             effects: Vec::new(),
+            tail_memory,
             is_sealed: false,
         }
     }
@@ -175,6 +181,7 @@ impl<E: Env> Driver<E> {
         self.take_turns(now);
         // Processing the events took time.
         let end = if taken > 0 { Clock { monotonic: self.env.now(), ..now } } else { now };
+        self.balance_memory();
         self.shard.end_iteration(end, &mut self.effects);
         self.shard.schedule(now);
         let readiness = &self.client.signals().readiness;
@@ -234,6 +241,15 @@ impl<E: Env> Driver<E> {
                 env.sleep_until(env.now().plus_ms(FULL_DISK_RETRY_MS)).await;
             }
         });
+    }
+
+    /// Borrows memory from other shards, or returns it.
+    fn balance_memory(&mut self) {
+        if self.client.shards() > 1 {
+            let (wanted, used) = (self.shard.wanted_memory(), self.shard.tail_bytes());
+            self.shard.set_memory_limit(self.tail_memory.adjust(wanted, used));
+            self.storage.return_memory();
+        }
     }
 
     async fn wait(&self, deadline: Nanos) {

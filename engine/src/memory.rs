@@ -11,6 +11,8 @@
 #![expect(unsafe_code, reason = "aligned allocation and append-while-shared need raw memory")]
 
 pub mod discardable;
+pub mod huge_pages;
+pub mod lending;
 mod non_temporal;
 
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -23,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use crossbeam_queue::ArrayQueue;
 
-use crate::limits::{BLOCK_BYTES, CHUNK_BYTES, NON_TEMPORAL_BYTES_MIN};
+use crate::limits::{BLOCK_BYTES, CHUNK_BYTES, NON_TEMPORAL_BYTES_MIN, PREFAULT_TAIL_BYTES_MIN};
 
 /// Size classes are powers of two from one block to 4 MiB.
 const SIZE_CLASS_COUNT: usize = 11;
@@ -130,7 +132,7 @@ unsafe impl Send for FreeBlock {}
 pub struct Pool {
     size_classes: [ArrayQueue<FreeBlock>; SIZE_CLASS_COUNT],
     /// Memory above this, in use and free, is returned to the system.
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     free_bytes: AtomicUsize,
     used_bytes: AtomicUsize,
 }
@@ -142,14 +144,24 @@ impl Pool {
     pub fn new(bytes_max: usize) -> Arc<Self> {
         let class = |i: usize| {
             let len = BLOCK_BYTES << i;
-            ArrayQueue::new((bytes_max / len).clamp(4, 65_536))
+            ArrayQueue::new((bytes_max / len).clamp(64, 16_384))
         };
         Arc::new(Self {
             size_classes: std::array::from_fn(class),
-            bytes_max,
+            bytes_max: AtomicUsize::new(bytes_max),
             free_bytes: AtomicUsize::new(0),
             used_bytes: AtomicUsize::new(0),
         })
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Changes the limit, because the shard has borrowed or returned memory.
+    pub(crate) fn set_bytes_max(&self, bytes_max: usize) {
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+        self.trim(bytes_max.saturating_sub(self.used_bytes()));
     }
 
     /// Memory in use. Bytes.
@@ -207,7 +219,8 @@ impl Pool {
     #[must_use]
     pub fn lacks_free_chunks(&self, bytes: usize) -> bool {
         self.size_class(CHUNK_BYTES).is_some_and(|free| free.len() * CHUNK_BYTES < bytes)
-            && self.used_bytes() + self.free_bytes.load(Ordering::Relaxed) + bytes <= self.bytes_max
+            && self.used_bytes() + self.free_bytes.load(Ordering::Relaxed) + bytes
+                <= self.bytes_max()
     }
 
     /// Allocates `bytes` of new chunks and writes to them, so that later accesses cause no page faults. Dropping them adds them to
@@ -237,7 +250,10 @@ impl Pool {
             None => {
                 // Free blocks of other sizes count towards the limit.
                 let used = self.used_bytes.load(Ordering::Relaxed);
-                self.trim(self.bytes_max.saturating_sub(used));
+                if used >= PREFAULT_TAIL_BYTES_MIN {
+                    huge_pages::note_load();
+                }
+                self.trim(self.bytes_max().saturating_sub(used));
                 Block::allocate(len)
             }
         };
@@ -252,7 +268,7 @@ impl Pool {
     fn free(&self, memory: NonNull<u8>, len: usize) {
         let used = self.used_bytes.fetch_sub(len, Ordering::Relaxed) - len;
         let free = self.free_bytes.fetch_add(len, Ordering::Relaxed) + len;
-        let keep = used + free <= self.bytes_max;
+        let keep = used + free <= self.bytes_max();
         let kept =
             keep && self.size_class(len).is_some_and(|class| class.push(FreeBlock(memory)).is_ok());
         if !kept {

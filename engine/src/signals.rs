@@ -10,6 +10,7 @@ use crate::background_turns::BackgroundTurns;
 use crate::disk_health::DiskHealth;
 use crate::io::Wake;
 use crate::io::notify::Notify;
+use crate::memory::lending::Lenders;
 use crate::quota_usage::QuotaUsage;
 use crate::types::{Nanos, ShardId};
 use crate::wakers::Wakers;
@@ -33,6 +34,8 @@ pub struct BrokerSignals {
     pub broker_epoch: BrokerEpoch,
     /// Whether the broker serves no client at present.
     pub suspension: Suspension,
+    /// The memory that shards have borrowed from each other.
+    pub lenders: Lenders,
     /// What throttled replicas have copied.
     pub throttled: ThrottledTransfers,
     /// How much of their quotas clients have used.
@@ -65,6 +68,7 @@ impl BrokerSignals {
             readiness: Readiness((0..shards).map(|_| ShardReadiness::default()).collect()),
             broker_epoch: BrokerEpoch::default(),
             suspension: Suspension::default(),
+            lenders: Lenders::default(),
             throttled: ThrottledTransfers::default(),
             share_sessions: Arc::default(),
             quota_usage: QuotaUsage::default(),

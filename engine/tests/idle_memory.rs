@@ -81,7 +81,7 @@ fn cross_shard_queues_take_the_same_memory_per_shard_with_many_shards() {
     impl Wake for Asleep {
         fn wake(&self) {}
     }
-    for shards in [2, 15, 64] {
+    for shards in [2, 15, 127] {
         let wakes = vec![Arc::new(Asleep) as Arc<dyn Wake>; shards];
         let bytes = measure(|| drop(connect_shards(&wakes))).bytes_max / shards as u64;
         let bound = 3 * SHARD_QUEUE_MESSAGES_MAX * size_of::<Message>();

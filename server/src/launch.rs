@@ -233,8 +233,10 @@ impl Resources {
         config.tls.open(&config.tls)?;
         token_keys::open(config)?;
         let descriptors = Descriptors::acquire(config)?;
-        let io =
-            BackendChoice::new(engine_settings::forced_backend(config)).map_err(engine_error)?;
+        let shards = if config.has_broker() { config.millrace.shards } else { 0 };
+        let rings = usize::from(shards) + usize::from(config.controller.is_some());
+        let io = BackendChoice::new(engine_settings::forced_backend(config), rings)
+            .map_err(engine_error)?;
         zookeeper::check(config).map_err(engine_error)?;
         log_dir_location::check_metadata_log(config)?;
         let locks = ManuallyDrop::new(log_dir_location::lock(config).map_err(engine_error)?);

@@ -152,6 +152,7 @@ where
         let mut spec = ShardSpec::new(shard, core)?;
         // Keep released memory while there is load: page faults cost far more than reuse.
         spec.pool_bytes_max = settings.per_shard(settings.pool_bytes);
+        spec.ring.shards_per_disk = usize::from(settings.shards) / settings.log_dirs.len().max(1);
         spec.backend = settings.io_backend;
         spec.lock_files.clone_from(&lock_files);
         specs.push(spec);

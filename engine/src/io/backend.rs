@@ -1,6 +1,6 @@
 //! The choice between io_uring and epoll.
 
-use super::host_check::{StartError, check_epoll_support, check_io_uring_support};
+use super::host_check::{StartError, check_epoll_support, check_rings};
 pub use super::ring::Backend;
 
 /// The host does not support the backend that the broker needs.
@@ -24,20 +24,20 @@ pub struct BackendChoice {
 }
 
 impl BackendChoice {
-    /// Checks the backend that is `forced`. Without one, prefers io_uring. Touches no file.
+    /// Checks the backend that is `forced`. Without one, prefers io_uring if that many `rings` can be created. Touches no file.
     ///
     /// # Errors
     /// If the forced backend does not work, or neither does.
-    pub fn new(forced: Option<Backend>) -> Result<Self, BackendUnavailable> {
+    pub fn new(forced: Option<Backend>, rings: usize) -> Result<Self, BackendUnavailable> {
         if let Some(backend) = forced {
             let checked = match backend {
-                Backend::IoUring => check_io_uring_support(),
+                Backend::IoUring => check_rings(rings),
                 Backend::Epoll => check_epoll_support(),
             };
             checked.map_err(|cause| BackendUnavailable::Forced(backend, cause))?;
             return Ok(Self { backend, fallback_cause: None });
         }
-        let Err(cause) = check_io_uring_support() else {
+        let Err(cause) = check_rings(rings) else {
             return Ok(Self { backend: Backend::IoUring, fallback_cause: None });
         };
         check_epoll_support().map_err(BackendUnavailable::Both)?;

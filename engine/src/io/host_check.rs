@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use super::ring::locked_memory::{IS_LIMITED, create_patiently};
 use super::ring::sys::kernel_version;
 use super::ring::{Backend, Ring, RingOptions, RingWaker, sys};
 use super::shortage::Shortage;
@@ -53,6 +54,12 @@ pub enum StartError {
         /// The lowest sufficient limit in bytes.
         needed: u64,
     },
+    /// The limit of locked memory does not suffice for all shards.
+    #[error(
+        "the limit of locked memory (RLIMIT_MEMLOCK) is too low for {0} rings and the other processes of this user; \
+         raise it with: ulimit -l unlimited (systemd: LimitMEMLOCK=infinity)"
+    )]
+    TooManyRings(usize),
     /// A shard's thread cannot be pinned to its core.
     #[error(
         "shard {shard} could not start on core {core:?}: {reason}; choose cores of this machine"
@@ -124,14 +131,36 @@ pub fn check_io_uring_support() -> Result<(), StartError> {
     probe(Backend::IoUring).map_err(|source| StartError::from_ring_setup(0, source))
 }
 
+/// Like [`check_io_uring_support`], for this many rings at once. Only some kernels count them as locked memory.
+pub(super) fn check_rings(count: usize) -> Result<(), StartError> {
+    check_io_uring_support()?;
+    if !*IS_LIMITED {
+        return Ok(());
+    }
+    let options = RingOptions { receive_buffer_bytes: 1, ..RingOptions::default() };
+    let create = || Ring::new(options, Arc::new(RingWaker::new()?));
+    match (0..count).map(|_| create_patiently(create)).collect::<io::Result<Vec<_>>>() {
+        Ok(_) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+            Err(StartError::TooManyRings(count))
+        }
+        Err(error) => Err(StartError::from_ring_setup(0, error)),
+    }
+}
+
 /// Checks that an epoll instance and file threads can be created.
 pub(super) fn check_epoll_support() -> Result<(), StartError> {
     probe(Backend::Epoll).map_err(StartError::EpollUnavailable)
 }
 
 fn probe(backend: Backend) -> io::Result<()> {
-    let options = RingOptions { entries: 8, receive_buffers: 1, receive_buffer_bytes: 4096 };
-    Ring::with_backend(backend, options, Arc::new(RingWaker::new()?)).map(drop)
+    let options = RingOptions {
+        entries: 8,
+        receive_buffers: 1,
+        receive_buffer_bytes: 4096,
+        shards_per_disk: 1,
+    };
+    create_patiently(|| Ring::with_backend(backend, options, Arc::new(RingWaker::new()?))).map(drop)
 }
 
 #[cfg(test)]

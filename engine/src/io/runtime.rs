@@ -14,6 +14,7 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 
 use super::backend::Backend;
 use super::host_check::{StartError, check_io_uring_support};
+use super::ring::locked_memory::create_patiently;
 use super::ring::reactor::{ShardTask, start_reactor};
 use super::ring::{Ring, RingEnv, RingOptions, RingWaker};
 use super::task_panic::exit_after_panic;
@@ -129,9 +130,9 @@ impl Runtime {
     }
 }
 
-/// Pins this thread, and returns glommio's executor if the backend uses it.
+/// Pins this thread, and returns glommio's executor if the ring has no other.
 fn prepare_thread(spec: &ShardSpec) -> Result<Option<LocalExecutor>, StartError> {
-    if spec.backend == Backend::IoUring {
+    if spec.backend.runs_on_glommio() {
         return build_executor(spec).map(Some);
     }
     if let Some(core) = spec.core {
@@ -167,16 +168,15 @@ fn build_executor(spec: &ShardSpec) -> Result<LocalExecutor, StartError> {
 }
 
 fn build_env(spec: &ShardSpec) -> Result<RingEnv, StartError> {
-    let ring = Ring::with_backend(spec.backend, spec.ring, spec.waker()).map_err(|source| {
-        match spec.backend {
-            Backend::IoUring => StartError::from_ring_setup(spec.shard, source),
-            Backend::Epoll => StartError::from_system(spec.shard, source),
-        }
+    let create = || Ring::with_backend(spec.backend, spec.ring, spec.waker());
+    let ring = create_patiently(create).map_err(|source| match spec.backend {
+        Backend::IoUring => StartError::from_ring_setup(spec.shard, source),
+        Backend::Epoll => StartError::from_system(spec.shard, source),
     })?;
     ring.hold_files(&spec.lock_files)
         .map_err(|source| StartError::System { shard: spec.shard, source })?;
     let pool = Pool::new(spec.pool_bytes_max);
-    let env = RingEnv::new(spec.shard, ring, pool);
+    let env = RingEnv::new(spec.shard, ring, spec.ring, pool);
     if spec.backend == Backend::Epoll {
         // File threads never end, so they could leave none for these.
         env.start_helper_threads().map_err(|source| StartError::from_system(spec.shard, source))?;
@@ -220,7 +220,7 @@ fn run_shard<M, F>(
     // Tasks catch their own panics. This catches those of the reactor, and of the executor itself.
     let run = catch_unwind(AssertUnwindSafe(|| match (&glommio, own_executor) {
         (Some(executor), _) => executor.run(shard),
-        (None, executor) => executor.expect("the epoll backend has an executor").run(shard),
+        (None, executor) => executor.expect("without glommio, the ring has an executor").run(shard),
     }));
     if run.is_err() {
         exit_after_panic();

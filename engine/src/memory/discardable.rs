@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use crossbeam_queue::SegQueue;
 
-use super::{ReadTarget, non_temporal};
+use super::{ReadTarget, huge_pages, non_temporal};
 
 /// The smallest page of any kernel. Bytes.
 const PAGE_BYTES: usize = 4096;
@@ -36,6 +36,7 @@ unsafe impl Sync for Slab {}
 
 impl Slab {
     fn map(len: usize) -> io::Result<Self> {
+        huge_pages::note_load();
         let access = libc::PROT_READ | libc::PROT_WRITE;
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: the kernel chooses an unused address.
@@ -302,6 +303,11 @@ impl DiscardableBlock {
             // SAFETY: within the frame, to which only `&mut self` writes.
             unsafe { witness.read_volatile() == 0 }
         })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_leased(&self) -> bool {
+        self.lease.strong_count() > 0
     }
 
     /// Discards a page as the kernel does. It must not be in use.

@@ -27,6 +27,14 @@ pub const INDEX_FILE_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub const SMALL_FILE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Memory for read-ahead, in bytes.
 pub const READ_AHEAD_BYTES: usize = 16 * 1024 * 1024;
+/// Bytes that were read ahead are not evicted for this long, in milliseconds.
+pub const READ_AHEAD_KEEP_MS: u64 = 5_000;
+/// A shard evicts at most one such byte for this many that it delivers, unless other shards need the memory.
+pub const READ_AHEAD_WASTE_DIVISOR: usize = 16;
+/// The first reader of a block loads it into the read cache only if it has read at most this part of it.
+pub const READ_CACHE_OVERLAP_DIVISOR: u64 = 8;
+/// How long a block of the read cache waits for its next reader before it is offered to the kernel again, in milliseconds.
+pub const READ_CACHE_HOLD_MS: u64 = 250;
 /// Size of a block of the read cache in bytes, unless the cache is very small: a huge page.
 pub const READ_CACHE_BLOCK_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Blocks of the read cache whose page faults the background thread takes at a time.

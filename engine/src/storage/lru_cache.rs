@@ -46,7 +46,12 @@ impl<K: Ord + Clone, V: Clone> LruCache<K, V> {
         self.by_last_used.insert(self.clock, key.clone());
         self.entries.insert(key, Entry { value, weight, last_used: self.clock });
         self.weight += weight;
-        while self.weight > self.weight_max
+        self.shrink_to(self.weight_max);
+    }
+
+    /// Evicts entries until their total weight is at most `weight`.
+    pub fn shrink_to(&mut self, weight: usize) {
+        while self.weight > weight
             && let Some((_, oldest)) = self.by_last_used.pop_first()
         {
             if let Some(entry) = self.entries.remove(&oldest) {
@@ -73,6 +78,15 @@ impl<K: Ord + Clone, V: Clone> LruCache<K, V> {
         for key in keys {
             self.remove(&key);
         }
+    }
+
+    /// The entries in a range, which are not marked as used.
+    pub fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        self.entries.range(range).map(|(key, entry)| (key, &entry.value))
+    }
+
+    pub fn weight(&self) -> usize {
+        self.weight
     }
 
     pub fn len(&self) -> usize {

@@ -42,6 +42,7 @@ use write::shared_flush::SharedFlush;
 use crate::io::shortage::Shortage;
 use crate::io::{Env, lacks_resources};
 use crate::log::offset_checkpoint::LogOffsets;
+use crate::memory::lending::Lenders;
 use crate::shard::event::{Event, Job, StorageError, WrittenRange};
 use crate::types::{LogId, Offset, ShardId};
 
@@ -198,6 +199,22 @@ impl<E: Env> Storage<E> {
     async fn in_turn<T>(&self, operation: impl Future<Output = T>) -> T {
         let _permit = self.0.directory_permits.acquire().await;
         operation.await
+    }
+
+    /// Lets the caches borrow memory from the other shards. They must not have borrowed any yet.
+    pub fn share_memory(&self, lenders: &Lenders, shards: ShardId) {
+        let bytes = self.0.settings.cache_bytes;
+        self.0.index_cache.allowance.replace(lenders.indexes.allowance(bytes, shards));
+        self.0.read_ahead.allowance.replace(lenders.read_ahead.allowance(bytes, shards));
+        if shards > 1 {
+            self.0.read_cache.hold_blocks_in_use(bytes);
+        }
+    }
+
+    /// Returns borrowed memory that is not in use, or that other shards need.
+    pub(crate) fn return_memory(&self) {
+        self.0.index_cache.fit();
+        self.0.read_ahead.fit();
     }
 
     /// The log directory of the shard.

@@ -3,6 +3,7 @@
 #![expect(clippy::cast_possible_truncation, clippy::unwrap_used, reason = "tests")]
 
 mod background_turns;
+mod borrowed_memory;
 mod checkpoints;
 mod cluster_member;
 mod descriptors;

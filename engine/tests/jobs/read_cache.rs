@@ -114,10 +114,10 @@ fn failed_or_garbled_read_is_not_served_and_does_not_stay_in_the_cache() {
     for fault in [Fault::FlipBit, Fault::Io] {
         run(async move |sim, env| {
             let shard = write_log(env, 1 << 20).await;
-            // Sequential reads, after which the next read from disk is one for the cache.
+            // Repeated reads of the first block, after which the next read from disk is one for the cache.
             let mut offset = 0;
             while shard.storage.read_cache_bytes().0 == 0 {
-                offset = split_batches(&shard.read(offset, 1).await)[0].1;
+                offset = split_batches(&shard.read(offset, 1).await)[0].1 % 2;
                 shard.env.sleep_until(shard.env.now().plus_ms(20)).await;
             }
             sim.add_fault(FaultRule::Next(OpKind::Read, ".log".to_owned(), fault));

@@ -229,7 +229,7 @@ pub enum WatchdogAction {
 /// Settings that Kafka does not have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MillraceConfig {
-    /// Number of shards, from 1 to 64, and at least one per log directory.
+    /// Number of shards, from 1 to 128, and at least one per log directory.
     pub shards: u16,
     /// The core of each shard. If empty, the broker chooses the cores at start-up.
     pub pin_cores: Vec<usize>,
@@ -260,7 +260,7 @@ pub struct MillraceConfig {
 }
 
 /// Maximum of `millrace.shards`.
-pub(crate) const SHARDS_MAX: usize = 64;
+pub(crate) const SHARDS_MAX: usize = 128;
 /// Minimum of a topic's `segment.bytes`.
 pub(super) const SEGMENT_BYTES_MIN: u32 = 1 << 20;
 /// The settings that need several brokers if they are above 1.

@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 
 use super::Problem;
-use super::broker_config::SHARDS_MAX;
 use super::settings::Settings;
+
+/// The engine keeps the health of each in a bit of one word.
+const LOG_DIRS_MAX: usize = 64;
 
 pub(super) fn log_dirs(s: &Settings, problems: &mut Vec<Problem>) -> Option<Vec<PathBuf>> {
     let key = if s.is_explicit("log.dirs") { "log.dirs" } else { "log.dir" };
     let dirs = s.list(key);
     let message = match dirs.len() {
         0 => "it must name at least one directory".to_owned(),
-        count if count > SHARDS_MAX => {
-            format!("it names {count} directories, but at most {SHARDS_MAX} are supported")
+        count if count > LOG_DIRS_MAX => {
+            format!("it names {count} directories, but at most {LOG_DIRS_MAX} are supported")
         }
         _ => return Some(dirs.iter().map(PathBuf::from).collect()),
     };

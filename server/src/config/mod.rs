@@ -50,6 +50,7 @@ pub mod storage;
 mod suggest;
 pub mod tiering;
 pub mod tls;
+pub(crate) mod topology;
 pub mod transactions;
 mod verification;
 pub(crate) mod zookeeper;
@@ -162,7 +163,7 @@ pub struct LoadedConfig {
 /// Properties of the host that defaults depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostEnvironment {
-    /// The number of cores that this process may use, at least 1.
+    /// The number of cores that this process may use, at least 1. All further hyperthreads of these cores count as one.
     pub cores: usize,
     /// The host name, if there is one.
     pub host_name: Option<String>,
@@ -172,7 +173,8 @@ impl HostEnvironment {
     /// Reads the properties from the operating system.
     #[must_use]
     pub fn detect() -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let usable = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let cores = topology::Topology::detect().counted_cores(usable);
         let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let name = name.trim();
         Self { cores, host_name: (!name.is_empty()).then(|| name.to_owned()) }

@@ -5,7 +5,7 @@ use std::path::Path;
 use millrace_engine::topic_config::value::ConfigValue;
 use rustix::process::{Resource, getrlimit};
 
-use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup};
+use super::{BrokerConfig, ConfigErrors, LoadedConfig, Notice, Problem, cgroup, transactions};
 use crate::limits::REQUEST_MEMORY_DIVISOR;
 
 const SHARDS: &str = "millrace.shards";
@@ -17,10 +17,14 @@ const MIB: u64 = 1 << 20;
 const MEMORY_BYTES_MIN: u64 = 16 * MIB;
 /// What the process needs outside of `millrace.memory.bytes`: its code, its threads and the admin port.
 const BYTES_PER_PROCESS: u64 = 24 * MIB;
-/// What a shard needs outside of `millrace.memory.bytes`: buffers, cross-shard queues and partly used huge pages.
+/// What a busy shard needs outside of `millrace.memory.bytes`: buffers, cross-shard queues and partly used huge pages.
 const BYTES_PER_SHARD: u64 = 20 * MIB;
 /// By default, [`BYTES_PER_SHARD`] of all shards take at most this part of the memory limit.
 const SHARD_MEMORY_DIVISOR: u64 = 4;
+/// The default memory grows with the shards up to this part of the machine. The rest is for the read cache and for other programs.
+const MACHINE_DIVISOR: u64 = 8;
+/// The same for the memory limit, which is meant for the broker alone.
+const LIMIT_DIVISOR: u64 = 4;
 /// By default, there is at most one shard for this many descriptors, so that enough remain for files and connections.
 const DESCRIPTORS_PER_SHARD: u64 = 64;
 
@@ -54,7 +58,7 @@ impl ResourceLimits {
         }
     }
 
-    /// Lowers the defaults that exceed the limits. Configured values stay as they are, with a warning if they exceed the memory limit.
+    /// Adapts the defaults to the machine and the limits. Configured values stay as they are, with a warning if they exceed the memory limit.
     ///
     /// # Errors
     /// If the memory limit is too small for any configuration.
@@ -112,17 +116,24 @@ impl ResourceLimits {
     fn fit_memory(self, config: &mut BrokerConfig) -> Option<Notice> {
         // The last third is for the state of partitions, groups and connections, and for the kernel's socket buffers.
         let free = self.memory_bytes.saturating_sub(overhead_bytes(config));
-        let bytes = (free / 3 * 2 / MIB * MIB).max(MEMORY_BYTES_MIN);
-        if config.settings.is_explicit(MEMORY) || bytes >= config.millrace.memory_bytes {
+        let possible = (free / 3 * 2).max(MEMORY_BYTES_MIN);
+        let (usual, shards) = (config.millrace.memory_bytes, u64::from(config.millrace.shards));
+        let spare =
+            (self.discardable_bytes / MACHINE_DIVISOR).min(self.memory_bytes / LIMIT_DIVISOR);
+        let bytes = spare.min(usual.saturating_mul(shards)).max(usual).min(possible) / MIB * MIB;
+        if config.settings.is_explicit(MEMORY) || bytes == usual {
             return None;
         }
         config.set_memory_bytes(bytes);
         config.settings.set_default(MEMORY, ConfigValue::Long(bytes.cast_signed()));
-        let (used, limit) = (bytes / MIB, self.memory_bytes / MIB);
-        Some(Notice::info(
-            MEMORY,
-            format!("using {used} MiB because of the memory limit of {limit} MiB"),
-        ))
+        config.transactions = transactions::read(&config.settings);
+        let reason = if bytes < usual {
+            format!("because of the memory limit of {} MiB", self.memory_bytes / MIB)
+        } else {
+            let available = self.memory_bytes.min(self.discardable_bytes) / MIB;
+            format!("of {available} MiB for {shards} shards")
+        };
+        Some(Notice::info(MEMORY, format!("using {} MiB {reason}", bytes / MIB)))
     }
 
     fn fit_read_cache(self, config: &mut BrokerConfig) {
@@ -242,6 +253,32 @@ mod tests {
                 format!("of {memory_mib} MiB is too small: the broker needs at least {needed} MiB");
             assert_eq!(error.starts_with("warning"), memory_mib >= 60, "{error}");
             assert!(error.contains(&cause) && error.ends_with(ending), "{error}");
+        }
+    }
+
+    #[test]
+    fn default_memory_grows_with_the_shards_and_the_machine() {
+        for (properties, cores, machine_gib, limit_gib, expected_mib) in [
+            ("", 2, 256, None, 512),
+            ("", 8, 256, None, 7 * 512),
+            ("", 32, 64, None, 8_192),
+            ("", 128, 256, None, 32_768),
+            ("", 32, 256, Some(16), 4_096),
+            ("", 8, 256, Some(1), 512),
+            ("", 8, 2, None, 512),
+            // Strict overcommit, or a limit of the address space.
+            ("", 32, 0, None, 512),
+            ("millrace.memory.bytes=536870912", 32, 256, None, 512),
+        ] {
+            let limits = ResourceLimits {
+                memory_bytes: limit_gib.map_or(u64::MAX, |gib: u64| gib << 30),
+                discardable_bytes: machine_gib << 30,
+                open_files: u64::MAX,
+            };
+            let loaded =
+                load(properties.as_bytes(), &[], &HostEnvironment { cores, host_name: None });
+            let config = limits.fit(loaded.unwrap()).unwrap().config;
+            assert_eq!(config.millrace.memory_bytes / MIB, expected_mib, "{cores} {limits:?}");
         }
     }
 }

@@ -17,8 +17,12 @@ use super::{LaunchError, engine_error};
 use crate::controller::report::ControllerReport;
 use crate::limits::QUORUM_CHECK_INTERVAL_MS;
 
-const RING: RingOptions =
-    RingOptions { entries: 128, receive_buffers: 32, receive_buffer_bytes: 16 * 1024 };
+const RING: RingOptions = RingOptions {
+    entries: 128,
+    receive_buffers: 32,
+    receive_buffer_bytes: 16 * 1024,
+    shards_per_disk: 1,
+};
 /// The free memory that the thread keeps for reuse. Bytes.
 const POOL_BYTES: usize = 2 << 20;
 

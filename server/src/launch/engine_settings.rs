@@ -17,6 +17,7 @@ use crate::config::broker_config::{Durability, RecordValidation, SHARDS_MAX};
 use crate::config::cluster::CLUSTER_ID;
 use crate::config::dynamic::ServerProperties;
 use crate::config::listeners::Listener;
+use crate::config::topology::Topology;
 use crate::limits::{CACHE_MEMORY_DIVISOR, RESPONSE_MEMORY_DIVISOR};
 
 /// The engine's settings. `addresses` has the ports that were chosen for listeners with port 0.
@@ -158,43 +159,37 @@ fn shard_cores(config: &BrokerConfig) -> Vec<Option<usize>> {
     if !config.millrace.pin_cores.is_empty() {
         return config.millrace.pin_cores.iter().copied().map(Some).collect();
     }
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let allowed = allowed_cores(&status);
+    let topology = Topology::detect();
     let usable = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let is_configured = config.settings.is_explicit("millrace.shards");
-    if shares_cores(allowed.len(), usable, (!is_configured).then_some(shards)) {
-        return vec![None; shards];
-    }
-    choose_cores(&allowed, shards)
-}
-
-/// Whether a CPU quota makes only some of the `allowed` cores `usable`, or another limit has lowered the default number of shards.
-/// Other containers then probably have the same cores, and would all choose the same ones.
-fn shares_cores(allowed: usize, usable: usize, default_shards: Option<usize>) -> bool {
-    usable < allowed
-        || default_shards.is_some_and(|shards| shards + 1 < allowed.min(SHARDS_MAX + 1))
-}
-
-/// Chooses the last cores, because interrupts usually go to the first ones. Does not pin a single shard on several cores, so that
-/// the kernel can move it away from other processes, nor more shards than there are cores.
-fn choose_cores(allowed: &[usize], shards: usize) -> Vec<Option<usize>> {
-    match allowed.len().checked_sub(shards) {
-        Some(spare) if shards > 1 || spare == 0 => {
-            allowed.iter().skip(spare).copied().map(Some).collect()
-        }
+    let default_shards = (!config.settings.is_explicit("millrace.shards")).then_some(shards);
+    let is_shared =
+        shares_cores(topology.processors(), usable, topology.counted_cores(usable), default_shards);
+    match topology.choose(shards, config.log_dirs.len()) {
+        Some(chosen) if !is_shared => chosen.into_iter().map(Some).collect(),
         _ => vec![None; shards],
     }
 }
 
-/// Parses the line `Cpus_allowed_list: 0-3,8` of `/proc/self/status`. Returns no cores if the line is missing.
-fn allowed_cores(status: &str) -> Vec<usize> {
-    let line = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
-    let ranges = line.unwrap_or_default().split(',').filter_map(|range| {
-        let range = range.trim_ascii();
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        Some(first.parse::<usize>().ok()?..=last.parse::<usize>().ok()?)
-    });
-    ranges.flatten().collect()
+/// Whether a CPU quota makes only some of the `allowed` processors `usable`, or another limit has lowered the default number of shards.
+/// Other containers then probably have the same cores, and would all choose the same ones.
+fn shares_cores(
+    allowed: usize,
+    usable: usize,
+    cores: usize,
+    default_shards: Option<usize>,
+) -> bool {
+    usable < allowed || default_shards.is_some_and(|shards| shards + 1 < cores.min(SHARDS_MAX + 1))
+}
+
+/// Logs what the broker uses of the machine.
+pub(super) fn log_resources(config: &BrokerConfig, settings: &EngineSettings) {
+    let cores = Vec::from_iter(settings.cores.iter().flatten().map(usize::to_string)).join(",");
+    let pinning = if cores.is_empty() { "not pinned" } else { "pinned to " };
+    let (machine, shards) = (Topology::detect(), settings.shards);
+    tracing::info!("{machine}; shards: {shards}, {pinning}{cores}");
+    let (memory, cache) =
+        (config.millrace.memory_bytes >> 20, config.millrace.read_cache_bytes >> 20);
+    tracing::info!("memory: {memory} MiB, and up to {cache} MiB of free memory as a read cache");
 }
 
 #[cfg(test)]
@@ -261,33 +256,11 @@ mod tests {
     }
 
     #[test]
-    fn shards_are_pinned_to_the_last_cores() {
-        assert_eq!(choose_cores(&[0, 2, 5], 3), [Some(0), Some(2), Some(5)]);
-        assert_eq!(choose_cores(&[0, 2, 5], 2), [Some(2), Some(5)]);
-        assert_eq!(choose_cores(&[4], 1), [Some(4)]);
-        for unpinned in [choose_cores(&[0, 1], 1), choose_cores(&[], 1)] {
-            assert_eq!(unpinned, [None]);
-        }
-        assert_eq!(choose_cores(&[0], 2), [None, None]);
-    }
-
-    #[test]
     fn containers_without_cores_of_their_own_are_not_pinned() {
-        assert!(shares_cores(32, 4, Some(3)) && shares_cores(32, 4, None), "a CPU quota");
-        assert!(shares_cores(32, 32, Some(3)), "a memory limit");
-        assert!(!shares_cores(4, 4, Some(3)), "a cpuset");
-        assert!(!shares_cores(32, 32, None) && !shares_cores(128, 128, Some(64)), "no limit");
-    }
-
-    #[test]
-    fn allowed_cores_are_read_from_the_process_status() {
-        for (status, cores) in [
-            ("Name:\tx\nCpus_allowed_list:\t0-2,8\nother", &[0, 1, 2, 8][..]),
-            ("Cpus_allowed_list:\t5\n", &[5]),
-            ("Cpus_allowed_list:\t\n", &[]),
-            ("", &[]),
-        ] {
-            assert_eq!(allowed_cores(status), cores, "{status}");
-        }
+        assert!(shares_cores(32, 4, 4, Some(3)) && shares_cores(32, 4, 4, None), "a CPU quota");
+        assert!(shares_cores(32, 32, 32, Some(3)), "a memory limit");
+        assert!(!shares_cores(4, 4, 4, Some(3)), "a cpuset");
+        assert!(!shares_cores(32, 32, 17, Some(16)), "hyperthreads");
+        assert!(!shares_cores(32, 32, 32, None) && !shares_cores(192, 192, 192, Some(128)));
     }
 }

@@ -7,6 +7,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use millrace_engine::boot::{self, BootError, BrokerIdentity, BrokerSignals, EngineSettings};
+use millrace_engine::memory::huge_pages::PostponedHugePages;
 use millrace_engine::types::ShardId;
 use millrace_store::StoreClient;
 use sd_notify::NotifyState;
@@ -108,6 +109,7 @@ pub(super) fn serve(
             io_backend: io.backend,
             ..server.engine_settings()
         };
+        super::engine_settings::log_resources(config, &settings);
         node.run_broker(server, settings, &reports, port_reservations)
     } else {
         drop(port_reservations);
@@ -150,6 +152,7 @@ impl Node<'_> {
         let member = server.cluster_member(settings.endpoints.clone(), shutdown_request);
         let shard_server = move |_shard: ShardId| server.shard_server();
         let is_cancelled = || self.termination.is_received() || self.has_controller_failed();
+        let huge_pages = (shards > 1).then(PostponedHugePages::postpone).flatten();
         let started = boot::start(settings, member, &is_cancelled, shard_server);
         let (engine, signals, identity) = match started {
             Err(error) if matches!(error.downcast_ref(), Some(BootError::Stopped)) => {
@@ -160,6 +163,9 @@ impl Node<'_> {
         };
         let listening = wait_for_listeners(reports, shards);
         drop(port_reservations);
+        if let Some(huge_pages) = huge_pages {
+            huge_pages.enable_under_load();
+        }
         let mut has_failed = false;
         if listening.is_ok() {
             let cluster_id = identity.cluster_id.clone();

@@ -4,6 +4,8 @@
 //! depends on a busy shard to take its turn. No wake-up is lost: a waiter sets `has_waiters` and then reads `taken`, a release
 //! changes `taken` and then reads `has_waiters`, and all four accesses are sequentially consistent.
 
+#![expect(clippy::disallowed_types, reason = "requests of all shards wait in one queue")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};

@@ -26,7 +26,12 @@ pub struct Broker {
 impl Broker {
     /// Starts a broker and waits until it listens.
     pub fn start(name: &str, overrides: &[&str]) -> Self {
-        let mut broker = Self::spawn(name, overrides);
+        Self::start_after("", name, overrides)
+    }
+
+    /// The same, after a command of the shell such as `ulimit`.
+    pub fn start_after(prelude: &str, name: &str, overrides: &[&str]) -> Self {
+        let mut broker = Self::spawn_after(prelude, name, overrides);
         broker.wait_for_start();
         broker.wait_for_log("log directories: ");
         broker
@@ -34,16 +39,20 @@ impl Broker {
 
     /// Starts a process with an empty directory.
     pub fn spawn(name: &str, overrides: &[&str]) -> Self {
+        Self::spawn_after("", name, overrides)
+    }
+
+    fn spawn_after(prelude: &str, name: &str, overrides: &[&str]) -> Self {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         drop(std::fs::remove_dir_all(&dir));
         std::fs::create_dir_all(&dir).unwrap();
-        Self { process: Self::run(&dir, overrides), port: 0, dir }
+        Self { process: Self::run(prelude, &dir, overrides), port: 0, dir }
     }
 
     /// Starts another process with the same directory, after the last one has ended.
     pub fn respawn(&mut self, overrides: &[&str]) {
         self.process.wait().unwrap();
-        self.process = Self::run(&self.dir, overrides);
+        self.process = Self::run("", &self.dir, overrides);
     }
 
     /// Sends SIGTERM.
@@ -51,9 +60,11 @@ impl Broker {
         kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
     }
 
-    fn run(dir: &Path, overrides: &[&str]) -> Child {
+    fn run(prelude: &str, dir: &Path, overrides: &[&str]) -> Child {
         let log = std::fs::File::create(dir.join("broker.log")).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_millrace"));
+        let mut command = Command::new("sh");
+        let script = format!("{prelude}\nexec \"$0\" \"$@\"");
+        command.args(["-c", &script, env!("CARGO_BIN_EXE_millrace")]);
         let data = dir.join("data").display().to_string();
         let log_dirs = format!("log.dirs={data}");
         let common = [

@@ -300,14 +300,14 @@ const REFUSED: &[(&str, &str)] = &[
         "inter.broker.listener.name=PLAINTEXT\nsecurity.inter.broker.protocol=PLAINTEXT",
         "inter.broker.listener.name=PLAINTEXT: only one of inter.broker.listener.name and security.inter.broker.protocol may be set",
     ),
-    ("millrace.shards=65", "millrace.shards=65: it must be a 32-bit integer from 1 to 64"),
+    ("millrace.shards=129", "millrace.shards=129: it must be a 32-bit integer from 1 to 128"),
     (
         "millrace.pin.cores=0-x",
         "millrace.pin.cores=0-x: it must be the number of a core, or a range such as 0-3",
     ),
     (
         "millrace.pin.cores=1,0-1",
-        "millrace.pin.cores=1,0-1: it must name at most 64 cores, each of them once",
+        "millrace.pin.cores=1,0-1: it must name at most 128 cores, each of them once",
     ),
     (
         "millrace.pin.cores=1,2\nmillrace.shards=3",

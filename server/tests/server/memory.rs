@@ -2,6 +2,7 @@
 
 use millrace::protocol::messages::produce::ProduceRequest;
 use millrace_engine::record::builder::BatchOptions;
+use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 use crate::broker::{Broker, Client, pause};
 use crate::session::{batch, large_fetch, produce, topic};
@@ -68,5 +69,39 @@ fn lone_consumer_gets_responses_of_the_same_size_with_any_number_of_shards() {
         let response = broker.connect().call(&fetch, 12);
         let records = response.responses[0].partitions[0].records.as_ref().unwrap();
         assert!(records.len() > 1_000_000, "{} bytes with {shards} shards", records.len());
+    }
+}
+
+#[test]
+fn idle_shard_takes_at_most_8_mib() {
+    for backend in ["auto", "epoll"] {
+        let setting = format!("millrace.io.backend={backend}");
+        let [one, few, many] = SHARDS.map(|it| start("idle", it, &setting).resident_bytes());
+        assert!(few <= one + 6 * (8 << 20) && many <= few + 24 * (8 << 20), "{one} {few} {many}");
+    }
+}
+
+#[test]
+fn load_turns_huge_pages_on_if_a_single_shard_has_them() {
+    let have_them = |broker: &Broker| {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", broker.process.id()));
+        status.unwrap().contains("THP_enabled:\t1")
+    };
+    let [single, several] = [1, 7].map(|shards| start("huge-pages", shards, LEAST_MEMORY));
+    topic(&several, "t");
+    produce_in_pieces(several.connect(), 5_000_000);
+    assert_eq!(have_them(&several), have_them(&single));
+}
+
+#[test]
+fn shards_start_without_a_warning_under_a_limit_of_locked_memory() {
+    // The child inherits the capabilities of this thread. Only root has the one that lifts the limit, and can drop it.
+    remove_capability_from_bounding_set(CapabilitySet::IPC_LOCK).unwrap_or_default();
+    // The rings do not fit into the last limit, if the kernel counts them.
+    for (shards, kib) in [(1, 8_192), (7, 8_192), (31, 8_192), (31, 512)] {
+        let setting = format!("millrace.shards={shards}");
+        let broker = Broker::start_after(&format!("ulimit -l {kib}"), "memory-locked", &[&setting]);
+        topic(&broker, "t");
+        assert!(!broker.log().contains("Cannot allocate memory"), "{}", broker.log());
     }
 }

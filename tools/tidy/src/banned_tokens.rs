@@ -168,7 +168,11 @@ pub const BANS: &[BannedTokens] = &[
     BannedTokens {
         tokens: &["thread", "::", "sleep"],
         scope: BROKER,
-        except: &[LAUNCH, LOCK],
+        except: &[
+            LAUNCH,
+            LOCK,
+            ("engine/src/io/ring/locked_memory.rs", "runs before the shards start"),
+        ],
         instead: TIME,
     },
     BannedTokens {

@@ -45,7 +45,7 @@ pub const ENGINE: &[Layer] = &[
     layer("fault_injection", &[], &[]),
     layer("typed_call", &[], &[]),
     layer("limits", &[], &[]),
-    layer("memory", &["limits"], &[]),
+    layer("memory", &["limits", "types"], &[]),
     layer("topic_config", &["record"], &[]),
     layer("coordinator", &["codec", "limits", "record", "types"], &[]),
     layer("log", &["limits", "memory", "record", "text", "types"], &[]),
@@ -130,7 +130,7 @@ pub const ENGINE: &[Layer] = &[
     layer("background_turns", &["types", "wakers"], &[]),
     layer(
         "signals",
-        &["background_turns", "disk_health", "io", "quota_usage", "types", "wakers"],
+        &["background_turns", "disk_health", "io", "memory", "quota_usage", "types", "wakers"],
         &[],
     ),
     layer(
@@ -163,6 +163,7 @@ pub const ENGINE: &[Layer] = &[
             "log_dir_move",
             "storage",
             "limits",
+            "memory",
             "metadata",
             "partition",
             "prefault",
@@ -423,6 +424,7 @@ pub const SERVER: &[Layer] = &[
             "group",
             "io",
             "limits",
+            "memory",
             "metadata",
             "text",
             "topic_config",

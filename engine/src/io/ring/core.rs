@@ -18,8 +18,9 @@ use std::time::Duration;
 
 use super::buffers::BufferRing;
 use super::epoll::Epoll;
-use super::epoll::executor::Executor;
+use super::executor::Executor;
 use super::operation::{Close, Completion, DETACHED, Operation, SocketOperation, WaitMode};
+use super::options::RingOptions;
 use super::queues::{Backend, Queues};
 use super::uring::Uring;
 use super::wake::RingWaker;
@@ -38,23 +39,6 @@ const REAP_BATCH: usize = 256;
 const LOW_PRIORITY_BATCH_MAX: usize = 32;
 /// The same while the kernel has more completions pending, which may be of normal priority.
 const LOW_PRIORITY_BATCH_MIN: usize = 4;
-
-/// Sizes of a shard's queues and buffers.
-#[derive(Debug, Clone, Copy)]
-pub struct RingOptions {
-    /// Entries of io_uring's submission queue.
-    pub entries: u32,
-    /// Number of provided receive buffers, which all connections of the shard share. A power of two.
-    pub receive_buffers: u16,
-    /// Size of each receive buffer in bytes.
-    pub receive_buffer_bytes: u32,
-}
-
-impl Default for RingOptions {
-    fn default() -> Self {
-        Self { entries: 256, receive_buffers: 64, receive_buffer_bytes: 64 * 1024 }
-    }
-}
 
 /// Counters of a shard's backend since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -117,6 +101,7 @@ struct Inner {
     pause: Cell<Option<Pause>>,
     stopping: Cell<bool>,
     can_truncate: bool,
+    backend: Backend,
     /// `None` if glommio runs the tasks.
     executor: Option<Executor>,
     #[cfg(test)]
@@ -151,9 +136,11 @@ impl Ring {
                 let buffers = BufferRing::new(Some(&uring.submitter()), count, bytes)?;
                 (Queues::Uring(uring), buffers, can_truncate)
             }
-            Backend::Epoll => {
-                (Queues::Epoll(Epoll::new(&waker)?), BufferRing::new(None, count, bytes)?, true)
-            }
+            Backend::Epoll => (
+                Queues::Epoll(Epoll::new(&waker, options)?),
+                BufferRing::new(None, count, bytes)?,
+                true,
+            ),
         };
         Ok(Self(Rc::new(Inner {
             state: RefCell::new(State {
@@ -175,17 +162,18 @@ impl Ring {
             pause: Cell::new(None),
             stopping: Cell::new(false),
             can_truncate,
-            executor: (backend == Backend::Epoll).then(Executor::default),
+            backend,
+            executor: (!backend.runs_on_glommio()).then(Executor::default),
             #[cfg(test)]
             refuses_direct_io: Cell::new(false),
         })))
     }
 
     pub(crate) fn backend(&self) -> Backend {
-        if self.0.executor.is_some() { Backend::Epoll } else { Backend::IoUring }
+        self.0.backend
     }
 
-    /// The executor of the epoll backend.
+    /// The executor, unless glommio runs the tasks.
     pub(crate) fn executor(&self) -> Option<&Executor> {
         self.0.executor.as_ref()
     }

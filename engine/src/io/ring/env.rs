@@ -13,6 +13,7 @@ use super::blocking::{BlockingThread, ThreadPriority};
 use super::core::Ring;
 use super::file::RingFile;
 use super::file_system::FileSystem;
+use super::options::RingOptions;
 use super::reactor::{spawn, submit_early};
 use super::waiting::WaitingThreads;
 use super::{sys, whole_flush};
@@ -42,13 +43,13 @@ struct Inner {
 pub struct RingEnv(Rc<Inner>);
 
 impl RingEnv {
-    pub(crate) fn new(shard: ShardId, ring: Ring, pool: Arc<Pool>) -> Self {
+    pub(crate) fn new(shard: ShardId, ring: Ring, options: RingOptions, pool: Arc<Pool>) -> Self {
         let blocking = Rc::new(BlockingThread::new(ring.clone(), ThreadPriority::Normal));
         let client_computations = BlockingThread::new(ring.clone(), ThreadPriority::AnyProcessor);
         let background_computations = BlockingThread::new(ring.clone(), ThreadPriority::Idle);
         let whole_flushes = BlockingThread::new(ring.clone(), ThreadPriority::Normal);
         let file_system = FileSystem::new(ring.clone(), Arc::clone(&pool), Rc::clone(&blocking));
-        let waiting = WaitingThreads::new(ring.clone());
+        let waiting = WaitingThreads::new(ring.clone(), options);
         Self(Rc::new(Inner {
             shard,
             ring,

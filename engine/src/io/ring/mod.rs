@@ -1,4 +1,4 @@
-//! The production [`Env`](super::Env). Each shard has an io_uring on a glommio executor, or epoll and file threads.
+//! The production [`Env`](super::Env). Each shard has an io_uring of its own, or epoll and file threads.
 //!
 //! From the bottom up:
 //! * `operation`: what a backend executes; `uring`, `epoll`: the backends; `queues`: one of them. `buffers`: the
@@ -20,13 +20,16 @@ mod core;
 mod descriptor;
 mod env;
 mod epoll;
+mod executor;
 mod file;
 pub(crate) mod file_lock;
 mod file_system;
 mod listener;
+pub(super) mod locked_memory;
 mod network;
 mod op;
 mod operation;
+mod options;
 mod queues;
 pub(super) mod reactor;
 mod receive;
@@ -40,11 +43,12 @@ mod wake;
 mod whole_flush;
 
 pub use self::buffered::uses_buffered_files;
-pub use self::core::{Ring, RingOptions, RingStats};
+pub use self::core::{Ring, RingStats};
 pub use self::env::RingEnv;
 pub use self::file::RingFile;
 pub use self::file_system::DirectIoUnsupported;
 pub use self::listener::Listener;
+pub use self::options::RingOptions;
 pub use self::queues::Backend;
 pub use self::receive::ReceivedBytes;
 pub use self::stream::Stream;

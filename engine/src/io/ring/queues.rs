@@ -9,17 +9,25 @@ use std::sync::Arc;
 
 use super::buffers::BufferRing;
 use super::epoll::Epoll;
+use super::locked_memory;
 use super::operation::{Close, Completion, Operation, WaitMode};
 use super::uring::Uring;
 
 /// How shards wait for sockets and files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Backend {
-    /// One io_uring for each shard, on glommio's executor.
+    /// One io_uring for each shard.
     #[default]
     IoUring,
     /// epoll for sockets, and a bounded pool of threads for files.
     Epoll,
+}
+
+impl Backend {
+    /// glommio registers buffers that shards never use. In a huge page, they count as 6 MiB of locked memory for each shard.
+    pub(crate) fn runs_on_glommio(self) -> bool {
+        self == Self::IoUring && !*locked_memory::IS_LIMITED
+    }
 }
 
 impl fmt::Display for Backend {

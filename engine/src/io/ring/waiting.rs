@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::blocking::{BlockingThread, ThreadPriority};
 use super::core::Ring;
+use super::options::RingOptions;
 
 /// The most threads of one shard. Each connection to another node and each identity provider needs one at a time.
 const THREADS_MAX: usize = 64;
@@ -33,13 +34,15 @@ impl Helper {
 /// The threads of one shard. There are as many as there have been jobs at once, and they end with the shard.
 pub(super) struct WaitingThreads {
     ring: Ring,
+    threads_max: usize,
     first: Rc<Helper>,
     others: RefCell<Vec<Rc<Helper>>>,
 }
 
 impl WaitingThreads {
-    pub(super) fn new(ring: Ring) -> Self {
-        Self { first: Helper::new(&ring), ring, others: RefCell::default() }
+    pub(super) fn new(ring: Ring, options: RingOptions) -> Self {
+        let threads_max = options.threads_max(THREADS_MAX);
+        Self { threads_max, first: Helper::new(&ring), ring, others: RefCell::default() }
     }
 
     /// Starts the first thread now, so that jobs also run when the process may have no more threads.
@@ -67,7 +70,7 @@ impl WaitingThreads {
         let least_busy =
             std::iter::once(&self.first).chain(&*others).min_by_key(|it| it.job_count());
         let least_busy = Rc::clone(least_busy.unwrap_or(&self.first));
-        if least_busy.job_count() == 0 || others.len() + 1 == THREADS_MAX {
+        if least_busy.job_count() == 0 || others.len() + 1 == self.threads_max {
             return least_busy;
         }
         let new = Helper::new(&self.ring);

@@ -240,6 +240,7 @@ impl File for SimFile {
         // In memory of a pool, as with io_uring, so that tests can measure it.
         let mut buffer = self.handle.pool.buffer(len);
         let bytes = self.read_range(position, len).await?;
+        self.handle.world.bytes_read.update(|count| count + bytes.len());
         buffer.truncate(bytes.len());
         buffer.as_mut_slice().copy_from_slice(&bytes);
         Ok(buffer.freeze())

@@ -88,6 +88,12 @@ impl Sim {
         self.world.op_kinds.borrow().len() as u64
     }
 
+    /// Returns how many bytes have been read with direct I/O so far.
+    #[must_use]
+    pub fn disk_bytes_read(&self) -> usize {
+        self.world.bytes_read.get()
+    }
+
     /// Returns the kinds of all disk operations started so far. The index is the operation's number, as in
     /// [`FaultRule::Nth`].
     #[must_use]

@@ -100,6 +100,7 @@ pub(super) struct World {
     pub(super) faults: RefCell<Faults>,
     /// The kind of every disk operation so far, by operation number.
     pub(super) op_kinds: RefCell<Vec<OpKind>>,
+    pub(super) bytes_read: Cell<usize>,
     /// Files with a failed write or flush.
     pub(super) failed_files: RefCell<Vec<PathBuf>>,
     tasks: RefCell<BTreeMap<u64, (ShardId, Task)>>,
@@ -136,6 +137,7 @@ impl World {
             descriptors: Rc::default(),
             faults: RefCell::new(Faults::default()),
             op_kinds: RefCell::default(),
+            bytes_read: Cell::new(0),
             failed_files: RefCell::default(),
             tasks: RefCell::new(BTreeMap::new()),
             next_id: Cell::new(0),

@@ -13,6 +13,8 @@ use crate::types::{Nanos, TopicPartition};
 #[derive(Debug, Default)]
 pub(in crate::shard) struct TailMemory {
     bytes: usize,
+    /// Replaces the equal share of the shard.
+    limit: Option<usize>,
     /// Partitions that may have records in memory which are also in their segments.
     cached: BTreeSet<TopicPartition>,
 }
@@ -56,7 +58,7 @@ impl TailMemory {
 impl Shard {
     /// The memory for recent records. While a log is cleaned, the offset map of the cleaner takes a part of it. Bytes.
     fn tail_bytes_max(&self) -> usize {
-        self.settings.memory_bytes.saturating_sub(self.cleaner_memory_bytes())
+        self.memory_limit().saturating_sub(self.cleaner_memory_bytes())
     }
 
     /// While tails use more than this, partitions give up cached records although they have readers. Bytes.
@@ -135,6 +137,26 @@ impl Shard {
         {
             let keep = TAIL_CACHE_BYTES.max(partition.active().uncached_bytes());
             self.memory.release(partition, keep);
+        }
+    }
+
+    /// The memory for recent records and the cleaner. At first it is the same on all shards. Bytes.
+    pub(crate) fn memory_limit(&self) -> usize {
+        self.memory.limit.unwrap_or(self.settings.memory_bytes)
+    }
+
+    /// The limit with which the shard would give up no records. It changes in large steps. Bytes.
+    pub(crate) fn wanted_memory(&self) -> usize {
+        let of_cleaner = self.memory_limit() - self.tail_bytes_max();
+        (3 * self.memory.bytes).next_power_of_two() + of_cleaner
+    }
+
+    /// Changes the limit. [`Self::end_iteration`] then releases memory, or resumes the appends that wait for it.
+    pub(crate) fn set_memory_limit(&mut self, bytes: usize) {
+        let before = self.memory_limit();
+        if bytes != before {
+            self.memory.limit = Some(bytes);
+            self.pool.set_bytes_max((self.pool.bytes_max() + bytes).saturating_sub(before));
         }
     }
 

@@ -1,8 +1,10 @@
 //! Cold reads: fetches whole batches from a segment file, without copying them. Every batch from the disk is verified
 //! before it is returned.
 
+use std::ops::Range;
+
 use crate::io::{Env, File};
-use crate::limits::{INDEX_INTERVAL_BYTES_MIN, READ_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, INDEX_INTERVAL_BYTES_MIN, READ_BYTES_MAX};
 use crate::log::corruption::CorruptRange;
 use crate::log::file_names::FileKind;
 use crate::log::index::OffsetPosition;
@@ -20,6 +22,7 @@ use crate::storage::limits::COLD_READ_BYTES_MAX;
 use crate::storage::limits::COLD_READ_STEP_BYTES_MIN;
 use crate::storage::open_files::log_path;
 use crate::storage::open_files::segment_file_path;
+use crate::storage::read::read_cache::SegmentKey;
 use crate::storage::read::segment_reader::{Preloaded, SegmentReader};
 use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
@@ -119,6 +122,7 @@ async fn read_around_corruption<E: Env>(
         Err(error) if error.is_corruption => {
             // The disk may return something else next time.
             storage.0.read_cache.evict_segment(dir, plan.segment);
+            storage.0.read_ahead.evict_bytes((dir.incarnation, plan.segment));
             let suspect = SuspectSegment {
                 base_offset: plan.segment,
                 content_end: plan.to,
@@ -157,36 +161,28 @@ async fn read_batches<E: Env>(
         _ => start,
     };
     let budget = plan.bytes_max.min(COLD_READ_BYTES_MAX);
-    let step =
-        (budget + INDEX_INTERVAL_BYTES_MIN as usize).next_multiple_of(COLD_READ_STEP_BYTES_MIN);
+    let skipped = if cursor.is_some() { 0 } else { INDEX_INTERVAL_BYTES_MIN as usize };
+    let step = (budget + skipped + BLOCK_BYTES).next_multiple_of(COLD_READ_STEP_BYTES_MIN);
+    let wanted = start.position..start.position + (budget + skipped + HEADER_BYTES) as u64;
     let path = log_path(dir, plan.segment);
     let mut reader = SegmentReader::new(file.clone(), path, plan.to, step)
         .through(&storage.0.read_queue)
+        .wanting_up_to(wanted.end)
         .trusting_from(cursor);
-    let (cache, segment) = (&storage.0.read_cache, (dir.incarnation, plan.segment));
-    let cached = cache.get(segment, start.position..start.position + step as u64).await;
-    if !cached.is_empty() {
-        reader.preload(start.position, cached);
-    } else if let Some((at, bytes)) =
-        read_ahead.get_prefetched(dir, plan.segment, start.position).await
-    {
-        reader.preload(at, [Preloaded { bytes, is_verified: false }]);
-    }
+    let segment = (dir.incarnation, plan.segment);
+    preload(storage, &mut reader, segment, wanted).await;
     let Some(range) = find_batches(&mut reader, start, &plan, budget as u64).await? else {
         return Ok(DiskRecords { next_offset: plan.limit, ..DiskRecords::default() });
     };
     if range.begin == range.end {
+        read_ahead.advance(segment, start.position..start.position, reader.into_last_read());
         return Ok(DiskRecords { next_offset: plan.offset, ..DiskRecords::default() });
     }
     if reader.buffered_end() < range.end {
         // The batch is larger than the reader has asked for.
-        let cached = cache.get(segment, range.begin..range.end).await;
-        if range.begin + cached.iter().map(|part| part.bytes.len() as u64).sum::<u64>()
-            > reader.buffered_end()
-        {
-            reader.preload(range.begin, cached);
-        }
+        preload(storage, &mut reader, segment, range.begin..range.end).await;
     }
+    let mut reader = reader.wanting_up_to(range.end);
     reader.fill(range.begin, range.end).await?;
     let range = match verify_batches(&mut reader, range, &plan).await? {
         VerifiedBatches::Valid(range) => range,
@@ -196,13 +192,57 @@ async fn read_batches<E: Env>(
             return Err(error);
         }
     };
+    let is_repeated = read_ahead.cursor(dir, plan.segment, range.next_offset).is_some();
     read_ahead.set_cursor(dir, plan.segment, range.next_offset, range.end);
-    let next = range.end..range.end + step as u64;
-    if cursor.is_some() && !cache.load((segment, &file), &next, plan.to) {
-        read_ahead.prefetch(dir, plan.segment, &file, range.end, next.end.min(plan.to));
-    }
     let slices = reader.slices(range.begin, range.end);
+    read_ahead.advance(segment, start.position..range.end, reader.into_last_read());
+    if cursor.is_some() {
+        prepare_next_read(storage, (segment, &file), range, &plan, is_repeated);
+    }
     Ok(DiskRecords { slices, next_offset: range.next_offset, aborted: Vec::new() })
+}
+
+/// Gives the reader the beginning of a range as far as it is in memory, unless the reader has more.
+async fn preload<E: Env>(
+    storage: &Storage<E>,
+    reader: &mut SegmentReader<E::File>,
+    segment: SegmentKey,
+    range: Range<u64>,
+) {
+    let (mut parts, mut end) = (Vec::new(), range.start);
+    while end < range.end {
+        let mut more = storage.0.read_cache.get(segment, end..range.end).await;
+        if more.is_empty() {
+            let Some(bytes) = storage.0.read_ahead.get(segment, end).await else { break };
+            more.push(Preloaded { bytes, is_verified: false });
+        }
+        end += more.iter().map(|part| part.bytes.len() as u64).sum::<u64>();
+        parts.append(&mut more);
+    }
+    if end > reader.buffered_end() {
+        reader.preload(range.start, parts);
+    }
+}
+
+/// Starts to read what a sequential reader will want next. The cache reads whole blocks, so it gets one that the
+/// reader has begun only if the read `is_repeated`, which shows that the records have several readers.
+fn prepare_next_read<E: Env>(
+    storage: &Storage<E>,
+    (segment, file): (SegmentKey, &E::File),
+    delivered: BatchRange,
+    plan: &DiskRead,
+    is_repeated: bool,
+) {
+    let (cache, read_ahead) = (&storage.0.read_cache, &storage.0.read_ahead);
+    let (position, last_bytes) = (delivered.end, (delivered.end - delivered.begin) as usize);
+    let budget = plan.bytes_max.max(last_bytes).min(COLD_READ_BYTES_MAX) + HEADER_BYTES;
+    let end = plan.to.min(position + budget.max(COLD_READ_STEP_BYTES_MIN) as u64);
+    let missing = read_ahead.first_missing(segment, position);
+    let from = if is_repeated { position } else { cache.skip_begun_block(segment, missing) };
+    let is_loaded = from < end && cache.load((segment, file), &(from..end), plan.to);
+    if missing < position + budget as u64 {
+        read_ahead.prefetch((segment, file), missing..if is_loaded { from } else { end });
+    }
 }
 
 /// Looks up the requested offset in the index file.
@@ -238,7 +278,7 @@ async fn find_batches<F: File>(
         {
             break;
         }
-        let header = match reader.header(at).await {
+        let header = match next_header(reader, found.map_or(at, |found| found.begin), at).await {
             Ok(Some(header)) => header,
             Ok(None) => break,
             // The batches before the corrupt one can be returned.
@@ -304,6 +344,18 @@ async fn find_batches<F: File>(
     Ok(found)
 }
 
+/// Reads the header at `position` and the bytes from `begin` up to it. Skipping any would discard those that are buffered.
+async fn next_header<F: File>(
+    reader: &mut SegmentReader<F>,
+    begin: u64,
+    position: u64,
+) -> Result<Option<BatchHeader>, StorageError> {
+    if begin < position && reader.buffered_end() < position {
+        reader.fill(begin, position).await?;
+    }
+    reader.header(position).await
+}
+
 /// Whether what follows the batch at `position` confirms that it begins after the `expected` offset.
 async fn is_gap_confirmed<F: File>(
     reader: &mut SegmentReader<F>,
@@ -332,7 +384,8 @@ fn is_worth_reading<F: File>(
 ) -> bool {
     let is_buffered = end <= reader.buffered_end();
     let remaining = budget.saturating_sub(found.end - found.begin);
-    is_buffered || (remaining >= READ_BYTES_MAX as u64 / 4 && end <= reader.content_end())
+    let is_much = remaining >= budget.min(READ_BYTES_MAX as u64).div_ceil(4).max(1);
+    is_buffered || (is_much && end <= reader.content_end())
 }
 
 enum VerifiedBatches {

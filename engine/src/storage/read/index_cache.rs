@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use crate::io::Env;
 use crate::log::file_names::FileKind;
 use crate::log::index::SealedIndex;
+use crate::memory::lending::{Allowance, Lender};
 use crate::partition::commit::Seal;
 use crate::shard::event::StorageError;
 use crate::storage::Storage;
@@ -25,12 +26,25 @@ const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// Segments whose index is missing or corrupt have the value `None`.
 #[derive(Debug)]
-pub struct IndexCache(RefCell<LruCache<SegmentKey, Option<SealedIndex>>>);
+pub struct IndexCache {
+    entries: RefCell<LruCache<SegmentKey, Option<SealedIndex>>>,
+    pub allowance: RefCell<Allowance>,
+}
 
 impl IndexCache {
-    /// Creates a cache that never uses more than `cache_bytes`.
+    /// Creates a cache with an allowance of `cache_bytes`.
     pub fn new(cache_bytes: usize) -> Self {
-        Self(RefCell::new(LruCache::new(INDEX_CACHE_BYTES.min(cache_bytes))))
+        Self {
+            entries: RefCell::new(LruCache::new(INDEX_CACHE_BYTES)),
+            allowance: RefCell::new(Lender::default().allowance(cache_bytes, 1)),
+        }
+    }
+
+    /// Evicts the indexes for which no memory can be borrowed.
+    pub fn fit(&self) {
+        let mut entries = self.entries.borrow_mut();
+        let limit = self.allowance.borrow_mut().adjust(entries.weight(), 0);
+        entries.shrink_to(limit);
     }
 
     /// Inserts the indexes of a segment that is being sealed, before their files exist.
@@ -48,15 +62,16 @@ impl IndexCache {
 
     fn insert(&self, key: SegmentKey, index: Option<SealedIndex>) {
         let bytes = index.as_ref().map_or(0, |i| i.offset_bytes().len() + i.time_bytes().len());
-        self.0.borrow_mut().insert(key, index, ENTRY_OVERHEAD_BYTES + bytes);
+        self.entries.borrow_mut().insert(key, index, ENTRY_OVERHEAD_BYTES + bytes);
+        self.fit();
     }
 
     pub fn evict_segment(&self, dir: &PartitionDir, base: Offset) {
-        self.0.borrow_mut().remove(&(dir.incarnation, base));
+        self.entries.borrow_mut().remove(&(dir.incarnation, base));
     }
 
     pub fn evict_dir(&self, dir: &PartitionDir) {
-        self.0
+        self.entries
             .borrow_mut()
             .remove_range((dir.incarnation, Offset::MIN)..=(dir.incarnation, Offset::MAX));
     }
@@ -72,7 +87,7 @@ impl<E: Env> Storage<E> {
         bytes: u64,
     ) -> Result<Option<SealedIndex>, StorageError> {
         let key = (dir.incarnation, base);
-        let cached = self.0.index_cache.0.borrow_mut().get(&key);
+        let cached = self.0.index_cache.entries.borrow_mut().get(&key);
         if let Some(index) = cached {
             return Ok(index);
         }

@@ -1,55 +1,71 @@
 //! Read-ahead for sequential readers: remembers their positions, and reads the next part of the segment while
-//! they process the last one.
+//! they process the last one. It also keeps what a read has brought beyond the last batch that was delivered.
+//!
+//! Consumers read their partitions in turns, so evicting the oldest bytes would evict those that are needed next. If memory is full,
+//! further readers therefore get no read-ahead.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::ops::Range;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 
 use crate::io::Env;
-use crate::limits::READ_BYTES_MAX;
+use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
+use crate::memory::lending::{Allowance, Lender};
 use crate::memory::{align_down, align_up};
-use crate::storage::Shared;
-use crate::storage::limits::READ_AHEAD_BYTES;
-use crate::storage::limits::READ_CURSORS_MAX;
+use crate::storage::limits::{
+    COLD_READ_STEP_BYTES_MIN, READ_AHEAD_BYTES, READ_AHEAD_KEEP_MS, READ_AHEAD_WASTE_DIVISOR,
+    READ_CURSORS_MAX,
+};
 use crate::storage::lru_cache::LruCache;
+use crate::storage::read::read_cache::SegmentKey;
 use crate::storage::read::read_queue::ReadQueue;
+use crate::storage::read::segment_reader::Chunk;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
-use crate::types::Offset;
+use crate::types::{Nanos, Offset};
 
-/// A read in flight, or its result.
-#[derive(Debug, Default)]
-struct Prefetch {
-    /// `Some(None)` if the read failed; the reader then tries itself.
-    result: RefCell<Option<Option<Bytes>>>,
+/// A part of a segment that is in memory, or is being read.
+#[derive(Debug)]
+struct Extent {
+    range: Range<u64>,
+    buffer_bytes: usize,
+    created: Nanos,
+    /// Too short if the read failed; the reader then tries itself.
+    bytes: RefCell<Option<Bytes>>,
     waiters: RefCell<Vec<Waker>>,
 }
 
-/// The incarnation of a partition's directory, the base offset of a segment, and an offset or position in it.
+/// The incarnation of a partition's directory, the base offset of a segment, and an offset in it.
 type OffsetKey = (u64, Offset, Offset);
-type PositionKey = (u64, Offset, u64);
 
 pub struct ReadAhead<E: Env> {
     env: E,
     read_queue: Rc<ReadQueue>,
     /// Positions of batches by their first offset.
     cursors: RefCell<LruCache<OffsetKey, u64>>,
-    prefetched: Shared<LruCache<PositionKey, Rc<Prefetch>>>,
+    /// By their end.
+    extents: RefCell<LruCache<(SegmentKey, u64), Rc<Extent>>>,
+    pub allowance: RefCell<Allowance>,
+    /// How much may be evicted unused.
+    waste_bytes_left: Cell<usize>,
     hits: Cell<u64>,
-    /// Size of one read. Smaller than usual if the cache is small, so that it holds at least two.
-    read_bytes: usize,
 }
 
 impl<E: Env> ReadAhead<E> {
-    /// Creates a cache that never uses more than `cache_bytes`.
+    /// Creates a cache with an allowance of `cache_bytes`.
     pub fn new(env: E, read_queue: Rc<ReadQueue>, cache_bytes: usize) -> Self {
-        let bytes_max = READ_AHEAD_BYTES.min(cache_bytes);
-        let prefetched = Rc::new(RefCell::new(LruCache::new(bytes_max)));
-        let cursors = RefCell::new(LruCache::new(READ_CURSORS_MAX));
-        let read_bytes = READ_BYTES_MAX.min(align_down(bytes_max as u64 / 2) as usize);
-        Self { env, read_queue, cursors, prefetched, hits: Cell::new(0), read_bytes }
+        Self {
+            env,
+            read_queue,
+            cursors: RefCell::new(LruCache::new(READ_CURSORS_MAX)),
+            extents: RefCell::new(LruCache::new(usize::MAX)),
+            allowance: RefCell::new(Lender::default().allowance(cache_bytes, 1)),
+            waste_bytes_left: Cell::new(0),
+            hits: Cell::new(0),
+        }
     }
 
     /// Returns the position of the batch that starts with `offset`, if an earlier read ended there.
@@ -62,85 +78,154 @@ impl<E: Env> ReadAhead<E> {
         self.cursors.borrow_mut().insert((dir.incarnation, segment, offset), position, 1);
     }
 
-    /// Reads from `position` on in the background, at most up to `to`, which is within the segment's content.
-    pub fn prefetch(
-        &self,
-        dir: &PartitionDir,
-        segment: Offset,
-        file: &E::File,
-        position: u64,
-        to: u64,
-    ) {
-        let start = align_down(position);
-        let key = (dir.incarnation, segment, start);
-        if position >= to
-            || self.read_bytes == 0
-            || self.prefetched.borrow_mut().get(&key).is_some()
+    fn used_bytes(&self) -> usize {
+        self.extents.borrow().weight()
+    }
+
+    /// The limit, after trying to borrow enough for `wanted` bytes in all.
+    fn limit(&self, wanted: usize) -> usize {
+        let wanted = wanted.min(READ_AHEAD_BYTES);
+        self.allowance.borrow_mut().adjust(wanted, self.used_bytes()).min(READ_AHEAD_BYTES)
+    }
+
+    /// Evicts the oldest extent if its reader seems to be gone, and if it has at most `bytes_max`. Returns its size.
+    fn evict_abandoned(&self, bytes_max: usize) -> Option<usize> {
+        let mut extents = self.extents.borrow_mut();
+        let (key, _) = extents.least_recently_used().filter(|(_, oldest)| {
+            oldest.buffer_bytes <= bytes_max
+                && self.env.now().ms_since(oldest.created) >= READ_AHEAD_KEEP_MS
+        })?;
+        extents.remove(&key).map(|extent| extent.buffer_bytes)
+    }
+
+    /// Returns borrowed memory that is not in use, or that other shards need.
+    pub fn fit(&self) {
+        while self.used_bytes() > self.limit(self.used_bytes())
+            && self.evict_abandoned(usize::MAX).is_some()
+        {}
+    }
+
+    /// Returns how many of `bytes` fit into this many quarters of the limit.
+    fn room(&self, bytes: usize, quarters: usize) -> usize {
+        let limit = self.limit((self.used_bytes() + bytes).div_ceil(quarters) * 4) / 4 * quarters;
+        while self.used_bytes() + bytes > limit
+            && let Some(evicted) = self.evict_abandoned(self.waste_bytes_left.get())
         {
+            self.waste_bytes_left.update(|left| left - evicted);
+        }
+        bytes.min(limit.saturating_sub(self.used_bytes()))
+    }
+
+    fn insert(&self, segment: SegmentKey, range: Range<u64>, buffer_bytes: usize) -> Rc<Extent> {
+        let (key, created) = ((segment, range.end), self.env.now());
+        let (bytes, waiters) = Default::default();
+        let extent = Rc::new(Extent { range, buffer_bytes, created, bytes, waiters });
+        self.extents.borrow_mut().insert(key, Rc::clone(&extent), buffer_bytes);
+        extent
+    }
+
+    fn find(&self, segment: SegmentKey, position: u64) -> Option<Rc<Extent>> {
+        let ends = (segment, position + 1)..=(segment, position + READ_BYTES_MAX as u64);
+        let extents = self.extents.borrow();
+        extents.range(ends).map(|(_, it)| it).find(|it| it.range.start <= position).cloned()
+    }
+
+    /// The first position from this one on that has not been read ahead.
+    pub fn first_missing(&self, segment: SegmentKey, mut position: u64) -> u64 {
+        while let Some(extent) = self.find(segment, position) {
+            position = extent.range.end;
+        }
+        position
+    }
+
+    /// Reads the beginning of a range of the segment's content in the background, if there is memory for it. The last quarter of
+    /// that is left for bytes that have been read already.
+    pub fn prefetch(&self, (segment, file): (SegmentKey, &E::File), range: Range<u64>) {
+        if range.is_empty() {
             return;
         }
-        let content = to - start;
-        let len = usize::try_from(align_up(content))
-            .map_or(self.read_bytes, |len| len.min(self.read_bytes));
-        let prefetch = Rc::new(Prefetch::default());
-        self.prefetched.borrow_mut().insert(key, Rc::clone(&prefetch), len);
+        let start = align_down(range.start);
+        let len = (align_up(range.end) - start).min(READ_BYTES_MAX as u64) as usize;
+        let room = self.room(len.next_power_of_two(), 3);
+        if room < len.next_power_of_two().min(COLD_READ_STEP_BYTES_MIN) {
+            return;
+        }
+        let len = len.min(1 << room.ilog2());
+        let end = range.end.min(start + len as u64);
+        let extent = self.insert(segment, start..end, len.next_power_of_two());
         let (file, read_queue) = (file.clone(), Rc::clone(&self.read_queue));
         self.env.spawn(async move {
-            let read = read_queue.read_at(&file, start, len).await.ok();
+            let mut bytes = read_queue.read_at(&file, start, len).await.unwrap_or_default();
             // The file may still change after its content.
-            let content = usize::try_from(content).unwrap_or(usize::MAX);
-            let read = read.map(|bytes| bytes.slice(..bytes.len().min(content)));
-            *prefetch.result.borrow_mut() = Some(read);
-            for waker in prefetch.waiters.take() {
-                waker.wake();
-            }
+            bytes.truncate((end - start) as usize);
+            extent.bytes.replace(Some(bytes));
+            extent.waiters.take().into_iter().for_each(Waker::wake);
         });
     }
 
-    /// Returns prefetched bytes that include `position`, and the position of the first one. Waits if the read
-    /// is in flight.
-    pub async fn get_prefetched(
-        &self,
-        dir: &PartitionDir,
-        segment: Offset,
-        position: u64,
-    ) -> Option<(u64, Bytes)> {
-        let start = align_down(position);
-        let key = (dir.incarnation, segment, start);
-        let prefetch = self.prefetched.borrow_mut().get(&key)?;
-        let read = poll_fn(|cx| match &*prefetch.result.borrow() {
-            Some(read) => Poll::Ready(read.clone()),
+    /// Returns bytes from `position` on that have been read ahead. Waits if the read is in flight.
+    pub async fn get(&self, segment: SegmentKey, position: u64) -> Option<Bytes> {
+        let extent = self.find(segment, position)?;
+        let bytes = poll_fn(|cx| match &*extent.bytes.borrow() {
+            Some(bytes) => Poll::Ready(bytes.clone()),
             None => {
-                prefetch.waiters.borrow_mut().push(cx.waker().clone());
+                extent.waiters.borrow_mut().push(cx.waker().clone());
                 Poll::Pending
             }
         })
         .await;
-        let is_useful = read.as_ref().is_some_and(|b| start + b.len() as u64 > position);
-        if !is_useful {
-            self.prefetched.borrow_mut().remove(&key);
+        if extent.range.start + bytes.len() as u64 != extent.range.end {
+            self.extents.borrow_mut().remove(&(segment, extent.range.end));
             return None;
         }
         self.hits.set(self.hits.get() + 1);
-        read.map(|bytes| (start, bytes))
+        Some(bytes.slice((position - extent.range.start) as usize..))
     }
 
-    /// Number of reads that found prefetched data.
+    /// Releases what a reader has `passed`, and keeps the rest of the last chunk that it has read itself.
+    pub fn advance(&self, segment: SegmentKey, passed: Range<u64>, last_read: Option<Chunk>) {
+        let earned = (passed.end - passed.start) as usize / READ_AHEAD_WASTE_DIVISOR;
+        self.waste_bytes_left.update(|left| (left + earned).min(READ_AHEAD_BYTES));
+        let ends = (segment, passed.start + 1)..(segment, passed.end + 1);
+        self.extents.borrow_mut().remove_range(ends);
+        let begun = self.find(segment, passed.end).and_then(|extent| {
+            let (start, bytes) = (extent.range.start, extent.bytes.borrow().clone()?);
+            self.extents.borrow_mut().remove(&(segment, extent.range.end));
+            Some(Chunk { start, bytes, buffer_bytes: extent.buffer_bytes })
+        });
+        for chunk in begun.into_iter().chain(last_read).filter(|it| it.end() > passed.end) {
+            let range = chunk.start.max(passed.end)..chunk.end();
+            let rest = chunk.bytes.slice((range.start - chunk.start) as usize..);
+            // A slice keeps its whole buffer in use.
+            let is_copied = rest.len() <= chunk.buffer_bytes / 2;
+            let bytes = if is_copied { rest.len().max(BLOCK_BYTES) } else { chunk.buffer_bytes };
+            if self.room(bytes, 4) == bytes {
+                let rest = if is_copied { Bytes::copy_from_slice(&rest) } else { rest };
+                self.insert(segment, range, bytes).bytes.replace(Some(rest));
+            }
+        }
+    }
+
+    /// Forgets the bytes of a segment, but not the positions of its readers.
+    pub fn evict_bytes(&self, segment: SegmentKey) {
+        self.extents.borrow_mut().remove_range((segment, 0)..=(segment, u64::MAX));
+    }
+
+    /// How often readers have found bytes that were read ahead.
     pub fn hits(&self) -> u64 {
         self.hits.get()
     }
 
     /// Forgets a segment whose file was replaced.
     pub fn evict_segment(&self, dir: &PartitionDir, segment: Offset) {
-        let all = (dir.incarnation, segment, 0)..=(dir.incarnation, segment, u64::MAX);
-        self.prefetched.borrow_mut().remove_range(all);
+        self.evict_bytes((dir.incarnation, segment));
         let all = (dir.incarnation, segment, Offset::MIN)..=(dir.incarnation, segment, Offset::MAX);
         self.cursors.borrow_mut().remove_range(all);
     }
 
     pub fn evict_dir(&self, dir: &PartitionDir) {
-        let all = (dir.incarnation, Offset::MIN, 0)..=(dir.incarnation, Offset::MAX, u64::MAX);
-        self.prefetched.borrow_mut().remove_range(all);
+        let all = ((dir.incarnation, Offset::MIN), 0)..=((dir.incarnation, Offset::MAX), u64::MAX);
+        self.extents.borrow_mut().remove_range(all);
         let all = (dir.incarnation, Offset::MIN, Offset::MIN)
             ..=(dir.incarnation, Offset::MAX, Offset::MAX);
         self.cursors.borrow_mut().remove_range(all);

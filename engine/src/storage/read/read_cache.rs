@@ -6,16 +6,19 @@
 mod written;
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::rc::Rc;
+
+use bytes::Bytes;
 
 use crate::io::Env;
 use crate::limits::BLOCK_BYTES;
 use crate::memory::discardable::{DiscardableBlock, DiscardablePool, EmptyBlock};
 use crate::storage::limits::{
-    READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_KEEP_MS_MIN, READ_CACHE_PREFAULT_BLOCKS,
-    READ_CACHE_WRITTEN_DIVISOR,
+    READ_AHEAD_BYTES, READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_HOLD_MS, READ_CACHE_KEEP_MS_MIN,
+    READ_CACHE_OVERLAP_DIVISOR, READ_CACHE_PREFAULT_BLOCKS, READ_CACHE_WRITTEN_DIVISOR,
 };
 use crate::storage::lru_cache::LruCache;
 use crate::storage::read::read_queue::ReadQueue;
@@ -68,6 +71,9 @@ pub struct ReadCache<E: Env> {
     /// Stays set after a failure.
     is_prefaulting: Cell<bool>,
     loaded_bytes: Cell<u64>,
+    /// A slice of each block that has just been read, oldest first. It keeps the block from being offered to the kernel.
+    held: RefCell<VecDeque<(BlockKey, Bytes)>>,
+    held_max: Cell<usize>,
 }
 
 impl<E: Env> ReadCache<E> {
@@ -99,7 +105,39 @@ impl<E: Env> ReadCache<E> {
             prefaulted: RefCell::default(),
             is_prefaulting: Cell::new(false),
             loaded_bytes: Cell::new(0),
+            held: RefCell::default(),
+            held_max: Cell::new(0),
         })
+    }
+
+    /// Offering a block interrupts all running shards. From now on, about `bytes` of blocks are not offered between their reads.
+    pub fn hold_blocks_in_use(&self, bytes: usize) {
+        self.held_max.set(bytes.min(READ_AHEAD_BYTES).div_ceil(self.block_bytes));
+    }
+
+    fn hold(self: &Rc<Self>, key: BlockKey, bytes: &Bytes) {
+        let mut held = self.held.borrow_mut();
+        if self.held_max.get() == 0 || held.iter().any(|(other, _)| *other == key) {
+            return;
+        }
+        if held.is_empty() {
+            let own = Rc::clone(self);
+            self.env.spawn(async move {
+                own.env.sleep_until(own.env.now().plus_ms(READ_CACHE_HOLD_MS)).await;
+                own.held.borrow_mut().clear();
+            });
+        } else if held.len() == self.held_max.get() {
+            held.pop_front();
+        }
+        held.push_back((key, bytes.clone()));
+    }
+
+    /// Returns the start of the next block if loading the one with `position` would read much again, and otherwise `position`.
+    pub fn skip_begun_block(&self, segment: SegmentKey, position: u64) -> u64 {
+        let (block_bytes, within) = (self.block_bytes as u64, position % self.block_bytes as u64);
+        let is_cheap = within <= block_bytes / READ_CACHE_OVERLAP_DIVISOR
+            || self.entries.borrow_mut().get(&(segment, position - within)).is_some();
+        if is_cheap { position } else { position - within + block_bytes }
     }
 
     /// The positions of the blocks that overlap a range.
@@ -108,7 +146,7 @@ impl<E: Env> ReadCache<E> {
     }
 
     /// Returns a range from its start on, as far as it is cached. Waits for blocks that are being read.
-    pub async fn get(&self, segment: SegmentKey, range: Range<u64>) -> Vec<Preloaded> {
+    pub async fn get(self: &Rc<Self>, segment: SegmentKey, range: Range<u64>) -> Vec<Preloaded> {
         self.written.borrow_mut().note_reader(self.env.now());
         let mut parts = Vec::new();
         for start in self.blocks(&range) {
@@ -122,6 +160,7 @@ impl<E: Env> ReadCache<E> {
             let wanted = within(range.start)..within(range.end);
             match entry.block.borrow_mut().as_mut().and_then(|block| block.get(wanted)) {
                 Some(bytes) => {
+                    self.hold((segment, start), &bytes);
                     parts.push(Preloaded { bytes, is_verified: entry.written_at.is_some() })
                 }
                 None => {
@@ -390,6 +429,21 @@ mod tests {
             let parts = it.cache.get(SEGMENT, 10..3 * BLOCK).await;
             assert_eq!(parts.iter().map(|part| part.bytes.len() as u64).sum::<u64>(), BLOCK - 10);
             assert_eq!((it.replay(0..3).await, it.cache.loaded_bytes()), (3, 4 * BLOCK));
+        });
+    }
+
+    #[test]
+    fn blocks_are_not_offered_between_reads_but_soon_after_the_last_one() {
+        run(async |it| {
+            it.cache.hold_blocks_in_use(2 * BLOCK as usize);
+            let leased = || {
+                let entries = it.cache.entries.borrow();
+                let blocks = entries.range(..).map(|(_, entry)| entry.block.borrow());
+                blocks.filter(|block| block.as_ref().unwrap().is_leased()).count()
+            };
+            assert_eq!((it.replay(0..3).await, leased()), (3, 2));
+            it.pause(READ_CACHE_HOLD_MS + 1).await;
+            assert_eq!(leased(), 0);
         });
     }
 }

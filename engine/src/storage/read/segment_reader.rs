@@ -25,13 +25,15 @@ pub struct Preloaded {
 }
 
 /// The result of one read operation.
-struct Chunk {
-    start: u64,
-    bytes: Bytes,
+pub struct Chunk {
+    pub start: u64,
+    pub bytes: Bytes,
+    /// The memory that it keeps in use, or 0 if it was preloaded.
+    pub buffer_bytes: usize,
 }
 
 impl Chunk {
-    fn end(&self) -> u64 {
+    pub fn end(&self) -> u64 {
         self.start + self.bytes.len() as u64
     }
 }
@@ -44,6 +46,8 @@ pub struct SegmentReader<F> {
     content_end: u64,
     /// Size of one read operation.
     read_bytes: usize,
+    /// Operations that begin before this position end there, unless more is needed.
+    wanted_end: u64,
     chunks: VecDeque<Chunk>,
     /// The preloaded positions whose batches need no further check.
     verified: Range<u64>,
@@ -61,6 +65,7 @@ impl<F: File> SegmentReader<F> {
             path,
             content_end,
             read_bytes,
+            wanted_end: 0,
             chunks: VecDeque::new(),
             verified: 0..0,
             known_batch: None,
@@ -78,6 +83,15 @@ impl<F: File> SegmentReader<F> {
         Self { known_batch, ..self }
     }
 
+    pub fn wanting_up_to(self, wanted_end: u64) -> Self {
+        Self { wanted_end, ..self }
+    }
+
+    /// The last part of the buffered range, unless that was preloaded.
+    pub fn into_last_read(mut self) -> Option<Chunk> {
+        self.chunks.pop_back().filter(|chunk| chunk.buffer_bytes > 0)
+    }
+
     pub fn content_end(&self) -> u64 {
         self.content_end
     }
@@ -90,7 +104,7 @@ impl<F: File> SegmentReader<F> {
         for Preloaded { mut bytes, is_verified } in parts {
             let content = self.content_end.saturating_sub(start);
             bytes.truncate(usize::try_from(content).unwrap_or(usize::MAX));
-            let chunk = Chunk { start, bytes };
+            let chunk = Chunk { start, bytes, buffer_bytes: 0 };
             if is_trusted && is_verified && self.verified.end == start {
                 self.verified.end = chunk.end();
             }
@@ -120,7 +134,8 @@ impl<F: File> SegmentReader<F> {
         }
         while self.chunks.is_empty() || self.buffered_end() < to {
             let next = if self.chunks.is_empty() { from } else { self.buffered_end() };
-            let chunk = self.read(next).await?;
+            let end = if next < self.wanted_end { self.wanted_end.max(to) } else { u64::MAX };
+            let chunk = self.read(next, end.min(self.content_end)).await?;
             if chunk.end() <= next {
                 let reason = format!("the file ends at {}, before {to}", chunk.end());
                 return Err(corruption_error("read", &self.path, reason));
@@ -130,10 +145,10 @@ impl<F: File> SegmentReader<F> {
         Ok(())
     }
 
-    /// Performs one read operation, from `position` on.
-    async fn read(&self, position: u64) -> Result<Chunk, StorageError> {
+    /// Performs one read operation, from `position` on and at most to the block with `to`.
+    async fn read(&self, position: u64, to: u64) -> Result<Chunk, StorageError> {
         let start = align_down(position);
-        let len = align_up(self.content_end).saturating_sub(start).min(self.read_bytes as u64);
+        let len = align_up(to).saturating_sub(start).min(self.read_bytes as u64);
         let len = usize::try_from(len).unwrap_or(self.read_bytes);
         let read = match &self.read_queue {
             Some(read_queue) => read_queue.read_at(&self.file, start, len).await,
@@ -143,7 +158,11 @@ impl<F: File> SegmentReader<F> {
         let skip = usize::try_from(position - start).unwrap_or_default().min(bytes.len());
         let end = usize::try_from(self.content_end.saturating_sub(start)).unwrap_or(usize::MAX);
         let end = end.min(bytes.len()).max(skip);
-        Ok(Chunk { start: start + skip as u64, bytes: bytes.slice(skip..end) })
+        Ok(Chunk {
+            start: start + skip as u64,
+            bytes: bytes.slice(skip..end),
+            buffer_bytes: len.next_power_of_two(),
+        })
     }
 
     /// Returns the header of the batch at `position`, or `None` at the end of the content. Checks that the

@@ -3,12 +3,12 @@
 use super::*;
 
 definitions! {
-    "millrace.shards" Int null [Between(1, 64)] High supported
-        "Number of shards, from 1 to 64. Each shard is a thread that owns part of the partitions. The default is one less than the number of cores that the process may use, or fewer under a low limit of memory or open files. Every directory in `log.dirs` gets at least one shard.";
+    "millrace.shards" Int null [Between(1, 128)] High supported
+        "Number of shards, from 1 to 128. Each shard is a thread that owns part of the partitions. The default is the number of physical cores that the process may use, less one if they have no hyperthreads, or fewer under a low limit of memory or open files. Every directory in `log.dirs` gets at least one shard.";
     "millrace.pin.cores" List "" [DistinctList] Medium supported
-        "Cores that the shards are pinned to, one per shard, such as `0-3,8`. By default, the broker picks the last of the cores that it may use; it does not pin a single shard on a machine with several cores, nor shards whose number a CPU quota or another limit has lowered.";
+        "Cores that the shards are pinned to, one per shard, such as `0-3,8`. By default, the broker picks different physical cores, on one NUMA node for each log directory if possible; it does not pin a single shard on a machine with several cores, nor shards whose number a CPU quota or another limit has lowered.";
     "millrace.memory.bytes" Long "536870912" [AtLeast(16_777_216)] High supported
-        "Memory for all shards together: recent records, index caches, requests in flight and responses that are being sent. The default is lower if the memory limit of the container or service requires it.";
+        "Memory for all shards together: recent records, index caches, requests in flight and responses that are being sent. By default, each shard adds 512 MiB, up to an eighth of the machine or a quarter of the memory limit of the container or service. The default is below 512 MiB only if that limit requires it.";
     "millrace.read.cache.bytes" Long "-1" [AtLeast(-1)] Medium supported
         "Memory for older records, for all shards together and in addition to `millrace.memory.bytes`. Up to a sixteenth has the last ones that were written, and the rest what consumers have read from disk. The kernel takes it back when it needs memory, as it does with the page cache. -1 uses three quarters of the memory of the machine or container, and 0 disables the cache.";
     "millrace.wal.bytes" Long "268435456" [AtLeast(16_777_216)] Medium supported

@@ -17,6 +17,7 @@ use crossbeam_queue::ArrayQueue;
 
 use super::system_calls::{run_file_operation, shorten_time_slice};
 use crate::io::ring::operation::{Completion, Completions, DETACHED, FileOperation};
+use crate::io::ring::options::RingOptions;
 use crate::io::ring::sys;
 use crate::io::ring::wake::RingWaker;
 
@@ -112,14 +113,15 @@ pub(super) struct FileThreads {
     /// By [`Class`].
     groups: [Group; Class::ALL.len()],
     results: Arc<Results>,
+    options: RingOptions,
 }
 
 impl FileThreads {
     /// Starts one thread of each class, so that operations continue even if the process can start no more.
-    pub(super) fn new(waker: Arc<RingWaker>) -> io::Result<Self> {
+    pub(super) fn new(waker: Arc<RingWaker>, options: RingOptions) -> io::Result<Self> {
         let finished = ArrayQueue::new(Class::ALL.map(Class::threads_max).iter().sum());
         let results = Results { finished, is_shard_asleep: AtomicBool::new(false), waker };
-        let mut threads = Self { groups: Default::default(), results: Arc::new(results) };
+        let mut threads = Self { groups: Default::default(), results: Arc::new(results), options };
         for class in Class::ALL {
             threads.add_thread(class)?;
         }
@@ -154,7 +156,7 @@ impl FileThreads {
         let group = &mut self.groups[class as usize];
         group.waiting.push_back(job);
         if group.idle.is_empty()
-            && group.workers.len() < class.threads_max()
+            && group.workers.len() < self.options.threads_max(class.threads_max())
             && let Err(error) = self.add_thread(class)
         {
             tracing::debug!(%error, ?class, "cannot start another file thread");
@@ -239,6 +241,24 @@ fn work(class: Class, thread: usize, jobs: &Receiver<Job>, results: &Results) {
         fence(Ordering::SeqCst);
         if results.is_shard_asleep.swap(false, Ordering::SeqCst) {
             results.waker.interrupt_sleep();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_of_a_disk_divide_its_threads() {
+        for (shards_per_disk, expected) in [(1, 33), (7, 33), (31, 9), (127, 7)] {
+            let options = RingOptions { shards_per_disk, ..RingOptions::default() };
+            let mut pool = FileThreads::new(Arc::new(RingWaker::new().unwrap()), options).unwrap();
+            // A thread is busy until its result has been collected.
+            for class in Class::ALL.repeat(20) {
+                pool.enqueue(class, Job::Close(sys::eventfd().unwrap().into()));
+            }
+            assert_eq!(pool.groups.iter().map(|it| it.workers.len()).sum::<usize>(), expected);
         }
     }
 }

@@ -1,11 +1,9 @@
 //! The backend for hosts without io_uring: non-blocking sockets with epoll, and threads for files.
 //!
 //! `sockets` tries transfers when they can succeed, `file_threads` runs file operations, and `system_calls` executes both kinds.
-//! `executor` runs the tasks, because glommio cannot start without io_uring.
 
 #![expect(unsafe_code, reason = "the kernel accesses the memory that operations refer to")]
 
-pub(crate) mod executor;
 mod file_threads;
 mod sockets;
 mod system_calls;
@@ -19,6 +17,7 @@ use self::file_threads::FileThreads;
 use self::sockets::Sockets;
 use super::buffers::BufferRing;
 use super::operation::{Completion, Completions, Operation, WaitMode};
+use super::options::RingOptions;
 use super::wake::RingWaker;
 
 /// The counterpart of an io_uring. Its methods are those of [`super::queues::Queues`].
@@ -32,10 +31,10 @@ pub(super) struct Epoll {
 }
 
 impl Epoll {
-    pub(super) fn new(waker: &Arc<RingWaker>) -> io::Result<Self> {
+    pub(super) fn new(waker: &Arc<RingWaker>, options: RingOptions) -> io::Result<Self> {
         Ok(Self {
             sockets: Sockets::new(waker)?,
-            file_threads: FileThreads::new(Arc::clone(waker))?,
+            file_threads: FileThreads::new(Arc::clone(waker), options)?,
             completions: Completions::new(),
             held_files: Vec::new(),
             enters: 0,

@@ -96,7 +96,7 @@ fn is_idle(env: &RingEnv) -> bool {
 }
 
 fn small_ring() -> RingOptions {
-    RingOptions { entries: 32, receive_buffers: 4, receive_buffer_bytes: 4096 }
+    RingOptions { entries: 32, receive_buffers: 4, receive_buffer_bytes: 4096, shards_per_disk: 1 }
 }
 
 async fn pause(env: &RingEnv, ms: u64) {

@@ -1,4 +1,5 @@
-//! Runs the tasks of a shard first in, first out, as the reactor expects.
+//! Runs the tasks of a shard first in, first out, as the reactor expects. It replaces glommio without io_uring, and under a limit of
+//! locked memory.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -42,7 +42,7 @@ fn frame_grows_beyond_the_memory_for_requests_ahead_of_those_that_wait_for_it() 
         let (mut earlier, mut later) = (budget.reservation(), budget.reservation());
         earlier.reserve(1).await;
         let others = async {
-            while budget.used() == 1 {
+            while client.broker.frame_budgets.oversize.used() == 0 {
                 client.sleep_ms(1).await;
             }
             let release = async {
@@ -83,21 +83,21 @@ fn slow_senders_keep_their_connections_and_do_not_block_small_requests() {
         let small = m::ProduceRequest { acks: 1, ..Default::default() };
         let large = m::ProduceRequest { topic_data: vec![topic; 20], ..small.clone() };
         let frame = request_frame(&large, 9, 7, None).unwrap().into_bytes();
-        let mut slow = Vec::new();
-        for _ in 0..3 {
-            slow.push(client.connect_as("alice", "a").await);
-        }
-        let mut fast = client.connect_as("alice", "a").await;
-        for part in frame.chunks(50_000) {
-            for wire in &slow {
+        let slow = async || {
+            let mut wire = client.connect_as("alice", "a").await;
+            for part in frame.chunks(50_000) {
                 wire.send(part.to_vec()).await;
+                client.sleep_ms(1_000).await;
             }
-            client.sleep_ms(1_000).await;
-            assert!(fast.call(&small).await.is_some());
-        }
-        assert!(memory.wait_count() > 5);
-        for wire in &mut slow {
             assert!(wire.receive().await.is_some());
-        }
+        };
+        let fast = async {
+            let mut wire = client.connect_as("alice", "a").await;
+            client.sleep_ms(5_000).await;
+            assert!(memory.has_waiters());
+            assert!(wire.call(&small).await.is_some());
+            assert_eq!(memory.served_count(), 0);
+        };
+        future::zip(future::zip(slow(), slow()), future::zip(slow(), fast)).await;
     });
 }

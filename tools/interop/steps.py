@@ -34,7 +34,9 @@ SEED = 1
 
 
 def simulations(power_cuts, io_faults, clusters):
-    return [[*SIMULATE, "--power-cuts", str(power_cuts), "--incarnations", "2", "--steps", "200"],
+    # One or two seeds have 1,000 power cuts. Further threads would complete runs that do not count.
+    threads = ["--threads", "1"] if power_cuts <= 1000 else []
+    return [[*SIMULATE, "--power-cuts", str(power_cuts), "--incarnations", "2", "--steps", "200", *threads],
             [*SIMULATE, "--io-faults", str(io_faults)], [*SIMULATE, "--clusters", str(clusters)]]
 
 

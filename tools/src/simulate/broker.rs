@@ -28,6 +28,7 @@ use millrace_engine::types::{Nanos, ShardId};
 use super::admin::NODE_ID;
 use super::clients;
 use super::context::SimContext;
+use super::rng::Rng;
 use super::shrink::Feature;
 
 /// Paths of the log directories. A broker uses the first one, or both.
@@ -53,15 +54,24 @@ impl BrokerConfig {
     /// Chooses random settings. There is at least one shard per log directory.
     pub fn random(context: &SimContext) -> Self {
         let (rng, log_dir_count) = (&context.rng, context.log_dir_count.get());
-        let drawn = rng.between(1, 2 * log_dir_count as u64 + 2);
+        let drawn = match rng.below(100) {
+            0..4 => 31,
+            4..16 => 7,
+            _ => rng.between(1, 2 * log_dir_count as u64 + 2),
+        };
         let shards = if context.workload.has(Feature::Shards) { drawn } else { 1 };
         let shards = ShardId::try_from(shards.max(log_dir_count as u64)).unwrap_or(1);
-        let memory_bytes = if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 };
+        let memory_bytes = random_memory_bytes(shards, rng);
         let wal_bytes = rng.between(2, 5) * WAL_FILE_BYTES;
         let shares_wal = rng.chance_percent(40).then(|| rng.chance_percent(70));
         let fsync = context.fsync.get();
         Self { shards, log_dir_count, memory_bytes, wal_bytes, shares_wal, fsync }
     }
+}
+
+/// Often so little that appends have to wait for it.
+pub(super) fn random_memory_bytes(shards: ShardId, rng: &Rng) -> usize {
+    if rng.chance_percent(30) { usize::from(shards.max(8)) * (64 << 10) } else { 32 << 20 }
 }
 
 /// So small that its blocks are smaller than segments, and that they are evicted.

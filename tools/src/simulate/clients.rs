@@ -13,6 +13,8 @@ use super::{admin, compaction, groups, moves, produce, read};
 
 const PRODUCERS: usize = 4;
 const GROUPS: usize = 4;
+/// Further shards have no clients, so that the load does not grow with their number.
+const CLIENT_SHARDS_MAX: u16 = 6;
 
 /// Takes the place of the server on one shard.
 pub async fn run_shard_clients(
@@ -65,6 +67,9 @@ pub async fn run_shard_clients(
             client.env().spawn(compaction::run_client(Rc::clone(&context), client.clone()));
         }
     }
+    if client.shard() >= CLIENT_SHARDS_MAX {
+        return;
+    }
     while context.phase.get() < Phase::Working {
         sleep(&client, 100_000).await;
     }
@@ -72,7 +77,7 @@ pub async fn run_shard_clients(
 }
 
 fn start_clients(context: &Rc<SimContext>, client: &SimClient) {
-    let (env, shards) = (client.env(), usize::from(client.shards()));
+    let (env, shards) = (client.env(), usize::from(client.shards().min(CLIENT_SHARDS_MAX)));
     let is_mine = |index: &usize| index % shards == usize::from(client.shard());
     let producers = context.model.borrow().idempotent_producers.producers.len();
     let has = |part| context.workload.has(part);

@@ -24,7 +24,7 @@ use millrace_engine::types::{
     LeaderEpoch, Nanos, NodeId, Offset, TimestampMs, TopicId, TopicPartition,
 };
 
-use super::super::broker::{Broker, LOG_DIRS};
+use super::super::broker::{Broker, LOG_DIRS, random_memory_bytes};
 use super::super::context::SimClient;
 use super::super::disk_check::used_bytes;
 use super::super::rng::Rng;
@@ -37,8 +37,8 @@ use super::quorum::relay::Relay;
 use super::share;
 use super::tiering::node as tiering;
 
-/// One in this many machines has two log directories.
-const TWO_LOG_DIRS_INTERVAL: u64 = 3;
+/// The log directories of the largest machines.
+const THREE_LOG_DIRS: [&str; 3] = [LOG_DIRS[0], LOG_DIRS[1], "/third/millrace"];
 /// One in this many machines has its write-ahead logs on other volumes.
 const WAL_DIRS_INTERVAL: u64 = 5;
 /// `replica.lag.time.max.ms`
@@ -78,6 +78,8 @@ pub struct Machine {
     pub is_broker: bool,
     pub sim: Sim,
     log_dirs: &'static [&'static str],
+    /// The shards of a large machine. Others get a small random number at each start.
+    many_shards: Option<u64>,
     wal_dirs: Vec<&'static str>,
     /// The machine's clock at the start of the simulation.
     clock_start: Cell<u64>,
@@ -106,19 +108,23 @@ impl Machine {
     pub fn new(id: NodeId, is_broker: bool, seed: u64, wire: &Rc<Wire>) -> Self {
         let sim = Sim::new(seed);
         sim.attach(wire, address(id));
-        let log_dirs = if is_broker && seed.is_multiple_of(TWO_LOG_DIRS_INTERVAL) {
-            &LOG_DIRS
-        } else {
-            &LOG_DIRS[..1]
+        let (log_dirs, many_shards) = match seed % 24 {
+            _ if !is_broker => (&LOG_DIRS[..1], None),
+            12 => (&THREE_LOG_DIRS[..], Some(31)),
+            0 | 6 | 15 => (&LOG_DIRS[..], Some(7)),
+            other if other.is_multiple_of(3) => (&LOG_DIRS[..], None),
+            _ => (&LOG_DIRS[..1], None),
         };
-        let wal_dir_count =
-            if is_broker && seed.is_multiple_of(WAL_DIRS_INTERVAL) { log_dirs.len() } else { 0 };
+        let has_wal_dirs =
+            is_broker && seed.is_multiple_of(WAL_DIRS_INTERVAL) && log_dirs.len() <= WAL_DIRS.len();
+        let wal_dir_count = if has_wal_dirs { log_dirs.len() } else { 0 };
         let machine = Self {
             id,
             is_broker,
             clock_start: Cell::new(sim.now().0),
             sim,
             log_dirs,
+            many_shards,
             wal_dirs: WAL_DIRS.iter().take(wal_dir_count).map(|[dir, _]| *dir).collect(),
             process: RefCell::default(),
             controller: RefCell::default(),
@@ -229,7 +235,8 @@ impl Machine {
     fn properties(&self, rng: &Rng) -> String {
         let (log_dirs, wal_dirs) = (self.log_dirs.join(","), self.wal_dirs.join(","));
         // Each log directory has a shard of its own.
-        let shards = rng.between(1, 3).max(self.log_dirs.len() as u64);
+        let shards =
+            self.many_shards.unwrap_or_else(|| rng.between(1, 3)).max(self.log_dirs.len() as u64);
         let durability = if self.is_durable.get() { "fsync" } else { "written" };
         let fetch_bytes = 1 + rng.log_uniform(30_000);
         // Without a free slot, followers fetch without a session.
@@ -503,7 +510,7 @@ fn shrink_settings(settings: EngineSettings, machine: &Machine, rng: &Rng) -> En
         broker_config.0.cleaner.backoff_ms = share::CLEANER_BACKOFF_MS;
     }
     EngineSettings {
-        memory_bytes: if rng.chance_percent(30) { 512 << 10 } else { 32 << 20 },
+        memory_bytes: random_memory_bytes(settings.shards, rng),
         read_cache_bytes: crate::simulate::broker::READ_CACHE_BYTES,
         wal_bytes: rng.between(2, 5) * WAL_FILE_BYTES,
         metadata_snapshots: small_snapshots(rng),

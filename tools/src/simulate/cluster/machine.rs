@@ -111,7 +111,7 @@ impl Machine {
         let (log_dirs, many_shards) = match seed % 24 {
             _ if !is_broker => (&LOG_DIRS[..1], None),
             12 => (&THREE_LOG_DIRS[..], Some(31)),
-            0 | 6 | 15 => (&LOG_DIRS[..], Some(7)),
+            6 | 15 => (&LOG_DIRS[..], Some(7)),
             other if other.is_multiple_of(3) => (&LOG_DIRS[..], None),
             _ => (&LOG_DIRS[..1], None),
         };

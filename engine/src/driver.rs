@@ -23,6 +23,7 @@ use crate::shard::event::{Effect, Event, Job};
 use crate::shard::housekeeping::NamedOffset;
 use crate::shard::{BackgroundWork, Shard};
 use crate::storage::Storage;
+use crate::subscriptions::Publisher;
 use crate::types::{Nanos, ShardId};
 
 /// Creates the server's task on a shard.
@@ -54,6 +55,7 @@ pub struct Driver<E: Env> {
     disks: DiskMonitor,
     turns: [(BackgroundWork, BackgroundTurn); 2],
     prefaulter: Prefaulter,
+    publisher: Publisher,
     receivers: Vec<ShardQueueReceiver<Message>>,
     effects: Vec<Effect>,
     tail_memory: Allowance,
@@ -66,7 +68,7 @@ impl<E: Env> Driver<E> {
     /// directories already.
     #[must_use]
     pub fn new(
-        shard: Shard,
+        mut shard: Shard,
         client: ShardClient<E>,
         storage: Storage<E>,
         receivers: Vec<ShardQueueReceiver<Message>>,
@@ -87,7 +89,9 @@ impl<E: Env> Driver<E> {
             .map(|(work, all)| (work, all.of_shard(client.shard(), log_dir, peers().collect())));
         storage.share_cleaner_rate(signals.cleanings.running());
         let prefaulter = Prefaulter::default();
+        shard.set_follower_fetches(client.signals().follower_fetches.clone());
         Self {
+            publisher: Publisher::new(client.shard(), client.shards()),
             env,
             shard,
             client,
@@ -193,6 +197,8 @@ impl<E: Env> Driver<E> {
         let activity = &self.client.signals().activity;
         activity.set_writing_wal(self.client.shard(), self.shard.is_writing_wal());
         self.storage.set_reads_give_way(!self.shard.commits_only_share_state());
+        self.publisher
+            .publish(&mut self.shard, &mut |to, notice| self.client.send_notice(to, notice));
         self.execute_effects();
         let is_full = self.client.flush_queues();
         taken >= ITERATION_CALLS_MAX || is_full

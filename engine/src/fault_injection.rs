@@ -131,6 +131,10 @@ define_faults! {
     UnorderedSharedWal = "unordered-shared-wal",
     /// A shard lets the shared write-ahead log reuse files with records whose result it has not received yet.
     ReleaseSharedWalEarly = "release-shared-wal-early",
+    /// Some commits do not wake the consumers that wait for them.
+    LoseConsumerWakeUp = "lose-consumer-wake-up",
+    /// Some appends do not wake the followers that wait for them.
+    LoseFollowerWakeUp = "lose-follower-wake-up",
     /// A controller forgets its vote when it restarts.
     ForgetVote = "forget-vote",
     /// A controller reports metadata to its leader before they are flushed.

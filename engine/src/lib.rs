@@ -45,6 +45,8 @@ mod signals;
 #[cfg_attr(doc, doc(hidden))]
 pub mod storage;
 #[cfg_attr(doc, doc(hidden))]
+pub mod subscriptions;
+#[cfg_attr(doc, doc(hidden))]
 pub mod topic_config;
 #[cfg_attr(doc, doc(hidden))]
 pub mod transaction;

@@ -32,6 +32,7 @@ use crate::shard::call::{
 use crate::shard::event::Event;
 use crate::shard::{CommitMessage, RecoveredState};
 use crate::signals::{BrokerSignals, ShardWakeUp};
+use crate::subscriptions::{Notice, SubscriberId, Subscriptions};
 use crate::transaction::TransactionCall;
 use crate::typed_call::TypedCall;
 use crate::types::{Nanos, ShardId, TopicPartition, Uuid};
@@ -63,6 +64,8 @@ pub enum Message {
         /// The reply.
         reply: Reply,
     },
+    /// For readers on the receiving shard.
+    Notice(Notice),
     /// From this other shard of the log directory.
     Commit(ShardId, CommitMessage),
     /// From shard 0, before [`Message::Start`]: a part of the work of the start.
@@ -118,6 +121,7 @@ struct Inner<E: Env> {
     shards: ShardId,
     inbox: RefCell<VecDeque<Event>>,
     replies: ReplySlots,
+    subscriptions: Rc<Subscriptions>,
     outbox: RefCell<Outbox<Message>>,
     /// Of the received calls that have no reply yet.
     countdowns: RefCell<BTreeMap<Caller, Countdown>>,
@@ -157,6 +161,7 @@ impl<E: Env> ShardClient<E> {
             shards,
             inbox: RefCell::default(),
             replies: ReplySlots::default(),
+            subscriptions: Subscriptions::new(shard),
             outbox: RefCell::new(Outbox::new(queues)),
             countdowns: RefCell::default(),
             image: RefCell::default(),
@@ -276,23 +281,7 @@ impl<E: Env> ShardClient<E> {
         calls: Vec<(ShardId, C)>,
     ) -> Vec<PendingReply<E, C>> {
         let remote = calls.iter().filter(|(shard, _)| *shard != self.0.shard).count();
-        self.call_each(calls, (remote > 1).then(|| Countdown::new(remote)))
-    }
-
-    /// Makes calls whose caller waits for the first reply, and then drops them. The others do not wake the shard.
-    pub fn call_any<C: TypedCall<Call>>(
-        &self,
-        calls: Vec<(ShardId, C)>,
-    ) -> Vec<PendingReply<E, C>> {
-        let countdown = (calls.len() > 1).then(|| Countdown::new(1));
-        self.call_each(calls, countdown)
-    }
-
-    fn call_each<C: TypedCall<Call>>(
-        &self,
-        calls: Vec<(ShardId, C)>,
-        countdown: Option<Countdown>,
-    ) -> Vec<PendingReply<E, C>> {
+        let countdown = (remote > 1).then(|| Countdown::new(remote));
         calls
             .into_iter()
             .map(|(shard, call)| self.call_with(shard, call, countdown.as_ref()))
@@ -440,6 +429,28 @@ impl<E: Env> ShardClient<E> {
         self.0.may_serve.get()
     }
 
+    /// The views of the logs that this shard has read, and its readers that wait.
+    #[must_use]
+    pub fn subscriptions(&self) -> &Rc<Subscriptions> {
+        &self.0.subscriptions
+    }
+
+    /// Wakes a subscriber on any shard, if it still exists.
+    pub fn wake_subscriber(&self, subscriber: SubscriberId) {
+        let (shard, notice) = subscriber.wake_up();
+        self.send_notice(shard, notice);
+        if shard != self.0.shard {
+            self.0.env.notify();
+        }
+    }
+
+    pub(crate) fn send_notice(&self, shard: ShardId, notice: Notice) {
+        if shard == self.0.shard {
+            return self.0.subscriptions.receive(notice);
+        }
+        self.send(shard, Message::Notice(notice));
+    }
+
     /// Delivers a reply to its caller, on this shard or another.
     pub(crate) fn reply(&self, caller: Caller, reply: Reply) {
         if caller.shard == self.0.shard {
@@ -458,6 +469,10 @@ impl<E: Env> ShardClient<E> {
                 None
             }
             Message::Commit(from, message) => Some(Event::Told(from, message)),
+            Message::Notice(notice) => {
+                self.0.subscriptions.receive(notice);
+                None
+            }
             Message::StartTask(_) | Message::Start(_) => None,
             Message::Serve => {
                 self.0.may_serve.set(true);

@@ -12,6 +12,7 @@ use crate::io::Wake;
 use crate::io::notify::Notify;
 use crate::memory::lending::Lenders;
 use crate::quota_usage::QuotaUsage;
+use crate::shard::follower_fetches::FollowerFetches;
 use crate::types::{Nanos, ShardId};
 use crate::wakers::Wakers;
 
@@ -36,6 +37,8 @@ pub struct BrokerSignals {
     pub suspension: Suspension,
     /// The memory that shards have borrowed from each other.
     pub lenders: Lenders,
+    /// When followers have last fetched.
+    pub follower_fetches: FollowerFetches,
     /// What throttled replicas have copied.
     pub throttled: ThrottledTransfers,
     /// How much of their quotas clients have used.
@@ -69,6 +72,7 @@ impl BrokerSignals {
             broker_epoch: BrokerEpoch::default(),
             suspension: Suspension::default(),
             lenders: Lenders::default(),
+            follower_fetches: FollowerFetches::default(),
             throttled: ThrottledTransfers::default(),
             share_sessions: Arc::default(),
             quota_usage: QuotaUsage::default(),

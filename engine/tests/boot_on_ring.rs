@@ -72,6 +72,7 @@ async fn read(client: &ShardClient<RingEnv>, partition: TopicPartition, offset: 
         let read = Read {
             items,
             bytes_max: 1 << 20,
+            needs_one: true,
             isolation: Isolation::Uncommitted,
             reader: Reader::default(),
         };

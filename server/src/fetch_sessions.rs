@@ -1,16 +1,21 @@
 //! Incremental fetch sessions (KIP-227): the broker caches the partitions that a consumer fetches, so that
 //! requests and responses contain only changes.
 //!
-//! A session belongs to the shard of the connection that created it. If a client reconnects to another
-//! shard, it receives `FETCH_SESSION_ID_NOT_FOUND` and creates a new session.
+//! All shards share the sessions, so a client can continue or close its session on any connection.
 //!
 //! Only the creator of a session can use or close it. Others could otherwise move the offsets of a follower.
 
+mod cache;
+
+use std::cell::RefCell;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use millrace_engine::codec::Str;
 use millrace_engine::types::{LeaderEpoch, Nanos, Offset, ShardId, TopicPartition, Uuid};
 
+use self::cache::{Cache, Slot};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{FetchRequest, FetchResponsePartition};
 
@@ -24,13 +29,9 @@ const FINAL_EPOCH: i32 = -1;
 pub(crate) const fn is_full_fetch(request: &FetchRequest) -> bool {
     matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH)
 }
-/// Kafka's `min.incremental.fetch.session.eviction.ms`: a new session can evict one that has been unused
-/// for this long, or a smaller one of at least this age.
-const EVICTION_MS: u64 = 120_000;
-/// When partitions do not fit into the cache, sessions that have been unused for this long make room. Clients fetch more often.
-const ABANDONED_MS: u64 = 10_000;
-/// The most partitions that the sessions of a shard cache. Beyond that, fetches get no session, which the
-/// protocol always allows.
+
+/// The partitions that the sessions of consumers may cache, for each shard of the broker, and the same for followers. Beyond that, fetches
+/// get no session, which the protocol always allows.
 const PARTITIONS_MAX: usize = 200_000;
 
 /// A topic, identified as in the version of the request.
@@ -81,37 +82,24 @@ struct CachedPartition {
     log_start_offset: Offset,
 }
 
-/// What the broker knows of the session of a follower. Its fetches read only partitions with news.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FollowerState {
-    /// By shard, the changes that the follower has seen ([`ReplicaChanges::seen`]).
-    pub changes_seen: BTreeMap<ShardId, u64>,
-    /// Partitions whose last read returned records or an error, so that the next fetch reads them again.
-    unsettled: BTreeSet<(TopicKey, i32)>,
-}
-
 #[derive(Debug)]
 struct Session {
-    user: Str,
     /// The expected epoch of the next request.
     epoch: i32,
     uses_topic_ids: bool,
-    created: Nanos,
-    last_used: Nanos,
     partitions: BTreeMap<(TopicKey, i32), CachedPartition>,
     next_order_key: u64,
-    follower: FollowerState,
 }
 
 /// The relation of a request to fetch sessions.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 enum SessionKind {
     Sessionless,
     /// The request creates a session for this user.
     Full(Str),
     /// The request continues a session.
     Incremental {
-        id: i32,
+        slot: Arc<Slot<Session>>,
         next_epoch: i32,
     },
 }
@@ -121,30 +109,62 @@ enum SessionKind {
 pub struct FetchContext {
     kind: SessionKind,
     version: i16,
-    /// The partitions, in the order in which to serve them. Those of an incremental fetch of a follower are only the ones that it names
-    /// and those that are unsettled.
+    is_follower: bool,
+    /// The partitions, in the order in which to serve them.
     pub partitions: Vec<FetchPartition>,
-    /// Set for an incremental fetch of a follower.
-    pub follower: Option<FollowerState>,
 }
 
 impl FetchContext {
     /// The session that the request continues, or 0.
     #[must_use]
-    pub const fn session_id(&self) -> i32 {
-        match self.kind {
-            SessionKind::Incremental { id, .. } => id,
+    pub fn session_id(&self) -> i32 {
+        match &self.kind {
+            SessionKind::Incremental { slot, .. } => slot.id,
             SessionKind::Sessionless | SessionKind::Full(_) => 0,
         }
     }
+
+    /// The epoch of the next request, if there is a session.
+    #[must_use]
+    pub const fn next_epoch(&self) -> i32 {
+        match self.kind {
+            SessionKind::Incremental { next_epoch, .. } => next_epoch,
+            SessionKind::Sessionless | SessionKind::Full(_) => next_epoch(INITIAL_EPOCH),
+        }
+    }
+
+    /// Looks up a partition of the session that the request continues.
+    #[must_use]
+    pub fn partition(&self, id: TopicPartition) -> Option<FetchPartition> {
+        let SessionKind::Incremental { slot, .. } = &self.kind else { return None };
+        slot.with(|session| Some(session.partitions.get(&key_of(&id))?.requested.clone()))?
+    }
 }
 
-/// The fetch sessions of one shard.
+/// The fetch sessions of a broker.
 #[derive(Debug)]
 pub struct FetchSessions {
-    sessions: BTreeMap<i32, Session>,
-    sessions_max: usize,
-    partition_count: usize,
+    consumers: Cache<Session>,
+    followers: Cache<Session>,
+}
+
+/// The session that a connection has last continued, and whether as a follower.
+#[derive(Debug, Default)]
+pub struct LastSession(RefCell<Option<(Arc<Slot<Session>>, bool)>>);
+
+/// The sender of a request.
+#[derive(Debug, Clone, Copy)]
+pub struct SessionClient<'a> {
+    /// The name of its principal.
+    pub user: &'a Str,
+    /// The last session of its connection.
+    pub last: &'a LastSession,
+    /// If it is known which partitions have changed, only these and the ones that the request names are fetched.
+    pub changed: Option<&'a BTreeSet<TopicPartition>>,
+}
+
+const fn key_of(id: &TopicPartition) -> (TopicKey, i32) {
+    (TopicKey::Id(id.topic_id), id.partition)
 }
 
 /// Whether a request comes from a follower, and not from a consumer.
@@ -187,22 +207,48 @@ fn in_order<'a>(entries: impl Iterator<Item = &'a CachedPartition>) -> Vec<Fetch
 }
 
 impl Session {
-    fn upsert(&mut self, requested: FetchPartition) {
-        let key = (requested.topic.clone(), requested.partition);
-        if let Some(entry) = self.partitions.get_mut(&key) {
-            entry.requested = requested;
-            return;
+    fn upsert(&mut self, requested: FetchPartition) -> &mut CachedPartition {
+        match self.partitions.entry((requested.topic.clone(), requested.partition)) {
+            Entry::Occupied(mut known) => {
+                known.get_mut().requested = requested;
+                known.into_mut()
+            }
+            Entry::Vacant(new) => {
+                let order_key = self.next_order_key;
+                self.next_order_key += 1;
+                new.insert(CachedPartition {
+                    requested,
+                    order_key,
+                    high_watermark: -1,
+                    log_start_offset: -1,
+                })
+            }
         }
-        let order_key = self.next_order_key;
-        self.next_order_key += 1;
-        let entry =
-            CachedPartition { requested, order_key, high_watermark: -1, log_start_offset: -1 };
-        self.partitions.insert(key, entry);
     }
 
-    fn forget(&mut self, key: &(TopicKey, i32)) {
-        self.partitions.remove(key);
-        self.follower.unsettled.remove(key);
+    /// Applies an incremental request.
+    fn advance(&mut self, request: &FetchRequest, version: i16) -> Result<(), ErrorCode> {
+        if self.epoch != request.session_epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if self.uses_topic_ids != (version >= TOPIC_ID_VERSION) {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        self.epoch = next_epoch(self.epoch);
+        for named in requested_partitions(request, version) {
+            let entry = self.upsert(named);
+            if is_follower(request) {
+                // The follower may have had to change its log first, and then it has ignored the offsets in the last response.
+                entry.high_watermark = -1;
+            }
+        }
+        for topic in &request.forgotten_topics_data {
+            let key = TopicKey::new(&topic.topic, topic.topic_id, version);
+            for partition in &topic.partitions {
+                self.partitions.remove(&(key.clone(), *partition));
+            }
+        }
+        Ok(())
     }
 
     /// Updates the values cached for a partition. Returns whether the response must include the partition.
@@ -230,108 +276,84 @@ impl Session {
 }
 
 impl FetchSessions {
-    /// Creates an empty cache for up to `sessions_max` sessions.
+    /// Creates an empty cache for up to `sessions_max` sessions of consumers. Followers have slots of their own, and as many for each
+    /// shard, because each shard of another broker needs a session.
     #[must_use]
-    pub const fn new(sessions_max: usize) -> Self {
-        Self { sessions: BTreeMap::new(), sessions_max, partition_count: 0 }
+    pub fn new(sessions_max: u32, shards: ShardId) -> Arc<Self> {
+        let (sessions_max, shards) = (sessions_max as usize, usize::from(shards.max(1)));
+        Arc::new(Self {
+            consumers: Cache::new(sessions_max, PARTITIONS_MAX * shards),
+            followers: Cache::new(sessions_max * shards, PARTITIONS_MAX * shards),
+        })
     }
 
-    /// Applies a request of `user` to its session and returns the partitions to fetch.
+    const fn cache(&self, is_follower: bool) -> &Cache<Session> {
+        if is_follower { &self.followers } else { &self.consumers }
+    }
+
+    /// Finds a session of the client.
+    fn find(
+        &self,
+        client: SessionClient<'_>,
+        id: i32,
+        is_follower: bool,
+    ) -> Option<Arc<Slot<Session>>> {
+        let mut last = client.last.0.borrow_mut();
+        if last
+            .as_ref()
+            .is_none_or(|(slot, of_follower)| (slot.id, *of_follower) != (id, is_follower))
+        {
+            *last = Some((self.cache(is_follower).find(id)?, is_follower));
+        }
+        last.as_ref().map(|(slot, _)| Arc::clone(slot)).filter(|slot| slot.user == *client.user)
+    }
+
+    /// Applies a request to its session and returns the partitions to fetch.
     ///
     /// # Errors
     /// The top-level error code of the response, if the session does not exist or does not match the request.
     pub fn open(
-        &mut self,
+        &self,
         now: Nanos,
-        user: &Str,
+        client: SessionClient<'_>,
         version: i16,
         request: &FetchRequest,
     ) -> Result<FetchContext, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let (id, epoch, is_follower) =
+            (request.session_id, request.session_epoch, is_follower(request));
+        let (cache, named) = (self.cache(is_follower), requested_partitions(request, version));
+        let slot = if id == 0 { None } else { self.find(client, id, is_follower) };
         if is_full_fetch(request) {
-            if self.sessions.get(&id).is_some_and(|session| session.user == *user) {
-                self.remove(id);
+            if slot.is_some() {
+                cache.remove(id);
             }
-            let kind = if epoch == INITIAL_EPOCH {
-                SessionKind::Full(user.clone())
-            } else {
-                SessionKind::Sessionless
+            let kind = match epoch {
+                INITIAL_EPOCH => SessionKind::Full(client.user.clone()),
+                _ => SessionKind::Sessionless,
             };
-            return Ok(FetchContext {
-                kind,
-                version,
-                partitions: requested_partitions(request, version).collect(),
-                follower: None,
-            });
+            return Ok(FetchContext { kind, version, is_follower, partitions: named.collect() });
         }
-        let session = self.sessions.get_mut(&id).filter(|session| session.user == *user);
-        let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
-        if session.epoch != epoch {
-            return Err(ErrorCode::InvalidFetchSessionEpoch);
-        }
-        if session.uses_topic_ids != (version >= TOPIC_ID_VERSION) {
-            return Err(ErrorCode::FetchSessionTopicIdError);
-        }
-        let previous_count = session.partitions.len();
-        requested_partitions(request, version).for_each(|partition| session.upsert(partition));
-        for topic in &request.forgotten_topics_data {
-            let key = TopicKey::new(&topic.topic, topic.topic_id, version);
-            topic.partitions.iter().for_each(|p| session.forget(&(key.clone(), *p)));
-        }
-        let count = session.partitions.len();
-        session.last_used = now;
-        session.epoch = next_epoch(epoch);
-        self.partition_count = self.partition_count + count - previous_count;
-        if count == 0 || self.partition_count > PARTITIONS_MAX {
-            let partitions = in_order(session.partitions.values());
-            self.remove(id);
-            let kind = SessionKind::Sessionless;
-            return Ok(FetchContext { kind, version, partitions, follower: None });
-        }
-        let kind = SessionKind::Incremental { id, next_epoch: next_epoch(epoch) };
-        if version < TOPIC_ID_VERSION || !is_follower(request) {
-            let partitions = in_order(session.partitions.values());
-            return Ok(FetchContext { kind, version, partitions, follower: None });
-        }
-        let mut keys = session.follower.unsettled.clone();
-        for named in requested_partitions(request, version) {
-            let key = (named.topic, named.partition);
-            if let Some(entry) = session.partitions.get_mut(&key) {
-                // The follower may have had to change its log first, and then it has ignored the offsets in the last response.
-                entry.high_watermark = -1;
-            }
-            keys.insert(key);
-        }
-        let partitions = in_order(keys.iter().filter_map(|key| session.partitions.get(key)));
-        Ok(FetchContext { kind, version, partitions, follower: Some(session.follower.clone()) })
-    }
-
-    /// Looks up a partition of the session that a request continues.
-    #[must_use]
-    pub fn partition(&self, context: &FetchContext, id: TopicPartition) -> Option<FetchPartition> {
-        let SessionKind::Incremental { id: session, .. } = context.kind else { return None };
-        let entry =
-            self.sessions.get(&session)?.partitions.get(&(TopicKey::Id(id.topic_id), id.partition));
-        Some(entry?.requested.clone())
-    }
-
-    /// Notes what a follower has seen. `read` has the partitions that were read, and whether each is settled: the follower has all of its
-    /// records.
-    pub fn record_follower(
-        &mut self,
-        session_id: i32,
-        changes_seen: BTreeMap<ShardId, u64>,
-        read: impl IntoIterator<Item = ((TopicKey, i32), bool)>,
-    ) {
-        let Some(session) = self.sessions.get_mut(&session_id) else { return };
-        session.follower.changes_seen = changes_seen;
-        for (key, is_settled) in read {
-            if is_settled {
-                session.follower.unsettled.remove(&key);
-            } else {
-                session.follower.unsettled.insert(key);
-            }
-        }
+        let slot = slot.ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let advanced = slot.with(|session| {
+            session.advance(request, version)?;
+            let all = &session.partitions;
+            let is_kept = cache.record_use(&slot, now, all.len()) && !all.is_empty();
+            let Some(changed) = client.changed.filter(|_| is_kept) else {
+                return Ok((in_order(all.values()), is_kept));
+            };
+            let keys = BTreeSet::from_iter(
+                named.map(|it| (it.topic, it.partition)).chain(changed.iter().map(key_of)),
+            );
+            Ok((in_order(keys.iter().filter_map(|key| all.get(key))), is_kept))
+        });
+        let (partitions, is_kept) = advanced.unwrap_or(Err(ErrorCode::FetchSessionIdNotFound))?;
+        let kind = if is_kept {
+            SessionKind::Incremental { slot, next_epoch: next_epoch(epoch) }
+        } else {
+            cache.remove(id);
+            SessionKind::Sessionless
+        };
+        Ok(FetchContext { kind, version, is_follower, partitions })
     }
 
     /// Removes unchanged partitions from the response of an incremental fetch. Returns the session id, or 0
@@ -340,96 +362,50 @@ impl FetchSessions {
     /// # Errors
     /// The top-level error code of the response, if the session has been removed or used by another request.
     pub fn finish(
-        &mut self,
+        &self,
         now: Nanos,
         context: &FetchContext,
         partitions: &mut Vec<FetchedPartition>,
         mut random: impl FnMut() -> u64,
     ) -> Result<i32, ErrorCode> {
-        match context.kind {
+        match &context.kind {
             SessionKind::Sessionless => Ok(0),
-            SessionKind::Full(ref user) => {
-                if !self.try_evict(now, context.partitions.len()) {
-                    return Ok(0);
-                }
-                let id = loop {
-                    let id = i32::try_from(random() >> 33).unwrap_or_default();
-                    if id != 0 && !self.sessions.contains_key(&id) {
-                        break id;
-                    }
-                };
-                let mut session = Session {
-                    user: user.clone(),
-                    epoch: next_epoch(INITIAL_EPOCH),
+            SessionKind::Full(user) => {
+                let empty = Session {
+                    epoch: context.next_epoch(),
                     uses_topic_ids: context.version >= TOPIC_ID_VERSION,
-                    created: now,
-                    last_used: now,
                     partitions: BTreeMap::new(),
                     next_order_key: 0,
-                    follower: FollowerState::default(),
                 };
-                for partition in &context.partitions {
-                    session.upsert(partition.clone());
-                }
-                for (topic, response) in partitions.iter() {
-                    session.update_cached(topic, response);
-                }
-                self.partition_count += session.partitions.len();
-                self.sessions.insert(id, session);
-                Ok(id)
+                let cache = self.cache(context.is_follower);
+                let Some(slot) =
+                    cache.add(now, user.clone(), (empty, context.partitions.len()), &mut random)
+                else {
+                    return Ok(0);
+                };
+                slot.with(|session| {
+                    for partition in &context.partitions {
+                        session.upsert(partition.clone());
+                    }
+                    for (topic, response) in partitions.iter() {
+                        session.update_cached(topic, response);
+                    }
+                    // A request may name a partition twice.
+                    cache.record_use(&slot, now, session.partitions.len());
+                });
+                Ok(slot.id)
             }
-            SessionKind::Incremental { id, next_epoch } => {
-                let session =
-                    self.sessions.get_mut(&id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
-                if session.epoch != next_epoch {
-                    return Err(ErrorCode::InvalidFetchSessionEpoch);
-                }
-                partitions.retain(|(topic, response)| session.update_cached(topic, response));
-                Ok(id)
-            }
-        }
-    }
-
-    fn remove(&mut self, id: i32) {
-        if let Some(session) = self.sessions.remove(&id) {
-            self.partition_count -= session.partitions.len();
-        }
-    }
-
-    /// Checks that a new session fits, evicting another one if necessary. Like Kafka, it evicts the least
-    /// recently used session if that is stale, otherwise the smallest old one that is not larger than the
-    /// new session.
-    fn try_evict(&mut self, now: Nanos, partitions: usize) -> bool {
-        if self.sessions_max == 0 {
-            return false;
-        }
-        let oldest = |sessions: &BTreeMap<i32, Session>| {
-            let oldest = sessions.iter().min_by_key(|(_, session)| session.last_used);
-            oldest.map(|(id, session)| (*id, session.last_used))
-        };
-        while self.partition_count + partitions > PARTITIONS_MAX {
-            // A broker that reconnects leaves the session of its earlier connection behind, with thousands of partitions.
-            match oldest(&self.sessions) {
-                Some((id, last_used)) if now.ms_since(last_used) > ABANDONED_MS => self.remove(id),
-                _ => return false,
+            SessionKind::Incremental { slot, next_epoch } => {
+                let finished = slot.with(|session| {
+                    if session.epoch != *next_epoch {
+                        return Err(ErrorCode::InvalidFetchSessionEpoch);
+                    }
+                    partitions.retain(|(topic, response)| session.update_cached(topic, response));
+                    Ok(slot.id)
+                });
+                finished.unwrap_or(Err(ErrorCode::FetchSessionIdNotFound))
             }
         }
-        if self.sessions.len() < self.sessions_max {
-            return true;
-        }
-        let stale = oldest(&self.sessions)
-            .filter(|(_, last_used)| now.ms_since(*last_used) > EVICTION_MS)
-            .map(|(id, _)| id);
-        let smallest = || {
-            let old = self.sessions.iter().filter(|(_, s)| now.ms_since(s.created) > EVICTION_MS);
-            let smallest = old.min_by_key(|(_, session)| session.partitions.len());
-            smallest.filter(|(_, s)| s.partitions.len() <= partitions).map(|(id, _)| *id)
-        };
-        let victim = stale.or_else(smallest);
-        victim.is_some_and(|id| {
-            self.remove(id);
-            true
-        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use millrace_engine::codec::Records;
 
+use super::cache::{ABANDONED_MS, EVICTION_MS};
 use super::*;
 use crate::protocol::messages::fetch::{
     FetchRequestForgottenTopic, FetchRequestPartition, FetchRequestTopic,
@@ -44,8 +45,32 @@ fn partitions(context: &FetchContext) -> Vec<i32> {
     context.partitions.iter().map(|wanted| wanted.partition).collect()
 }
 
-fn begin(sessions: &mut FetchSessions, now: Nanos, wanted: &[i32]) -> i32 {
-    let context = sessions.open(now, &USER, 18, &request(0, 0, wanted)).unwrap();
+impl FetchSessions {
+    /// Each request has a new connection.
+    fn open_as(
+        &self,
+        now: Nanos,
+        user: &Str,
+        version: i16,
+        request: &FetchRequest,
+    ) -> Result<FetchContext, ErrorCode> {
+        self.open(
+            now,
+            SessionClient { user, last: &LastSession::default(), changed: None },
+            version,
+            request,
+        )
+    }
+}
+
+fn begin(sessions: &FetchSessions, now: Nanos, wanted: &[i32]) -> i32 {
+    begin_as(-1, sessions, now, wanted)
+}
+
+fn begin_as(replica_id: i32, sessions: &FetchSessions, now: Nanos, wanted: &[i32]) -> i32 {
+    let context = sessions
+        .open_as(now, &USER, 18, &FetchRequest { replica_id, ..request(0, 0, wanted) })
+        .unwrap();
     let mut parts: Vec<_> = wanted.iter().map(|p| part(*p, 5, b"")).collect();
     let id = sessions.finish(now, &context, &mut parts, || NEXT_ID.fetch_add(1, Relaxed) << 33);
     assert_eq!(parts.len(), wanted.len(), "a full response contains all partitions");
@@ -54,11 +79,11 @@ fn begin(sessions: &mut FetchSessions, now: Nanos, wanted: &[i32]) -> i32 {
 
 #[test]
 fn incremental_responses_contain_only_changes() {
-    let mut sessions = FetchSessions::new(10);
-    let id = begin(&mut sessions, NOW, &[0, 1, 2]);
+    let sessions = FetchSessions::new(10, 1);
+    let id = begin(&sessions, NOW, &[0, 1, 2]);
     assert!(id > 0);
-    let mut round = |epoch, parts: &[FetchedPartition]| {
-        let context = sessions.open(NOW, &USER, 18, &request(id, epoch, &[])).unwrap();
+    let round = |epoch, parts: &[FetchedPartition]| {
+        let context = sessions.open_as(NOW, &USER, 18, &request(id, epoch, &[])).unwrap();
         let order = partitions(&context);
         let mut parts = parts.to_vec();
         assert_eq!(sessions.finish(NOW, &context, &mut parts, || 0), Ok(id));
@@ -83,44 +108,47 @@ fn incremental_responses_contain_only_changes() {
 
 #[test]
 fn incremental_requests_add_and_remove_partitions() {
-    let mut sessions = FetchSessions::new(10);
-    let id = begin(&mut sessions, NOW, &[0, 1]);
+    let sessions = FetchSessions::new(10, 1);
+    let id = begin(&sessions, NOW, &[0, 1]);
     let mut add = request(id, 1, &[2]);
     let (topic_id, partitions_) = (Uuid(7), vec![0]);
     let forgotten =
         FetchRequestForgottenTopic { topic_id, partitions: partitions_, topic: "".into() };
     add.forgotten_topics_data = vec![forgotten];
-    let context = sessions.open(NOW, &USER, 18, &add).unwrap();
+    let context = sessions.open_as(NOW, &USER, 18, &add).unwrap();
     assert_eq!(partitions(&context), [1, 2]);
-    assert_eq!(sessions.partition_count, 2);
+    assert_eq!(sessions.consumers.partition_count.load(Relaxed), 2);
     // A session without partitions is removed.
     let mut last = request(id, 2, &[]);
     let partitions_ = vec![1, 2];
     last.forgotten_topics_data =
         vec![FetchRequestForgottenTopic { topic_id, partitions: partitions_, topic: "".into() }];
-    let context = sessions.open(NOW, &USER, 18, &last).unwrap();
+    let context = sessions.open_as(NOW, &USER, 18, &last).unwrap();
     assert_eq!(sessions.finish(NOW, &context, &mut vec![], || 0), Ok(0));
-    assert_eq!((sessions.sessions.len(), sessions.partition_count), (0, 0));
+    assert_eq!(
+        (sessions.consumers.find(id).is_some(), sessions.consumers.partition_count.load(Relaxed)),
+        (false, 0)
+    );
 }
 
 #[test]
 fn mismatched_requests_are_rejected() {
-    let mut sessions = FetchSessions::new(10);
-    let id = begin(&mut sessions, NOW, &[0]);
-    let mut open = |version, id, epoch| {
-        sessions.open(NOW, &USER, version, &request(id, epoch, &[])).map(|_| ()).unwrap_err()
+    let sessions = FetchSessions::new(10, 1);
+    let id = begin(&sessions, NOW, &[0]);
+    let open = |version, id, epoch| {
+        sessions.open_as(NOW, &USER, version, &request(id, epoch, &[])).map(|_| ()).unwrap_err()
     };
     assert_eq!(open(18, id + 1, 1), ErrorCode::FetchSessionIdNotFound);
     assert_eq!(open(18, id, 2), ErrorCode::InvalidFetchSessionEpoch);
     assert_eq!(open(12, id, 1), ErrorCode::FetchSessionTopicIdError);
     // A full request removes the session that it names.
-    sessions.open(NOW, &USER, 18, &request(id, -1, &[0])).unwrap();
-    let gone = sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap_err();
+    sessions.open_as(NOW, &USER, 18, &request(id, -1, &[0])).unwrap();
+    let gone = sessions.open_as(NOW, &USER, 18, &request(id, 1, &[])).unwrap_err();
     assert_eq!(gone, ErrorCode::FetchSessionIdNotFound);
     // If two requests have the same epoch, the second one fails and the first one still completes.
-    let id = begin(&mut sessions, NOW, &[0]);
-    let first = sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap();
-    let second = sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap_err();
+    let id = begin(&sessions, NOW, &[0]);
+    let first = sessions.open_as(NOW, &USER, 18, &request(id, 1, &[])).unwrap();
+    let second = sessions.open_as(NOW, &USER, 18, &request(id, 1, &[])).unwrap_err();
     assert_eq!(second, ErrorCode::InvalidFetchSessionEpoch);
     assert_eq!(sessions.finish(NOW, &first, &mut vec![], || 0), Ok(id));
     assert_eq!((next_epoch(i32::MAX), next_epoch(-1), next_epoch(7)), (1, -1, 8));
@@ -128,54 +156,64 @@ fn mismatched_requests_are_rejected() {
 
 #[test]
 fn sessions_are_evicted_by_age_and_size() {
-    let mut sessions = FetchSessions::new(2);
-    let small = begin(&mut sessions, NOW, &[0]);
-    let large = begin(&mut sessions, NOW, &[0, 1, 2]);
-    assert_eq!(begin(&mut sessions, NOW, &[0, 1]), 0, "both sessions are recent");
+    let sessions = FetchSessions::new(2, 1);
+    let small = begin(&sessions, NOW, &[0]);
+    let large = begin(&sessions, NOW, &[0, 1, 2]);
+    assert_eq!(begin(&sessions, NOW, &[0, 1]), 0, "both sessions are recent");
     let later = NOW.plus_ms(EVICTION_MS + 1);
     for id in [small, large] {
-        sessions.open(later, &USER, 18, &request(id, 1, &[])).unwrap();
+        sessions.open_as(later, &USER, 18, &request(id, 1, &[])).unwrap();
     }
-    let medium = begin(&mut sessions, later, &[0, 1]);
+    let medium = begin(&sessions, later, &[0, 1]);
     assert!(medium > 0);
-    assert!(!sessions.sessions.contains_key(&small), "old and smaller than the new session");
+    assert!(sessions.consumers.find(small).is_none(), "old and smaller than the new session");
     let much_later = later.plus_ms(EVICTION_MS + 1);
-    sessions.open(much_later, &USER, 18, &request(medium, 1, &[])).unwrap();
-    assert!(begin(&mut sessions, much_later, &[0]) > 0);
-    assert!(!sessions.sessions.contains_key(&large), "stale");
-    assert_eq!(begin(&mut FetchSessions::new(0), NOW, &[0]), 0);
+    sessions.open_as(much_later, &USER, 18, &request(medium, 1, &[])).unwrap();
+    assert!(begin(&sessions, much_later, &[0]) > 0);
+    assert!(sessions.consumers.find(large).is_none(), "stale");
+    assert_eq!(begin(&FetchSessions::new(0, 1), NOW, &[0]), 0);
 }
 
 #[test]
 fn abandoned_sessions_make_room_for_others() {
-    let mut sessions = FetchSessions::new(10);
+    let sessions = FetchSessions::new(10, 1);
     let many: Vec<i32> = (0..i32::try_from(PARTITIONS_MAX).unwrap()).collect();
-    assert!(begin(&mut sessions, NOW, &many) > 0);
-    assert_eq!(begin(&mut sessions, NOW, &[0]), 0);
-    assert!(begin(&mut sessions, NOW.plus_ms(ABANDONED_MS + 1), &[0]) > 0);
+    assert!(begin(&sessions, NOW, &many) > 0);
+    assert_eq!(begin(&sessions, NOW, &[0]), 0);
+    assert!(begin(&sessions, NOW.plus_ms(ABANDONED_MS + 1), &[0]) > 0);
 }
 
 #[test]
-fn a_follower_reads_only_what_it_names_or_is_unsettled() {
-    let mut sessions = FetchSessions::new(10);
-    let id = begin(&mut sessions, NOW, &[0, 1, 2, 3]);
-    let read = (0..4).map(|p| ((TopicKey::Id(Uuid(7)), p), p != 1));
-    sessions.record_follower(id, BTreeMap::from([(0, 5)]), read);
+fn a_follower_reads_only_what_it_names_or_has_changed() {
+    let sessions = FetchSessions::new(10, 1);
+    let id = begin_as(2, &sessions, NOW, &[0, 1, 2, 3]);
+    let at = |partition| TopicPartition { topic_id: Uuid(7), partition };
+    let client = SessionClient {
+        user: &USER,
+        last: &LastSession::default(),
+        changed: Some(&[at(1), at(9)].into()),
+    };
     let request = FetchRequest { replica_id: 2, ..request(id, 1, &[2]) };
-    let context = sessions.open(NOW, &USER, 18, &request).unwrap();
+    let context = sessions.open(NOW, client, 18, &request).unwrap();
     assert_eq!(partitions(&context), [1, 2]);
-    assert_eq!(context.follower.as_ref().unwrap().changes_seen, BTreeMap::from([(0, 5)]));
-    let changed = TopicPartition { topic_id: Uuid(7), partition: 3 };
-    assert_eq!(sessions.partition(&context, changed).map(|changed| changed.partition), Some(3));
+    assert_eq!(context.partition(at(3)).map(|changed| changed.partition), Some(3));
+}
+
+#[test]
+fn consumers_cannot_take_the_sessions_of_followers() {
+    let sessions = FetchSessions::new(2, 31);
+    let count =
+        |replica_id| (0..99).filter(|_| begin_as(replica_id, &sessions, NOW, &[0]) > 0).count();
+    assert_eq!((count(-1), count(2)), (2, 62));
 }
 
 #[test]
 fn a_follower_that_is_behind_gets_its_partitions_in_turn() {
-    let mut sessions = FetchSessions::new(10);
-    let id = begin(&mut sessions, NOW, &[0, 1, 2]);
+    let sessions = FetchSessions::new(10, 1);
+    let id = begin_as(2, &sessions, NOW, &[0, 1, 2]);
     for (epoch, first) in [(1, 0), (2, 1), (3, 2), (4, 0)] {
         let request = FetchRequest { replica_id: 2, ..request(id, epoch, &[0, 1, 2]) };
-        let context = sessions.open(NOW, &USER, 18, &request).unwrap();
+        let context = sessions.open_as(NOW, &USER, 18, &request).unwrap();
         assert_eq!(partitions(&context)[0], first);
         // The response has room for one partition only.
         let mut parts = vec![part(first, 10, b"records")];
@@ -185,11 +223,11 @@ fn a_follower_that_is_behind_gets_its_partitions_in_turn() {
 
 #[test]
 fn a_follower_gets_the_offsets_of_a_partition_that_it_names_again() {
-    let mut sessions = FetchSessions::new(10);
-    let id = begin(&mut sessions, NOW, &[0, 1]);
+    let sessions = FetchSessions::new(10, 1);
+    let id = begin_as(2, &sessions, NOW, &[0, 1]);
     for (epoch, named) in [(1, &[][..]), (2, &[1][..]), (3, &[][..])] {
         let request = FetchRequest { replica_id: 2, ..request(id, epoch, named) };
-        let context = sessions.open(NOW, &USER, 18, &request).unwrap();
+        let context = sessions.open_as(NOW, &USER, 18, &request).unwrap();
         let mut parts = vec![part(0, 10, b""), part(1, 10, b"")];
         sessions.finish(NOW, &context, &mut parts, || 1).unwrap();
         let sent: Vec<_> = parts.iter().map(|(_, part)| part.partition_index).collect();
@@ -200,12 +238,12 @@ fn a_follower_gets_the_offsets_of_a_partition_that_it_names_again() {
 
 #[test]
 fn another_user_can_neither_change_nor_close_a_session() {
-    let mut sessions = FetchSessions::new(10);
-    let (id, other) = (begin(&mut sessions, NOW, &[0]), Str::from("mallory"));
+    let sessions = FetchSessions::new(10, 1);
+    let (id, other) = (begin(&sessions, NOW, &[0]), Str::from("mallory"));
     for epoch in [1, 2] {
-        let error = sessions.open(NOW, &other, 18, &request(id, epoch, &[1])).unwrap_err();
+        let error = sessions.open_as(NOW, &other, 18, &request(id, epoch, &[1])).unwrap_err();
         assert_eq!(error, ErrorCode::FetchSessionIdNotFound);
     }
-    sessions.open(NOW, &other, 18, &request(id, FINAL_EPOCH, &[])).unwrap();
-    assert_eq!(partitions(&sessions.open(NOW, &USER, 18, &request(id, 1, &[])).unwrap()), [0]);
+    sessions.open_as(NOW, &other, 18, &request(id, FINAL_EPOCH, &[])).unwrap();
+    assert_eq!(partitions(&sessions.open_as(NOW, &USER, 18, &request(id, 1, &[])).unwrap()), [0]);
 }

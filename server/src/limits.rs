@@ -82,15 +82,13 @@ pub const FETCH_MEMORY_DIVISOR: usize = 6;
 /// What a fetch may reserve even if little memory is free. Bytes.
 pub const FETCH_BYTES_MIN: usize = 2 * CHUNK_BYTES;
 
-/// What each of several shards may read for a fetch, even if its part of `max_bytes` is smaller. Small responses are thus
-/// filled from any shard. Bytes.
-pub const FETCH_SHARD_BYTES_MIN: usize = 1024 * 1024;
+/// By how much a fetch over several shards may exceed its limit with records in memory, before it drops the surplus. Bytes.
+pub const FETCH_SURPLUS_BYTES: usize = 1024 * 1024;
 
 /// Part of the response memory for clients that have not read any response completely yet. The rest is for clients that have.
 pub const UNPROVEN_READER_MEMORY_DIVISOR: usize = 4;
 
-/// The maximum time that a fetch over several shards is delayed before it reads again. When one shard replies, the delayed
-/// fetches on the others are not cancelled, so they must expire soon. Milliseconds.
+/// The longest wait of a fetch for a download, which is not cancelled with it, or for a free share session. Milliseconds.
 pub const DELAYED_FETCH_MS_MAX: u64 = 1_000;
 
 /// How long a new high watermark waits for records with which it can be sent to a follower that consumers read from. Milliseconds.

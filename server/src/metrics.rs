@@ -371,6 +371,11 @@ impl Metrics {
     /// Counts an accepted connection.
     pub fn connection_opened(&self) {
         self.counters.connections_accepted.add(1);
+        self.connection_arrived();
+    }
+
+    /// Counts a connection that this shard serves from now on.
+    pub fn connection_arrived(&self) {
         self.counters.connections_open.add(1);
     }
 

@@ -54,7 +54,13 @@ pub(crate) async fn read<E: Env>(
     takes_turns: bool,
 ) -> Result<ReadPart, ReadError> {
     let bytes_max = item.bytes_max;
-    let read = Read { items: vec![item.clone()], bytes_max, isolation, reader: Reader::default() };
+    let read = Read {
+        items: vec![item.clone()],
+        bytes_max,
+        needs_one: true,
+        isolation,
+        reader: Reader::default(),
+    };
     let mut results = client.call(client.owner(item.partition), read).await;
     if let Some(Ok(part)) = results.first()
         && let Some(remote) = RemoteFetch::new(item, part, isolation)

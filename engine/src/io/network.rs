@@ -16,6 +16,8 @@ pub trait Network {
     type Listener: ListenSocket<Stream = Self::Stream>;
     /// A connection.
     type Stream: StreamSocket;
+    /// A connection on its way to another shard.
+    type Detached: Send + 'static;
 
     /// Listens on `address`. Several shards may listen on the same one, and each gets a part of the connections.
     fn listen(
@@ -25,6 +27,13 @@ pub trait Network {
     ) -> impl Future<Output = io::Result<Self::Listener>>;
     /// Opens a connection to `address`.
     fn connect(&self, address: SocketAddr) -> impl Future<Output = io::Result<Self::Stream>>;
+    /// Lets go of a connection without closing it.
+    ///
+    /// # Errors
+    /// If a transfer is in progress. The connection is closed then.
+    fn detach(&self, stream: Self::Stream) -> io::Result<Self::Detached>;
+    /// Takes over a connection from another shard of the process.
+    fn attach(&self, detached: Self::Detached) -> Self::Stream;
     /// Runs a job that waits for the outside world, such as resolving a host name, on another thread. It delays neither file operations
     /// nor other such jobs. Dropping the future does not stop the job.
     fn run_blocking<T: Send + 'static>(

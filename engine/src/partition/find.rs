@@ -156,6 +156,22 @@ impl<W> Partition<W> {
         None
     }
 
+    /// The offset from which on all records are in memory, and their size.
+    #[must_use]
+    pub fn cached_records(&self) -> (Offset, u64) {
+        let (mut start, mut bytes) = (self.offsets.log_end(), 0);
+        for segment in self.open.iter().rev() {
+            let first = segment.tail.first_batch();
+            let position = first.map_or(segment.bytes(), |first| first.position);
+            start = first.map_or(start, |first| first.base_offset);
+            bytes += segment.bytes() - position;
+            if position > 0 {
+                break;
+            }
+        }
+        (start, bytes)
+    }
+
     /// Finds whole batches from `offset` on, of at most `bytes_max` bytes. If `needs_one` is set, the first batch
     /// is returned even if it is larger.
     ///

@@ -16,18 +16,6 @@ pub struct Followers {
     /// The in-sync replicas that were proposed, until the controller's decision is known.
     proposed: Option<Vec<NodeId>>,
     followers: Vec<Follower>,
-    announced: AnnouncedOffsets,
-}
-
-/// The offsets of a leader that its followers learn from their next fetch. -1 if nothing was announced in this leader epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AnnouncedOffsets {
-    /// The first offset of the log.
-    pub log_start: Offset,
-    /// The high watermark.
-    pub high_watermark: Offset,
-    /// The offset after the last record.
-    pub log_end: Offset,
 }
 
 /// What a leader knows of a follower.
@@ -50,6 +38,8 @@ pub struct Follower {
     is_joining: bool,
     /// When it last had all records of the leader.
     caught_up_at: Option<Nanos>,
+    /// The end of the log that it had then, until [`Followers::refresh_idle`].
+    idle_end: Option<Offset>,
     /// The time of its last fetch, and the end of the leader's log then.
     last_fetch: Option<(Nanos, Offset)>,
     /// The high watermark that it has last read, or -1.
@@ -87,6 +77,7 @@ impl Follower {
             is_eligible: false,
             is_joining: false,
             caught_up_at: is_in_sync.then_some(now),
+            idle_end: None,
             last_fetch: None,
             high_watermark: -1,
         }
@@ -95,6 +86,7 @@ impl Follower {
     fn record(&mut self, fetch: &FollowerFetch, leader_end: Offset) {
         if fetch.log_end >= leader_end {
             self.caught_up_at = Some(fetch.now);
+            self.idle_end = Some(leader_end);
         } else if let Some((at, earlier_end)) = self.last_fetch
             && fetch.log_end >= earlier_end
         {
@@ -106,6 +98,12 @@ impl Follower {
         self.is_eligible = fetch.is_eligible;
         self.log_end = fetch.log_end;
         self.log_start = fetch.log_start;
+    }
+
+    /// Whether it had the whole log until that grew to `leader_end`.
+    #[must_use]
+    pub fn was_idle(&self, leader_end: Offset) -> bool {
+        self.idle_end == Some(self.log_end) && self.log_end < leader_end
     }
 
     fn is_caught_up(&self, leader_end: Offset, now: Nanos, lag_ms_max: u64) -> bool {
@@ -131,7 +129,6 @@ impl Followers {
             in_sync: in_sync.to_vec(),
             proposed: None,
             followers: followers.map(follower).collect(),
-            announced: AnnouncedOffsets { log_start: -1, high_watermark: -1, log_end: -1 },
         }
     }
 
@@ -252,15 +249,15 @@ impl Followers {
         }
     }
 
-    /// Notes the current offsets of the leader. Returns the earlier ones if they have changed.
-    pub fn announce(&mut self, offsets: AnnouncedOffsets) -> Option<AnnouncedOffsets> {
-        (self.announced != offsets).then(|| std::mem::replace(&mut self.announced, offsets))
-    }
-
-    /// Notes that followers with the whole log, which ended at `log_end` until now, have had all of it when they last fetched
-    /// anything from this broker. Their fetches do not name idle partitions.
-    pub fn refresh_idle(&mut self, log_end: Offset, fetched_at: impl Fn(NodeId) -> Option<Nanos>) {
-        for follower in self.followers.iter_mut().filter(|follower| follower.log_end >= log_end) {
+    /// Notes that followers which had the whole log until it grew to `leader_end` have had all of it when they last fetched anything
+    /// from this broker. Their fetches do not name idle partitions.
+    pub fn refresh_idle(
+        &mut self,
+        leader_end: Offset,
+        fetched_at: impl Fn(NodeId) -> Option<Nanos>,
+    ) {
+        for follower in self.followers.iter_mut().filter(|follower| follower.was_idle(leader_end)) {
+            follower.idle_end = None;
             follower.caught_up_at = follower.caught_up_at.max(fetched_at(follower.id));
         }
     }

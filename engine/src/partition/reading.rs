@@ -19,7 +19,7 @@ pub enum ReadError {
     /// The shard does not have the partition.
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// The partition is being created or recovered. A [`DelayedFetch`] waits for it.
+    /// The partition is being created or recovered. A fetch waits for it.
     #[error("the partition is still opening")]
     Opening,
     /// The leader was elected recently, and does not know yet which of its records are committed.

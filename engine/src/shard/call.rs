@@ -17,7 +17,6 @@ use super::log_dir_moves::{
     AbandonMove, AnnouncePartition, ContinueMove, FutureReplica, MoveError, MovePartition,
     MoveStep, OpenMovedPartition, ReserveShard,
 };
-use super::replica_changes::{GetReplicaChanges, ReplicaChanges};
 pub use super::replication::{
     AwaitFollowed, Fetched, FollowedPartition, GetReplicaPositions, Replicate, ReplicateItem,
 };
@@ -42,8 +41,8 @@ use crate::share::state::{ShareKey, StateSummary};
 use crate::transaction::{TransactionCall, TransactionReply};
 use crate::typed_call::{TypedCall, typed_calls};
 use crate::types::{
-    LeaderEpoch, Nanos, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, TimestampMs,
-    TopicPartition, Uuid, Verification,
+    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, ShardId, TimestampMs, TopicPartition,
+    Uuid, Verification,
 };
 
 /// A caller that waits for a reply.
@@ -107,8 +106,6 @@ typed_calls! {
     BeginVerification(BeginVerification) -> Vec<Result<Verification, AppendError>>,
     /// Reads records without waiting for new ones. The results have the order of the items.
     Read(Read) -> Vec<Result<ReadPart, ReadError>>,
-    /// Waits until there is enough to read.
-    DelayedFetch(DelayedFetch) -> (),
     /// Looks up offsets.
     ListOffsets(ListOffsets) -> Vec<Result<OffsetAndTimestamp, ReadError>>,
     /// Looks up where leader epochs end (KIP-101).
@@ -164,8 +161,6 @@ typed_calls! {
     Controller(ControllerCall) -> Result<ControllerReply, LogDirOffline>,
     /// Waits until there are changes of in-sync replicas to propose to the controller.
     AwaitInSyncChanges(AwaitInSyncChanges) -> Vec<InSyncChange>,
-    /// Returns the partitions that have changed for a follower, and may wait for new records.
-    GetReplicaChanges(GetReplicaChanges) -> ReplicaChanges,
     /// Tells a shard what the controller decided on its proposals.
     FinishInSyncChanges(FinishInSyncChanges) -> (),
     /// Waits until every partition of the shard is open or has failed.
@@ -408,8 +403,10 @@ pub struct FollowerId {
 pub struct Read {
     /// What to read. The first items are served first.
     pub items: Vec<ReadItem>,
-    /// Maximum size of the result. The first batch is returned even if it is larger. Bytes.
+    /// Maximum size of the result. Bytes.
     pub bytes_max: usize,
+    /// Whether the first batch is returned even if it exceeds the limits.
+    pub needs_one: bool,
     /// Which records are visible.
     pub isolation: Isolation,
     /// The reader, which determines the visible records.
@@ -458,6 +455,8 @@ pub struct ReadPart {
     pub log_start_offset: Offset,
     /// The offset after the last record of the log.
     pub log_end_offset: Offset,
+    /// The position of [`Self::visible_end`] in the log, if it is known. Bytes.
+    pub end_position: Option<u64>,
     /// Aborted transactions with records in the result: producer id and first offset. Only for [`Isolation::Committed`].
     pub aborted: Vec<(ProducerId, Offset)>,
     /// The point where the reader's log diverges from this one (KIP-595).
@@ -493,20 +492,6 @@ impl ReadPart {
             self.bytes.max(bytes_max)
         }
     }
-}
-
-/// Waits until several partitions have enough new records, a read of one of them would fail, or the deadline has passed.
-/// The reply does not say which: the caller reads again.
-#[derive(Debug)]
-pub struct DelayedFetch {
-    /// Where the next reads would continue, and how many more bytes of each partition count.
-    pub items: Vec<ReadItem>,
-    /// How many bytes of new records to wait for, in all partitions together.
-    pub bytes_min: usize,
-    /// Which records are visible.
-    pub isolation: Isolation,
-    /// When to reply even if there are not enough records.
-    pub deadline: Nanos,
 }
 
 /// Looks up one offset.

@@ -8,7 +8,7 @@ impl Shard {
     /// If the parts of the shard's state contradict each other.
     pub(super) fn assert_invariants(&self) {
         let (mut tail_bytes, mut dirty) = (0, self.commits.dirty().peekable());
-        for (id, state) in &self.partitions {
+        for (id, state) in self.partitions.iter() {
             let is_to_commit = dirty.next_if_eq(id).is_some();
             let PartitionState::Open(partition) = state else {
                 assert!(!is_to_commit, "{id:?} is to be committed, but not open");

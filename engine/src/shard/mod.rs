@@ -26,11 +26,11 @@ mod timers;
 // Other modules need not know the folders.
 pub use commit::{append, conversion, stages, write_path};
 pub use coordinators::{controller_host, metadata_follower};
-pub use fetch::{purgatory, query, read};
+pub use fetch::{log_state, query, read};
 pub(crate) use maintenance::background::BackgroundWork;
 pub use maintenance::{checkpoint, cleaner, housekeeping, log_dir_moves, scrub};
 pub use partitions::{memory_budget, opening, reconcile, recovery, truncation};
-pub use replication::{in_sync, leadership, record_deletions, replica_changes, timeline};
+pub use replication::{follower_fetches, in_sync, leadership, record_deletions, timeline};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -46,22 +46,23 @@ use commit::verification::VERIFICATIONS;
 use controller_host::ControllerHost;
 use coordinators::Coordinators;
 use event::{Effect, Event, StorageError};
+use follower_fetches::FollowerFetches;
 use housekeeping::Housekeeping;
 use in_sync::InSyncChanges;
 use log_dir_moves::LogDirMoves;
+use log_state::LogChanges;
 use memory_budget::TailMemory;
 use metadata_follower::MetadataFollower;
 use opening::QueuedItem;
 use partitions::full_disk::FullDisk;
 use partitions::log_starts::LogStarts;
+use partitions::table::PartitionTable;
 use partitions::unserved::UnservedPartitions;
 use pending::{CallItem, PendingQueries, PendingReads};
-use purgatory::FetchPurgatory;
 use query::{DELETE_RECORDS, EPOCH_ENDS, OFFSETS, PRODUCERS, SIZES};
 use reconcile::DirectoryRemovals;
 use record_deletions::RecordDeletions;
 use recovery::Recovery;
-use replica_changes::ReplicaChangeLog;
 use replication::{REPLICA_POSITIONS, REPLICATE, Replication};
 use scrub::{ScrubSettings, Scrubbing};
 use stages::Stages;
@@ -172,13 +173,13 @@ pub struct Shard {
     settings: ShardSettings,
     dynamic_settings: DynamicSettings,
     pool: Arc<Pool>,
-    partitions: BTreeMap<TopicPartition, PartitionState>,
+    partitions: PartitionTable<PartitionState>,
     replication: Replication,
     commits: CommitPipeline,
     stages: Stages,
     reads: PendingReads,
     queries: PendingQueries,
-    fetch_purgatory: FetchPurgatory,
+    log_changes: LogChanges,
     image: Arc<MetadataImage>,
     log_dirs: LogDirs,
     recovery: Recovery,
@@ -204,7 +205,7 @@ pub struct Shard {
     in_sync: InSyncChanges,
     timeline: timeline::Timeline,
     deletions: RecordDeletions,
-    replica_changes: ReplicaChangeLog,
+    follower_fetches: FollowerFetches,
     scrubbing: Scrubbing,
     cleaner: LogCleaner,
     memory: TailMemory,
@@ -286,13 +287,13 @@ impl Shard {
             settings,
             dynamic_settings,
             pool,
-            partitions: BTreeMap::new(),
+            partitions: PartitionTable::new(),
             replication: Replication::new(high_watermarks),
             commits,
             stages: Stages::default(),
             reads: PendingReads::default(),
             queries: PendingQueries::default(),
-            fetch_purgatory: FetchPurgatory::default(),
+            log_changes: LogChanges::default(),
             image: Arc::default(),
             log_dirs,
             recovery: Recovery::new(redo, segment_checkpoints, old_registration),
@@ -313,7 +314,7 @@ impl Shard {
             in_sync: InSyncChanges::default(),
             timeline: timeline::Timeline::default(),
             deletions: RecordDeletions::default(),
-            replica_changes: ReplicaChangeLog::default(),
+            follower_fetches: FollowerFetches::default(),
             scrubbing: Scrubbing::default(),
             cleaner: LogCleaner::new(clean_offsets),
             memory: TailMemory::default(),
@@ -405,9 +406,6 @@ impl Shard {
             Call::Append(call) => self.on_append(now, caller.of(&call), call, effects),
             Call::BeginVerification(call) => query!(call, VERIFICATIONS),
             Call::Read(call) => self.on_read(now, caller.of(&call), call, effects),
-            Call::DelayedFetch(call) => {
-                self.on_delayed_fetch(now, caller.of(&call), call, effects);
-            }
             Call::ListOffsets(call) => query!(call, OFFSETS),
             Call::FindEpochEnds(call) => query!(call, EPOCH_ENDS),
             Call::DeleteRecords(call) => query!(call, DELETE_RECORDS),
@@ -462,9 +460,6 @@ impl Shard {
             Call::Controller(call) => self.on_controller(now, caller.of(&call), call, effects),
             Call::AwaitInSyncChanges(call) => {
                 self.on_await_in_sync_changes(caller.of(&call), effects);
-            }
-            Call::GetReplicaChanges(call) => {
-                self.on_get_replica_changes(now.monotonic, caller.of(&call), call, effects);
             }
             Call::FinishInSyncChanges(call) => {
                 effects.push(caller.of(&call).with(()));

@@ -127,7 +127,7 @@ impl Shard {
             let partitions = self.image.topics.iter().flat_map(|topic| &topic.partitions);
             stats.leaderless = partitions.filter(|image| image.leader == NO_LEADER).count();
         }
-        for (id, state) in &self.partitions {
+        for (id, state) in self.partitions.iter() {
             let image = self.image.topics.partition(*id).filter(|image| image.leader == node_id);
             let Some(image) = image else { continue };
             let replicas = image.replicas.len().saturating_sub(image.adding_replicas.len());

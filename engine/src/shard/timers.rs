@@ -28,7 +28,6 @@ impl Timer {
 
 /// Timers that are due together run in this order.
 const TIMERS: &[Timer] = &[
-    Timer::on_demand(|shard| shard.fetch_purgatory.next_deadline(), Shard::expire_delayed_fetches),
     Timer::on_demand(
         |shard| shard.coordinators.next_deadline(shard.last_iteration),
         Shard::tick_coordinators,
@@ -38,10 +37,6 @@ const TIMERS: &[Timer] = &[
     ROLLED_SEGMENTS,
     PRODUCER_EXPIRY,
     IDLE_PARTITIONS,
-    Timer::on_demand(
-        |shard| shard.replica_changes.next_deadline(),
-        |shard, now, effects| shard.wake_followers(now.monotonic, effects),
-    ),
     Timer::on_demand(|shard| shard.in_sync.next_deadline(), Shard::check_followers),
     Timer::on_demand(|shard| shard.deletions.next_deadline(), Shard::time_out_deletions),
     Timer {

@@ -286,8 +286,13 @@ pub async fn read_up_to(
     };
     loop {
         let items = vec![item.clone()];
-        let read =
-            Read { items, bytes_max, isolation: Isolation::Uncommitted, reader: Reader::default() };
+        let read = Read {
+            items,
+            bytes_max,
+            needs_one: true,
+            isolation: Isolation::Uncommitted,
+            reader: Reader::default(),
+        };
         match client.call(client.owner(partition), read).await.remove(0) {
             Err(ReadError::Opening) => {
                 client.env().sleep_until(client.env().now().plus_ms(1)).await;

@@ -241,6 +241,7 @@ impl Node {
         let read = Read {
             items: vec![item],
             bytes_max,
+            needs_one: true,
             isolation: Isolation::Uncommitted,
             reader: Reader::default(),
         };
@@ -558,8 +559,13 @@ fn a_disk_that_cannot_read_is_taken_offline_if_others_have_its_partitions() {
                 log_start_offset: -1,
             };
             let isolation = Isolation::LogEnd;
-            let read =
-                Read { items: vec![item], bytes_max: 1, isolation, reader: Reader::default() };
+            let read = Read {
+                items: vec![item],
+                bytes_max: 1,
+                needs_one: true,
+                isolation,
+                reader: Reader::default(),
+            };
             node.call(read).remove(0).map(|part| part.bytes > 0)
         };
         assert_eq!(read(), Err(ReadError::Storage));

@@ -1,12 +1,11 @@
 //! Reads and delayed fetches.
 
 use millrace_engine::log::segment::SealedSegment;
-use millrace_engine::shard::call::{
-    DelayedFetch, Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply,
-};
+use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply};
 use millrace_engine::shard::event::{DiskRecords, Event, Job};
+use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
 use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{Nanos, Offset};
+use millrace_engine::types::Offset;
 
 use crate::shard::harness::{TestShard, batch, empty_log, partition};
 
@@ -29,6 +28,7 @@ pub fn read_at(shard: &mut TestShard, at: u64, number: u64, item: ReadItem) {
     let read = Read {
         items: vec![item],
         bytes_max: 1 << 20,
+        needs_one: true,
         isolation: Isolation::Uncommitted,
         reader: Reader::default(),
     };
@@ -42,33 +42,91 @@ fn read_result(shard: &TestShard, number: u64) -> Option<&Result<ReadPart, ReadE
     }
 }
 
-/// Delays a fetch of all partitions from the start of their logs.
-fn delay(shard: &mut TestShard, number: u64, partitions: i32, bytes_min: usize) {
-    let items = (0..partitions).map(|index| item(index, 0)).collect();
-    let (isolation, deadline) = (Isolation::Uncommitted, Nanos(1_000));
-    shard.call(1, number, DelayedFetch { items, bytes_min, isolation, deadline });
+/// Reads all partitions from the start of their logs, and waits for `bytes_min` more bytes.
+fn delay(shard: &mut TestShard, partitions: i32, bytes_min: usize) -> DelayedFetch {
+    delay_items(shard, (0..partitions).map(|index| item(index, 0)), bytes_min)
+}
+
+fn delay_items(
+    shard: &mut TestShard,
+    items: impl Iterator<Item = ReadItem>,
+    bytes_min: usize,
+) -> DelayedFetch {
+    let logs = awaited(shard, items);
+    DelayedFetch::new(&shard.subscriptions, logs, bytes_min, Isolation::Uncommitted)
+}
+
+fn awaited(shard: &mut TestShard, items: impl Iterator<Item = ReadItem>) -> Vec<AwaitedLog> {
+    let logs = items.map(|item| {
+        read(shard, 0, item.clone());
+        AwaitedLog::after(0, &item, read_result(shard, 0).unwrap().as_ref(), Isolation::Uncommitted)
+    });
+    logs.collect()
+}
+
+#[test]
+fn records_between_a_read_and_its_wait_count() {
+    for (bytes_min, is_enough) in
+        [(1, true), (batch(100).len(), true), (batch(100).len() + 1, false)]
+    {
+        let mut shard = TestShard::new(1);
+        let logs = awaited(&mut shard, [item(0, 0)].into_iter());
+        shard.append(2, 1, &[(0, 100)]);
+        shard.commit_all(3);
+        let mut fetch =
+            DelayedFetch::new(&shard.subscriptions, logs, bytes_min, Isolation::Uncommitted);
+        assert_eq!(fetch.try_complete(), is_enough);
+    }
+}
+
+#[test]
+fn records_beyond_the_limit_of_a_partition_do_not_count() {
+    let (mut shard, bytes_max) = (TestShard::new(2), batch(100).len() + 1);
+    let mut fetch = delay_items(
+        &mut shard,
+        (0..2).map(|index| ReadItem { bytes_max, ..item(index, 0) }),
+        2 * bytes_max,
+    );
+    for (number, index) in (1..).zip([0, 0, 0, 0, 1, 1]) {
+        assert!(!fetch.try_complete(), "before batch {number}");
+        shard.append(2, number, &[(index, 100)]);
+        shard.commit_all(3);
+    }
+    assert!(fetch.try_complete());
+}
+
+#[test]
+fn a_view_answers_a_read_without_records_as_the_shard_does() {
+    let mut shard = TestShard::new(1);
+    read(&mut shard, 0, item(0, 0));
+    shard.append(2, 1, &[(0, 100)]);
+    shard.commit_all(3);
+    shard.append(4, 2, &[(0, 100)]);
+    for (offset, leader_epoch) in [(1, -1), (1, 0), (2, 0), (3, 0), (-1, 0), (1, 1)] {
+        let item = ReadItem { leader_epoch, ..item(0, offset) };
+        let state = shard.subscriptions.log_state(partition(0), 0).unwrap();
+        let from_view = state.read_nothing(&item, Isolation::Uncommitted);
+        read(&mut shard, 0, item);
+        let from_shard = read_result(&shard, 0).filter(|result| result.is_ok());
+        assert_eq!(format!("{from_view:?}"), format!("{from_shard:?}"));
+    }
 }
 
 #[test]
 fn a_delayed_fetch_waits_for_all_its_bytes() {
     let mut shard = TestShard::new(2);
     let batch_bytes = batch(100).len();
-    delay(&mut shard, 100, 2, 3 * batch_bytes);
+    let mut fetch = delay(&mut shard, 2, 3 * batch_bytes);
     for number in 1..=3 {
-        assert!(!shard.replies.contains_key(&100), "after {} batches", number - 1);
+        assert!(!fetch.try_complete(), "after {} batches", number - 1);
         shard.append(2, number, &[(i32::from(number == 2), 100)]);
-        assert!(!shard.replies.contains_key(&100), "the records are not committed yet");
+        assert!(!fetch.try_complete(), "the records are not committed yet");
         shard.commit_all(3);
     }
-    assert!(shard.replies.contains_key(&100));
+    assert!(fetch.try_complete());
     read(&mut shard, 101, item(0, 0));
     let part = read_result(&shard, 101).unwrap().as_ref().unwrap();
     assert_eq!((part.bytes, part.next_offset), (2 * batch_bytes, 2));
-    // Records that are there already count.
-    delay(&mut shard, 102, 2, 3 * batch_bytes);
-    assert!(shard.replies.contains_key(&102));
-    delay(&mut shard, 103, 2, 3 * batch_bytes + 1);
-    assert!(!shard.replies.contains_key(&103));
 }
 
 #[test]
@@ -76,31 +134,31 @@ fn a_delayed_fetch_counts_over_several_segments() {
     let topic = TopicConfig { internal_segment_bytes: Some(4_096), ..TopicConfig::default() };
     let mut shard = TestShard::with_topic_defaults(1, 64 << 20, topic);
     shard.open(1, 0);
-    delay(&mut shard, 100, 1, 9 * batch(3_000).len());
+    let mut fetch = delay(&mut shard, 1, 9 * batch(3_000).len());
     for number in 1..=9 {
-        assert!(!shard.replies.contains_key(&100), "after {} batches", number - 1);
+        assert!(!fetch.try_complete(), "after {} batches", number - 1);
         shard.append(2, number, &[(0, 3_000)]);
         shard.commit_all(3);
     }
-    assert!(shard.replies.contains_key(&100));
+    assert!(fetch.try_complete());
 }
 
 #[test]
 fn a_delayed_fetch_ends_when_a_read_would_fail() {
     let mut shard = TestShard::new(1);
-    delay(&mut shard, 1, 1, 1 << 20);
-    assert!(!shard.replies.contains_key(&1));
+    let mut fetch = delay(&mut shard, 1, 1 << 20);
+    assert!(!fetch.try_complete());
     shard.apply_leader(1, 2, 1);
-    assert!(shard.replies.contains_key(&1), "another broker leads the partition");
-    delay(&mut shard, 2, 1, 1 << 20);
-    assert!(!shard.replies.contains_key(&2), "consumers may read from followers");
+    assert!(fetch.try_complete(), "another broker leads the partition");
+    let mut fetch = delay(&mut shard, 1, 1 << 20);
+    assert!(!fetch.try_complete(), "consumers may read from followers");
     shard.apply_leader(1, 1, 2);
-    delay(&mut shard, 3, 1, 1 << 20);
-    assert!(!shard.replies.contains_key(&3));
+    let mut fetch = delay(&mut shard, 1, 1 << 20);
+    assert!(!fetch.try_complete());
     shard.apply_partitions(0);
-    assert!(shard.replies.contains_key(&3), "the partition was deleted");
-    delay(&mut shard, 4, 1, 1 << 20);
-    assert!(shard.replies.contains_key(&4));
+    assert!(fetch.try_complete(), "the partition was deleted");
+    let mut fetch = delay(&mut shard, 1, 1 << 20);
+    assert!(fetch.try_complete());
 }
 
 #[test]
@@ -108,10 +166,10 @@ fn a_delayed_fetch_waits_for_a_partition_to_open() {
     let mut shard = TestShard::with_opening_partitions(1, 64 << 20);
     read(&mut shard, 1, item(0, 0));
     assert!(matches!(read_result(&shard, 1), Some(Err(ReadError::Opening))));
-    delay(&mut shard, 2, 1, 1);
-    assert!(!shard.replies.contains_key(&2));
+    let mut fetch = delay(&mut shard, 1, 1);
+    assert!(!fetch.try_complete());
     shard.open(3, 0);
-    assert!(shard.replies.contains_key(&2));
+    assert!(fetch.try_complete());
 }
 
 #[test]

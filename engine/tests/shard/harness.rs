@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use millrace_engine::shard::event::{
 use millrace_engine::shard::scrub::ScrubSettings;
 use millrace_engine::shard::{CommitStrategy, RecoveredState, Shard, ShardSettings};
 use millrace_engine::share::coordinator::ShareCoordinatorConfig;
+use millrace_engine::subscriptions::{Publisher, Subscriptions};
 use millrace_engine::topic_config::TopicConfig;
 use millrace_engine::transaction::TransactionConfig;
 use millrace_engine::typed_call::TypedCall;
@@ -48,6 +50,8 @@ pub fn batch(bytes: usize) -> Bytes {
 
 pub struct TestShard {
     pub shard: Shard,
+    publisher: Publisher,
+    pub subscriptions: Rc<Subscriptions>,
     image: Arc<MetadataImage>,
     pub effects: Vec<Effect>,
     /// Commits and segment writes that have not ended.
@@ -123,6 +127,8 @@ impl TestShard {
         let recovered = RecoveredState { was_clean: true, ..recovered };
         let mut shard = Self {
             shard: Shard::new(settings, Pool::new(0), recovered),
+            publisher: Publisher::new(0, 1),
+            subscriptions: Subscriptions::new(0),
             image: Arc::default(),
             effects: Vec::new(),
             pending_writes: Vec::new(),
@@ -264,6 +270,8 @@ impl TestShard {
 
     /// WAL files are created at once; writes wait for the test.
     fn execute_effects(&mut self, at: u64) {
+        self.publisher
+            .publish(&mut self.shard, &mut |_, notice| self.subscriptions.receive(notice));
         for effect in std::mem::take(&mut self.effects) {
             match effect {
                 Effect::Reply(reply, result) => {

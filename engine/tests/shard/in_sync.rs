@@ -4,6 +4,7 @@ mod deletions;
 
 use std::sync::Arc;
 
+use futures_lite::future::{block_on, poll_once};
 use millrace_engine::metadata::record;
 use millrace_engine::partition::{AppendError, RecoveredLog};
 use millrace_engine::shard::RecoveredState;
@@ -11,13 +12,15 @@ use millrace_engine::shard::call::{
     FollowerId, GetStats, Isolation, Read, ReadError, ReadItem, ReadPart, Reader, Reply,
 };
 use millrace_engine::shard::event::Event;
+use millrace_engine::shard::follower_fetches::FollowerFetches;
 use millrace_engine::shard::in_sync::{
     AwaitInSyncChanges, FinishInSyncChanges, InSyncChange, InSyncDecision, InSyncOutcome,
 };
-use millrace_engine::shard::replica_changes::GetReplicaChanges;
+use millrace_engine::shard::log_state::Audience;
 use millrace_engine::shard::timeline::ReplicationTimes;
+use millrace_engine::subscriptions::Subscriber;
 use millrace_engine::topic_config::TopicConfig;
-use millrace_engine::types::{LogId, Nanos, Offset, TopicPartition, Uuid};
+use millrace_engine::types::{LogId, Nanos, Offset, Uuid};
 
 use crate::shard::harness::{TestShard, empty_log, partition, topic_record};
 
@@ -106,6 +109,7 @@ fn read(
     let read = Read {
         items: vec![item],
         bytes_max: 1 << 20,
+        needs_one: true,
         isolation,
         reader: Reader::Follower(follower),
     };
@@ -124,8 +128,13 @@ fn fetch(shard: &mut TestShard, at: u64, broker: i32, offset: Offset) -> ReadPar
 
 fn high_watermark(shard: &mut TestShard, at: u64) -> Offset {
     let (number, isolation) = (2_000_000 + at, Isolation::Uncommitted);
-    let read =
-        Read { items: vec![item(0, -1)], bytes_max: 1 << 20, isolation, reader: Reader::default() };
+    let read = Read {
+        items: vec![item(0, -1)],
+        bytes_max: 1 << 20,
+        needs_one: true,
+        isolation,
+        reader: Reader::default(),
+    };
     shard.call(at, number, read);
     match shard.replies.remove(&number) {
         Some(Reply::Read(parts)) => parts[0].as_ref().unwrap().high_watermark,
@@ -176,18 +185,16 @@ fn an_append_is_acknowledged_when_all_in_sync_replicas_have_it() {
 #[test]
 fn followers_wait_for_appends_and_not_for_their_flush() {
     let mut shard = leader(&ALL_IN_SYNC, 1);
-    let (_, seen) = changes(&mut shard, S, 2, u64::MAX, 0).unwrap();
-    assert_eq!(changes(&mut shard, S, 2, seen, 2 * S), None);
+    fetch(&mut shard, S, 2, 0);
+    let changes = subscribe(&shard);
+    assert!(!is_woken(&changes, false));
     shard.append(S, 1, &[(0, 10)]);
-    assert_eq!(taken_changes(&mut shard), None);
     shard.end_iteration(S);
-    let (partitions, seen) = taken_changes(&mut shard).unwrap();
-    assert_eq!((partitions, shard.pending_writes.len()), (vec![partition(0)], 1));
-    // Nothing else changes until the deadline.
-    assert_eq!(changes(&mut shard, S, 2, seen, 2 * S), None);
-    shard.event(2 * S, Event::Tick);
-    assert_eq!(taken_changes(&mut shard), Some((vec![], seen)));
-    assert_eq!(changes(&mut shard, S, 4, 0, 0).unwrap().0, [], "it has no replica");
+    assert!(is_woken(&changes, false));
+    assert_eq!((changes.take_changed(), shard.pending_writes.len()), ([partition(0)].into(), 1));
+    // It has to read anyway, so further appends cost no message.
+    shard.append(S, 2, &[(0, 10)]);
+    assert!(!is_woken(&changes, true));
 }
 
 #[test]
@@ -196,12 +203,10 @@ fn followers_learn_the_high_watermark_without_being_woken() {
     shard.append(S, 1, &[(0, 10)]);
     shard.commit_all(S);
     fetch(&mut shard, S, 2, 1);
-    let (_, seen) = changes(&mut shard, S, 2, u64::MAX, 0).unwrap();
-    assert_eq!(changes(&mut shard, S, 2, seen, 2 * S), None);
+    let changes = subscribe(&shard);
     fetch(&mut shard, S + 1, 3, 1);
-    assert_eq!(taken_changes(&mut shard), None);
-    shard.event(2 * S, Event::Tick);
-    assert_eq!(taken_changes(&mut shard).unwrap().0, [partition(0)]);
+    assert!(!is_woken(&changes, false));
+    assert_eq!(changes.take_changed(), [partition(0)].into());
 }
 
 #[test]
@@ -210,17 +215,11 @@ fn followers_with_consumers_are_woken_by_the_high_watermark() {
     shard.append(S, 1, &[(0, 10)]);
     shard.commit_all(S);
     fetch(&mut shard, S, 2, 1);
-    let (_, since) = changes(&mut shard, S, 2, u64::MAX, 0).unwrap();
-    let deadline = Nanos(2 * S);
-    shard.call(
-        S,
-        600,
-        GetReplicaChanges { follower: 2, since, deadline, wants_high_watermarks: true },
-    );
+    let changes = subscribe(&shard);
     assert!(!fetch(&mut shard, S, 2, 1).has_new_high_watermark);
-    assert_eq!(taken_changes(&mut shard), None);
+    assert!(!is_woken(&changes, true));
     assert!(fetch(&mut shard, S + 1, 3, 1).has_new_high_watermark);
-    assert_eq!(taken_changes(&mut shard).unwrap().0, [partition(0)]);
+    assert!(is_woken(&changes, true));
     assert_eq!(
         [2, 2, 3].map(|id| fetch(&mut shard, S + 2, id, 1).has_new_high_watermark),
         [true, false, false]
@@ -251,7 +250,7 @@ fn an_idle_follower_stays_in_sync_without_naming_the_partition() {
         fetch(&mut shard, S, broker, 0);
     }
     // Broker 2 fetches other partitions, broker 3 has stopped.
-    changes(&mut shard, 99 * S, 2, u64::MAX, 0).unwrap();
+    fetch_elsewhere(&mut shard, 99 * S, 2);
     assert_eq!(proposals(&mut shard, 99 * S), None);
     shard.append(100 * S, 1, &[(0, 10)]);
     shard.commit_all(100 * S);
@@ -267,12 +266,11 @@ fn a_delayed_fetch_makes_the_follower_report_its_offset_again() {
     shard.commit_all(S);
     fetch(&mut shard, S, 2, 0);
     fetch(&mut shard, S, 2, 1);
-    let (_, seen) = changes(&mut shard, S, 2, u64::MAX, 0).unwrap();
+    let changes = subscribe(&shard);
     fetch(&mut shard, S, 2, 0);
-    let (partitions, seen) = changes(&mut shard, S, 2, seen, 2 * S).unwrap();
-    assert_eq!(partitions, [partition(0)]);
+    assert_eq!(changes.take_changed(), [partition(0)].into());
     fetch(&mut shard, S, 2, 1);
-    assert_eq!(changes(&mut shard, S, 2, seen, 2 * S), None);
+    assert!(changes.take_changed().is_empty());
 }
 
 #[test]
@@ -310,7 +308,7 @@ fn a_replica_in_a_failed_log_directory_does_not_join() {
     let lost = Metadata { partition_epoch: 1, in_sync: &[1, 3], failed: &[2], ..ALL_IN_SYNC };
     apply(&mut shard, &lost);
     fetch(&mut shard, S + 1, 2, 0);
-    changes(&mut shard, 19 * S, 3, u64::MAX, 0).unwrap();
+    fetch_elsewhere(&mut shard, 19 * S, 3);
     shard.event(20 * S, Event::Tick);
     assert_eq!(proposals(&mut shard, 20 * S), None);
     shard.append(20 * S, 1, &[(0, 10)]);
@@ -322,32 +320,21 @@ fn a_replica_in_a_failed_log_directory_does_not_join() {
     assert_eq!(taken_proposals(&mut shard), change(1, &[(1, 101), (3, 103), (2, 102)]));
 }
 
-/// Asks which partitions have changed for a follower, and up to which position.
-fn changes(
-    shard: &mut TestShard,
-    at: u64,
-    follower: i32,
-    since: u64,
-    deadline: u64,
-) -> Option<(Vec<TopicPartition>, u64)> {
-    shard.call(
-        at,
-        600,
-        GetReplicaChanges {
-            follower,
-            since,
-            deadline: Nanos(deadline),
-            wants_high_watermarks: false,
-        },
-    );
-    taken_changes(shard)
+fn subscribe(shard: &TestShard) -> Subscriber {
+    let mut changes = shard.subscriptions.subscriber(Audience::Followers);
+    changes.subscribe(partition(0));
+    changes
 }
 
-fn taken_changes(shard: &mut TestShard) -> Option<(Vec<TopicPartition>, u64)> {
-    match shard.replies.remove(&600)? {
-        Reply::GetReplicaChanges(changes) => Some((changes.partitions, changes.seen)),
-        other => panic!("{other:?}"),
-    }
+fn is_woken(changes: &Subscriber, wants_offsets: bool) -> bool {
+    block_on(poll_once(changes.changed(wants_offsets))).is_some()
+}
+
+/// A fetch of a follower that does not reach this shard.
+fn fetch_elsewhere(shard: &mut TestShard, at: u64, broker: i32) {
+    let times = FollowerFetches::default();
+    times.record(broker, Nanos(at));
+    shard.shard.set_follower_fetches(times);
 }
 
 #[test]
@@ -400,10 +387,10 @@ fn a_fetch_without_a_broker_epoch_does_not_count_for_the_next_process_of_the_fol
     let mut shard = leader(&Metadata { fenced: &[2], ..ALONE }, 1);
     let follower = FollowerId { broker: 2, broker_epoch: -1 };
     read(&mut shard, S, item(0, 0), follower).unwrap();
-    let (_, seen) = changes(&mut shard, S, 2, u64::MAX, 0).unwrap();
+    let changes = subscribe(&shard);
     apply(&mut shard, &Metadata { restarted: &[2], ..ALONE });
     assert_eq!(proposals(&mut shard, S), None);
-    assert_eq!(changes(&mut shard, S, 2, seen, 0).unwrap().0, [partition(0)], "it is read again");
+    assert_eq!(changes.take_changed(), [partition(0)].into(), "it is read again");
     read(&mut shard, S + 1, item(0, 0), follower).unwrap();
     assert_eq!(taken_proposals(&mut shard), change(0, &[(1, 101), (2, 202)]));
 }
@@ -573,6 +560,7 @@ fn high_watermark_of_a_generation_holds_only_in_the_recovery_that_ends_it() {
             Read {
                 items: vec![item(50, -1)],
                 bytes_max: 1,
+                needs_one: true,
                 isolation: Isolation::Uncommitted,
                 reader: Reader::default(),
             },

@@ -22,7 +22,13 @@ fn read(shard: &mut TestShard, number: u64, isolation: Isolation) -> Option<Read
         last_fetched_epoch: -1,
         log_start_offset: -1,
     };
-    let read = Read { items: vec![item], bytes_max: 1, isolation, reader: Reader::default() };
+    let read = Read {
+        items: vec![item],
+        bytes_max: 1,
+        needs_one: true,
+        isolation,
+        reader: Reader::default(),
+    };
     shard.call(9, number, read);
     match &shard.replies[&number] {
         Reply::Read(parts) => parts[0].as_ref().err().copied(),

@@ -1,8 +1,9 @@
 //! What request handlers work with: the broker, and the context of the request.
 
+use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::fmt;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use millrace_engine::codec::Str;
@@ -64,14 +65,16 @@ pub struct Broker<E: Env> {
     pub metrics: Metrics,
     /// How long Produce and Fetch requests spent in each stage.
     pub stages: RefCell<StageMetrics>,
-    /// The incremental fetch sessions of this shard's connections (KIP-227).
-    pub fetch_sessions: RefCell<FetchSessions>,
+    /// The incremental fetch sessions of all shards (KIP-227).
+    pub fetch_sessions: Arc<FetchSessions>,
     pub(crate) activity: Activity,
     pub(crate) started: Clock,
     pub(crate) pacer: RefCell<Pacer>,
     pub(super) quotas: ClientQuotas,
     pub(super) producer_ids: RefCell<ProducerIds>,
     pub(super) creations: RefCell<Creations>,
+    /// The shard's `Acceptor`, which takes over connections from other shards.
+    pub(crate) acceptor: OnceCell<Weak<dyn Any>>,
     /// Reports to the consoles of other brokers.
     pub(crate) reporter: OnceCell<Reporter>,
     pub(crate) share: ShareGroups,
@@ -105,11 +108,10 @@ impl<E: Env> Broker<E> {
         counters: Arc<Counters>,
     ) -> Self {
         let shards = client.shards().max(1);
-        let sessions_max = config.fetch.sessions_max.div_ceil(u32::from(shards));
         let request_bytes = usize::try_from(config.request_memory_bytes()).unwrap_or(usize::MAX);
         let response_bytes = config.shard_memory_bytes() / RESPONSE_MEMORY_DIVISOR;
         let has_followers = config.cluster.is_some();
-        let sessions = FetchSessions::new(usize::try_from(sessions_max).unwrap_or(usize::MAX));
+        let sessions = FetchSessions::new(config.fetch.sessions_max, shards);
         let current_config = CurrentConfig {
             source: Arc::default(),
             overrides: BrokerOverrides::default(),
@@ -138,9 +140,10 @@ impl<E: Env> Broker<E> {
             controller: None,
             metrics: Metrics::new(counters),
             stages: RefCell::default(),
-            fetch_sessions: RefCell::new(sessions),
+            fetch_sessions: sessions,
             producer_ids: RefCell::default(),
             creations: RefCell::default(),
+            acceptor: OnceCell::new(),
             reporter: OnceCell::new(),
             share: ShareGroups::default(),
             tiering: HostedTiering::default(),

@@ -4,13 +4,14 @@
 //!
 //! Records are slices of memory that is shared with the shards; only short slices are copied. Their memory is reserved
 //! until the response has been sent, and a fetch returns no more than it could reserve. If a fetch finds fewer than
-//! `min_bytes`, the shards hold it back until the rest has arrived or `max_wait_ms` have passed, and it reads again.
+//! `min_bytes`, it waits until the rest has arrived or `max_wait_ms` have passed, and it reads again.
 //!
 //! Consumers may read from followers. A leader refers them to one in their rack (`rack_id`) if `replica.selector.class` is set
 //! (KIP-392). `follower` handles the fetches of followers themselves.
 
 mod follower;
 mod held_back;
+mod subscription;
 
 use std::sync::Arc;
 
@@ -22,13 +23,14 @@ use millrace_engine::metadata::topics::TopicImage;
 use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadItem, ReadPart, Reader};
 use millrace_engine::types::{Nanos, TopicId, TopicPartition};
 
+pub(super) use self::subscription::FollowerSubscription;
 use super::activity::{Role, Tally};
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
 use crate::error_mapping::ToErrorCode;
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead};
 use crate::fetch_sessions::{
-    FetchContext, FetchPartition, FetchedPartition, TopicKey, is_follower,
+    FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_follower,
 };
 use crate::memory_budget::Reservation;
 use crate::metrics::{Metrics, SentRecords};
@@ -56,8 +58,7 @@ pub async fn handle<E: Env>(
     }
     let env = ctx.client.env();
     let begun = env.now();
-    let user = &meta.peer.principal().name;
-    let opened = ctx.fetch_sessions.borrow_mut().open(begun, user, meta.version(), &request);
+    let opened = ctx.fetch_sessions.open(begun, session_client(meta), meta.version(), &request);
     let context = match opened {
         Ok(context) => context,
         Err(error) => return (error_response(error), None),
@@ -104,8 +105,7 @@ pub async fn handle<E: Env>(
         .zip(responses)
         .filter_map(|(wanted, response)| Some((wanted.topic.clone(), response?)))
         .collect();
-    let mut sessions = ctx.fetch_sessions.borrow_mut();
-    match sessions.finish(env.now(), &context, &mut parts, || env.random()) {
+    match ctx.fetch_sessions.finish(env.now(), &context, &mut parts, || env.random()) {
         Err(error) => (error_response(error), None),
         Ok(session_id) => {
             let response = response(ctx, meta, session_id, parts);
@@ -118,6 +118,14 @@ pub async fn handle<E: Env>(
             }
             (response, Some(times))
         }
+    }
+}
+
+fn session_client(meta: &RequestContext) -> SessionClient<'_> {
+    SessionClient {
+        user: &meta.peer.principal().name,
+        last: &meta.peer.fetch_session,
+        changed: None,
     }
 }
 

@@ -142,6 +142,7 @@ impl<'a, E: Env> Leader<'a, E> {
         let read = Read {
             items: vec![item],
             bytes_max,
+            needs_one: true,
             isolation: Isolation::Uncommitted,
             reader: Reader::default(),
         };

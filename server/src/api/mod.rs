@@ -122,6 +122,7 @@ pub use context::{Broker, RequestContext};
 pub use describe_log_dirs::disk_space;
 pub(crate) use other_shards::on_shard;
 pub use other_shards::serve_other_shards;
+pub(crate) use other_shards::tell_shard;
 pub use peer::{Peer, Principal};
 pub use quotas::Rate;
 use quotas::RequestTimer;

@@ -35,7 +35,7 @@ pub(crate) fn on_shard<E: Env, T: Send + 'static, F: Future<Output = T> + 'stati
 }
 
 /// Like [`on_shard`], for work without a result.
-pub(super) fn tell_shard<E: Env>(
+pub(crate) fn tell_shard<E: Env>(
     broker: &Rc<Broker<E>>,
     shard: ShardId,
     work: impl FnOnce(&Rc<Broker<E>>) + Send + 'static,

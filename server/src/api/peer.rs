@@ -11,10 +11,13 @@ use millrace_engine::types::{Nanos, ShardId};
 
 use super::activity::ConnectionActivity;
 use super::authorization::Grants;
+use super::fetch::FollowerSubscription;
 use super::produce::WaitingProduces;
 use super::quotas::Throttle;
-use super::sasl::SaslSession;
+use super::sasl::{SaslLogin, SaslSession};
+use super::share::waiting::Places;
 use super::stage::Stage;
+use crate::fetch_sessions::LastSession;
 
 /// The identity of a client, established by authentication. Its type is always `User`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +61,33 @@ pub struct Peer {
     pub(crate) activity: ConnectionActivity,
     /// Identifies the connection once it has opened a share session, and lists the shards of its sessions.
     pub(super) share_connection: OnceCell<(u64, RefCell<BTreeSet<ShardId>>)>,
+    pub(super) share_places: RefCell<Places>,
+    pub(super) fetch_session: LastSession,
+    pub(super) follower: RefCell<Option<Box<FollowerSubscription>>>,
+    /// The shard to which the connection should move before its next request.
+    pub(super) better_shard: Cell<Option<ShardId>>,
     paused_until: Cell<Option<Nanos>>,
+}
+
+/// An authenticated client, while its connection moves to another shard.
+pub(crate) struct PeerIdentity {
+    address: Option<SocketAddr>,
+    listener: String,
+    principal: Principal,
+    name_forms: OnceCell<[String; 2]>,
+    login: SaslLogin,
+}
+
+impl From<PeerIdentity> for Peer {
+    fn from(
+        PeerIdentity { address, listener, principal, name_forms, login }: PeerIdentity,
+    ) -> Self {
+        Self {
+            name_forms,
+            sasl: login.into(),
+            ..Self::new(address, listener.into(), Some(principal))
+        }
+    }
 }
 
 impl Peer {
@@ -84,6 +113,10 @@ impl Peer {
             throttle: Throttle::default(),
             activity: ConnectionActivity::default(),
             share_connection: OnceCell::new(),
+            share_places: RefCell::default(),
+            fetch_session: LastSession::default(),
+            follower: RefCell::default(),
+            better_shard: Cell::new(None),
             paused_until: Cell::new(None),
         }
     }
@@ -115,6 +148,21 @@ impl Peer {
     /// Takes the end of a pause that the connection has yet to make.
     pub(crate) fn take_pause(&self) -> Option<Nanos> {
         self.paused_until.take()
+    }
+
+    /// Takes the shard to which the connection should move. One with share sessions stays, because they would end.
+    pub(crate) fn take_better_shard(&self) -> Option<ShardId> {
+        self.better_shard.take().filter(|_| self.share_connection.get().is_none())
+    }
+
+    pub(crate) fn identity(&self) -> PeerIdentity {
+        PeerIdentity {
+            address: self.address,
+            listener: self.listener.to_string(),
+            principal: self.principal().clone(),
+            name_forms: self.name_forms.clone(),
+            login: self.sasl.login(),
+        }
     }
 
     /// The client host in Kafka's notation: `/127.0.0.1`.

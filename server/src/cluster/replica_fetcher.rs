@@ -193,7 +193,7 @@ impl<E: Env> Fetcher<E> {
 
     /// Fetches until the connection ends.
     async fn fetch_all(self: &Rc<Self>, connection: &NodeConnection<E>) -> ConnectionEnd {
-        // Epoch 0 closes the session of the previous connection, unless another shard of the leader has it.
+        // Epoch 0 closes the session of the previous connection.
         let mut session = Session { id: self.session_id.get(), epoch: 0 };
         loop {
             self.resume_due();

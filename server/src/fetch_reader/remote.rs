@@ -23,20 +23,14 @@ impl<E: Env> FetchReader<'_, E> {
         self.remote_wait_ms.set(wait_ms);
         self.remote_errors.set(parts.iter().filter(|part| part.is_err()).count());
         positions.iter().zip(parts).for_each(|(at, part)| results[*at].1 = part);
-        enforce_limits(self.targets().map(|target| &target.item), results, limits.bytes);
+        enforce_limits(self.items(), results, limits.bytes);
     }
 
     /// The results that refer to remote storage, in the order of the request, and their positions in `results`.
     pub(super) fn remote_fetches(&self, results: &ReadResults) -> (Vec<usize>, Vec<RemoteFetch>) {
-        let remote =
-            self.targets().zip(results).enumerate().filter_map(|(at, (target, (_, part)))| {
-                Some((
-                    at,
-                    RemoteFetch::new(&target.item, part.as_ref().ok()?, self.bounds.isolation)?,
-                ))
-            });
-        let mut remote = Vec::from_iter(remote);
-        remote.sort_unstable_by_key(|(at, _)| results[*at].0);
-        remote.into_iter().unzip()
+        let remote = self.items().zip(results).enumerate().filter_map(|(at, (item, (_, part)))| {
+            Some((at, RemoteFetch::new(item, part.as_ref().ok()?, self.bounds.isolation)?))
+        });
+        remote.unzip()
     }
 }

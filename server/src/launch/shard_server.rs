@@ -29,6 +29,7 @@ use crate::cluster::offsets_topic;
 use crate::cluster::replica_fetcher;
 use crate::config::BrokerConfig;
 use crate::console::{self, ConsoleQueues};
+use crate::fetch_sessions::FetchSessions;
 use crate::limits::METRICS_LOG_INTERVAL_MS;
 use crate::memory_budget::{MemoryBudget, SharedBudgets};
 use crate::metrics::Counters;
@@ -42,6 +43,7 @@ pub struct ServerTemplate {
     quotas: Arc<ConnectionQuotas>,
     limits: Arc<ConnectionLimits>,
     budgets: SharedBudgets,
+    fetch_sessions: Arc<FetchSessions>,
     pub(super) addresses: Arc<Addresses>,
     pub(super) admin_queue: Arc<AdminQueue>,
     pub(super) console_host: Arc<dyn Host>,
@@ -68,6 +70,7 @@ impl ServerTemplate {
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
             budgets: SharedBudgets::default(),
+            fetch_sessions: FetchSessions::new(config.fetch.sessions_max, shards),
             addresses: Arc::new(addresses),
             admin_queue: Arc::new(AdminQueue::new(shards)),
             counters: (0..shards).map(Counters::new).collect(),
@@ -121,6 +124,7 @@ impl ServerTemplate {
         let mut broker = Broker::new(client, config, &identity.cluster_id, counters);
         broker.controllers = controllers_of(&broker);
         let request_memory = share_memory(&mut broker, &self.budgets);
+        broker.fetch_sessions = self.fetch_sessions;
         let acceptor = Rc::new(Acceptor {
             broker: Rc::new(broker),
             request_memory,

@@ -110,7 +110,7 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         }
         // Shutting down fails if the client has already closed the connection.
         match reason {
-            CloseReason::Io(_) => {}
+            CloseReason::Io(_) | CloseReason::Relocated(_) => {}
             CloseReason::Stalled(_) => drop(self.stream.abort()),
             _ => drop(self.stream.shutdown(Shutdown::Both)),
         }
@@ -166,6 +166,14 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
             self.is_paused.set(false);
             self.last_progress.set(self.now());
             return Ok(());
+        }
+        // The socket can move here, because no receive is in progress.
+        if frame_memory.bytes() == 0
+            && self.session.borrow().is_idle()
+            && let Some(to) = self.peer.take_better_shard()
+        {
+            self.await_responses().await;
+            return Err(CloseReason::Relocated(to));
         }
         let api_key = self.session.borrow().announced_api_key();
         let next = self.session.borrow_mut().next_step()?;

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use millrace_engine::types::ShardId;
+
 use super::session::SessionError;
 use crate::api::{Peer, RequestError};
 use crate::handshake_memory::SlowHandshake;
@@ -53,6 +55,9 @@ pub enum CloseReason {
     /// The broker is shutting down.
     #[error("the broker is shutting down")]
     BrokerStopping,
+    /// The connection stays open, and another shard serves it.
+    #[error("the connection has moved to shard {0}")]
+    Relocated(ShardId),
 }
 
 impl CloseReason {
@@ -62,7 +67,9 @@ impl CloseReason {
         match self {
             // A TLS record that is invalid, or an alert.
             Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
-            Self::ClosedByClient | Self::Idle(_) | Self::BrokerStopping => false,
+            Self::ClosedByClient | Self::Idle(_) | Self::BrokerStopping | Self::Relocated(_) => {
+                false
+            }
             Self::Truncated
             | Self::Malformed(_)
             | Self::RequestError(_)

@@ -1,6 +1,8 @@
 //! Accepts connections. Every shard listens on every address (`SO_REUSEPORT`), and the kernel distributes new
 //! connections among them.
 
+mod relocation;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -9,9 +11,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use bytes::BytesMut;
 use millrace_engine::io::Env;
 use millrace_engine::io::network::{ListenSocket, SocketOptions, StreamSocket};
+use millrace_engine::types::ShardId;
 
+use self::relocation::Established;
 use super::connection::Connection;
 use super::connection_rate::ConnectionRates;
 use super::disconnect::{CloseReason, log_disconnect};
@@ -229,6 +234,7 @@ impl<E: Env> Acceptor<E> {
     pub async fn listen(self: &Rc<Self>, name: &str, address: SocketAddr) -> io::Result<()> {
         let env = self.broker.client.env();
         let listener = env.listen(address, self.broker.config.network.backlog).await?;
+        self.broker.acceptor.get_or_init(|| Rc::<Self>::downgrade(self));
         let (acceptor, name) = (Rc::clone(self), Rc::from(name));
         env.spawn(async move { acceptor.accept(&listener, &name).await });
         Ok(())
@@ -347,33 +353,48 @@ impl<E: Env> Acceptor<E> {
         }
         let (acceptor, listener) = (Rc::clone(self), Rc::clone(listener));
         let has_sasl = self.broker.config.sasl.listeners.contains_key(&*listener);
-        let peer = move |principal| Peer::new(address, listener, principal);
+        let state = move |principal| {
+            let peer = Rc::new(Peer::new(address, listener, principal));
+            Established { peer, permit, received: BytesMut::new() }
+        };
         let env = self.broker.client.env();
         self.broker.metrics.connection_opened();
         // Each transport has its own kind of task, so plaintext does not pay for TLS.
         match tls {
             None => env.spawn(async move {
-                let _permit = permit;
-                acceptor.run(stream, peer((!has_sasl).then_some(Principal::ANONYMOUS))).await;
+                acceptor
+                    .run_plain(stream, state((!has_sasl).then_some(Principal::ANONYMOUS)))
+                    .await;
             }),
             Some(tls) => env.spawn(async move {
-                let _permit = permit;
                 match tls.accept(acceptor.broker.client.env(), stream).await {
                     // A handshake does not need the memory of a connection.
                     Ok((stream, principal)) => {
-                        Box::pin(acceptor.run(stream, peer(principal))).await
+                        Box::pin(acceptor.run_tls(stream, state(principal))).await
                     }
-                    Err(reason) => acceptor.record_end(&peer(None), &reason),
+                    Err(reason) => acceptor.record_end(&state(None).peer, &reason),
                 }
             }),
         }
     }
 
-    async fn run(&self, stream: impl StreamSocket, peer: Peer) {
-        let (Self { broker, request_memory, .. }, peer) = (self, Rc::new(peer));
+    /// Serves a connection. Returns its stream if it has to continue on another shard.
+    async fn run<S: StreamSocket>(
+        &self,
+        stream: S,
+        state: &mut Established,
+    ) -> Option<(ShardId, S)> {
+        let Self { broker, request_memory, .. } = self;
         let connection =
-            Connection::new(Rc::clone(broker), stream, Rc::clone(&peer), request_memory);
-        self.record_end(&peer, &connection.run(request_memory.reservation()).await);
+            Connection::new(Rc::clone(broker), stream, Rc::clone(&state.peer), request_memory);
+        connection.session.borrow_mut().return_buffer(std::mem::take(&mut state.received));
+        let reason = connection.run(request_memory.reservation()).await;
+        let CloseReason::Relocated(to) = reason else {
+            self.record_end(&state.peer, &reason);
+            return None;
+        };
+        (state.received, _) = connection.session.borrow_mut().take_buffer(0);
+        Some((to, connection.stream))
     }
 
     fn record_end(&self, peer: &Peer, reason: &CloseReason) {

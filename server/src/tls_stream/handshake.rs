@@ -1,8 +1,6 @@
 //! The TLS handshake. Its signatures and key exchanges take up to milliseconds, so they run on a helper thread.
 
-use std::cell::{Cell, RefCell};
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -10,7 +8,7 @@ use millrace_engine::io::Env;
 use millrace_engine::io::network::StreamSocket;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-use super::{RECORD_BYTES, Session, TlsStream};
+use super::{RECORD_BYTES, TlsSession, TlsStream};
 use crate::handshake_memory::{HandshakeMemory, SlowHandshake};
 use crate::limits::{HANDSHAKE_MEMORY_BYTES, HANDSHAKE_RECEIVE_BYTES};
 use crate::memory_budget::MemoryBudget;
@@ -165,7 +163,7 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
     ) -> Result<TlsStream<E, S>, HandshakeError> {
         // rustls gets one record at a time, and gives it away at once.
         tls.set_buffer_limit(None);
-        let mut session = Session { tls, ciphertext: BytesMut::new(), has_ended: false };
+        let mut session = TlsSession { tls, ciphertext: BytesMut::new(), has_ended: false };
         let mut result = Ok(());
         loop {
             // After an error, this is the alert that tells the peer why.
@@ -194,12 +192,7 @@ impl<'a, E: Env, S: StreamSocket> Handshake<'a, E, S> {
             (session, self.input, result) = self.env.compute_for_client(job).await?;
         }
         session.ciphertext = BytesMut::from(&self.input[..]);
-        Ok(TlsStream {
-            env: self.env.clone(),
-            inner: Rc::new(self.stream),
-            session: RefCell::new(session),
-            is_sending: Cell::new(false),
-        })
+        Ok(TlsStream::from_parts(self.env, self.stream, session))
     }
 }
 

@@ -39,13 +39,13 @@ const CLOSE_TIMEOUT_MS: u64 = 1_000;
 pub struct TlsStream<E, S> {
     env: E,
     inner: Rc<S>,
-    session: RefCell<Session>,
+    session: RefCell<TlsSession>,
     /// Stays set if a send has failed or was abandoned, because no record can follow a partial one.
     is_sending: Cell<bool>,
 }
 
 /// The state of a connection, without I/O.
-struct Session {
+pub(crate) struct TlsSession {
     tls: Box<Connection>,
     /// Received bytes that rustls has not read yet.
     ciphertext: BytesMut,
@@ -62,7 +62,7 @@ impl Read for Received<'_, '_> {
     }
 }
 
-impl Session {
+impl TlsSession {
     /// Appends plaintext to `out` until that has `len_max` bytes or `input` is used up.
     fn decrypt(&mut self, input: &mut &[u8], out: &mut BytesMut, len_max: usize) -> io::Result<()> {
         while out.len() < len_max {
@@ -93,7 +93,7 @@ impl Session {
         Ok(())
     }
 
-    /// Like [`Session::decrypt`], for the bytes that were received earlier.
+    /// Like [`TlsSession::decrypt`], for the bytes that were received earlier.
     fn decrypt_stored(&mut self, out: &mut BytesMut, len_max: usize) -> io::Result<()> {
         let mut stored = std::mem::take(&mut self.ciphertext);
         let mut input = &stored[..];
@@ -151,6 +151,21 @@ impl Session {
 }
 
 impl<E: Env, S: StreamSocket> TlsStream<E, S> {
+    pub(crate) fn from_parts(env: &E, inner: S, session: TlsSession) -> Self {
+        Self {
+            env: env.clone(),
+            inner: Rc::new(inner),
+            session: RefCell::new(session),
+            is_sending: Cell::new(false),
+        }
+    }
+
+    /// Takes a stream apart that has no transfer in progress.
+    pub(crate) fn into_parts(self) -> io::Result<(S, TlsSession)> {
+        let inner = Rc::into_inner(self.inner).filter(|_| !self.is_sending.get());
+        Ok((inner.ok_or(io::ErrorKind::ResourceBusy)?, self.session.into_inner()))
+    }
+
     /// The verified certificate of the peer, if it has presented one.
     #[must_use]
     pub fn peer_certificate(&self) -> Option<Vec<u8>> {

@@ -57,6 +57,16 @@ fn get(address: &str, path: &str) -> HttpResponse {
     exchange(address, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"))
 }
 
+/// The sum of a metric over all shards.
+pub fn metric(broker: &Broker, name: &str) -> u64 {
+    let text = get(&address(broker), "/metrics").body;
+    let values = text.lines().filter_map(|line| line.strip_prefix(name)?.rsplit_once(' '));
+    values
+        .map(|(_, value)| value.parse::<u64>().unwrap())
+        .reduce(|sum, value| sum + value)
+        .expect(name)
+}
+
 fn stages(address: &str, query: &str) -> Value {
     let answer = get(address, &format!("/v1/stages{query}"));
     assert_eq!(answer.status, 200, "{answer:?}");
@@ -64,7 +74,7 @@ fn stages(address: &str, query: &str) -> Value {
     serde_json::from_str(&answer.body).unwrap()
 }
 
-fn records(bytes: usize) -> Bytes {
+pub fn records(bytes: usize) -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.push(1_700_000_000_000, None, Some(&vec![7; bytes]), &[]).unwrap();
     builder.finish()

@@ -16,7 +16,7 @@ pub fn create_topic(name: &str, replication_factor: i16) -> CreateTopicsRequest 
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() }
 }
 
-fn settings(id: usize, ports: &[u16]) -> Vec<String> {
+pub fn settings(id: usize, ports: &[u16]) -> Vec<String> {
     let servers: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     vec![
         format!("node.id={id}"),
@@ -30,11 +30,11 @@ fn settings(id: usize, ports: &[u16]) -> Vec<String> {
     ]
 }
 
-fn texts(settings: &[String]) -> Vec<&str> {
+pub fn texts(settings: &[String]) -> Vec<&str> {
     settings.iter().map(String::as_str).collect()
 }
 
-fn unfenced(node: &Broker) -> Vec<i32> {
+pub fn unfenced(node: &Broker) -> Vec<i32> {
     let response = node.connect().call(&DescribeClusterRequest::default(), 2);
     response.brokers.iter().map(|broker| broker.broker_id).collect()
 }

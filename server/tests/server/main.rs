@@ -10,6 +10,7 @@ mod configuration;
 mod connections;
 mod controller_listener;
 mod controllers;
+mod fetch_counts;
 mod groups;
 mod memory;
 mod session;

@@ -72,6 +72,7 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         | InjectedFault::LoseCommittedOffset
         | InjectedFault::DropLastPartialBlock
         | InjectedFault::IgnoreLeaderEpoch
+        | InjectedFault::LoseConsumerWakeUp
         | InjectedFault::ReorderWhileOpening
         | InjectedFault::UnorderedSharedWal
         | InjectedFault::ReleaseSharedWalEarly
@@ -86,6 +87,7 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         }
         InjectedFault::KeepLaggingInSync
         | InjectedFault::MissLogStart
+        | InjectedFault::LoseFollowerWakeUp
         | InjectedFault::AppendAsFollower
         | InjectedFault::LoseMarker
         | InjectedFault::WriteMarkerTwice

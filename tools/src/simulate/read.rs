@@ -3,11 +3,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use futures_lite::future::or as race;
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::{
-    DelayedFetch, GetPartitionSizes, Isolation, ListOffsets, OffsetQuery, OffsetSpec, Read,
-    ReadError, ReadItem, ReadPart, Reader,
+    GetPartitionSizes, Isolation, ListOffsets, OffsetQuery, OffsetSpec, Read, ReadError, ReadItem,
+    ReadPart, Reader,
 };
+use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
 use millrace_engine::types::{LeaderEpoch, Nanos, Offset, TopicPartition};
 
 use super::batch::{ParsedBatch, parse_batches};
@@ -55,9 +57,20 @@ async fn wait_for_data(
 ) {
     let deadline = Nanos(client.env().now().0 + context.rng.log_uniform(20_000_000));
     let bytes_min = usize::try_from(context.rng.log_uniform(20_000)).unwrap_or(1);
-    delay_fetch(context, client, partition, end, bytes_min, deadline).await;
-    // The wait also ends when the partition opens. It was open if any of its batches was acknowledged.
-    if client.env().now() >= deadline || end == 0 {
+    let Some(Ok(first)) = read(context, client, key, end, READ_ALL).await else { return };
+    if first.bytes > 0 || first.high_watermark != end || first.last_stable_offset != end {
+        return;
+    }
+    let (leader_epoch, last_fetched_epoch, log_start_offset) = (-1, -1, -1);
+    let item = ReadItem {
+        partition,
+        offset: end,
+        bytes_max: READ_ALL,
+        leader_epoch,
+        last_fetched_epoch,
+        log_start_offset,
+    };
+    if !delay_fetch(context, client, &item, Ok(&first), bytes_min, deadline).await {
         return;
     }
     if let Some(Ok(part)) = read(context, client, key, end, READ_ALL).await
@@ -72,25 +85,34 @@ async fn wait_for_data(
     }
 }
 
+/// Waits for records after the result of a read, and returns whether that has ended before the deadline. If not, it checks that no
+/// wake-up was lost.
 async fn delay_fetch(
     context: &Rc<SimContext>,
     client: &SimClient,
-    partition: TopicPartition,
-    offset: Offset,
+    item: &ReadItem,
+    result: Result<&ReadPart, &ReadError>,
     bytes_min: usize,
     deadline: Nanos,
-) {
-    let (leader_epoch, last_fetched_epoch, bytes_max) = (-1, -1, READ_ALL);
-    let items = vec![ReadItem {
-        partition,
-        offset,
-        bytes_max,
-        leader_epoch,
-        last_fetched_epoch,
-        log_start_offset: -1,
-    }];
-    let fetch = DelayedFetch { items, bytes_min, isolation: Isolation::Uncommitted, deadline };
-    call_owner(context, client, partition, fetch).await;
+) -> bool {
+    let (owner, isolation) = (client.owner(item.partition), Isolation::Uncommitted);
+    let log = AwaitedLog::after(owner, item, result, isolation);
+    let mut fetch = DelayedFetch::new(client.subscriptions(), vec![log], bytes_min, isolation);
+    race(fetch.completed(), client.env().sleep_until(deadline)).await;
+    if fetch.try_complete() {
+        return true;
+    }
+    let state = client.subscriptions().log_state(item.partition, owner);
+    let end = state.and_then(|state| state.visible_end(isolation).1);
+    let start = result.ok().and_then(|part| part.end_position);
+    if start.zip(end).is_some_and(|(start, end)| end >= start + bytes_min.max(1) as u64) {
+        // The reply follows the notices that are on their way.
+        client.call(owner, GetPartitionSizes(Vec::new())).await;
+        if !fetch.try_complete() {
+            context.fail(format!("{bytes_min} bytes did not wake a consumer of {item:?}"));
+        }
+    }
+    false
 }
 
 /// Reads sequentially from an offset, a few times.
@@ -247,8 +269,13 @@ async fn read_item(
     let isolation =
         if context.rng.chance_percent(50) { Isolation::Committed } else { Isolation::Uncommitted };
     while !client.is_stopping() {
-        let call =
-            Read { items: vec![item.clone()], bytes_max, isolation, reader: Reader::default() };
+        let call = Read {
+            items: vec![item.clone()],
+            bytes_max,
+            needs_one: true,
+            isolation,
+            reader: Reader::default(),
+        };
         let mut parts = call_owner(context, client, partition, call).await;
         if parts.len() != 1 {
             context.fail(format!("a read of one partition returned {parts:?}"));
@@ -256,7 +283,7 @@ async fn read_item(
         match parts.pop() {
             Some(Err(ReadError::Opening)) => {
                 let deadline = client.env().now().plus_ms(1_000);
-                delay_fetch(context, client, partition, item.offset, 1, deadline).await;
+                delay_fetch(context, client, &item, Err(&ReadError::Opening), 1, deadline).await;
             }
             result => return result,
         }

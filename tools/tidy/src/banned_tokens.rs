@@ -124,6 +124,10 @@ pub const BANS: &[BannedTokens] = &[
         scope: BROKER,
         except: &[
             ("server/security/src/tls/reloading.rs", "all threads use the same certificates"),
+            (
+                "server/src/fetch_sessions/cache.rs",
+                "a client may continue its session on any shard",
+            ),
             HTTP,
             TOKEN_CLIENT,
             ("server/src/memory_budget/ledger.rs", "requests of all shards wait in one queue"),

@@ -130,9 +130,19 @@ pub const ENGINE: &[Layer] = &[
     layer("background_turns", &["types", "wakers"], &[]),
     layer(
         "signals",
-        &["background_turns", "disk_health", "io", "memory", "quota_usage", "types", "wakers"],
+        &[
+            "background_turns",
+            "disk_health",
+            "io",
+            "memory",
+            "quota_usage",
+            "shard",
+            "types",
+            "wakers",
+        ],
         &[],
     ),
+    layer("subscriptions", &["shard", "types"], &[]),
     layer(
         "rpc",
         &[
@@ -142,6 +152,7 @@ pub const ENGINE: &[Layer] = &[
             "metadata",
             "shard",
             "signals",
+            "subscriptions",
             "transaction",
             "typed_call",
             "types",
@@ -169,6 +180,7 @@ pub const ENGINE: &[Layer] = &[
             "prefault",
             "rpc",
             "shard",
+            "subscriptions",
             "types",
         ],
         &[],
@@ -242,6 +254,7 @@ pub const SERVER: &[Layer] = &[
             "limits",
             "metadata",
             "share",
+            "subscriptions",
             "text",
             "topic_config",
             "transaction",
@@ -288,7 +301,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "fetch_reader",
         &["limits", "memory_budget", "stages", "event", "remote_reads"],
-        &["io", "record", "rpc", "shard", "types"],
+        &["io", "record", "rpc", "shard", "subscriptions", "types"],
     ),
     layer("metrics", &["protocol"], &["io", "metadata", "rpc", "types"]),
     layer("stages", &["limits"], &["codec", "shard", "types"]),
@@ -330,6 +343,7 @@ pub const SERVER: &[Layer] = &[
             "record",
             "shard",
             "share",
+            "subscriptions",
             "text",
             "topic_config",
             "transaction",
@@ -379,7 +393,7 @@ pub const SERVER: &[Layer] = &[
     layer(
         "tiering",
         &["api", "cluster", "protocol", "tiering_calls"],
-        &["io", "metadata", "shard", "typed_call", "types"],
+        &["io", "metadata", "rpc", "shard", "typed_call", "types"],
     ),
     // Generates documents from tables in the code.
     layer(
@@ -470,6 +484,7 @@ pub const DEPENDENT_CRATES: &[DependentCrate] = &[
             "record",
             "shard",
             "share",
+            "subscriptions",
             "text",
             "topic_config",
             "transaction",

@@ -10,7 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{OwnedFd, RawFd};
+use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -333,6 +333,11 @@ impl Ring {
         if !self.0.stopping.get() {
             self.0.state.borrow_mut().queues.close(fd, close);
         }
+    }
+
+    /// Forgets a socket that has no operations and stays open.
+    pub(super) fn detach(&self, socket: BorrowedFd<'_>) {
+        self.0.state.borrow_mut().queues.detach(socket);
     }
 
     /// Returns the completion of an operation and frees its slot, or registers the task's waker.

@@ -5,7 +5,7 @@
 //! after its future has been dropped.
 
 use std::ops::Deref;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::rc::Rc;
 
 use super::core::Ring;
@@ -26,6 +26,13 @@ pub(super) struct Descriptor<T: Into<OwnedFd>> {
 impl<T: Into<OwnedFd>> Descriptor<T> {
     pub(super) fn new(inner: T, ring: &Ring, close: Close) -> Rc<Self> {
         Rc::new(Self { inner: Some(inner), ring: ring.clone(), close })
+    }
+}
+
+impl<T: Into<OwnedFd> + AsFd> Descriptor<T> {
+    /// Makes the backend forget a socket that stays open.
+    pub(super) fn detach(mut self) -> Option<T> {
+        self.inner.take().inspect(|socket| self.ring.detach(socket.as_fd()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::io;
-use std::net::{Shutdown, SocketAddr};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,6 +10,7 @@ use super::{Listener, ReceivedBytes, RingEnv, Stream};
 use crate::io::network::{ListenSocket, Network, SocketOptions, StreamSocket};
 
 impl Network for RingEnv {
+    type Detached = TcpStream;
     type Listener = Listener;
     type Stream = Stream;
 
@@ -19,6 +20,14 @@ impl Network for RingEnv {
 
     async fn connect(&self, address: SocketAddr) -> io::Result<Stream> {
         Stream::connect(self.ring(), address).await
+    }
+
+    fn detach(&self, stream: Stream) -> io::Result<TcpStream> {
+        stream.detach().ok_or_else(|| io::ErrorKind::ResourceBusy.into())
+    }
+
+    fn attach(&self, socket: TcpStream) -> Stream {
+        Stream::attach(self.ring(), socket)
     }
 
     fn run_blocking<T: Send + 'static>(

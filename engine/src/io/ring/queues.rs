@@ -4,7 +4,7 @@
 
 use std::fmt;
 use std::io;
-use std::os::fd::{OwnedFd, RawFd};
+use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 
 use super::buffers::BufferRing;
@@ -83,6 +83,12 @@ impl Queues {
             Self::Uring(_) if close == Close::Immediately => drop(fd),
             Self::Uring(uring) => uring.close(fd, in_background),
             Self::Epoll(epoll) => epoll.close(fd, in_background),
+        }
+    }
+
+    pub(super) fn detach(&mut self, socket: BorrowedFd<'_>) {
+        if let Self::Epoll(epoll) = self {
+            epoll.detach(socket);
         }
     }
 

@@ -41,6 +41,17 @@ impl Stream {
         Self::new(ring, Descriptor::new(socket, ring, Close::Soon), Some(monotonic()))
     }
 
+    pub(super) fn attach(ring: &Ring, socket: TcpStream) -> Self {
+        Self::new(ring, Descriptor::new(socket, ring, Close::Soon), None)
+    }
+
+    /// Returns the socket, unless a clone or an operation uses it.
+    pub(super) fn detach(self) -> Option<TcpStream> {
+        let socket = Rc::clone(&self.0.socket);
+        drop(self);
+        Rc::into_inner(socket)?.detach()
+    }
+
     fn new(ring: &Ring, socket: Rc<Descriptor<TcpStream>>, accepted_at: Option<Nanos>) -> Self {
         let peer = socket.peer_addr().ok();
         Self(Rc::new(Connection {

@@ -14,7 +14,7 @@ use super::disk::{Edit, os_error};
 use super::fault::{Fault, FaultRule, OpKind};
 use super::namespace::{Inode, Node};
 use super::oneshot::Oneshot;
-use super::socket::{SimListener, SimStream};
+use super::socket::{DetachedStream, SimListener, SimStream};
 use super::world::{SimShard, World};
 use crate::io::network::Network;
 use crate::io::shortage::Shortages;
@@ -348,6 +348,7 @@ impl SimEnv {
 impl Network for SimEnv {
     type Listener = SimListener;
     type Stream = SimStream;
+    type Detached = DetachedStream;
 
     async fn listen(&self, address: SocketAddr, _backlog: u32) -> io::Result<SimListener> {
         self.world.interface.borrow().listen(address)
@@ -356,6 +357,14 @@ impl Network for SimEnv {
     async fn connect(&self, address: SocketAddr) -> io::Result<SimStream> {
         let interface = Rc::clone(&self.world.interface.borrow());
         interface.connect(address).await
+    }
+
+    fn detach(&self, stream: SimStream) -> io::Result<DetachedStream> {
+        Ok(DetachedStream::new(stream))
+    }
+
+    fn attach(&self, detached: DetachedStream) -> SimStream {
+        detached.take().expect("a simulation has one thread")
     }
 
     async fn run_blocking<T: Send + 'static>(

@@ -1,7 +1,7 @@
 //! TCP sockets of a simulated machine.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
@@ -349,6 +349,35 @@ impl Drop for SimStream {
             self.outgoing.is_shut_down.set(false);
         }
         self.stop_sending(if has_unread { Segment::Reset } else { Segment::End });
+    }
+}
+
+thread_local! {
+    /// Streams are not `Send`, so they wait here while their number is passed between the simulated threads.
+    static DETACHED: RefCell<BTreeMap<u64, SimStream>> = RefCell::default();
+}
+
+/// A connection on its way to another shard. Dropping it closes it.
+#[derive(Debug)]
+pub struct DetachedStream(u64);
+
+impl DetachedStream {
+    pub(super) fn new(stream: SimStream) -> Self {
+        DETACHED.with_borrow_mut(|all| {
+            let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
+            all.insert(number, stream);
+            Self(number)
+        })
+    }
+
+    pub(super) fn take(&self) -> Option<SimStream> {
+        DETACHED.try_with(|all| all.borrow_mut().remove(&self.0)).ok()?
+    }
+}
+
+impl Drop for DetachedStream {
+    fn drop(&mut self) {
+        drop(self.take());
     }
 }
 

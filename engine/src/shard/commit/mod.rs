@@ -257,7 +257,7 @@ impl Shard {
         self.report_leaders(effects);
         self.start_conversions(effects);
         self.stages.admitted(now.monotonic, &mut self.commits.calls);
-        self.notify_followers(effects);
+        self.refresh_idle_followers();
         self.commits.iteration_ended = now.monotonic;
         if self.commits.release_shared_files(effects) {
             self.checkpointing.make_urgent();
@@ -466,8 +466,6 @@ impl Shard {
         self.timeline.flushed(now.monotonic, id, end);
         self.commits.note_appends(partition);
         self.complete_acknowledged(now, id, effects);
-        self.complete_delayed_fetches(id, effects);
-        self.announce_to_followers(id, effects);
         self.flush_if_large(id, flush::threshold_bytes(id), effects);
     }
 

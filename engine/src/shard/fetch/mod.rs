@@ -1,5 +1,5 @@
-//! Reads: records for consumers and followers, delayed fetches, and queries about partitions.
+//! Reads: records for consumers and followers, the published states of logs, and queries about partitions.
 
-pub mod purgatory;
+pub mod log_state;
 pub mod query;
 pub mod read;

@@ -1,8 +1,8 @@
-//! Reads and delayed fetches. Records in memory are returned at once; others are read from segment files by a job.
+//! Reads. Records in memory are returned at once; others are read from segment files by a job.
 
 use bytes::Bytes;
 
-use super::purgatory::LogPosition;
+use super::log_state::Audience;
 use crate::limits::{CHUNK_BYTES, COPIED_SLICE_DIVISOR, READ_BYTES_MAX};
 use crate::log::transaction_index::{AbortedTransaction, sort_by_marker};
 use crate::partition::Partition;
@@ -11,9 +11,7 @@ use crate::partition::epochs::EpochEnd;
 use crate::partition::find::{DiskRead, Found};
 use crate::partition::offsets::LogOffsets;
 use crate::record::batches::whole_batches;
-use crate::shard::call::{
-    DelayedFetch, Isolation, Read, ReadError, ReadItem, ReadPart, Reader, ReplyTo,
-};
+use crate::shard::call::{Isolation, Read, ReadError, ReadItem, ReadPart, Reader, ReplyTo};
 use crate::shard::event::{DiskRecords, Effect, Job, StorageError};
 use crate::shard::pending::CallItem;
 use crate::shard::tiering::RemoteRead;
@@ -47,20 +45,20 @@ impl Shard {
         read: Read,
         effects: &mut Vec<Effect>,
     ) {
-        let Read { items, bytes_max, isolation, reader } = read;
-        if let Reader::Follower(follower) = &reader {
-            self.replica_changes.record_fetch(follower.broker, now.monotonic);
-        }
+        let Read { items, bytes_max, mut needs_one, isolation, reader } = read;
+        let audience = match reader {
+            Reader::Consumer { .. } => Audience::Consumers,
+            Reader::Follower(_) => Audience::Followers,
+        };
         let call = self.reads.next();
         let mut bytes_left = bytes_max;
-        let mut needs_one = true;
         let mut disk_reads = Vec::new();
         let mut results = Vec::with_capacity(items.len());
         for (slot, mut item) in items.into_iter().enumerate() {
             if let Some(partition) = self.partition_mut(item.partition) {
                 partition.last_read = Some(now.monotonic);
             }
-            let is_held_back = item.bytes_max == 0 && matches!(reader, Reader::Follower(_));
+            let is_held_back = item.bytes_max == 0 && audience == Audience::Followers;
             item.bytes_max = item.bytes_max.min(bytes_left);
             let referral = match &reader {
                 Reader::Consumer { rack: None } => Ok(None),
@@ -74,6 +72,9 @@ impl Shard {
                 Ok(Some(part)) => Ok(ItemRead::Done(part)),
                 Err(error) => Err(error),
             };
+            if matches!(result, Ok(_) | Err(ReadError::Opening)) {
+                self.log_changes.read.push((item.partition, reply.caller.shard, audience));
+            }
             match result {
                 Ok(ItemRead::Done(mut part)) => {
                     if part.bytes > 0
@@ -128,6 +129,7 @@ impl Shard {
         let mut part = ReadPart {
             diverging: partition.diverging(item.last_fetched_epoch, item.offset),
             is_in_older_segment: item.offset < partition.active().base_offset,
+            end_position: partition.log_position(partition.visible_end(isolation)),
             ..ReadPart::empty(item.offset, &partition.offsets)
         };
         match part.diverging {
@@ -295,78 +297,6 @@ impl Shard {
             Some(PartitionState::Opening(_)) => ReadError::Opening,
             Some(PartitionState::Open(_)) | None => ReadError::NotLeader,
         }
-    }
-
-    pub(in crate::shard) fn on_delayed_fetch(
-        &mut self,
-        now: Clock,
-        reply: ReplyTo<DelayedFetch>,
-        fetch: DelayedFetch,
-        effects: &mut Vec<Effect>,
-    ) {
-        let positions: Option<Vec<_>> =
-            fetch.items.iter().map(|item| self.fetch_position(item, fetch.isolation)).collect();
-        let Some(positions) = positions.filter(|_| fetch.deadline > now.monotonic) else {
-            return effects.push(reply.with(()));
-        };
-        self.fetch_purgatory.add(reply, &fetch, &positions);
-        // Records may have been committed since the caller read.
-        for item in &fetch.items {
-            self.complete_delayed_fetches(item.partition, effects);
-        }
-    }
-
-    /// Where a delayed fetch waits in one partition. None if a read would fail.
-    fn fetch_position(&self, item: &ReadItem, isolation: Isolation) -> Option<LogPosition> {
-        match self.partitions.get(&item.partition)? {
-            PartitionState::Opening(_) => Some(LogPosition { offset: item.offset, bytes: None }),
-            PartitionState::Open(partition) => {
-                partition.check_reader(item.leader_epoch, isolation).ok()?;
-                Some(LogPosition::of(partition, item.offset))
-            }
-            PartitionState::Failed | PartitionState::Offline => None,
-        }
-    }
-
-    /// Completes the delayed fetches whose time is up.
-    pub(in crate::shard) fn expire_delayed_fetches(
-        &mut self,
-        now: Clock,
-        effects: &mut Vec<Effect>,
-    ) {
-        let expired = self.fetch_purgatory.take_expired(now.monotonic);
-        effects.extend(expired.into_iter().map(|reply| reply.with(())));
-    }
-
-    /// Completes all delayed fetches of a partition whose state or leader has changed.
-    pub(in crate::shard) fn complete_all_delayed_fetches(
-        &mut self,
-        id: TopicPartition,
-        effects: &mut Vec<Effect>,
-    ) {
-        let fetches = self.fetch_purgatory.take_all(id);
-        effects.extend(fetches.into_iter().map(|reply| reply.with(())));
-    }
-
-    /// Completes the delayed fetches that have enough records after more of this partition became visible.
-    pub(in crate::shard) fn complete_delayed_fetches(
-        &mut self,
-        id: TopicPartition,
-        effects: &mut Vec<Effect>,
-    ) {
-        if !self.fetch_purgatory.has_waiters(id) {
-            return;
-        }
-        let Some(PartitionState::Open(partition)) = self.partitions.get(&id) else { return };
-        let visible = |isolation| LogPosition::of(partition, partition.visible_end(isolation));
-        let ready = self.fetch_purgatory.take_ready(id, visible);
-        effects.extend(ready.into_iter().map(|reply| reply.with(())));
-    }
-}
-
-impl LogPosition {
-    fn of<W>(partition: &Partition<W>, offset: Offset) -> Self {
-        Self { offset, bytes: partition.log_position(offset) }
     }
 }
 

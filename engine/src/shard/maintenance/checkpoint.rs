@@ -158,7 +158,7 @@ impl Shard {
             self.write_segment_checkpoints_if_due(now, effects);
         }
         let mut entries = LogOffsets::new();
-        for (id, slot) in &self.partitions {
+        for (id, slot) in self.partitions.iter() {
             if let PartitionState::Open(partition) = slot {
                 let log = partition.log_id();
                 // Without flushes, only the metadata are known to be durable.

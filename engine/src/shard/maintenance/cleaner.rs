@@ -180,7 +180,7 @@ impl Shard {
     /// The log with the largest dirty part, among those that have to be cleaned.
     fn find_filthiest_log(&mut self, now_ms: TimestampMs) -> Option<(TopicPartition, DirtyLog)> {
         let (mut filthiest, mut max_ratio) = (None::<(TopicPartition, DirtyLog)>, 0.0_f64);
-        for (id, state) in &self.partitions {
+        for (id, state) in self.partitions.iter() {
             let PartitionState::Open(partition) = state else { continue };
             if self.cleaner.uncleanable.contains(id) || self.moves.is_moving(*id) {
                 continue;

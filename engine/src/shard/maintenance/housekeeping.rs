@@ -93,7 +93,7 @@ impl Shard {
     fn flush_idle(&mut self, now: Clock, effects: &mut Vec<Effect>) {
         let cache_bytes_max = self.cache_bytes_max();
         let is_recent = |time: Nanos| now.monotonic.ms_since(time) < IDLE_MS;
-        for (id, slot) in &mut self.partitions {
+        for (id, slot) in self.partitions.iter_mut() {
             let PartitionState::Open(partition) = slot else { continue };
             let is_settled = partition.memory_bytes() == 0 && !partition.needs_flush_or_trim();
             if is_settled || is_recent(partition.last_append) || partition.is_dirty() {
@@ -167,8 +167,9 @@ pub(in crate::shard) fn delete_expired(
 ) {
     let Some(partition) = shard.partition_mut(id) else { return };
     let segments = partition.take_expired_segments(now.wall_ms);
-    shard.announce_to_followers(id, effects);
-    let Some(partition) = shard.partition(id).filter(|_| !segments.is_empty()) else { return };
+    if segments.is_empty() {
+        return;
+    }
     tracing::info!(topic = %partition.topic, partition = id.partition, count = segments.len(),
         log_start_offset = partition.offsets.log_start(), "deleting old segments");
     let delay_ms = u64::try_from(partition.config.file_delete_delay_ms).unwrap_or_default();

@@ -12,7 +12,7 @@ use crate::shard::{PartitionState, PendingAppend, Shard};
 impl Shard {
     /// Writes all partitions to their segment files, for a clean shutdown.
     pub fn flush_all(&mut self, effects: &mut Vec<Effect>) {
-        for (id, slot) in &mut self.partitions {
+        for (id, slot) in self.partitions.iter_mut() {
             let PartitionState::Open(partition) = slot else { continue };
             if !self.is_offline && partition.can_write() && partition.needs_flush_or_trim() {
                 effects.push(flush_and_trim(*id, partition));

@@ -8,5 +8,6 @@ pub mod opening;
 pub mod reconcile;
 pub mod recovery;
 mod running_opens;
+pub(super) mod table;
 pub mod truncation;
 pub(super) mod unserved;

@@ -344,9 +344,7 @@ impl Shard {
         self.finish_truncation(now, id, effects);
         TieredLogs::of(self, now, effects).configure(id);
         self.load_coordinator(now, id, effects);
-        self.announce_to_followers(id, effects);
         self.resume_queued(now, waiting, effects);
-        self.complete_all_delayed_fetches(id, effects);
     }
 
     pub(in crate::shard) fn remove_partition(
@@ -360,7 +358,6 @@ impl Shard {
         let Some(state) = self.partitions.remove(&id) else { return };
         self.recovery.opens.cancel(id);
         self.moves.forget(id);
-        self.replica_changes.remove(id);
         self.replication.leader_changed(id);
         self.commits.remove_partition(id);
         self.commits.release_wal(id);
@@ -369,7 +366,6 @@ impl Shard {
         self.unload_coordinator(now, id, effects);
         self.forget_cleaning(id);
         self.finish_truncation(now, id, effects);
-        self.complete_all_delayed_fetches(id, effects);
         self.complete_deletions(id, effects);
         let mut delay_ms = self.dynamic_settings.topic_defaults.file_delete_delay_ms;
         match state {

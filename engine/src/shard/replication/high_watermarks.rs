@@ -57,7 +57,7 @@ impl Shard {
     /// The high watermarks of partitions with several replicas.
     fn replicated_offsets(&self) -> LogOffsets {
         let mut entries = LogOffsets::new();
-        for (id, state) in &self.partitions {
+        for (id, state) in self.partitions.iter() {
             if let PartitionState::Open(partition) = state {
                 let image = self.image.topics.partition(*id);
                 if image.is_some_and(|image| image.replicas.len() > 1) {

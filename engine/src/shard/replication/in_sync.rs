@@ -171,7 +171,7 @@ impl Shard {
         if known.is_some_and(is_older) {
             // The fetch may have been delayed, and the follower does not name the partition again before it changes. With this, the
             // next fetch reads it from the offset that the follower really has.
-            self.replica_changes.add(id);
+            self.log_changes.unconfirmed.push(id);
         }
         let join_offset = partition.join_offset();
         if let Some(followers) = partition.followers_mut()
@@ -235,8 +235,6 @@ impl Shard {
         let high_watermark = self.partition(id).map(|partition| partition.offsets.high_watermark());
         if high_watermark.is_some_and(|high_watermark| high_watermark > earlier) {
             self.complete_acknowledged(now, id, effects);
-            self.complete_delayed_fetches(id, effects);
-            self.announce_to_followers(id, effects);
         }
     }
 
@@ -335,7 +333,6 @@ impl Shard {
         let Some(partition) = self.partition_mut(id) else { return };
         partition.advance_high_watermark();
         self.complete_replicated(now, id, earlier_high_watermark, effects);
-        self.announce_to_followers(id, effects);
         self.update_coordinator_replicas(now, id, effects);
     }
 
@@ -433,7 +430,7 @@ impl Shard {
             };
             if partition.followers().is_some_and(|followers| followers.iter().any(has_restarted)) {
                 // The new process may have fetched already, without its epoch. It would not name an idle partition again.
-                self.replica_changes.add(id);
+                self.log_changes.unconfirmed.push(id);
             }
             self.propose_to_add_idle(id);
             self.apply_in_sync_replicas(now, id, earlier, effects);

@@ -83,11 +83,9 @@ impl Shard {
                     self.complete_append(now, id, waiter, Err(AppendError::NotLeader), effects);
                 }
                 self.unload_coordinator(now, id, effects);
-                self.complete_all_delayed_fetches(id, effects);
             }
             RoleChange::BecameLeader => {
                 self.load_coordinator(now, id, effects);
-                self.announce_to_followers(id, effects);
             }
             // Without a follower that was behind, the high watermark may have advanced.
             RoleChange::None | RoleChange::NewEpoch => {

@@ -4,11 +4,11 @@
 //! committed like those of clients. Everything that removes records closes the partition and opens it again, see
 //! [`crate::shard::truncation`].
 
+pub mod follower_fetches;
 mod high_watermarks;
 pub mod in_sync;
 pub mod leadership;
 pub mod record_deletions;
-pub mod replica_changes;
 pub mod timeline;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -355,7 +355,6 @@ impl Shard {
         partition.set_leader_high_watermark(high_watermark);
         partition.leader_log_start = log_start_offset;
         self.follow_log_start(now, id, effects);
-        self.complete_delayed_fetches(id, effects);
         let has_memory = !self.is_memory_nearly_full();
         let partition = self.partition_mut(id)?;
         // The leader waits for this replica only if it has all records before the high watermark.

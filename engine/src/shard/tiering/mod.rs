@@ -83,7 +83,6 @@ impl<'a> TieredLogs<'a> {
         log.apply_tier_config();
         if was_in_use || log.tier.is_on() {
             self.save(id);
-            self.shard.announce_to_followers(id, self.effects);
         }
     }
 

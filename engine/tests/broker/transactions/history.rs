@@ -137,7 +137,7 @@ pub async fn fetch(
         log_start_offset,
     };
     let (isolation, reader) = (Isolation::Committed, Reader::default());
-    let read = Read { items: vec![item], bytes_max, isolation, reader };
+    let read = Read { items: vec![item], bytes_max, needs_one: true, isolation, reader };
     client.call(client.owner(partition), read).await.remove(0)
 }
 

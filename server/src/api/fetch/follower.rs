@@ -6,27 +6,25 @@
 //! also returns soon after a high watermark has changed, because they see no record beyond that.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::{Future, poll_fn};
-use std::pin::Pin;
-use std::task::Poll;
 
 use millrace_engine::io::Env;
-use millrace_engine::rpc::ShardClient;
-use millrace_engine::shard::call::{FollowerId, ReadError, ReadPart, Reader};
-use millrace_engine::shard::replica_changes::{GetReplicaChanges, ReplicaChanges};
-use millrace_engine::types::{Nanos, NodeId, ShardId, TopicPartition};
+use millrace_engine::shard::call::{FollowerId, Isolation, ReadError, ReadPart, Reader};
+use millrace_engine::subscriptions::Subscriber;
+use millrace_engine::types::{Nanos, NodeId, TopicPartition};
 
 use super::super::authorization::{Operation, Resource};
 use super::super::{Broker, RequestContext};
 use super::held_back::ThrottledReads;
 use super::{
-    bounds, error_response, partition_response, readable_partitions, refers_consumers, response,
+    FollowerSubscription, bounds, error_response, partition_response, readable_partitions,
+    refers_consumers, response, session_client,
 };
-use crate::fetch_reader::FetchReader;
+use crate::event::race;
+use crate::fetch_reader::{Bounds, FetchReader};
 use crate::fetch_sessions::{
-    FetchContext, FetchPartition, FetchedPartition, TopicKey, is_full_fetch,
+    FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_full_fetch,
 };
-use crate::limits::{DELAYED_FETCH_MS_MAX, HIGH_WATERMARK_DELAY_MS};
+use crate::limits::HIGH_WATERMARK_DELAY_MS;
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -56,79 +54,142 @@ pub(super) async fn handle<E: Env>(
     }
     let env = ctx.client.env();
     let started = env.now();
-    let user = &meta.peer.principal().name;
-    let opened = ctx.fetch_sessions.borrow_mut().open(started, user, meta.version(), &request);
-    let mut context = match opened {
+    let continued = Some((request.session_id, request.session_epoch));
+    let known = meta.peer.follower.take().filter(|known| known.next_request == continued);
+    let changed = known.as_ref().map(|known| known.changes.take_changed());
+    let client = SessionClient { changed: changed.as_ref(), ..session_client(meta) };
+    let context = match ctx.fetch_sessions.open(started, client, meta.version(), &request) {
         Ok(context) => context,
         Err(error) => return (error_response(error), None),
     };
+    ctx.client.signals().follower_fetches.record(follower.broker, started);
+    let mut subscription =
+        known.unwrap_or_else(|| Box::new(FollowerSubscription::new(&ctx.client)));
+    for topic in &request.forgotten_topics_data {
+        for &partition in &topic.partitions {
+            subscription
+                .changes
+                .unsubscribe(TopicPartition { topic_id: topic.topic_id, partition });
+        }
+    }
     let bounds = bounds(ctx, &request, Reader::Follower(follower), started);
     drop(request);
-    let seen = context.follower.take().map(|known| known.changes_seen).unwrap_or_default();
-    let wants_high_watermarks = refers_consumers(ctx);
-    let mut changes = ChangeReader {
-        client: &ctx.client,
-        follower: follower.broker,
-        wants_high_watermarks,
-        seen,
-    };
-    // A partition may be named by the request and have changed, too.
-    let mut unread: BTreeSet<usize> = (0..context.partitions.len()).collect();
-    unread.extend(indexes(ctx, &mut context, changes.poll().await));
-    let (mut results, mut responses) = (Results::new(), Vec::new());
-    let (mut waited_ns, mut is_cold, mut deadline) = (None, false, bounds.deadline);
-    let read_finished = loop {
-        responses.resize(context.partitions.len(), None);
-        let mut targets = readable_partitions(
-            ctx,
-            &context,
-            unread.iter().copied(),
-            false,
-            |_| Ok(()),
-            &mut responses,
-        );
-        let has_error = unread.iter().any(|index| responses[*index].is_some());
-        let (throttle, image) = (&ctx.leader_throttle, ctx.image());
-        let broker = follower.broker;
-        let reads = ThrottledReads::hold_back(throttle, image, broker, env.now(), &mut targets);
-        let read = FetchReader::new(&ctx.client, bounds.clone(), started, targets);
-        let read = read.read_within_budget(memory).await;
-        let held = reads.finish(env.now(), &read);
-        let has_news = has_error || read.iter().any(|(_, part)| is_news(part));
-        is_cold |= read.iter().flat_map(|(_, part)| part).any(|part| part.is_from_disk);
-        let now = env.now();
-        let mut parts = read.iter().flat_map(|(_, part)| part);
-        if wants_high_watermarks && parts.any(|part| part.has_new_high_watermark) {
-            deadline = deadline.min(now.plus_ms(HIGH_WATERMARK_DELAY_MS));
-        }
-        results.extend(read);
-        if has_news || now >= deadline || ctx.client.is_stopping() {
-            break now;
-        }
-        memory.release(usize::MAX);
-        let changed = changes.wait(held.until.unwrap_or(Nanos::NEVER).min(deadline)).await;
-        unread = indexes(ctx, &mut context, changed);
-        unread.extend(held.indexes);
-        *waited_ns.get_or_insert(0) += env.now().0.saturating_sub(now.0);
-    };
-    let mut parts: Vec<FetchedPartition> = Vec::new();
-    let mut settled = Vec::new();
-    for (index, (wanted, failed)) in context.partitions.iter().zip(responses).enumerate() {
-        let result = results.remove(&index);
-        let is_settled = failed.is_none() && result.as_ref().is_some_and(is_settled);
-        settled.push(((wanted.topic.clone(), wanted.partition), is_settled));
-        let read = || Some(partition_response(wanted, bounds.isolation, meta.version(), result?));
-        parts.extend(failed.or_else(read).map(|part| (wanted.topic.clone(), part)));
-    }
-    let mut sessions = ctx.fetch_sessions.borrow_mut();
-    let session_id = match sessions.finish(env.now(), &context, &mut parts, || env.random()) {
+    let changes = &mut subscription.changes;
+    let mut fetch =
+        FollowerFetch { context, changes, results: Results::new(), refused: Vec::new() };
+    let times = fetch.read(ctx, follower.broker, bounds, started, memory).await;
+    let (context, mut parts) = fetch.finish(meta.version());
+    let now = times.read_finished;
+    let session_id = match ctx.fetch_sessions.finish(now, &context, &mut parts, || env.random()) {
         Ok(session_id) => session_id,
         Err(error) => return (error_response(error), None),
     };
-    sessions.record_follower(session_id, changes.seen, settled);
-    drop(sessions);
-    let times = FetchTimes { started, waited_ns, read_finished, is_cold };
+    meta.peer.better_shard.set(subscription.better_shard(&ctx.client, now));
+    subscription.next_request = Some((session_id, context.next_epoch()));
+    meta.peer.follower.replace(Some(subscription).filter(|_| session_id != 0));
     (response(ctx, meta, session_id, parts), Some(times))
+}
+
+/// One fetch of a follower.
+struct FollowerFetch<'a> {
+    context: FetchContext,
+    changes: &'a mut Subscriber,
+    results: Results,
+    /// The errors of partitions that were not read.
+    refused: Vec<Option<FetchResponsePartition>>,
+}
+
+impl FollowerFetch<'_> {
+    /// Reads the partitions of the context, and then those that change, until there is something to send.
+    async fn read<E: Env>(
+        &mut self,
+        ctx: &Broker<E>,
+        follower: NodeId,
+        bounds: Bounds,
+        started: Nanos,
+        memory: &mut Reservation,
+    ) -> FetchTimes {
+        let (env, wants_high_watermarks) = (ctx.client.env(), refers_consumers(ctx));
+        let mut unread: BTreeSet<usize> = (0..self.context.partitions.len()).collect();
+        let (mut waited_ns, mut is_cold, mut deadline) = (None, false, bounds.deadline);
+        loop {
+            self.refused.resize(self.context.partitions.len(), None);
+            let indexes = unread.iter().copied();
+            let mut targets = readable_partitions(
+                ctx,
+                &self.context,
+                indexes,
+                false,
+                |_| Ok(()),
+                &mut self.refused,
+            );
+            targets.iter().for_each(|target| self.changes.subscribe(target.item.partition));
+            let has_error = unread.iter().any(|index| self.refused[*index].is_some());
+            let (throttle, image) = (&ctx.leader_throttle, ctx.image());
+            let reads =
+                ThrottledReads::hold_back(throttle, image, follower, env.now(), &mut targets);
+            let read = FetchReader::new(&ctx.client, bounds.clone(), started, targets);
+            let read = read.read_within_budget(memory).await;
+            let now = env.now();
+            let held = reads.finish(now, &read);
+            let has_news = has_error || read.iter().any(|(_, part)| is_news(part));
+            let mut parts = read.iter().flat_map(|(_, part)| part);
+            is_cold |= parts.clone().any(|part| part.is_from_disk);
+            if wants_high_watermarks && parts.any(|part| part.has_new_high_watermark) {
+                deadline = deadline.min(now.plus_ms(HIGH_WATERMARK_DELAY_MS));
+            }
+            self.results.extend(read);
+            if has_news || now >= deadline || ctx.client.is_stopping() {
+                return FetchTimes { started, waited_ns, read_finished: now, is_cold };
+            }
+            memory.release(usize::MAX);
+            let until = held.until.unwrap_or(Nanos::NEVER).min(deadline);
+            race(self.changes.changed(wants_high_watermarks), env.sleep_until(until)).await;
+            unread = self.take_changed();
+            unread.extend(held.indexes);
+            *waited_ns.get_or_insert(0) += env.now().0.saturating_sub(now.0);
+        }
+    }
+
+    /// The indexes of partitions that have changed. Those that are only in the session are added to the context.
+    fn take_changed(&mut self) -> BTreeSet<usize> {
+        let mut changed = self.changes.take_changed();
+        let known = self.context.partitions.iter().enumerate();
+        let known = known.filter(|(_, it)| id_of(it).is_some_and(|id| changed.remove(&id)));
+        let mut indexes: BTreeSet<_> = known.map(|(index, _)| index).collect();
+        for id in changed {
+            if let Some(wanted) = self.context.partition(id) {
+                indexes.insert(self.context.partitions.len());
+                self.context.partitions.push(wanted);
+            }
+        }
+        indexes
+    }
+
+    /// Returns the responses. The next fetch reads the partitions again that had records or an error.
+    fn finish(mut self, version: i16) -> (FetchContext, Vec<FetchedPartition>) {
+        let mut parts = Vec::new();
+        for (index, (wanted, refused)) in
+            self.context.partitions.iter().zip(self.refused).enumerate()
+        {
+            let result = self.results.remove(&index);
+            if (refused.is_some() || !result.as_ref().is_some_and(is_settled))
+                && let Some(id) = id_of(wanted)
+            {
+                self.changes.mark_changed(id);
+            }
+            let read = || Some(partition_response(wanted, Isolation::LogEnd, version, result?));
+            parts.extend(refused.or_else(read).map(|part| (wanted.topic.clone(), part)));
+        }
+        (self.context, parts)
+    }
+}
+
+const fn id_of(wanted: &FetchPartition) -> Option<TopicPartition> {
+    match wanted.topic {
+        TopicKey::Id(topic_id) => Some(TopicPartition { topic_id, partition: wanted.partition }),
+        TopicKey::Name(_) => None,
+    }
 }
 
 /// The response to a client that poses as a follower. It gets no session, and cannot change that of a follower.
@@ -162,84 +223,4 @@ fn is_news(result: &Result<ReadPart, ReadError>) -> bool {
 fn is_settled(result: &Result<ReadPart, ReadError>) -> bool {
     let has_all = |part: &ReadPart| part.next_offset == part.log_end_offset;
     result.as_ref().is_ok_and(|part| part.bytes == 0 && part.diverging.is_none() && has_all(part))
-}
-
-/// The indexes of partitions that have changed. Those of the session that the request does not name are added to `context`.
-fn indexes<E: Env>(
-    ctx: &Broker<E>,
-    context: &mut FetchContext,
-    changed: Vec<TopicPartition>,
-) -> BTreeSet<usize> {
-    let sessions = ctx.fetch_sessions.borrow();
-    let index = |id: TopicPartition| {
-        let topic = TopicKey::Id(id.topic_id);
-        let is_same =
-            |known: &FetchPartition| known.partition == id.partition && known.topic == topic;
-        if let Some(index) = context.partitions.iter().position(is_same) {
-            return Some(index);
-        }
-        context.partitions.push(sessions.partition(context, id)?);
-        Some(context.partitions.len() - 1)
-    };
-    changed.into_iter().filter_map(index).collect()
-}
-
-/// Learns from the shards which partitions have changed for a follower.
-struct ChangeReader<'a, E: Env> {
-    client: &'a ShardClient<E>,
-    follower: NodeId,
-    wants_high_watermarks: bool,
-    /// By shard, the changes that are known already.
-    seen: BTreeMap<ShardId, u64>,
-}
-
-impl<E: Env> ChangeReader<'_, E> {
-    /// Returns the changes so far.
-    async fn poll(&mut self) -> Vec<TopicPartition> {
-        let mut changed = Vec::new();
-        for (shard, call) in (0..).zip(self.client.call_all(self.calls(Nanos::default()))) {
-            self.add(shard, call.await, &mut changed);
-        }
-        changed
-    }
-
-    /// Waits until records are appended on any shard, or until the deadline.
-    async fn wait(&mut self, deadline: Nanos) -> Vec<TopicPartition> {
-        // Calls to the other shards are not cancelled when one replies, so they must end soon.
-        let soon = self.client.env().now().plus_ms(DELAYED_FETCH_MS_MAX);
-        let mut calls =
-            Vec::from_iter((0..).zip(self.client.call_any(self.calls(deadline.min(soon)))));
-        let replies = poll_fn(|cx| {
-            let mut replies = Vec::new();
-            calls.retain_mut(|(shard, call)| match Pin::new(call).poll(cx) {
-                Poll::Ready(reply) => {
-                    replies.push((*shard, reply));
-                    false
-                }
-                Poll::Pending => true,
-            });
-            if replies.is_empty() { Poll::Pending } else { Poll::Ready(replies) }
-        });
-        let mut changed = Vec::new();
-        for (shard, reply) in replies.await {
-            self.add(shard, reply, &mut changed);
-        }
-        changed
-    }
-
-    /// A call to each shard, in their order.
-    fn calls(&self, deadline: Nanos) -> Vec<(ShardId, GetReplicaChanges)> {
-        let call = |shard| {
-            // The first fetch of a session reads everything, so it has to know only later changes.
-            let since = self.seen.get(&shard).copied().unwrap_or(u64::MAX);
-            let Self { follower, wants_high_watermarks, .. } = *self;
-            (shard, GetReplicaChanges { follower, since, deadline, wants_high_watermarks })
-        };
-        (0..self.client.shards()).map(call).collect()
-    }
-
-    fn add(&mut self, shard: ShardId, reply: ReplicaChanges, changed: &mut Vec<TopicPartition>) {
-        changed.extend(reply.partitions);
-        self.seen.insert(shard, reply.seen);
-    }
 }

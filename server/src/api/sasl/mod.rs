@@ -108,7 +108,26 @@ impl fmt::Debug for SaslSession {
     }
 }
 
+/// The mechanism of a login, when it expires, and when it was last renewed.
+pub(super) type SaslLogin = (Option<Mechanism>, Option<Nanos>, Option<Nanos>);
+
+impl From<SaslLogin> for SaslSession {
+    fn from((mechanism, expires, renewed): SaslLogin) -> Self {
+        Self {
+            mechanism: mechanism.into(),
+            expires: expires.into(),
+            renewed: renewed.into(),
+            ..Self::default()
+        }
+    }
+}
+
 impl SaslSession {
+    /// All that matters between two exchanges.
+    pub(super) const fn login(&self) -> SaslLogin {
+        (self.mechanism.get(), self.expires.get(), self.renewed.get())
+    }
+
     /// As in Kafka, only sessions that expire can be renewed, and not more often than once per second.
     pub(super) fn may_renew(&self, now: Nanos) -> bool {
         let is_due = |last| now.ms_since(last) >= REAUTHENTICATION_INTERVAL_MS_MIN;

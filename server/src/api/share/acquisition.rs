@@ -13,7 +13,7 @@ use super::downloads::Downloads;
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
 use super::route::Partitions;
 use super::sessions::Member;
-use super::waiting;
+use super::waiting::{self, Place, Visit};
 use crate::api::Broker;
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
@@ -110,18 +110,19 @@ pub(super) fn positions<E: Env>(
     (items.collect(), is_readable)
 }
 
-/// Takes what the partitions have now.
+/// Takes what the partitions have now. If they have no more, the member gets a place in their queues.
 pub(super) async fn acquire<E: Env>(
     broker: Rc<Broker<E>>,
     member: Arc<Member>,
     partitions: Partitions,
     mut result: Acquisition,
-) -> Acquisition {
+) -> (Acquisition, Option<Arc<Place>>) {
     let (env, rules) = (broker.client.env(), rules_of(&broker, member.group()));
-    if waiting::is_quiet(&broker, member.holder, &partitions, &rules) {
-        return result;
-    }
     let (started, isolation) = (env.now(), waiting::isolation(&rules));
+    let visit = Visit { member: &member, rules: &rules, now: started };
+    if let Some(place) = waiting::quiet_place(&broker, &visit, &partitions) {
+        return (result, Some(place));
+    }
     let (last, first) =
         partitions.split_at(partitions.partition_point(|id| Some(*id) < result.first));
     let mut downloads = Downloads::new(&broker, &partitions);
@@ -171,7 +172,7 @@ pub(super) async fn acquire<E: Env>(
         let error = hosted.pause.get().filter(|(_, error)| *error != ErrorCode::None);
         result.errors.extend(error.map(|(_, error)| (id, error)));
     }
-    result
+    (result, waiting::enqueue(&broker, &visit, &partitions))
 }
 
 /// Reads about as much as the fetch takes, so that reads from disk continue where the last one has ended.
@@ -209,7 +210,7 @@ fn take<E: Env>(
     hosted.turn_end.set(Nanos(0));
     let end = part.visible_end(isolation);
     if part.next_offset == end {
-        waiting::watch_log(broker, read_item(hosted, end, usize::MAX), isolation);
+        waiting::watch_log(broker, &read_item(hosted, offset, usize::MAX), &part, isolation);
     }
     if part.next_offset <= offset {
         return (offset != end).then_some(ErrorCode::None);

@@ -1,10 +1,9 @@
 //! Collects the records of a share fetch from the shards of its partitions, and waits for them if there are none.
 
 use std::collections::BTreeMap;
-use std::future::{poll_fn, ready};
+use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::Reader;
@@ -15,9 +14,10 @@ use super::acquisition::{self, Acquisition};
 use super::hosted::{RETRY_MS, rules_of};
 use super::route::{Partitions, check_readable};
 use super::sessions::{Member, SessionView};
-use super::waiting;
+use super::waiting::{self, Places, Visit};
 use crate::api::other_shards::{on_shard, tell_shard};
-use crate::api::{Broker, RequestContext};
+use crate::api::{Broker, Peer, RequestContext};
+use crate::event::{race, yield_now};
 use crate::fetch_reader::{Bounds, FetchReader, PartitionRead, affordable_bytes};
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
@@ -44,7 +44,9 @@ pub(in crate::api) type Delivered = Vec<(TopicPartition, Acquired)>;
 /// A share fetch on the shard of its connection.
 pub(in crate::api) struct Delivery<'a, E: Env> {
     broker: &'a Rc<Broker<E>>,
+    peer: &'a Peer,
     member: &'a Arc<Member>,
+    places: Places,
     /// The partitions without an error. Their shards are asked in this order.
     shards: Vec<(ShardId, Partitions)>,
     first: Option<TopicPartition>,
@@ -60,12 +62,20 @@ impl<'a, E: Env> Delivery<'a, E> {
     /// Checks the partitions of a session, and starts to load its new ones.
     pub fn new(
         broker: &'a Rc<Broker<E>>,
-        context: &RequestContext,
+        context: &'a RequestContext,
         session: &'a SessionView,
     ) -> Self {
         let SessionView { member, route, added } = session;
         let (shards, errors) = (route.shards.clone(), route.errors.clone());
-        let mut own = Self { broker, member, shards, first: None, errors };
+        let mut own = Self {
+            broker,
+            peer: &context.peer,
+            places: Places::default(),
+            member,
+            shards,
+            first: None,
+            errors,
+        };
         let refusal = |id: &TopicId| Some((*id, check_readable(broker, context, *id).err()?));
         let refused: BTreeMap<_, _> = route.topics.iter().filter_map(refusal).collect();
         if !refused.is_empty() {
@@ -109,9 +119,28 @@ impl<'a, E: Env> Delivery<'a, E> {
 
     /// Acquires records, for which `memory` is the reservation.
     pub async fn run(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
+        // A fetch that does not wait asks all shards, because its own acknowledgements may just be releasing records there.
+        if limits.deadline > self.broker.client.env().now() {
+            self.places = self.peer.share_places.take();
+        }
+        let records = self.acquire_or_wait(limits, memory).await;
+        self.peer.share_places.replace(std::mem::take(&mut self.places));
+        records
+    }
+
+    fn refresh_places(&mut self) {
+        let rules = &rules_of(self.broker, self.member.group());
+        let visit = Visit { member: self.member, rules, now: self.broker.client.env().now() };
+        self.places.refresh(self.broker, &visit, &self.shards);
+    }
+
+    async fn acquire_or_wait(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
         let (env, fetch) = (self.broker.client.env(), self.member.begin_fetch());
         loop {
-            while limits.bytes_min > 1 && !Box::pin(self.await_bytes(limits, memory)).await {}
+            self.refresh_places();
+            while limits.bytes_min > 1 && !Box::pin(self.await_bytes(limits, fetch, memory)).await {
+                self.refresh_places();
+            }
             let records = self.acquire(limits, memory).await;
             let has_moved =
                 self.errors.values().any(|error| *error == ErrorCode::NotLeaderOrFollower);
@@ -125,7 +154,12 @@ impl<'a, E: Env> Delivery<'a, E> {
             if !records.is_empty() || has_moved || is_over || env.now() >= limits.deadline {
                 return records;
             }
-            match self.wait(limits.deadline.min(env.now().plus_ms(WAIT_MS_MAX))).await {
+            if self.shards.iter().any(|(shard, _)| !self.places.0.contains_key(shard)) {
+                yield_now().await;
+                continue;
+            }
+            let until = limits.deadline.min(env.now().plus_ms(WAIT_MS_MAX));
+            match self.places.wait(self.broker, (self.member, fetch), until).await {
                 Some(ready) => self.start_with(ready),
                 None if env.now() >= limits.deadline => return records,
                 None => {}
@@ -135,6 +169,9 @@ impl<'a, E: Env> Delivery<'a, E> {
 
     /// Asks one shard after the other, because records that exceed the limits could not be given back.
     async fn acquire(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
+        if self.places.0.len() == self.shards.len() {
+            return Delivered::new();
+        }
         let bytes_left = limits.bytes_max.min(affordable_bytes(memory)).max(1);
         memory.reserve(bytes_left).await;
         let demand = Demand {
@@ -154,11 +191,16 @@ impl<'a, E: Env> Delivery<'a, E> {
             if result.is_complete() {
                 break;
             }
+            if self.places.0.contains_key(shard) {
+                continue;
+            }
             let (member, partitions) = (Arc::clone(self.member), Arc::clone(partitions));
-            result = on_shard(self.broker, *shard, move |broker| {
+            let place;
+            (result, place) = on_shard(self.broker, *shard, move |broker| {
                 acquisition::acquire(broker, member, partitions, result)
             })
             .await;
+            self.places.0.extend(place.map(|place| (*shard, place)));
         }
         if !memory.try_resize(result.pinned_bytes) {
             memory.release(usize::MAX);
@@ -170,36 +212,16 @@ impl<'a, E: Env> Delivery<'a, E> {
         result.records
     }
 
-    async fn wait(&self, deadline: Nanos) -> Option<TopicPartition> {
-        let holder = self.member.holder;
-        let mut waits = Vec::from_iter(self.shards.iter().cloned().map(|(shard, partitions)| {
-            let member = Arc::clone(self.member);
-            on_shard(self.broker, shard, move |broker| {
-                waiting::wait(broker, &member, partitions, deadline)
-            })
-        }));
-        let ready = poll_fn(|cx| {
-            waits
-                .iter_mut()
-                .map(|wait| wait.as_mut().poll(cx))
-                .find(Poll::is_ready)
-                .unwrap_or(Poll::Pending)
-        })
-        .await;
-        for (shard, _) in &self.shards {
-            tell_shard(self.broker, *shard, move |broker| broker.share.waits.cancel(holder));
-        }
-        ready
-    }
-
     /// Waits for `fetch.min.bytes` like the fetch of an ordinary consumer, if there are any records. Returns whether that is over.
     async fn await_bytes(
         &self,
         Limits { bytes_min, deadline, .. }: Limits,
+        fetch: u64,
         memory: &mut Reservation,
     ) -> bool {
         let (mut items, mut has_records) = (Vec::new(), false);
-        for (shard, partitions) in self.shards.iter().cloned() {
+        let active = self.shards.iter().filter(|(shard, _)| !self.places.0.contains_key(shard));
+        for (shard, partitions) in active.cloned() {
             let group = Arc::clone(self.member.group());
             let (positions, is_readable) = on_shard(self.broker, shard, move |broker| {
                 ready(acquisition::positions(&broker, &group, &partitions, bytes_min))
@@ -208,7 +230,7 @@ impl<'a, E: Env> Delivery<'a, E> {
             items.extend(positions);
             has_records |= is_readable;
         }
-        if !has_records || self.member.is_gone() {
+        if !has_records || !self.member.may_wait(fetch) {
             return true;
         }
         let client = &self.broker.client;
@@ -223,10 +245,17 @@ impl<'a, E: Env> Delivery<'a, E> {
             isolation,
             reader: Reader::default(),
         };
-        FetchReader::new(client, bounds, client.env().now(), targets.collect())
-            .read_until_enough(memory)
-            .await;
+        let reader = FetchReader::new(client, bounds, client.env().now(), targets.collect());
+        let counted = async {
+            reader.read_until_enough(memory).await;
+            until == deadline || client.env().now() < until
+        };
+        let has_more_shards = async {
+            self.places.wait(self.broker, (self.member, fetch), deadline).await;
+            client.env().now() >= deadline
+        };
+        let is_over = race(counted, has_more_shards).await;
         memory.release(usize::MAX);
-        until == deadline || client.env().now() < until
+        is_over
     }
 }

@@ -175,7 +175,7 @@ pub(super) fn unload<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
     }
     hosted.records.take();
     hosted.persistence.fail_waiters(ErrorCode::NotLeaderOrFollower);
-    waiting::wake_all(hosted);
+    waiting::wake_all(broker, hosted);
     hosted.timer_changed.raise();
 }
 
@@ -190,9 +190,9 @@ pub(super) fn settle<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>) {
     hosted.wake_by(hosted.pause.get().map_or(Nanos::NEVER, |(until, _)| until));
 }
 
-/// Releases the records of a member on this shard, and ends its fetch.
+/// Releases the records of a member on this shard.
 pub(super) fn release<E: Env>(broker: &Rc<Broker<E>>, group: &str, holder: Holder) {
-    broker.share.waits.forget(holder);
+    waiting::forget(broker, holder);
     let (now, rules) = (broker.client.env().now(), rules_of(broker, group));
     let own: Vec<_> = broker
         .share

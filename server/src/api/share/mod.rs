@@ -21,7 +21,7 @@ pub(super) mod state_requests;
 pub(super) mod state_store;
 #[cfg(test)]
 mod tests;
-mod waiting;
+pub(super) mod waiting;
 
 use millrace_engine::share::partition::DeliveryStats;
 use millrace_engine::share::state::ShareKey;

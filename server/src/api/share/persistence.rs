@@ -144,7 +144,7 @@ fn finish<E: Env>(broker: &Rc<Broker<E>>, hosted: &Rc<Hosted>, result: Result<()
         } else {
             own.fail_waiters(reported);
             hosted.records.take();
-            waiting::wake_all(hosted);
+            waiting::wake_all(broker, hosted);
         }
     }
     settle(broker, hosted);

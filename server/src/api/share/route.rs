@@ -16,7 +16,7 @@ use crate::protocol::ErrorCode;
 pub(super) type Partitions = Arc<[TopicPartition]>;
 
 /// Identifies a state of the topics in the metadata, without keeping it in memory.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct TopicsVersion(Weak<Topics>);
 
 impl TopicsVersion {

@@ -11,6 +11,7 @@ use millrace_engine::codec::Str;
 use millrace_engine::group::partition_for;
 use millrace_engine::io::Env;
 use millrace_engine::share::partition::Holder;
+use millrace_engine::subscriptions::SubscriberId;
 use millrace_engine::types::{ShardId, TopicId, TopicPartition};
 
 use super::hosted;
@@ -41,6 +42,8 @@ pub(in crate::api) struct Member {
     /// Set before its records are released, so that a fetch which is still running acquires no more.
     is_gone: AtomicBool,
     fetches: AtomicU64,
+    /// The [`SubscriberId`] of the fetch that waits, or 0.
+    waiting: AtomicU64,
 }
 
 impl Member {
@@ -55,6 +58,19 @@ impl Member {
 
     pub(super) fn may_wait(&self, fetch: u64) -> bool {
         self.fetches.load(Ordering::SeqCst) == fetch && !self.is_gone()
+    }
+
+    /// Wakes the fetch that waits, on any shard, and lets `next` wait instead. Returns false if there was none.
+    pub(super) fn wake<E: Env>(&self, broker: &Broker<E>, next: Option<SubscriberId>) -> bool {
+        let waiting = self.waiting.swap(next.map_or(0, |id| id.0), Ordering::SeqCst);
+        if waiting != 0 {
+            broker.client.wake_subscriber(SubscriberId(waiting));
+        }
+        waiting != 0
+    }
+
+    pub(super) fn end_wait(&self, id: SubscriberId) {
+        let _other = self.waiting.compare_exchange(id.0, 0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
     pub(super) fn is_gone(&self) -> bool {
@@ -161,6 +177,7 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
     let mut sessions = broker.share.sessions.0.borrow_mut();
     let (holder, shards) = if let Some(mut replaced) = sessions.remove(key) {
         replaced.member.is_gone.store(true, Ordering::SeqCst);
+        replaced.member.wake(broker, None);
         replaced.note_shards(broker);
         (replaced.member.holder, replaced.shards)
     } else {
@@ -179,6 +196,7 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
         holder,
         is_gone: AtomicBool::new(false),
         fetches: AtomicU64::new(0),
+        waiting: AtomicU64::new(0),
     });
     sessions.insert(
         key.clone(),
@@ -269,6 +287,7 @@ fn remove_where<E: Env>(broker: &Rc<Broker<E>>, is_ended: &dyn Fn(&Session) -> b
         let Session { member, shards, .. } = session;
         broker.client.signals().share_sessions.fetch_sub(1, Ordering::Relaxed);
         member.is_gone.store(true, Ordering::SeqCst);
+        member.wake(broker, None);
         for shard in shards {
             let (group, holder) = (Arc::clone(&group), member.holder);
             tell_shard(broker, shard, move |broker| hosted::release(broker, &group, holder));

@@ -2,20 +2,23 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use millrace_engine::io::Env;
-use millrace_engine::shard::call::{DelayedFetch, Isolation, ReadItem};
+use millrace_engine::shard::call::{Isolation, ReadItem, ReadPart};
+use millrace_engine::shard::log_state::Audience;
 use millrace_engine::share::config::DeliveryRules;
 use millrace_engine::share::partition::Holder;
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
+use millrace_engine::types::{Nanos, Offset, ShardId, TopicPartition};
 
-use super::hosted::{Hosted, IDLE_MS, check_current, rules_of};
+use super::hosted::{Hosted, IDLE_MS, check_current, host};
 use super::route::{Partitions, TopicsVersion};
 use super::sessions::Member;
 use crate::api::Broker;
-use crate::event::{Slot, race};
+use crate::event::race;
 use crate::protocol::ErrorCode;
 
 /// If a fetch that was woken has not come for its records by then, the next one is woken.
@@ -23,33 +26,99 @@ const TURN_MS: u64 = 2;
 /// Fetches visit their partitions at least this often, which keeps these loaded.
 const QUIET_MS_MAX: u64 = IDLE_MS / 3;
 
-/// A member that has found no records. It keeps its place in the queues of its partitions from one fetch to the next, until it is woken.
-struct Waiter {
+/// The place of a member in the queues of its partitions on one shard, which have no records for it. It lasts from one fetch to the next,
+/// until it is woken. The connection sees that without a call.
+#[derive(Debug)]
+pub(super) struct Place {
+    member: Arc<Member>,
     partitions: Partitions,
     topics: TopicsVersion,
     rules: DeliveryRules,
     expires: Nanos,
-    is_woken: Cell<bool>,
-    /// The current fetch, which gets the partition that has something for it.
-    fetch: Cell<Weak<Slot<Option<TopicPartition>>>>,
+    /// The index of the partition that has woken it, or [`NOT_WOKEN`].
+    cause: AtomicUsize,
 }
 
-impl Waiter {
-    /// Returns false if no fetch waits.
-    fn end_wait(&self, cause: Option<TopicPartition>) -> bool {
-        self.fetch.take().upgrade().inspect(|fetch| fetch.put(cause)).is_some()
+const NOT_WOKEN: usize = usize::MAX;
+
+impl Place {
+    fn cause(&self) -> Option<TopicPartition> {
+        self.partitions.get(self.cause.load(Ordering::SeqCst)).copied()
+    }
+
+    /// Returns false if no fetch waits for it.
+    fn wake<E: Env>(&self, broker: &Broker<E>, cause: Option<TopicPartition>) -> bool {
+        let index = cause.and_then(|id| self.partitions.binary_search(&id).ok()).unwrap_or(0);
+        self.cause.compare_exchange(NOT_WOKEN, index, Ordering::SeqCst, Ordering::SeqCst).is_ok()
+            && self.member.wake(broker, None)
+    }
+
+    /// Whether nothing has happened to these partitions since the member began to wait for them.
+    fn is_quiet<E: Env>(
+        &self,
+        broker: &Broker<E>,
+        visit: &Visit<'_>,
+        partitions: &Partitions,
+    ) -> bool {
+        self.cause().is_none()
+            && Arc::ptr_eq(&self.member, visit.member)
+            && (Arc::ptr_eq(&self.partitions, partitions) || self.partitions == *partitions)
+            && self.topics.is_current(broker)
+            && self.rules == *visit.rules
+            && visit.now < self.expires
     }
 }
 
-/// Returns false if no fetch waits.
-fn wake(waiter: &Weak<Waiter>, cause: TopicPartition) -> bool {
-    waiter.upgrade().is_some_and(|it| !it.is_woken.replace(true) && it.end_wait(Some(cause)))
+/// A member that looks for records.
+pub(super) struct Visit<'a> {
+    pub member: &'a Arc<Member>,
+    pub rules: &'a DeliveryRules,
+    pub now: Nanos,
+}
+
+/// The places of a connection's member, by shard. Its fetches do not call these shards.
+#[derive(Debug, Default)]
+pub(in crate::api) struct Places(pub(super) BTreeMap<ShardId, Arc<Place>>);
+
+impl Places {
+    /// Keeps the places that are still quiet.
+    pub(super) fn refresh<E: Env>(
+        &mut self,
+        broker: &Broker<E>,
+        visit: &Visit<'_>,
+        shards: &[(ShardId, Partitions)],
+    ) {
+        let quiet = shards.iter().filter_map(|(shard, partitions)| {
+            self.0
+                .remove_entry(shard)
+                .filter(|(_, place)| place.is_quiet(broker, visit, partitions))
+        });
+        self.0 = quiet.collect();
+    }
+
+    /// Waits until a place is woken, and returns the partition that may have records or an error.
+    pub(super) async fn wait<E: Env>(
+        &self,
+        broker: &Broker<E>,
+        (member, fetch): (&Member, u64),
+        deadline: Nanos,
+    ) -> Option<TopicPartition> {
+        let cause = || self.0.values().find_map(|place| place.cause());
+        let subscriber = broker.client.subscriptions().subscriber(Audience::Consumers);
+        // In this order, because the other shards set their cause before they look for a fetch.
+        member.wake(broker, Some(subscriber.id()));
+        if cause().is_none() && member.may_wait(fetch) {
+            race(subscriber.changed(false), broker.client.env().sleep_until(deadline)).await;
+        }
+        member.end_wait(subscriber.id());
+        cause()
+    }
 }
 
 /// The fetches that wait for one share partition, oldest first.
 #[derive(Default)]
 pub(super) struct WaitingFetches {
-    queue: RefCell<VecDeque<Weak<Waiter>>>,
+    queue: RefCell<VecDeque<Weak<Place>>>,
     turn_end: Cell<Nanos>,
 }
 
@@ -59,39 +128,26 @@ impl WaitingFetches {
         self.turn_end.take();
     }
 
-    fn add(&self, waiter: &Rc<Waiter>) {
+    fn add(&self, place: &Arc<Place>) {
         let mut queue = self.queue.borrow_mut();
         if queue.len() == queue.capacity() {
             queue.retain(|it| it.strong_count() > 0);
             let alive = queue.len();
             queue.reserve(alive);
         }
-        queue.push_back(Rc::downgrade(waiter));
+        queue.push_back(Arc::downgrade(place));
     }
 }
 
 /// What waits on one shard.
 #[derive(Default)]
 pub(super) struct Waits {
-    by_member: RefCell<BTreeMap<Holder, Rc<Waiter>>>,
+    by_member: RefCell<BTreeMap<Holder, Arc<Place>>>,
     /// The ends of logs that have not grown since they were read, with or without `read_committed`. All groups share them.
     log_ends: RefCell<BTreeMap<(TopicPartition, bool), Offset>>,
 }
 
 impl Waits {
-    /// Ends the wait of a member's fetch.
-    pub fn cancel(&self, holder: Holder) {
-        if let Some(waiter) = self.by_member.borrow().get(&holder) {
-            waiter.end_wait(None);
-        }
-    }
-
-    /// Also takes the member out of the queues.
-    pub fn forget(&self, holder: Holder) {
-        self.cancel(holder);
-        self.by_member.borrow_mut().remove(&holder);
-    }
-
     /// The offset to read from, unless a read is known to be of no use.
     pub fn readable_offset(&self, hosted: &Hosted) -> Option<Offset> {
         if hosted.is_reading.get()
@@ -121,7 +177,9 @@ pub(super) fn wake_next<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
     }
     let now = broker.client.env().now();
     if now >= turn_end.get()
-        && std::iter::from_fn(|| queue.pop_front()).any(|it| wake(&it, hosted.key.partition))
+        && std::iter::from_fn(|| queue.pop_front())
+            .filter_map(|it| it.upgrade())
+            .any(|it| it.wake(broker, Some(hosted.key.partition)))
     {
         turn_end.set(now.plus_ms(TURN_MS));
     }
@@ -130,24 +188,37 @@ pub(super) fn wake_next<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
     }
 }
 
-pub(super) fn wake_all(hosted: &Hosted) {
-    for waiter in hosted.waiting.queue.take() {
-        wake(&waiter, hosted.key.partition);
+pub(super) fn wake_all<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
+    for place in hosted.waiting.queue.take().iter().filter_map(Weak::upgrade) {
+        place.wake(broker, Some(hosted.key.partition));
     }
 }
 
-/// Notes that a log ends at the offset of `end`, until it grows or loses its leader.
-pub(super) fn watch_log<E: Env>(broker: &Rc<Broker<E>>, end: ReadItem, isolation: Isolation) {
-    let key = (end.partition, isolation == Isolation::Committed);
+/// Takes a member out of the queues of this shard.
+pub(super) fn forget<E: Env>(broker: &Broker<E>, holder: Holder) {
+    if let Some(place) = broker.share.waits.by_member.borrow_mut().remove(&holder) {
+        place.wake(broker, None);
+    }
+}
+
+/// Notes that a log ends after `last`, the result of reading `item`, until it grows or loses its leader.
+pub(super) fn watch_log<E: Env>(
+    broker: &Rc<Broker<E>>,
+    item: &ReadItem,
+    last: &ReadPart,
+    isolation: Isolation,
+) {
+    let key = (item.partition, isolation == Isolation::Committed);
     let mut log_ends = broker.share.waits.log_ends.borrow_mut();
     if log_ends.contains_key(&key) {
         return;
     }
-    log_ends.insert(key, end.offset);
-    let fetch = DelayedFetch { items: vec![end], bytes_min: 1, isolation, deadline: Nanos::NEVER };
-    let (grown, own) = (broker.client.call(broker.client.shard(), fetch), Rc::clone(broker));
+    log_ends.insert(key, last.next_offset);
+    let log = AwaitedLog::after(broker.client.shard(), item, Ok(last), isolation);
+    let mut grown = DelayedFetch::new(broker.client.subscriptions(), vec![log], 1, isolation);
+    let own = Rc::clone(broker);
     broker.client.env().spawn(async move {
-        grown.await;
+        grown.completed().await;
         own.share.waits.log_ends.borrow_mut().remove(&key);
         for hosted in own.share.partitions.of_log(key.0) {
             if check_current(&own, &hosted) {
@@ -157,73 +228,48 @@ pub(super) fn watch_log<E: Env>(broker: &Rc<Broker<E>>, end: ReadItem, isolation
     });
 }
 
-/// Whether nothing has happened to these partitions since a member began to wait for them. Otherwise it loses its place.
-pub(super) fn is_quiet<E: Env>(
+/// The place of a member on this shard, if it is still quiet. Otherwise the member loses it.
+pub(super) fn quiet_place<E: Env>(
     broker: &Broker<E>,
-    holder: Holder,
+    visit: &Visit<'_>,
     partitions: &Partitions,
-    rules: &DeliveryRules,
-) -> bool {
-    let waits = &broker.share.waits;
-    let is_quiet = waits.by_member.borrow().get(&holder).is_some_and(|it| {
-        !it.is_woken.get()
-            && Arc::ptr_eq(&it.partitions, partitions)
-            && it.topics.is_current(broker)
-            && it.rules == *rules
-            && broker.client.env().now() < it.expires
-    });
-    if !is_quiet {
-        waits.forget(holder);
+) -> Option<Arc<Place>> {
+    let place = broker.share.waits.by_member.borrow().get(&visit.member.holder).cloned()?;
+    if place.is_quiet(broker, visit, partitions) {
+        return Some(place);
     }
-    is_quiet
+    forget(broker, visit.member.holder);
+    None
 }
 
-fn enqueue<E: Env>(broker: &Rc<Broker<E>>, group: &str, waiter: &Rc<Waiter>) {
-    let can_wait = |hosted: &Rc<Hosted>| {
-        hosted.pause.get().is_none_or(|(_, error)| error == ErrorCode::None)
-            && check_current(broker, hosted)
+/// Gives a member a place in the queues of these partitions, unless one of them may have records or an error for it.
+pub(super) fn enqueue<E: Env>(
+    broker: &Rc<Broker<E>>,
+    visit: &Visit<'_>,
+    partitions: &Partitions,
+) -> Option<Arc<Place>> {
+    let Visit { member, rules, now } = *visit;
+    let can_wait = |id: &TopicPartition| {
+        let hosted = host(broker, member.group(), *id, now).ok()?;
+        hosted.with(|records| records.rules.clone_from(rules));
+        let has_error = hosted.pause.get().is_some_and(|(_, error)| error != ErrorCode::None);
+        (!has_error && broker.share.waits.readable_offset(&hosted).is_none()).then_some(hosted)
     };
-    for &id in waiter.partitions.iter() {
-        let Some(hosted) = broker.share.partitions.get(group, id).filter(can_wait) else {
-            wake(&Rc::downgrade(waiter), id);
-            break;
-        };
-        hosted.with(|records| records.rules.clone_from(&waiter.rules));
-        hosted.waiting.add(waiter);
-        wake_next(broker, &hosted);
-    }
-}
-
-/// Waits until one of this shard's partitions may have records or an error for a member, and returns it. [`Waits::cancel`] must follow.
-pub(super) fn wait<E: Env>(
-    broker: Rc<Broker<E>>,
-    member: &Member,
-    partitions: Partitions,
-    deadline: Nanos,
-) -> impl Future<Output = Option<TopicPartition>> + use<E> {
-    let (fetch, by_member) = (Rc::new(Slot::default()), &broker.share.waits.by_member);
-    let queued = by_member.borrow().get(&member.holder).cloned();
-    match queued.filter(|it| !it.is_woken.get() && Arc::ptr_eq(&it.partitions, &partitions)) {
-        _ if member.is_gone() => fetch.put(None),
-        Some(waiter) => waiter.fetch.set(Rc::downgrade(&fetch)),
-        None => {
-            let waiter = Rc::new(Waiter {
-                partitions,
-                topics: TopicsVersion::of(&broker),
-                rules: rules_of(&broker, member.group()),
-                expires: broker.client.env().now().plus_ms(QUIET_MS_MAX),
-                is_woken: Cell::new(false),
-                fetch: Cell::new(Rc::downgrade(&fetch)),
-            });
-            by_member.borrow_mut().insert(member.holder, Rc::clone(&waiter));
-            enqueue(&broker, member.group(), &waiter);
-        }
-    }
-    async move {
-        let timeout = async {
-            broker.client.env().sleep_until(deadline).await;
-            None
-        };
-        race(fetch.take(), timeout).await
-    }
+    let all = partitions
+        .iter()
+        .map(can_wait)
+        .collect::<Option<Vec<_>>>()
+        .filter(|_| !member.is_gone())?;
+    let place = Arc::new(Place {
+        member: Arc::clone(member),
+        partitions: Arc::clone(partitions),
+        topics: TopicsVersion::of(broker),
+        rules: rules.clone(),
+        expires: now.plus_ms(QUIET_MS_MAX),
+        cause: AtomicUsize::new(NOT_WOKEN),
+    });
+    forget(broker, member.holder);
+    broker.share.waits.by_member.borrow_mut().insert(member.holder, Arc::clone(&place));
+    all.iter().for_each(|hosted| hosted.waiting.add(&place));
+    Some(place)
 }

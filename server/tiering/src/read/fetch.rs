@@ -236,8 +236,13 @@ impl Tiering {
             // Compaction has removed all records up to the local log. The reader's last epoch may end in that gap.
             let shard = self.host.owner(item.partition);
             let items = vec![ReadItem { offset: part.next_offset, last_fetched_epoch: -1, ..item }];
-            let read =
-                Read { items, bytes_max: limits.bytes, isolation, reader: Reader::default() };
+            let read = Read {
+                items,
+                bytes_max: limits.bytes,
+                needs_one: true,
+                isolation,
+                reader: Reader::default(),
+            };
             return self.host.call(shard, read).await.pop().expect("one result for each item");
         }
         Ok(part)

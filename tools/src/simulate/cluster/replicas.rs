@@ -198,7 +198,13 @@ async fn read(
         log_start_offset: -1,
     };
     let (items, isolation) = (vec![item], Isolation::Uncommitted);
-    let read = Read { items, bytes_max: READ_BYTES_MAX, isolation, reader: Reader::default() };
+    let read = Read {
+        items,
+        bytes_max: READ_BYTES_MAX,
+        needs_one: true,
+        isolation,
+        reader: Reader::default(),
+    };
     client.call(client.owner(partition), read).await.remove(0)
 }
 

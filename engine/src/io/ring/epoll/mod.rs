@@ -9,7 +9,7 @@ mod sockets;
 mod system_calls;
 
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,6 +68,10 @@ impl Epoll {
         } else {
             self.sockets.forget(fd.as_raw_fd());
         }
+    }
+
+    pub(super) fn detach(&mut self, socket: BorrowedFd<'_>) {
+        self.sockets.detach(socket);
     }
 
     pub(super) fn enter(&mut self, wait: WaitMode, buffers: &BufferRing) -> io::Result<()> {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
@@ -119,14 +119,19 @@ impl Sockets {
         self.sockets.remove(&fd);
     }
 
+    /// Forgets a descriptor that stays open.
+    pub(super) fn detach(&mut self, fd: BorrowedFd<'_>) {
+        // Fails if it has not been registered.
+        epoll::delete(&self.epoll, fd).ok();
+        self.forget(fd.as_raw_fd());
+    }
+
     /// The backend does not learn when an eventfd is closed, so it knows one only while an operation waits for it.
     fn end(&mut self, fd: RawFd, operation: SocketOperation) {
         if matches!(operation, SocketOperation::AwaitEvent) {
             // SAFETY: the descriptor stays open until the completion has been taken.
             let eventfd = unsafe { BorrowedFd::borrow_raw(fd) };
-            // Fails if it has not been registered.
-            epoll::delete(&self.epoll, eventfd).ok();
-            self.forget(fd);
+            self.detach(eventfd);
         }
     }
 

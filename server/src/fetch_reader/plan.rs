@@ -1,0 +1,122 @@
+//! Decides which partitions of a fetch to read, and how much of each, so that the disks read only what will be sent.
+
+use millrace_engine::shard::call::{Isolation, ReadItem};
+use millrace_engine::shard::log_state::LogState;
+
+use crate::limits::FETCH_SURPLUS_BYTES;
+
+/// What the view of a log promises for a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expected {
+    /// This shard has no view of the log.
+    Unknown,
+    /// No local records.
+    Nothing,
+    /// No local records, but those that are appended until the shard gets the call.
+    Soon,
+    /// About this many bytes, which are in memory.
+    Memory(usize),
+    /// Records in a segment file.
+    Disk,
+}
+
+impl Expected {
+    pub const fn has_records(self) -> bool {
+        matches!(self, Self::Memory(_) | Self::Disk)
+    }
+
+    pub fn of(state: Option<&LogState>, item: &ReadItem, isolation: Isolation) -> Self {
+        let Some(state) = state else { return Self::Unknown };
+        let end = state.visible_end(isolation).0;
+        let is_follower = isolation == Isolation::LogEnd;
+        if is_follower && item.bytes_max == 0 {
+            // A throttle holds it back.
+            return Self::Nothing;
+        }
+        if !state.matches(item) || !(state.local_start..end).contains(&item.offset) {
+            // The shard has to learn the progress of a follower anyway.
+            return if is_follower { Self::Soon } else { Self::Nothing };
+        }
+        if item.offset < state.cached_start {
+            return Self::Disk;
+        }
+        let mean = state.cached_bytes / (state.log_end - state.cached_start).max(1);
+        Self::Memory(usize::try_from(mean.saturating_mul(end - item.offset)).unwrap_or(0))
+    }
+}
+
+/// How to read one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Allowance {
+    pub bytes_max: usize,
+    /// Whether its shard returns one batch that exceeds the limits.
+    pub needs_one: bool,
+}
+
+impl Allowance {
+    /// Only the offsets of the partition are of interest.
+    pub const NONE: Self = Self { bytes_max: 0, needs_one: false };
+
+    /// Leaves the limits to the shard.
+    pub const fn whole(bytes_max: usize) -> Self {
+        Self { bytes_max, needs_one: true }
+    }
+}
+
+/// Divides `bytes_max` among partitions, each with its own limit, in the order of the request.
+///
+/// As within a shard, a read from disk takes its whole limit. Sizes in memory are estimates, and dropping a surplus of such records costs
+/// little, so they get a margin.
+pub(super) fn divide(
+    partitions: impl Iterator<Item = (Expected, usize)>,
+    bytes_max: usize,
+) -> Vec<Allowance> {
+    let (mut planned, mut is_first) = (0_usize, true);
+    let allow = |(expected, own_max): (Expected, usize)| {
+        let limit = own_max.min(bytes_max);
+        let (allowed, bytes) = match expected {
+            Expected::Nothing => return Allowance::NONE,
+            Expected::Unknown => return Allowance::whole(limit),
+            Expected::Soon => return Allowance { bytes_max: limit, needs_one: false },
+            Expected::Memory(bytes) if planned < bytes_max.saturating_add(FETCH_SURPLUS_BYTES) => {
+                (limit, bytes)
+            }
+            Expected::Memory(_) | Expected::Disk => {
+                (limit.min(bytes_max.saturating_sub(planned)), limit)
+            }
+        };
+        planned = planned.saturating_add(bytes.min(allowed));
+        Allowance { bytes_max: allowed, needs_one: std::mem::take(&mut is_first) }
+    };
+    partitions.map(allow).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Expected::{Disk, Memory, Nothing};
+    use super::*;
+
+    const MIB: usize = FETCH_SURPLUS_BYTES;
+
+    fn limits(partitions: &[Expected], bytes_max: usize) -> Vec<usize> {
+        let all = divide(partitions.iter().map(|it| (*it, MIB)), bytes_max);
+        assert_eq!(
+            all.iter().rposition(|it| it.needs_one),
+            partitions.iter().position(|it| *it != Nothing)
+        );
+        all.iter().map(|it| it.bytes_max).collect()
+    }
+
+    #[test]
+    fn disks_read_no_more_than_the_response_takes() {
+        assert_eq!(limits(&[Nothing, Disk, Disk, Disk, Disk], 2 * MIB + 7), [0, MIB, MIB, 7, 0]);
+        assert_eq!(limits(&[Memory(7), Disk, Disk], MIB), [MIB, MIB - 7, 0]);
+        assert_eq!(limits(&[Disk, Disk], 0), [0, 0]);
+    }
+
+    #[test]
+    fn records_in_memory_count_with_their_size() {
+        assert_eq!(limits(&[Memory(100); 64], 2 * MIB), [MIB; 64]);
+        assert_eq!(limits(&[Memory(9 * MIB); 5], 2 * MIB), [MIB, MIB, MIB, 0, 0]);
+    }
+}

@@ -1,0 +1,144 @@
+//! One round of reads. It calls only the shards of partitions that contribute to the response, and answers the others from their views.
+
+use std::collections::BTreeMap;
+
+use millrace_engine::io::Env;
+use millrace_engine::shard::call::{Read, ReadItem, Reader};
+use millrace_engine::shard::log_state::LogState;
+use millrace_engine::types::{ShardId, TopicPartition};
+
+use super::plan::{Allowance, Expected, divide};
+use super::{Bounds, FetchReader, ReadResults, enforce_limits};
+use crate::limits::FETCH_SURPLUS_BYTES;
+
+/// What is known of a partition before it is read.
+pub(super) struct Source<'a> {
+    item: &'a ReadItem,
+    owner: ShardId,
+    state: Option<LogState>,
+    expected: Expected,
+}
+
+impl Source<'_> {
+    fn may_have_records(&self) -> bool {
+        self.expected != Expected::Nothing
+    }
+}
+
+/// The most that the local logs can return, apart from an oversized batch.
+pub(super) fn wanted_bytes(sources: &[Source<'_>]) -> usize {
+    let limits = sources.iter().filter(|it| it.may_have_records()).map(|it| it.item.bytes_max);
+    limits.fold(0, usize::saturating_add)
+}
+
+/// Lets each shard apply the limit of the response by itself.
+fn undivided(sources: &[Source<'_>]) -> Vec<Allowance> {
+    let allow = |it: &Source<'_>| match it.may_have_records() {
+        true => Allowance::whole(it.item.bytes_max),
+        false => Allowance::NONE,
+    };
+    sources.iter().map(allow).collect()
+}
+
+impl<E: Env> FetchReader<'_, E> {
+    /// Looks at the views of all partitions.
+    pub(super) fn sources(&self) -> Vec<Source<'_>> {
+        let sources = self.items().map(|item| {
+            let owner = self.client.owner(item.partition);
+            let state = self.client.subscriptions().log_state(item.partition, owner);
+            let expected = Expected::of(state.as_ref(), item, self.bounds.isolation);
+            Source { item, owner, state, expected }
+        });
+        sources.collect()
+    }
+
+    /// Reads at most `bytes_max` bytes, or one larger batch.
+    pub(super) async fn read<'s>(
+        &'s self,
+        mut sources: Vec<Source<'s>>,
+        bytes_max: usize,
+    ) -> ReadResults {
+        let mut owners = sources.iter().filter(|it| it.may_have_records()).map(|it| it.owner);
+        if owners.next().is_none_or(|first| owners.all(|owner| owner == first)) {
+            return self.call(&sources, undivided(&sources), bytes_max).await;
+        }
+        if wanted_bytes(&sources) > bytes_max && sources.iter().any(|it| it.state.is_none()) {
+            // The replies come with the missing views.
+            self.call(&sources, vec![Allowance::NONE; sources.len()], 0).await;
+            sources = self.sources();
+        }
+        let allowances =
+            divide(sources.iter().map(|it| (it.expected, it.item.bytes_max)), bytes_max);
+        let results = self.call(&sources, allowances, bytes_max).await;
+        let has_records = results.iter().flat_map(|(_, part)| part).any(|part| part.bytes > 0);
+        if has_records || !sources.iter().any(|it| it.expected.has_records()) {
+            return results;
+        }
+        // The first partitions are unreadable, or compaction has removed their records. They must not use up the limit of each fetch.
+        self.call(&sources, undivided(&sources), bytes_max.min(FETCH_SURPLUS_BYTES)).await
+    }
+
+    /// Reads from all shards at the same time, and reduces the results to `bytes_max`.
+    async fn call(
+        &self,
+        sources: &[Source<'_>],
+        allowances: Vec<Allowance>,
+        bytes_max: usize,
+    ) -> ReadResults {
+        let Bounds { isolation, ref reader, .. } = self.bounds;
+        let mut reads = BTreeMap::new();
+        let mut known = Vec::with_capacity(sources.len());
+        for (Source { item, owner, state, .. }, allowance) in sources.iter().zip(allowances) {
+            let state = state.as_ref().filter(|state| {
+                allowance == Allowance::NONE && !self.needs_owner(item.partition, state)
+            });
+            let result = state.and_then(|state| state.read_nothing(item, isolation));
+            if result.is_none() {
+                let new = || Read {
+                    items: Vec::new(),
+                    bytes_max,
+                    needs_one: false,
+                    isolation,
+                    reader: reader.clone(),
+                };
+                let read = reads.entry(*owner).or_insert_with(new);
+                read.items.push(ReadItem { bytes_max: allowance.bytes_max, ..**item });
+                read.needs_one |= allowance.needs_one;
+            }
+            known.push(result);
+        }
+        let owners = Vec::from_iter(reads.keys().copied());
+        let mut replies = Vec::with_capacity(owners.len());
+        for call in self.client.call_all(reads.into_iter().collect()) {
+            replies.push(call.await.into_iter());
+        }
+        let results =
+            self.targets.iter().zip(sources).zip(known).map(|((target, source), known)| {
+                let read = || replies[owners.binary_search(&source.owner).ok()?].next();
+                (target.index, known.or_else(read).expect("a reply has one result per item"))
+            });
+        let mut results = results.collect();
+        if owners.len() > 1 {
+            enforce_limits(self.items(), &mut results, bytes_max);
+        }
+        results
+    }
+
+    /// Whether a read matters even without records: it reports the progress of a follower, or may refer a consumer to one.
+    fn needs_owner(&self, id: TopicPartition, state: &LogState) -> bool {
+        let rack = match &self.bounds.reader {
+            Reader::Follower(_) => return true,
+            Reader::Consumer { rack: Some(rack) } if state.phase.is_leader => rack,
+            Reader::Consumer { .. } => return false,
+        };
+        self.client.with_image(|image| {
+            let is_near = |id: &_| {
+                image.cluster.broker(*id).is_some_and(|it| it.rack.as_deref() == Some(rack))
+            };
+            image
+                .topics
+                .partition(id)
+                .is_none_or(|it| !is_near(&it.leader) && it.replicas.iter().any(is_near))
+        })
+    }
+}

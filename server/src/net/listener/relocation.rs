@@ -1,0 +1,68 @@
+//! Moves the connection of a follower to the shard that owns its partitions, between two requests. The follower notices nothing.
+
+use std::io;
+use std::rc::{Rc, Weak};
+
+use bytes::BytesMut;
+use millrace_engine::io::Env;
+use millrace_engine::types::ShardId;
+
+use super::{Acceptor, ConnectionPermit};
+use crate::api::{Peer, tell_shard};
+use crate::net::disconnect::CloseReason;
+use crate::tls_stream::{TlsSession, TlsStream};
+
+/// What a connection has besides its stream.
+pub(super) struct Established {
+    pub peer: Rc<Peer>,
+    pub permit: ConnectionPermit,
+    /// Bytes of requests that have not started.
+    pub received: BytesMut,
+}
+
+impl<E: Env> Acceptor<E> {
+    /// Serves a connection without TLS until it ends or moves.
+    pub(super) async fn run_plain(&self, stream: E::Stream, mut state: Established) {
+        if let Some((to, stream)) = self.run(stream, &mut state).await {
+            self.relocate(to, Ok((stream, None)), state);
+        }
+    }
+
+    /// The same with TLS.
+    pub(super) async fn run_tls(&self, stream: TlsStream<E, E::Stream>, mut state: Established) {
+        if let Some((to, stream)) = self.run(stream, &mut state).await {
+            self.relocate(to, stream.into_parts().map(|(stream, tls)| (stream, Some(tls))), state);
+        }
+    }
+
+    fn relocate(
+        &self,
+        to: ShardId,
+        parts: io::Result<(E::Stream, Option<TlsSession>)>,
+        state: Established,
+    ) {
+        let Established { peer, permit, received } = state;
+        let env = self.broker.client.env();
+        let (socket, tls) = match parts.and_then(|(stream, tls)| Ok((env.detach(stream)?, tls))) {
+            Ok(detached) => detached,
+            Err(error) => return self.record_end(&peer, &CloseReason::Io(error)),
+        };
+        self.broker.metrics.connection_closed();
+        let identity = peer.identity();
+        tell_shard(&self.broker, to, move |broker| {
+            let env = broker.client.env();
+            let stream = env.attach(socket);
+            let acceptor = broker.acceptor.get().and_then(Weak::upgrade);
+            let Some(Ok(acceptor)) = acceptor.map(Rc::downcast::<Self>) else { return };
+            broker.metrics.connection_arrived();
+            let state = Established { peer: Rc::new(identity.into()), permit, received };
+            match tls {
+                None => env.spawn(async move { acceptor.run_plain(stream, state).await }),
+                Some(tls) => {
+                    let stream = TlsStream::from_parts(env, stream, tls);
+                    env.spawn(async move { acceptor.run_tls(stream, state).await });
+                }
+            }
+        });
+    }
+}

@@ -426,8 +426,8 @@ impl RecoveredBrokerState {
         }
     }
 
-    /// Splits the state by shard. Unless the checkpoints have been handed over, every shard keeps the log start offsets of all
-    /// partitions, so that they stay in its file.
+    /// Splits the state by shard. Unless the checkpoints have been handed over, every shard keeps the offsets of all
+    /// partitions, so that they stay in its files.
     pub(super) fn distribute(
         &mut self,
         settings: &EngineSettings,
@@ -461,6 +461,7 @@ impl RecoveredBrokerState {
                     next_wal_file: next_wal_file.unwrap_or(0),
                     reusable_wal_files,
                     has_old_wal,
+                    lacks_hand_over: !is_handed_over,
                     ..self.common.clone()
                 }
             })

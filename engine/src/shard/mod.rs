@@ -241,6 +241,8 @@ pub struct RecoveredState {
     pub is_from_kafka: bool,
     /// Whether WAL files of the previous run are needed until recovery points replace them.
     pub has_old_wal: bool,
+    /// Whether the start could not copy checkpoints to the shards that own their partitions now.
+    pub lacks_hand_over: bool,
     /// Recovery points: everything before them was flushed to segments.
     pub recovery_points: Arc<LogOffsets>,
     /// In a cluster: the broker epoch with which the previous run is still registered.
@@ -268,6 +270,7 @@ impl Shard {
             wal_id,
             was_clean,
             has_old_wal,
+            lacks_hand_over,
             recovery_points,
             old_registration,
             high_watermarks,
@@ -310,7 +313,7 @@ impl Shard {
             housekeeping: Housekeeping::default(),
             full_disk: FullDisk::default(),
             last_iteration: Nanos::default(),
-            checkpointing: Checkpointing::new(recovery_points, has_old_wal),
+            checkpointing: Checkpointing::new(recovery_points, has_old_wal, lacks_hand_over),
             in_sync: InSyncChanges::default(),
             timeline: timeline::Timeline::default(),
             deletions: RecordDeletions::default(),
@@ -509,6 +512,7 @@ impl Shard {
             return;
         }
         self.checkpointing.failed(failure);
+        self.replication.write_failed();
         if failure.is_full {
             effects.push(Effect::DiskFull);
             return;

@@ -43,6 +43,7 @@ pub struct Checkpointing {
     /// Recovery points of the previous run, for partitions that are not open.
     recovered: Arc<LogOffsets>,
     old_wal: OldWal,
+    lacks_hand_over: bool,
 }
 
 /// Whether the WAL files of the previous run are still needed.
@@ -60,9 +61,9 @@ enum OldWal {
 impl Checkpointing {
     /// Starts with the recovery points of the previous run.
     #[must_use]
-    pub fn new(recovered: Arc<LogOffsets>, has_old_wal: bool) -> Self {
+    pub fn new(recovered: Arc<LogOffsets>, has_old_wal: bool, lacks_hand_over: bool) -> Self {
         let old_wal = if has_old_wal { OldWal::Needed } else { OldWal::Superseded };
-        Self { recovered, old_wal, ..Self::default() }
+        Self { recovered, old_wal, lacks_hand_over, ..Self::default() }
     }
 
     /// Whether the WAL files of the previous run can be removed. If not, this requests the recovery points that replace
@@ -157,7 +158,7 @@ impl Shard {
         if self.settings.fsync {
             self.write_segment_checkpoints_if_due(now, effects);
         }
-        let mut entries = LogOffsets::new();
+        let mut entries = self.kept_for_other_shards(&self.checkpointing.recovered);
         for (id, slot) in self.partitions.iter() {
             if let PartitionState::Open(partition) = slot {
                 let log = partition.log_id();
@@ -175,6 +176,18 @@ impl Shard {
         entries.extend(self.wal_progress());
         let file = CheckpointFile::RecoveryPoints;
         effects.push(Effect::Run(Job::WriteCheckpoint { file, entries, is_awaited }));
+    }
+
+    /// The recovered offsets that may be only in this shard's file, although another shard of the log directory owns their partitions.
+    pub(in crate::shard) fn kept_for_other_shards(&self, recovered: &LogOffsets) -> LogOffsets {
+        if !self.checkpointing.lacks_hand_over {
+            return LogOffsets::new();
+        }
+        let (own, log_dir) = (self.settings.shard, |shard| self.log_dirs.index_for_shard(shard));
+        let is_beside = |owner| owner != own && log_dir(owner) == log_dir(own);
+        let mut kept = recovered.clone();
+        kept.retain(|log, _| self.image.owners.placed(log.partition).is_some_and(is_beside));
+        kept
     }
 
     fn write_segment_checkpoints_if_due(&mut self, now: Clock, effects: &mut Vec<Effect>) {

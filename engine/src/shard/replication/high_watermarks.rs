@@ -49,14 +49,14 @@ impl Shard {
     /// Writes the high watermarks if they have changed.
     pub(in crate::shard) fn save_high_watermarks(&mut self, effects: &mut Vec<Effect>) {
         let entries = self.replicated_offsets();
-        if entries != *self.replication.high_watermarks {
+        if self.replication.is_unsaved || entries != *self.replication.high_watermarks {
             self.write_high_watermarks(entries, effects);
         }
     }
 
     /// The high watermarks of partitions with several replicas.
     fn replicated_offsets(&self) -> LogOffsets {
-        let mut entries = LogOffsets::new();
+        let mut entries = self.kept_for_other_shards(&self.replication.high_watermarks);
         for (id, state) in self.partitions.iter() {
             if let PartitionState::Open(partition) = state {
                 let image = self.image.topics.partition(*id);
@@ -75,6 +75,7 @@ impl Shard {
         if self.is_offline {
             return;
         }
+        self.replication.is_unsaved = false;
         self.replication.high_watermarks = Arc::new(entries.clone());
         let file = CheckpointFile::HighWatermarks;
         effects.push(Effect::Run(Job::WriteCheckpoint { file, entries, is_awaited: false }));

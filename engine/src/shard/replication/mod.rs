@@ -133,6 +133,8 @@ pub struct Replication {
     changed: BTreeSet<TopicPartition>,
     /// The high watermarks on disk. A replica only learns them from others, so it remembers them for the time after a restart.
     high_watermarks: Arc<LogOffsets>,
+    /// Whether their last write may have failed.
+    is_unsaved: bool,
     next_checkpoint: Option<Nanos>,
 }
 
@@ -146,6 +148,11 @@ impl Replication {
     /// The high watermarks that are on disk.
     pub fn saved_high_watermarks(&self) -> &LogOffsets {
         &self.high_watermarks
+    }
+
+    /// A write has failed, which may have been that of the high watermarks.
+    pub fn write_failed(&mut self) {
+        self.is_unsaved = self.is_watched;
     }
 
     /// When the high watermarks are written to disk.

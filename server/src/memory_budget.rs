@@ -72,9 +72,11 @@ impl ResponseMemory {
         }
     }
 
-    /// All budgets, for [`SharedBudgets::join`].
-    pub const fn budgets(&mut self) -> [&mut MemoryBudget; 3] {
-        [&mut self.active_readers, &mut self.unproven_readers, &mut self.followers]
+    /// The budgets of consumers, and the part of one of `log_dirs` in that of followers, for [`SharedBudgets::join`]. Reads from a
+    /// stalled disk keep their memory, which must not stop the replication of the other disks.
+    pub fn budgets(&mut self, log_dirs: usize) -> ([&mut MemoryBudget; 2], &mut MemoryBudget) {
+        self.followers = MemoryBudget::new(self.followers.max() / log_dirs);
+        ([&mut self.active_readers, &mut self.unproven_readers], &mut self.followers)
     }
 
     /// The budget for followers, so that consumers and replication do not slow each other down.

@@ -43,6 +43,8 @@ pub struct ServerTemplate {
     quotas: Arc<ConnectionQuotas>,
     limits: Arc<ConnectionLimits>,
     budgets: SharedBudgets,
+    /// By log directory, of which there are at most as many as shards.
+    follower_budgets: Vec<SharedBudgets>,
     fetch_sessions: Arc<FetchSessions>,
     pub(super) addresses: Arc<Addresses>,
     pub(super) admin_queue: Arc<AdminQueue>,
@@ -70,6 +72,7 @@ impl ServerTemplate {
             quotas: Arc::new(ConnectionQuotas::new(descriptors_max).with_listeners(&config)),
             limits: Arc::new(ConnectionLimits::resolve(&config.network)),
             budgets: SharedBudgets::default(),
+            follower_budgets: (0..shards).map(|_| SharedBudgets::default()).collect(),
             fetch_sessions: FetchSessions::new(config.fetch.sessions_max, shards),
             addresses: Arc::new(addresses),
             admin_queue: Arc::new(AdminQueue::new(shards)),
@@ -123,7 +126,7 @@ impl ServerTemplate {
         let counters = counters.expect("there are counters for every shard");
         let mut broker = Broker::new(client, config, &identity.cluster_id, counters);
         broker.controllers = controllers_of(&broker);
-        let request_memory = share_memory(&mut broker, &self.budgets);
+        let request_memory = share_memory(&mut broker, &self.budgets, &self.follower_budgets);
         broker.fetch_sessions = self.fetch_sessions;
         let acceptor = Rc::new(Acceptor {
             broker: Rc::new(broker),
@@ -152,14 +155,23 @@ impl ServerTemplate {
 }
 
 /// Joins the memory for requests and responses with that of the other shards. Returns the main budget for requests.
-fn share_memory<E: Env>(broker: &mut Broker<E>, shared: &SharedBudgets) -> MemoryBudget {
+fn share_memory<E: Env>(
+    broker: &mut Broker<E>,
+    shared: &SharedBudgets,
+    by_log_dir: &[SharedBudgets],
+) -> MemoryBudget {
     let mut requests = MemoryBudget::new(broker.frame_budgets.main_bytes);
     let mut budgets = vec![&mut requests];
     budgets.extend(broker.frame_budgets.budgets());
-    budgets.extend(broker.response_memory.budgets());
-    let client = broker.client.clone();
-    let relay = shared.join(client.shard().into(), client.shards().into(), budgets);
-    broker.client.env().spawn(relay.run(move |task| client.wake_up().foreign_waker(task)));
+    let log_dirs = broker.client.log_dirs();
+    let (consumers, followers) = broker.response_memory.budgets(log_dirs.count());
+    budgets.extend(consumers);
+    let of_log_dir = &by_log_dir[log_dirs.index_for_shard(broker.client.shard())];
+    for (shared, budgets) in [(shared, budgets), (of_log_dir, vec![followers])] {
+        let client = broker.client.clone();
+        let relay = shared.join(client.shard().into(), client.shards().into(), budgets);
+        broker.client.env().spawn(relay.run(move |task| client.wake_up().foreign_waker(task)));
+    }
     requests
 }
 

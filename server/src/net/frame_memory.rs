@@ -114,11 +114,20 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         need: FrameNeed,
     ) -> Result<(), CloseReason> {
         let is_whole = need.bytes == need.frame_bytes;
+        let is_oversize = need.frame_bytes > memory.main.budget().max() / 2;
+        // A request may wait long for its followers, and must not keep the only place for an oversize frame meanwhile.
+        if is_oversize
+            && need.received_bytes == need.frame_bytes
+            && need.bytes <= memory.main.budget().free()
+            && memory.other.is_some()
+            && memory.main.try_resize(need.bytes)
+        {
+            memory.other = None;
+        }
         // A request must not keep memory that growing frames wait for.
         if need.bytes <= memory.bytes() && !(is_whole && memory.growing.bytes() > 0) {
             return Ok(());
         }
-        let is_oversize = need.frame_bytes > memory.main.budget().max() / 2;
         if !(is_whole && !is_oversize && memory.main.try_resize(need.bytes)) {
             Box::pin(self.reserve_from_any(memory, need, is_oversize)).await?;
         }

@@ -75,7 +75,14 @@ impl Publisher {
             let mut send = |shard, news| send(shard, Notice::of(id, news));
             if let Some(state) = shard.log_state(id).filter(|state| state.phase == log.state.phase)
             {
-                log.update(state, send);
+                let mut has_readers = false;
+                log.update(state, |shard, news| {
+                    has_readers = true;
+                    send(shard, news);
+                });
+                if has_readers {
+                    shard.note_waiting_reader(id);
+                }
             } else {
                 log.view.close();
                 log.holders.iter().for_each(|holder| send(*holder, News::View(owner, None)));

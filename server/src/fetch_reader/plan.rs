@@ -8,12 +8,10 @@ use crate::limits::FETCH_SURPLUS_BYTES;
 /// What the view of a log promises for a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Expected {
-    /// This shard has no view of the log.
+    /// This shard has no view of the log, or calls its owner anyway, which may have records by then.
     Unknown,
     /// No local records.
     Nothing,
-    /// No local records, but those that are appended until the shard gets the call.
-    Soon,
     /// About this many bytes, which are in memory.
     Memory(usize),
     /// Records in a segment file.
@@ -35,7 +33,7 @@ impl Expected {
         }
         if !state.matches(item) || !(state.local_start..end).contains(&item.offset) {
             // The shard has to learn the progress of a follower anyway.
-            return if is_follower { Self::Soon } else { Self::Nothing };
+            return if is_follower { Self::Unknown } else { Self::Nothing };
         }
         if item.offset < state.cached_start {
             return Self::Disk;
@@ -77,7 +75,6 @@ pub(super) fn divide(
         let (allowed, bytes) = match expected {
             Expected::Nothing => return Allowance::NONE,
             Expected::Unknown => return Allowance::whole(limit),
-            Expected::Soon => return Allowance { bytes_max: limit, needs_one: false },
             Expected::Memory(bytes) if planned < bytes_max.saturating_add(FETCH_SURPLUS_BYTES) => {
                 (limit, bytes)
             }
@@ -89,6 +86,12 @@ pub(super) fn divide(
         Allowance { bytes_max: allowed, needs_one: std::mem::take(&mut is_first) }
     };
     partitions.map(allow).collect()
+}
+
+/// Whether the first partition that promised records has used up the limit in vain, because it is unreadable or compacted. It would come
+/// first in each fetch. `sizes` are the bytes that such partitions have returned, or `None` for an error.
+pub(super) fn starves_others(mut sizes: impl Iterator<Item = Option<usize>>) -> bool {
+    matches!(sizes.next(), Some(None | Some(0))) && sizes.any(|bytes| bytes == Some(0))
 }
 
 #[cfg(test)]
@@ -112,6 +115,14 @@ mod tests {
         assert_eq!(limits(&[Nothing, Disk, Disk, Disk, Disk], 2 * MIB + 7), [0, MIB, MIB, 7, 0]);
         assert_eq!(limits(&[Memory(7), Disk, Disk], MIB), [MIB, MIB - 7, 0]);
         assert_eq!(limits(&[Disk, Disk], 0), [0, 0]);
+    }
+
+    #[test]
+    fn a_busy_partition_does_not_hide_that_an_unreadable_one_starves_a_third() {
+        assert!(starves_others([None, Some(0), Some(9)].into_iter()));
+        assert!(starves_others([Some(0), Some(9), Some(0)].into_iter()));
+        assert!(!starves_others([None, Some(9), None].into_iter()));
+        assert!(!starves_others([Some(9), Some(0)].into_iter()));
     }
 
     #[test]

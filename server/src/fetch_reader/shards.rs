@@ -7,7 +7,7 @@ use millrace_engine::shard::call::{Read, ReadItem, Reader};
 use millrace_engine::shard::log_state::LogState;
 use millrace_engine::types::{ShardId, TopicPartition};
 
-use super::plan::{Allowance, Expected, divide};
+use super::plan::{Allowance, Expected, divide, starves_others};
 use super::{Bounds, FetchReader, ReadResults, enforce_limits};
 use crate::limits::FETCH_SURPLUS_BYTES;
 
@@ -25,9 +25,13 @@ impl Source<'_> {
     }
 }
 
-/// The most that the local logs can return, apart from an oversized batch.
+/// The most that the partitions can return, apart from an oversized batch.
 pub(super) fn wanted_bytes(sources: &[Source<'_>]) -> usize {
-    let limits = sources.iter().filter(|it| it.may_have_records()).map(|it| it.item.bytes_max);
+    let is_remote = |it: &Source<'_>| it.state.is_some_and(|log| it.item.offset < log.local_start);
+    let limits = sources
+        .iter()
+        .filter(|it| it.may_have_records() || is_remote(it))
+        .map(|it| it.item.bytes_max);
     limits.fold(0, usize::saturating_add)
 }
 
@@ -38,6 +42,16 @@ fn undivided(sources: &[Source<'_>]) -> Vec<Allowance> {
         false => Allowance::NONE,
     };
     sources.iter().map(allow).collect()
+}
+
+/// Replaces the results of a read. Only the first one after a change tells a follower that its high watermark is new.
+fn superseding(earlier: ReadResults, mut results: ReadResults) -> ReadResults {
+    for pair in earlier.iter().zip(&mut results) {
+        if let ((_, Ok(earlier)), (_, Ok(part))) = pair {
+            part.has_new_high_watermark |= earlier.has_new_high_watermark;
+        }
+    }
+    results
 }
 
 impl<E: Env> FetchReader<'_, E> {
@@ -62,20 +76,22 @@ impl<E: Env> FetchReader<'_, E> {
         if owners.next().is_none_or(|first| owners.all(|owner| owner == first)) {
             return self.call(&sources, undivided(&sources), bytes_max).await;
         }
+        let mut earlier = ReadResults::new();
         if wanted_bytes(&sources) > bytes_max && sources.iter().any(|it| it.state.is_none()) {
             // The replies come with the missing views.
-            self.call(&sources, vec![Allowance::NONE; sources.len()], 0).await;
+            earlier = self.call(&sources, vec![Allowance::NONE; sources.len()], 0).await;
             sources = self.sources();
         }
         let allowances =
             divide(sources.iter().map(|it| (it.expected, it.item.bytes_max)), bytes_max);
-        let results = self.call(&sources, allowances, bytes_max).await;
-        let has_records = results.iter().flat_map(|(_, part)| part).any(|part| part.bytes > 0);
-        if has_records || !sources.iter().any(|it| it.expected.has_records()) {
+        let results = superseding(earlier, self.call(&sources, allowances, bytes_max).await);
+        let promised = sources.iter().zip(&results).filter(|(it, _)| it.expected.has_records());
+        if !starves_others(promised.map(|(_, (_, part))| part.as_ref().ok().map(|part| part.bytes)))
+        {
             return results;
         }
-        // The first partitions are unreadable, or compaction has removed their records. They must not use up the limit of each fetch.
-        self.call(&sources, undivided(&sources), bytes_max.min(FETCH_SURPLUS_BYTES)).await
+        let again = self.call(&sources, undivided(&sources), bytes_max.min(FETCH_SURPLUS_BYTES));
+        superseding(results, again.await)
     }
 
     /// Reads from all shards at the same time, and reduces the results to `bytes_max`.

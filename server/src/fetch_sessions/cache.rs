@@ -16,6 +16,8 @@ use millrace_engine::types::Nanos;
 pub(super) const EVICTION_MS: u64 = 120_000;
 /// When partitions do not fit into the cache, sessions that have been unused for this long make room. Clients fetch more often.
 pub(super) const ABANDONED_MS: u64 = 10_000;
+/// Clients without a session ask for one in each fetch. After a search for a slot has failed, they get none for this long.
+const FULL_MS: u64 = 100;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -51,6 +53,7 @@ pub(super) struct Cache<S> {
     slots: Mutex<Slots<S>>,
     sessions_max: usize,
     partitions_max: usize,
+    full_until: AtomicU64,
     pub partition_count: AtomicUsize,
 }
 
@@ -60,6 +63,7 @@ impl<S> Cache<S> {
             slots: Mutex::new(BTreeMap::new()),
             sessions_max,
             partitions_max,
+            full_until: AtomicU64::new(0),
             partition_count: AtomicUsize::new(0),
         }
     }
@@ -87,6 +91,9 @@ impl<S> Cache<S> {
         (session, partitions): (S, usize),
         random: &mut dyn FnMut() -> u64,
     ) -> Option<Arc<Slot<S>>> {
+        if now.0 < self.full_until.load(Relaxed) {
+            return None;
+        }
         // Declared first, so that the sessions are freed after the lock is released.
         let mut evicted = Vec::new();
         let mut slots = lock(&self.slots);
@@ -96,7 +103,10 @@ impl<S> Cache<S> {
             evicted.push(self.take(&mut slots, id));
         }
         if slots.len() >= self.sessions_max {
-            let id = victim(&slots, now, partitions)?;
+            let Some(id) = victim(&slots, now, partitions) else {
+                self.full_until.store(now.plus_ms(FULL_MS).0, Relaxed);
+                return None;
+            };
             evicted.push(self.take(&mut slots, id));
         }
         let mut ids = std::iter::repeat_with(|| i32::try_from(random() >> 33).unwrap_or_default());
@@ -116,6 +126,7 @@ impl<S> Cache<S> {
 
     pub fn remove(&self, id: i32) {
         let session = self.take(&mut lock(&self.slots), id);
+        self.full_until.store(0, Relaxed);
         drop(session);
     }
 

@@ -155,6 +155,14 @@ impl Shard {
         }
     }
 
+    /// Keeps the records of a partition in memory for a reader that waits, as one does during a long transaction.
+    pub fn note_waiting_reader(&mut self, id: TopicPartition) {
+        let now = self.last_iteration;
+        if let Some(partition) = self.partition_mut(id) {
+            partition.last_read = Some(now);
+        }
+    }
+
     /// Exchanges the changes since the last call for empty lists.
     pub fn take_log_changes(&mut self, empty: &mut LogChanges) {
         std::mem::swap(&mut self.log_changes, empty);

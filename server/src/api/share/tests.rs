@@ -353,6 +353,6 @@ fn later_fetch_of_a_session_ends_the_earlier_one() {
             assert_eq!(acquired(&first.client.send(&request).await), []);
             (first.now_ms() - start) / 1_000
         };
-        assert_eq!(zip(fetch_after(0), fetch_after(1_000)).await, (10, 61));
+        assert_eq!(zip(fetch_after(0), fetch_after(1_000)).await, (1, 61));
     });
 }

@@ -267,7 +267,9 @@ fn replication_takes_a_few_calls_for_each_record() {
         let mut nodes = [0, 1, 2].map(|id| {
             let waits = ["socket.request.max.bytes=1000000", "replica.fetch.wait.max.ms=25000"]
                 .map(str::to_owned);
-            let all = [settings(id, &ports), common(shards[id]), waits.into()].concat();
+            let backend = format!("millrace.io.backend={}", ["epoll", "auto", "auto"][id]);
+            let all =
+                [settings(id, &ports), common(shards[id]), waits.into(), vec![backend]].concat();
             Broker::spawn(&format!("replication-{id}"), &texts(&all))
         });
         nodes.iter_mut().for_each(Broker::wait_for_start);

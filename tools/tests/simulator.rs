@@ -174,7 +174,11 @@ fn tiered_topics_keep_their_records_and_leave_no_objects() {
 #[cfg(feature = "injected_faults")]
 fn injected_faults_are_found() {
     use millrace_engine::fault_injection::{InjectedFault, set_active_fault};
-    for fault in [InjectedFault::AckBeforeFlush, InjectedFault::LoseCommittedOffset] {
+    for fault in [
+        InjectedFault::AckBeforeFlush,
+        InjectedFault::LoseCommittedOffset,
+        InjectedFault::LoseConsumerWakeUp,
+    ] {
         set_active_fault(Some(fault));
         let is_found = (1..=20).any(|seed| run(run_config(seed, INCARNATIONS)).failure.is_some());
         set_active_fault(None);

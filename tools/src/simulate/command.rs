@@ -438,7 +438,8 @@ mod tests {
         };
         let names: String = releases.filter_map(read).collect();
         let lines = names.lines().filter_map(|line| line.split_once(" millrace-tools simulate "));
-        let lines: Vec<_> = lines.collect();
+        // The program adds this global flag to all commands, and `names.py` checks it there.
+        let lines: Vec<_> = lines.filter(|(_, name)| !name.starts_with("--output")).collect();
         assert!(lines.len() > 20, "{lines:?}");
         for (kind, name) in lines {
             let value =

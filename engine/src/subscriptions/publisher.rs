@@ -91,7 +91,9 @@ impl Publisher {
         }
         for id in unconfirmed.drain(..) {
             let followers = self.logs.get(&id).into_iter().flat_map(|log| &log.followers);
-            followers.for_each(|shard| send(*shard, Notice::of(id, News::Offsets)));
+            // Producers wait for these offsets.
+            followers
+                .for_each(|shard| send(*shard, Notice::of(id, News::Records(Audience::Followers))));
         }
     }
 }

@@ -27,7 +27,7 @@ impl Notice {
 pub(super) enum News {
     /// This owner has a view, which comes before the reply to the first read, or it has closed the view.
     View(ShardId, Option<Arc<LogView>>),
-    /// There are new records for these readers.
+    /// These readers should read again at once, usually because there are new records.
     Records(Audience),
     /// Followers should read the log again with their next fetch.
     Offsets,

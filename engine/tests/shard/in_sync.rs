@@ -268,6 +268,7 @@ fn a_delayed_fetch_makes_the_follower_report_its_offset_again() {
     fetch(&mut shard, S, 2, 1);
     let changes = subscribe(&shard);
     fetch(&mut shard, S, 2, 0);
+    assert!(is_woken(&changes, false), "producers would wait until its fetch has timed out");
     assert_eq!(changes.take_changed(), [partition(0)].into());
     fetch(&mut shard, S, 2, 1);
     assert!(changes.take_changed().is_empty());

@@ -169,8 +169,8 @@ impl Shard {
             item.offset < known.log_end || item.log_start_offset < known.log_start
         };
         if known.is_some_and(is_older) {
-            // The fetch may have been delayed, and the follower does not name the partition again before it changes. With this, the
-            // next fetch reads it from the offset that the follower really has.
+            // The fetch may have been delayed, and the follower does not name the partition again before it changes. With this, its
+            // current fetch reads it from the offset that the follower really has.
             self.log_changes.unconfirmed.push(id);
         }
         let join_offset = partition.join_offset();

@@ -50,8 +50,8 @@ fn large_requests_that_exceed_the_memory_together_are_all_acknowledged() {
 fn stalled_senders_are_disconnected_when_requests_on_any_shard_need_their_memory() {
     let broker = start("senders", 7, LEAST_MEMORY);
     topic(&broker, "t");
-    // Only two of them fit.
-    let mut stalled = [(); 3].map(|()| broker.connect());
+    // Two of them fit into the main budget, and the part that a third has sent may fit into that for growing frames.
+    let mut stalled = [(); 4].map(|()| broker.connect());
     for client in &mut stalled {
         let (_, frame) = client.frame(&request(1_500_000), 9);
         client.send_bytes(&frame[..400_000]);

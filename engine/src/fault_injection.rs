@@ -135,6 +135,8 @@ define_faults! {
     LoseConsumerWakeUp = "lose-consumer-wake-up",
     /// Some appends do not wake the followers that wait for them.
     LoseFollowerWakeUp = "lose-follower-wake-up",
+    /// Some commits do not wake the share consumers that wait for them.
+    LoseShareWakeUp = "lose-share-wake-up",
     /// A controller forgets its vote when it restarts.
     ForgetVote = "forget-vote",
     /// A controller reports metadata to its leader before they are flushed.

@@ -133,6 +133,13 @@ impl FetchContext {
         }
     }
 
+    /// Whether its session has been closed, or continued by a later request.
+    #[must_use]
+    pub fn is_superseded(&self) -> bool {
+        let SessionKind::Incremental { slot, next_epoch } = &self.kind else { return false };
+        slot.with(|session| session.epoch) != Some(*next_epoch)
+    }
+
     /// Looks up a partition of the session that the request continues.
     #[must_use]
     pub fn partition(&self, id: TopicPartition) -> Option<FetchPartition> {

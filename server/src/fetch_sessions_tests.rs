@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 use millrace_engine::codec::Records;
 
-use super::cache::{ABANDONED_MS, EVICTION_MS};
+use super::cache::{ABANDONED_MS, EVICTION_MS, FULL_MS};
 use super::*;
 use crate::protocol::messages::fetch::{
     FetchRequestForgottenTopic, FetchRequestPartition, FetchRequestTopic,
@@ -164,7 +164,9 @@ fn sessions_are_evicted_by_age_and_size() {
     for id in [small, large] {
         sessions.open_as(later, &USER, 18, &request(id, 1, &[])).unwrap();
     }
-    let medium = begin(&sessions, later, &[0, 1]);
+    assert_eq!(begin(&sessions, later, &[0]), 0, "sessions of one size would evict each other");
+    assert_eq!(begin(&sessions, later, &[0, 1]), 0, "a search has just failed");
+    let medium = begin(&sessions, later.plus_ms(FULL_MS), &[0, 1]);
     assert!(medium > 0);
     assert!(sessions.consumers.find(small).is_none(), "old and smaller than the new session");
     let much_later = later.plus_ms(EVICTION_MS + 1);
@@ -172,6 +174,18 @@ fn sessions_are_evicted_by_age_and_size() {
     assert!(begin(&sessions, much_later, &[0]) > 0);
     assert!(sessions.consumers.find(large).is_none(), "stale");
     assert_eq!(begin(&FetchSessions::new(0, 1), NOW, &[0]), 0);
+}
+
+#[test]
+fn a_fetch_is_superseded_by_the_next_one_and_by_a_new_session() {
+    let sessions = FetchSessions::new(10, 1);
+    for next_epoch in [2, 0] {
+        let id = begin(&sessions, NOW, &[0]);
+        let waiting = sessions.open_as(NOW, &USER, 18, &request(id, 1, &[])).unwrap();
+        assert!(!waiting.is_superseded());
+        let next = sessions.open_as(NOW, &USER, 18, &request(id, next_epoch, &[0])).unwrap();
+        assert!(waiting.is_superseded() && !next.is_superseded());
+    }
 }
 
 #[test]

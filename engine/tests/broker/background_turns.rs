@@ -84,12 +84,12 @@ fn cleanings_share_the_rate_and_each_has_room_for_all_keys() {
 }
 
 #[test]
-fn a_log_directory_is_scrubbed_at_the_configured_rate() {
-    for shards in [1, 7, 31] {
+fn at_most_four_shards_of_a_log_directory_scrub_at_a_time() {
+    for (shards, topics, at_once) in [(1, 4, 1), (7, 4, 4), (31, 12, 4)] {
         let topic = TopicConfig { segment_bytes: 150_000, ..TopicConfig::default() };
         let broker_config = Arc::new(FixedBrokerConfig::new(topic));
-        let scrub = ScrubSettings { interval_ms: START_MS, bytes_per_second: RATE };
+        let scrub = ScrubSettings { interval_ms: START_MS, bytes_per_second: RATE / at_once };
         let settings = EngineSettings { broker_config, scrub, ..settings(shards) };
-        expect_rate(settings, 4, 1, |it| it.scrubbed_bytes);
+        expect_rate(settings, topics, 1, |it| it.scrubbed_bytes);
     }
 }

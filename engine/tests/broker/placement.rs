@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::Env;
-use millrace_engine::io::sim::Sim;
+use millrace_engine::io::sim::{Fault, FaultRule, Sim};
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
 use millrace_engine::shard::call::{DeleteRecords, DeleteRecordsItem, ReadError};
 use millrace_engine::shard::event::CheckpointFile;
-use millrace_engine::storage::write::checkpoint_files::read_offsets;
+use millrace_engine::storage::write::checkpoint_files::{offsets_file_name, read_offsets};
 use millrace_engine::storage::write::wal_file::list_wal_files;
 use millrace_engine::types::{ShardId, TopicPartition};
 
@@ -22,6 +22,7 @@ use crate::broker::harness::{
 };
 
 const TOPICS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+const FILES: [CheckpointFile; 2] = [CheckpointFile::LogStarts, CheckpointFile::RecoveryPoints];
 
 #[test]
 fn topic_is_even_over_log_directories_and_their_shards() {
@@ -71,7 +72,7 @@ async fn populate(client: &SimClient, topic: &str) {
 }
 
 fn checkpoints(sim: &Sim) -> [LogOffsets; 2] {
-    [CheckpointFile::LogStarts, CheckpointFile::RecoveryPoints].map(|file| {
+    FILES.map(|file| {
         let env = sim.env(0);
         let read = async move { read_offsets(&env, Path::new(LOG_DIR), file).await };
         sim.run(read).unwrap().unwrap().unwrap()
@@ -80,6 +81,15 @@ fn checkpoints(sim: &Sim) -> [LogOffsets; 2] {
 
 #[test]
 fn power_cut_at_any_step_after_a_change_of_owners_loses_no_checkpoint_and_no_record() {
+    cut_power_after_a_change_of_owners(false);
+}
+
+#[test]
+fn checkpoints_that_a_full_disk_keeps_from_their_new_owners_are_not_lost() {
+    cut_power_after_a_change_of_owners(true);
+}
+
+fn cut_power_after_a_change_of_owners(is_full_at_start: bool) {
     let sim = Sim::new(3);
     let (owners_before, ..) = run_broker(&sim, settings(3), |client| async move {
         for topic in TOPICS {
@@ -94,7 +104,13 @@ fn power_cut_at_any_step_after_a_change_of_owners_loses_no_checkpoint_and_no_rec
     sim.power_cut();
     let before = checkpoints(&sim);
     assert!(before.iter().all(|offsets| offsets.len() >= TOPICS.len()));
+    for file in FILES.into_iter().filter(|_| is_full_at_start) {
+        sim.add_fault(FaultRule::Every(offsets_file_name(file, 1), Fault::NoSpace));
+    }
+    let machine = sim.clone();
     let work = move |client| async move {
+        assert_eq!(machine.triggered_faults().is_empty(), !is_full_at_start);
+        machine.clear_faults();
         assert_ne!(owners(&client), owners_before);
         // One shard after the other replaces its files.
         for topic in ["x", "y"] {
@@ -109,6 +125,7 @@ fn power_cut_at_any_step_after_a_change_of_owners_loses_no_checkpoint_and_no_rec
         }
         cuts += 1;
         let fork = sim.fork(cuts);
+        fork.clear_faults();
         fork.power_cut();
         for (before, now) in before.iter().zip(checkpoints(&fork)) {
             assert!(before.iter().all(|(log, offset)| now.get(log) >= Some(offset)), "cut {cuts}");

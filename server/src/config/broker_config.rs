@@ -249,7 +249,7 @@ pub struct MillraceConfig {
     pub is_pacing_fixed: bool,
     /// Time between two scrubs of sealed segments; 0 turns scrubbing off.
     pub scrub_interval_ms: u64,
-    /// Maximum read rate in a log directory while scrubbing.
+    /// Maximum read rate of a shard while scrubbing.
     pub scrub_bytes_per_second: u64,
     /// How many partitions, groups and committed offsets have metrics of their own.
     pub metrics_partitions_max: usize,

@@ -17,7 +17,7 @@ pub(super) const EVICTION_MS: u64 = 120_000;
 /// When partitions do not fit into the cache, sessions that have been unused for this long make room. Clients fetch more often.
 pub(super) const ABANDONED_MS: u64 = 10_000;
 /// Clients without a session ask for one in each fetch. After a search for a slot has failed, they get none for this long.
-const FULL_MS: u64 = 100;
+pub(super) const FULL_MS: u64 = 100;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -143,11 +143,11 @@ fn least_recently_used<S>(slots: &Slots<S>, now: Nanos, unused_ms_min: u64) -> O
     (oldest.unused_ms(now) > unused_ms_min).then_some(oldest.id)
 }
 
-/// As in Kafka: the least recently used session if that is stale, otherwise the smallest old one that is not larger than the new one.
+/// As in Kafka: the least recently used session if that is stale, otherwise the smallest old one if the new one is larger.
 fn victim<S>(slots: &Slots<S>, now: Nanos, partitions: usize) -> Option<i32> {
     least_recently_used(slots, now, EVICTION_MS).or_else(|| {
         let old = slots.values().filter(|slot| now.ms_since(slot.created) > EVICTION_MS);
         let (size, id) = old.map(|slot| (slot.partitions.load(Relaxed), slot.id)).min()?;
-        (size <= partitions).then_some(id)
+        (size < partitions).then_some(id)
     })
 }

@@ -1,10 +1,13 @@
 //! The memory of a broker process with few and with many shards.
 
-use millrace::protocol::messages::produce::ProduceRequest;
+use millrace::protocol::messages::join_group::JoinGroupRequestProtocol;
+use millrace::protocol::messages::{
+    DescribeGroupsRequest, FindCoordinatorRequest, JoinGroupRequest, ProduceRequest,
+};
 use millrace_engine::record::builder::BatchOptions;
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
-use crate::broker::{Broker, Client, pause};
+use crate::broker::{Broker, Client, pause, wait_until};
 use crate::session::{batch, large_fetch, produce, topic};
 
 const SHARDS: [u64; 3] = [1, 7, 31];
@@ -58,6 +61,39 @@ fn stalled_senders_are_disconnected_when_requests_on_any_shard_need_their_memory
     }
     broker.wait_for_log("stopped sending a request");
     produce_in_pieces(broker.connect(), 1_500_000);
+}
+
+#[test]
+fn oversize_request_that_waits_for_its_response_lets_others_pass() {
+    let delay = "group.initial.rebalance.delay.ms=600000";
+    let settings = [
+        LEAST_MEMORY,
+        "millrace.shards=7",
+        "message.max.bytes=9000000",
+        "offsets.topic.num.partitions=1",
+        delay,
+    ];
+    let broker = Broker::start("memory-oversize", &settings);
+    topic(&broker, "t");
+    let (mut member, mut observer) = (broker.connect(), broker.connect());
+    let describe = DescribeGroupsRequest { groups: vec!["g".into()], ..Default::default() };
+    wait_until(|| {
+        observer.call(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 3);
+        observer.call(&describe, 3).groups[0].error_code == 0
+    });
+    let protocol =
+        JoinGroupRequestProtocol { name: "p".into(), metadata: vec![7; 1_700_000].into() };
+    let join = JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 600_000,
+        rebalance_timeout_ms: 600_000,
+        protocol_type: "any".into(),
+        protocols: vec![protocol],
+        ..Default::default()
+    };
+    member.send(&join, 3);
+    wait_until(|| observer.call(&describe, 3).groups[0].members.len() == 1);
+    produce_in_pieces(broker.connect(), 1_700_000);
 }
 
 #[test]

@@ -10,13 +10,16 @@ from pathlib import Path
 
 import kafka_node
 from check import FRESH, IS_LONG, Context, check, expect
-from cluster import CombinedCluster, Node
+from cluster import Cluster, CombinedCluster, Node
+from credentials import Authority
 
 from . import confluent, wire
 from .applications import JavaMember
 from .cluster import NEEDS, SETTINGS, TOPIC, Load, compare_replicas, wait_in_sync
 from .controllers import IDS, OPTIONS, three_nodes, wait_for_brokers
 from .expected_state import parse
+from .secured import Login, password
+from .secured_cluster import secure_as_documented
 
 SHARDS = 15
 INIT_PRODUCER_ID = 22
@@ -76,11 +79,15 @@ def main_job(context: Context) -> None:
         compare_replicas(context, cluster)
 
 
-def calls_between_shards(node: Node) -> int:
+def metric(node: Node, name: str, label: str = "") -> list[int]:
     with urllib.request.urlopen(f"http://{node.overrides['millrace.admin.listener']}/metrics", timeout=30) as response:
-        values = re.findall(r"(?m)^millrace_cross_shard_calls_sent_total{.*} (\d+)$", response.read().decode())
+        return [int(value) for value in re.findall(rf"(?m)^{name}{{.*{label}.*}} (\d+)$", response.read().decode())]
+
+
+def calls_between_shards(node: Node) -> int:
+    values = metric(node, "millrace_cross_shard_calls_sent_total")
     expect(len(values) == node.overrides["millrace.shards"], f"calls of the shards: {values}")
-    return sum(map(int, values))
+    return sum(values)
 
 
 def wake_ups(node: Node) -> int:
@@ -142,3 +149,37 @@ def counts(context: Context) -> None:
         connections = controller_connections(cluster)
         context.note(f"{connections} connections to controllers")
         expect(0 < connections < 31, f"the controllers have {connections} connections")
+
+
+@check("many shards: connections of followers keep TLS, their user and their renewals when they move to another shard",
+       **OPTIONS | {"needs": ("venv", "openssl")})
+def secured_moves(context: Context) -> None:
+    from confluent_kafka import Producer
+    from confluent_kafka.admin import NewTopic
+    shards, authority = 7, Authority(context.work / "authority")
+    cluster = context.broker = Cluster(context.work, brokers=2, controllers=1, overrides={"min.insync.replicas": 2})
+    secure_as_documented(cluster, authority)
+    for node in cluster.brokers.values():
+        node.overrides |= {"millrace.shards": shards, "millrace.admin.listener": f"127.0.0.1:{kafka_node.free_port()}",
+                           "connections.max.reauth.ms": 8000}
+    leader = cluster.brokers[1]
+    login = Login(cluster.bootstrap, "SASL_SSL", "SCRAM-SHA-512", "admin", password("admin"), str(authority.certificate)).librdkafka()
+    confluent.QUIET.update(login)
+    with cluster:
+        client = confluent.admin(context)
+        confluent.until(lambda: len(client.list_topics(timeout=120).brokers) == 2, "brokers are missing", 120)
+        confluent.wait_for_all(client.create_topics([NewTopic(TOPIC, shards, replica_assignment=[[1, 2]] * shards)]))
+        producer = Producer({**login, "log_level": 2, "linger.ms": 0})
+
+        def calls_per_record() -> float:
+            before, errors = calls_between_shards(leader), []
+            for partition in [*range(shards)] * 5:
+                producer.produce(TOPIC, b"record", partition=partition, callback=lambda error, _: errors.append(error))
+                expect(producer.flush(60) == 0 and not any(errors), f"partition {partition}: {errors}")
+            return (calls_between_shards(leader) - before) / len(errors)
+
+        confluent.until(lambda: metric(leader, "millrace_authentications_total", '"reauthenticated"')[0] >= shards,
+                        "the followers do not renew their sessions", 90)
+        # The producer needs one call. A follower on another shard would add two.
+        confluent.until(lambda: calls_per_record() <= 1, "the connections have not moved", 60)
+        expect(metric(leader, "millrace_authentications_total", '"failed"') == [0], leader.log_tail())

@@ -113,6 +113,7 @@ fn detectors(injected: InjectedFault) -> &'static [Detector] {
         InjectedFault::VoteWithEmptyDisk => &[Detector::Controllers(QuorumScenario::EmptyVoter)],
         InjectedFault::AnswerAcknowledgementEarly
         | InjectedFault::AcquireHeldRecords
+        | InjectedFault::LoseShareWakeUp
         | InjectedFault::SkipUnstoredRecords => &[Detector::ShareGroups],
         InjectedFault::DeleteBeforeUpload
         | InjectedFault::ForgetRemoteStart

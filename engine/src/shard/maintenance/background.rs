@@ -4,6 +4,9 @@ use crate::partition::append::Clock;
 use crate::shard::Shard;
 use crate::shard::event::Effect;
 
+/// At the default rate, these take an eighth of a small cloud volume's bandwidth, and read 1.4 TB a day.
+const SCRUBS_PER_LOG_DIR: usize = 4;
+
 /// A kind of work that reads whole logs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum BackgroundWork {
@@ -31,7 +34,7 @@ impl Shard {
     pub(crate) fn turns_max(&self, work: BackgroundWork) -> usize {
         match work {
             BackgroundWork::Cleaning => self.cleaning_limits().per_log_dir,
-            BackgroundWork::Scrub => 1,
+            BackgroundWork::Scrub => SCRUBS_PER_LOG_DIR,
         }
     }
 

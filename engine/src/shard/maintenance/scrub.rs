@@ -12,7 +12,7 @@ use crate::types::{Nanos, TimestampMs};
 pub struct ScrubSettings {
     /// Time between the end of one pass and the start of the next; 0 disables verification. Milliseconds.
     pub interval_ms: u64,
-    /// Maximum read rate in each log directory, whose shards take turns.
+    /// Maximum read rate of a shard.
     pub bytes_per_second: u64,
 }
 

@@ -145,6 +145,10 @@ impl FollowerFetch<'_> {
             memory.release(usize::MAX);
             let until = held.until.unwrap_or(Nanos::NEVER).min(deadline);
             race(self.changes.changed(wants_high_watermarks), env.sleep_until(until)).await;
+            // The follower has given this fetch up. Another read would report offsets that it has passed since.
+            if self.context.is_superseded() {
+                return FetchTimes { started, waited_ns, read_finished: env.now(), is_cold };
+            }
             unread = self.take_changed();
             unread.extend(held.indexes);
             *waited_ns.get_or_insert(0) += env.now().0.saturating_sub(now.0);

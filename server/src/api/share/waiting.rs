@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use millrace_engine::inject_fault;
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::{Isolation, ReadItem, ReadPart};
 use millrace_engine::shard::log_state::Audience;
@@ -219,7 +220,10 @@ pub(super) fn watch_log<E: Env>(
     let own = Rc::clone(broker);
     broker.client.env().spawn(async move {
         grown.completed().await;
-        own.share.waits.log_ends.borrow_mut().remove(&key);
+        let end = own.share.waits.log_ends.borrow_mut().remove(&key);
+        if inject_fault!(LoseShareWakeUp) && end.is_some_and(|end| end % 2 == 1) {
+            return;
+        }
         for hosted in own.share.partitions.of_log(key.0) {
             if check_current(&own, &hosted) {
                 wake_next(&own, &hosted);

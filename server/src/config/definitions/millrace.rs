@@ -44,7 +44,7 @@ definitions! {
     "millrace.scrub.interval.ms" Long "86400000" [AtLeast(0)] Low supported
         "Time between two scrubs, which read all sealed segments and verify their checksums, indexes and snapshots. 0 turns scrubbing off.";
     "millrace.scrub.bytes.per.second" Long "4194304" [AtLeast(65_536)] Low supported
-        "Maximum read rate in each log directory while scrubbing. Its shards take turns.";
+        "Maximum read rate of each shard while scrubbing. At most four shards of a log directory scrub at a time.";
     "millrace.cluster.id" String null [Any] Low supported
         "The id of the cluster. New log directories get it, and the broker does not start with those of another cluster. By default, a new single node or quorum chooses a random id, and other nodes use that of the controllers.";
     "millrace.controller.quorum.enable" Boolean "false" [Any] Medium supported

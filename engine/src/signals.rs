@@ -39,6 +39,8 @@ pub struct BrokerSignals {
     pub lenders: Lenders,
     /// When followers have last fetched.
     pub follower_fetches: FollowerFetches,
+    /// By log directory, how many fetches have waited long for its disk.
+    pub overdue_reads: Arc<[AtomicUsize]>,
     /// What throttled replicas have copied.
     pub throttled: ThrottledTransfers,
     /// How much of their quotas clients have used.
@@ -73,6 +75,7 @@ impl BrokerSignals {
             suspension: Suspension::default(),
             lenders: Lenders::default(),
             follower_fetches: FollowerFetches::default(),
+            overdue_reads: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
             throttled: ThrottledTransfers::default(),
             share_sessions: Arc::default(),
             quota_usage: QuotaUsage::default(),
@@ -234,14 +237,34 @@ impl SharedRate {
         (at > now).then_some(at)
     }
 
+    /// Counts a transfer of at most `bytes` if it may begin now, so that other shards do not begin theirs at the same time. Returns the
+    /// nanoseconds that it has taken in advance.
+    #[must_use]
+    pub fn try_begin(&self, now: Nanos, bytes: u64, bytes_per_second: u64) -> Option<u64> {
+        let end = transfer_end(now, now.0, bytes, bytes_per_second);
+        let take = |at| (at <= now.0).then_some(end);
+        self.within_limit_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
+        Some(end - now.0)
+    }
+
     /// Counts a transfer.
     pub fn record(&self, now: Nanos, bytes: u64, bytes_per_second: u64) {
-        let duration_ns = bytes.saturating_mul(1_000_000_000) / bytes_per_second.max(1);
-        let latest = now.plus_ms(THROTTLE_PAUSE_MS_MAX).0;
-        let add = |at| Some(now.0.max(at).saturating_add(duration_ns).min(latest));
+        self.settle(now, 0, bytes, bytes_per_second);
+    }
+
+    /// Replaces what [`Self::try_begin`] has counted by the real size of the transfer.
+    pub fn settle(&self, now: Nanos, advance_ns: u64, bytes: u64, bytes_per_second: u64) {
+        let add = |at: u64| {
+            Some(transfer_end(now, at.saturating_sub(advance_ns), bytes, bytes_per_second))
+        };
         let _previous =
             self.within_limit_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
+}
+
+fn transfer_end(now: Nanos, previous_end: u64, bytes: u64, bytes_per_second: u64) -> u64 {
+    let duration_ns = bytes.saturating_mul(1_000_000_000) / bytes_per_second.max(1);
+    now.0.max(previous_end).saturating_add(duration_ns).min(now.plus_ms(THROTTLE_PAUSE_MS_MAX).0)
 }
 
 /// Tells all shards to shut down.
@@ -386,6 +409,17 @@ impl ShardWakeUp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_one_shard_begins_a_transfer_and_pays_for_its_real_size() {
+        for planned in [100, 5_000, u64::MAX] {
+            let (rate, now) = (SharedRate::default(), Nanos::default().plus_ms(7));
+            let advance_ns = rate.try_begin(now, planned, 1_000).unwrap();
+            assert_eq!(rate.clone().try_begin(now, 1, 1_000), None);
+            rate.settle(now, advance_ns, 700, 1_000);
+            assert_eq!(rate.exceeded_until(now), Some(now.plus_ms(700)));
+        }
+    }
 
     #[test]
     fn transfers_wait_until_the_previous_ones_are_within_the_limit() {

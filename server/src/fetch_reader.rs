@@ -7,6 +7,7 @@
 mod plan;
 mod remote;
 mod shards;
+mod stalled_disks;
 
 use std::cell::Cell;
 
@@ -14,7 +15,7 @@ use millrace_engine::io::Env;
 use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart, Reader};
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
-use millrace_engine::types::Nanos;
+use millrace_engine::types::{Nanos, ShardId};
 use millrace_tiering::read::FetchLimits;
 
 use crate::event::race;
@@ -77,6 +78,8 @@ pub struct FetchReader<'a, E: Env> {
     remote_wait_ms: Cell<u64>,
     /// How many errors of the last read are from remote storage.
     remote_errors: Cell<usize>,
+    /// The shard whose reply the current read waits for.
+    awaited_shard: Cell<ShardId>,
 }
 
 impl<'a, E: Env> FetchReader<'a, E> {
@@ -94,6 +97,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
             targets,
             remote_wait_ms: Cell::new(0),
             remote_errors: Cell::new(0),
+            awaited_shard: Cell::new(0),
         }
     }
 
@@ -123,7 +127,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
             let mut delayed = self.delay(&results, missing_bytes);
             // A fetch holds no memory while it waits.
             drop(results);
-            memory.release(usize::MAX);
+            memory.clear();
             let woken = race(delayed.completed(), client.env().sleep_until(deadline));
             match remote {
                 None => woken.await,
@@ -143,12 +147,17 @@ impl<'a, E: Env> FetchReader<'a, E> {
         let mut sources = self.sources();
         let affordable = affordable_bytes(memory);
         let bytes_max = self.bounds.bytes_max.min(affordable);
-        let wanted = bytes_max.min(shards::wanted_bytes(&sources));
-        if wanted > 0 {
-            memory.reserve(wanted).await;
-        }
+        let mut wanted = bytes_max.min(shards::wanted_bytes(&sources));
         loop {
-            let mut results = self.read(sources, bytes_max).await;
+            let disks = self.watched_disks(&sources);
+            if wanted > 0 {
+                self.reserve(&disks, memory, wanted).await;
+            }
+            let read = self.read(sources, bytes_max);
+            let mut results = match disks.is_empty() {
+                true => read.await,
+                false => Box::pin(race(read, self.watch_read(memory))).await,
+            };
             if results.iter().flat_map(|(_, part)| part).any(|part| part.remote.is_some()) {
                 let limits = FetchLimits { bytes: bytes_max, pinned_bytes: affordable };
                 Box::pin(self.read_remote(&mut results, limits)).await;
@@ -158,10 +167,7 @@ impl<'a, E: Env> FetchReader<'a, E> {
             if memory.try_resize(held) {
                 return results;
             }
-            drop(results);
-            memory.release(usize::MAX);
-            memory.reserve(held).await;
-            sources = self.sources();
+            (wanted, sources) = (held, self.sources());
         }
     }
 

@@ -114,7 +114,7 @@ pub const STALL_PROGRESS_BYTES_MIN: u64 = 32 * 1024;
 /// How often to check how much of a response a client has read. Milliseconds.
 pub const STALL_CHECK_INTERVAL_MS: u64 = 250;
 
-/// While memory is scarce, how often to check whether a client has read its last response and may get the next one. Milliseconds.
+/// While memory is scarce, how often to check whether a client has read its last response, or has sent all of a request. Milliseconds.
 pub const ACK_POLL_INTERVAL_MS: u64 = 20;
 
 /// How long to stop accepting connections when the process has no file descriptors left. Milliseconds.

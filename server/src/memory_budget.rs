@@ -18,6 +18,7 @@ use account::Account;
 use ledger::{Claim, Ledger, Ticket};
 pub use sharing::SharedBudgets;
 
+use crate::event::race;
 use crate::limits::{
     FOLLOWER_MEMORY_DIVISOR, FRAME_MEMORY_DIVISOR, STALLED_MEMORY_DIVISOR,
     UNPROVEN_READER_MEMORY_DIVISOR,
@@ -163,10 +164,16 @@ impl MemoryBudget {
         self.used() <= self.max() / STALLED_MEMORY_DIVISOR
     }
 
+    /// A budget for one more reservation of this shard, so that slow clients of other shards cannot stop it. `None` without other shards.
+    #[must_use]
+    pub fn own_slot(&self) -> Option<&Self> {
+        self.0.own_slot.as_ref()
+    }
+
     /// Creates an empty reservation.
     #[must_use]
     pub fn reservation(&self) -> Reservation {
-        Reservation { budget: self.clone(), bytes: 0, is_stalled: false }
+        Reservation { budget: self.clone(), shared: None, bytes: 0, is_stalled: false }
     }
 }
 
@@ -174,6 +181,8 @@ impl MemoryBudget {
 #[derive(Debug)]
 pub struct Reservation {
     budget: MemoryBudget,
+    /// Its usual budget, while it has the slot of its shard.
+    shared: Option<MemoryBudget>,
     bytes: usize,
     is_stalled: bool,
 }
@@ -208,6 +217,27 @@ impl Reservation {
     pub fn reserve(&mut self, bytes: usize) -> ReserveFuture<'_> {
         self.budget.0.ledger.count_reserve_call(self.budget.0.shard);
         ReserveFuture { reservation: self, bytes, ticket: None }
+    }
+
+    /// Releases all memory, and waits for `bytes` from the budget or for the slot of this shard.
+    pub async fn renew(&mut self, bytes: usize) {
+        self.clear();
+        let Some(mut slot) = self.budget.own_slot().map(MemoryBudget::reservation) else {
+            return self.reserve(bytes).await;
+        };
+        race(self.reserve(bytes), slot.reserve(bytes)).await;
+        if slot.bytes > 0 {
+            slot.shared = Some(self.budget.clone());
+            *self = slot;
+        }
+    }
+
+    /// Releases all memory, and returns to the usual budget.
+    pub fn clear(&mut self) {
+        self.release(usize::MAX);
+        if let Some(shared) = self.shared.take() {
+            self.budget = shared;
+        }
     }
 
     fn claim(&self, bytes: usize) -> Claim {

@@ -38,15 +38,16 @@ pub(super) enum News {
 pub(super) struct LogView {
     phase: LogPhase,
     is_closed: AtomicBool,
-    values: [AtomicI64; 10],
+    values: [AtomicI64; 12],
     /// A bit for each shard that wants one notice of records for consumers.
     waiting: Box<[AtomicU64]>,
 }
 
 /// Readers load the values in this order, and the owner stores them in the opposite one. So a reader that overlaps with the owner still
-/// finds the offsets in order, and no position beyond its offset.
-fn values_of(state: &mut LogState) -> [&mut i64; 10] {
+/// finds the offsets in order, no position beyond its offset, and an epoch that lasts up to the end.
+fn values_of(state: &mut LogState) -> [&mut i64; 12] {
     [
+        &mut state.mean_bytes,
         &mut state.cached_bytes,
         &mut state.last_stable_position,
         &mut state.high_watermark_position,
@@ -57,6 +58,7 @@ fn values_of(state: &mut LogState) -> [&mut i64; 10] {
         &mut state.last_stable,
         &mut state.high_watermark,
         &mut state.log_end,
+        &mut state.last_epoch,
     ]
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::Env;
@@ -90,7 +91,7 @@ fn checkpoints_that_a_full_disk_keeps_from_their_new_owners_are_not_lost() {
 }
 
 fn cut_power_after_a_change_of_owners(is_full_at_start: bool) {
-    let sim = Sim::new(3);
+    let sim = Rc::new(Sim::new(3));
     let (owners_before, ..) = run_broker(&sim, settings(3), |client| async move {
         for topic in TOPICS {
             populate(&client, topic).await;
@@ -107,7 +108,7 @@ fn cut_power_after_a_change_of_owners(is_full_at_start: bool) {
     for file in FILES.into_iter().filter(|_| is_full_at_start) {
         sim.add_fault(FaultRule::Every(offsets_file_name(file, 1), Fault::NoSpace));
     }
-    let machine = sim.clone();
+    let machine = Rc::clone(&sim);
     let work = move |client| async move {
         assert_eq!(machine.triggered_faults().is_empty(), !is_full_at_start);
         machine.clear_faults();

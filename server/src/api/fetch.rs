@@ -11,6 +11,8 @@
 
 mod follower;
 mod held_back;
+#[cfg(test)]
+mod stalled_disk_tests;
 mod subscription;
 
 use std::sync::Arc;

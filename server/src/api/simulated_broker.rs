@@ -107,7 +107,7 @@ pub fn run_with_defaults<F>(
     run(&Sim::new(1), settings, config, authorizer, test);
 }
 
-/// Runs `test` on a simulated broker with one shard.
+/// Runs `test` on the first shard of a simulated broker.
 pub fn run<F>(
     sim: &Sim,
     settings: EngineSettings,
@@ -117,8 +117,8 @@ pub fn run<F>(
 ) where
     F: Future<Output = ()> + 'static,
 {
-    let env = sim.env(0);
-    let wakes = vec![env.waker()];
+    let envs = Vec::from_iter((0..settings.shards).map(|shard| sim.env(shard)));
+    let wakes = Vec::from_iter(envs.iter().map(Env::waker));
     let signals = BrokerSignals::new(wakes.clone());
     let is_done = Rc::new(Cell::new(false));
     let done = Rc::clone(&is_done);
@@ -130,11 +130,15 @@ pub fn run<F>(
             done.set(true);
         })
     });
-    let wiring = connect_shards(&wakes).into_iter().next().unwrap();
     let (report, _reports) = channel();
-    env.clone().spawn(async move {
-        run_shard(env, wiring, Arc::new(settings), signals, None, serve, &report).await.unwrap();
-    });
+    let (settings, mut serve) = (Arc::new(settings), Some(serve));
+    for (env, wiring) in envs.into_iter().zip(connect_shards(&wakes)) {
+        let serve = serve.take().unwrap_or_else(|| Box::new(|_, _| Box::pin(async {})));
+        let (settings, signals, report) = (Arc::clone(&settings), signals.clone(), report.clone());
+        env.clone().spawn(async move {
+            run_shard(env, wiring, settings, signals, None, serve, &report).await.unwrap();
+        });
+    }
     while !is_done.get() {
         assert!(sim.run_steps(100) > 0, "the test does not make progress");
     }

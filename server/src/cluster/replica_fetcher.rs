@@ -306,7 +306,7 @@ impl<E: Env> Fetcher<E> {
         });
         let bytes = sizes.sum();
         if bytes > 0 {
-            throttle.record(self.client.env().now(), bytes);
+            throttle.record(self.client.env().now(), 0, bytes);
         }
     }
 
@@ -388,8 +388,17 @@ impl<E: Env> Fetcher<E> {
         }
         let forgotten = std::mem::take(&mut partitions.forgotten);
         let settings = &self.config.replication;
+        let throttled = self.throttle.active(self.client.image()).and_then(|throttle| {
+            let (shards, fetched) = (self.client.shards(), partitions.by_id.keys().copied());
+            Some((
+                throttle.fetch_bytes(shards, saturate(settings.response_bytes_max), fetched)?,
+                throttle,
+            ))
+        });
         let mut topics: Vec<FetchRequestTopic> = Vec::new();
         for id in changed {
+            let limit = throttled.as_ref().filter(|(_, it)| it.may_hold(id, self.node_id));
+            let limit = limit.map_or(i32::MAX, |(bytes, _)| *bytes);
             let Some(fetch) = partitions.by_id.get_mut(&id) else { continue };
             fetch.is_in_session = true;
             let ReplicaPosition { leader_epoch, offset, last_epoch, log_start_offset } =
@@ -400,7 +409,7 @@ impl<E: Env> Fetcher<E> {
                 fetch_offset: offset,
                 last_fetched_epoch: last_epoch,
                 log_start_offset,
-                partition_max_bytes: saturate(settings.partition_bytes_max),
+                partition_max_bytes: limit.min(saturate(settings.partition_bytes_max)),
                 ..FetchRequestPartition::default()
             };
             match topics.last_mut() {

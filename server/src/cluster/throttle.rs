@@ -10,9 +10,14 @@ use millrace_engine::boot::SharedRate;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::configs::Configs;
-use millrace_engine::types::{Nanos, NodeId, TopicPartition};
+use millrace_engine::types::{Nanos, NodeId, ShardId, TopicPartition};
 
 use crate::config::dynamic::throttled_rate;
+
+/// All shards of a follower together ask a leader for the records of so many seconds.
+const BURST_SECONDS: u64 = 2;
+/// Has room for a batch of the clients' usual size.
+const FETCH_BYTES_MIN: i32 = 17 * 1024;
 
 /// The throttle of one side of replication, as one shard sees it.
 pub struct ReplicationThrottle {
@@ -93,9 +98,29 @@ impl ActiveThrottle<'_> {
         self.throttle.rate.exceeded_until(now)
     }
 
-    /// Counts records of replicas to which the throttle applies.
-    pub fn record(&self, now: Nanos, bytes: usize) {
-        self.throttle.rate.record(now, bytes as u64, self.bytes_per_second);
+    /// See [`SharedRate::try_begin`].
+    #[must_use]
+    pub fn try_begin(&self, now: Nanos, bytes: usize) -> Option<u64> {
+        self.throttle.rate.try_begin(now, bytes as u64, self.bytes_per_second)
+    }
+
+    /// Counts records of replicas to which the throttle applies. `advance_ns` is the result of [`Self::try_begin`], or 0.
+    pub fn record(&self, now: Nanos, advance_ns: u64, bytes: usize) {
+        self.throttle.rate.settle(now, advance_ns, bytes as u64, self.bytes_per_second);
+    }
+
+    /// The limit for each of the `fetched` replicas that may be held back, if whole responses would be too large. A follower does not know
+    /// the size of a response in advance, and the fetchers of all its shards resume together.
+    pub fn fetch_bytes(
+        &self,
+        shards: ShardId,
+        response_bytes: i32,
+        fetched: impl Iterator<Item = TopicPartition>,
+    ) -> Option<i32> {
+        let share = self.bytes_per_second.saturating_mul(BURST_SECONDS) / u64::from(shards);
+        let share = i32::try_from(share).ok().filter(|it| shards > 1 && *it < response_bytes)?;
+        let replicas = fetched.filter(|id| self.may_hold(*id, self.throttle.node_id)).count();
+        Some(share.checked_div(replicas.try_into().ok()?)?.max(FETCH_BYTES_MIN))
     }
 }
 
@@ -129,6 +154,17 @@ mod tests {
     }
 
     #[test]
+    fn the_shards_of_a_follower_divide_a_low_rate() {
+        let throttle = ReplicationThrottle::of_follower(3, SharedRate::default());
+        let configs =
+            [(2, "t", throttle.replicas_setting, "*"), (4, "3", throttle.rate_setting, "2170000")];
+        let active = throttle.active(image(&configs)).unwrap();
+        let fetched = || (0..2).map(|partition| TopicPartition { topic_id: TOPIC, partition });
+        let limits = [1, 7, 31].map(|shards| active.fetch_bytes(shards, 10 << 20, fetched()));
+        assert_eq!(limits, [None, Some(310_000), Some(70_000)]);
+    }
+
+    #[test]
     fn throttles_hold_back_named_replicas_that_are_not_in_sync() {
         let (topic, broker) = (2, 4);
         let replicas = "leader.replication.throttled.replicas";
@@ -152,7 +188,7 @@ mod tests {
         let active = throttle.active(image).unwrap();
         let now = Nanos::default().plus_ms(50);
         assert_eq!(active.held_until(now), None);
-        active.record(now, 500);
+        active.record(now, 0, 500);
         assert_eq!(active.held_until(now), Some(now.plus_ms(500)));
         assert_eq!(active.held_until(now.plus_ms(500)), None);
     }

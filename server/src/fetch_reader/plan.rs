@@ -14,13 +14,13 @@ pub(super) enum Expected {
     Nothing,
     /// About this many bytes, which are in memory.
     Memory(usize),
-    /// Records in a segment file.
-    Disk,
+    /// Records in a segment file, probably fewer than this many bytes.
+    Disk(usize),
 }
 
 impl Expected {
     pub const fn has_records(self) -> bool {
-        matches!(self, Self::Memory(_) | Self::Disk)
+        matches!(self, Self::Memory(_) | Self::Disk(_))
     }
 
     pub fn of(state: Option<&LogState>, item: &ReadItem, isolation: Isolation) -> Self {
@@ -36,7 +36,10 @@ impl Expected {
             return if is_follower { Self::Unknown } else { Self::Nothing };
         }
         if item.offset < state.cached_start {
-            return Self::Disk;
+            let bytes = (2 * state.mean_bytes).saturating_mul(end - item.offset);
+            return Self::Disk(
+                usize::try_from(bytes).ok().filter(|it| *it > 0).unwrap_or(usize::MAX),
+            );
         }
         let mean = state.cached_bytes / (state.log_end - state.cached_start).max(1);
         Self::Memory(usize::try_from(mean.saturating_mul(end - item.offset)).unwrap_or(0))
@@ -63,12 +66,14 @@ impl Allowance {
 
 /// Divides `bytes_max` among partitions, each with its own limit, in the order of the request.
 ///
-/// As within a shard, a read from disk takes its whole limit. Sizes in memory are estimates, and dropping a surplus of such records costs
-/// little, so they get a margin.
+/// Sizes are estimates. If the limits of the partitions do not all fit, a read from disk gets no more than its estimate, so that many small
+/// ones share a response. Dropping a surplus of records in memory costs little, so they get a margin.
 pub(super) fn divide(
-    partitions: impl Iterator<Item = (Expected, usize)>,
+    partitions: impl Iterator<Item = (Expected, usize)> + Clone,
     bytes_max: usize,
 ) -> Vec<Allowance> {
+    let limits = partitions.clone().filter(|(it, _)| it.has_records()).map(|(_, limit)| limit);
+    let is_scarce = limits.fold(0, usize::saturating_add) > bytes_max;
     let (mut planned, mut is_first) = (0_usize, true);
     let allow = |(expected, own_max): (Expected, usize)| {
         let limit = own_max.min(bytes_max);
@@ -78,7 +83,10 @@ pub(super) fn divide(
             Expected::Memory(bytes) if planned < bytes_max.saturating_add(FETCH_SURPLUS_BYTES) => {
                 (limit, bytes)
             }
-            Expected::Memory(_) | Expected::Disk => {
+            Expected::Disk(bytes) if is_scarce => {
+                (limit.min(bytes).min(bytes_max.saturating_sub(planned)), limit)
+            }
+            Expected::Memory(_) | Expected::Disk(_) => {
                 (limit.min(bytes_max.saturating_sub(planned)), limit)
             }
         };
@@ -100,6 +108,7 @@ mod tests {
     use super::*;
 
     const MIB: usize = FETCH_SURPLUS_BYTES;
+    const LARGE: Expected = Disk(usize::MAX);
 
     fn limits(partitions: &[Expected], bytes_max: usize) -> Vec<usize> {
         let all = divide(partitions.iter().map(|it| (*it, MIB)), bytes_max);
@@ -112,9 +121,14 @@ mod tests {
 
     #[test]
     fn disks_read_no_more_than_the_response_takes() {
-        assert_eq!(limits(&[Nothing, Disk, Disk, Disk, Disk], 2 * MIB + 7), [0, MIB, MIB, 7, 0]);
-        assert_eq!(limits(&[Memory(7), Disk, Disk], MIB), [MIB, MIB - 7, 0]);
-        assert_eq!(limits(&[Disk, Disk], 0), [0, 0]);
+        assert_eq!(
+            limits(&[Nothing, LARGE, LARGE, LARGE, LARGE], 2 * MIB + 7),
+            [0, MIB, MIB, 7, 0]
+        );
+        assert_eq!(limits(&[Memory(7), LARGE, LARGE], MIB), [MIB, MIB - 7, 0]);
+        assert_eq!(limits(&[LARGE, LARGE], 0), [0, 0]);
+        assert_eq!(limits(&[Disk(7), Disk(9), LARGE], MIB), [7, 9, MIB - 16]);
+        assert_eq!(limits(&[Disk(7), Disk(9)], 2 * MIB), [MIB, MIB]);
     }
 
     #[test]

@@ -20,6 +20,11 @@ pub(super) struct Source<'a> {
 }
 
 impl Source<'_> {
+    /// Its shard, if that may have to read from disk.
+    pub fn disk_reader(&self) -> Option<ShardId> {
+        matches!(self.expected, Expected::Unknown | Expected::Disk(_)).then_some(self.owner)
+    }
+
     fn may_have_records(&self) -> bool {
         self.expected != Expected::Nothing
     }
@@ -125,7 +130,8 @@ impl<E: Env> FetchReader<'_, E> {
         }
         let owners = Vec::from_iter(reads.keys().copied());
         let mut replies = Vec::with_capacity(owners.len());
-        for call in self.client.call_all(reads.into_iter().collect()) {
+        for (owner, call) in owners.iter().zip(self.client.call_all(reads.into_iter().collect())) {
+            self.awaited_shard.set(*owner);
             replies.push(call.await.into_iter());
         }
         let results =
@@ -154,7 +160,7 @@ impl<E: Env> FetchReader<'_, E> {
             image
                 .topics
                 .partition(id)
-                .is_none_or(|it| !is_near(&it.leader) && it.replicas.iter().any(is_near))
+                .is_none_or(|it| !is_near(&it.leader) && it.isr.iter().any(is_near))
         })
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 
+use super::MemoryBudget;
 use super::ledger::{Claim, Ledger, Ticket};
 
 /// While a shard has reservations, it takes a little more than they need, so that most small requests write to no shared cache line.
@@ -12,6 +13,8 @@ use super::ledger::{Claim, Ledger, Ticket};
 pub(super) struct Account {
     pub ledger: Arc<Ledger>,
     pub shard: usize,
+    /// See [`MemoryBudget::own_slot`].
+    pub own_slot: Option<MemoryBudget>,
     /// How much more it takes. It keeps at most twice that.
     advance_bytes: usize,
     spare: Cell<usize>,
@@ -23,7 +26,7 @@ pub(super) struct Account {
 impl Account {
     pub fn new(ledger: Arc<Ledger>, shard: usize, advance_bytes: usize) -> Self {
         let (spare, reserved, wakers) = Default::default();
-        Self { ledger, shard, advance_bytes, spare, reserved, wakers }
+        Self { ledger, shard, own_slot: None, advance_bytes, spare, reserved, wakers }
     }
 
     /// What all shards have reserved, and what the others have taken in advance.

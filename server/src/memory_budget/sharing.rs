@@ -22,7 +22,9 @@ impl SharedBudgets {
         let joined = budgets.into_iter().zip(ledgers).map(|(budget, ledger)| {
             let advance = ledger.max / shards / MEMORY_ADVANCE_DIVISOR;
             let advance = advance.min(MEMORY_ADVANCE_BYTES_MAX);
-            budget.0 = Rc::new(Account::new(Arc::clone(ledger), shard, advance));
+            let mut account = Account::new(Arc::clone(ledger), shard, advance);
+            account.own_slot = (shards > 1).then(|| MemoryBudget::new(0));
+            budget.0 = Rc::new(account);
             Rc::clone(&budget.0)
         });
         Relay(joined.collect())
@@ -85,6 +87,22 @@ mod tests {
             drop(waiting);
             assert_eq!(first.free(), MAX, "a waiter that gives up returns what it was given");
         }
+    }
+
+    #[test]
+    fn each_shard_has_one_response_under_way_while_a_slow_reader_holds_the_budget() {
+        let shared = SharedBudgets::default();
+        let budgets = [0, 1].map(|shard| join(&shared, shard, 2).0);
+        let [mut slow, mut first, mut second, mut other] =
+            [0, 0, 0, 1].map(|shard| budgets[shard].reservation());
+        assert!(slow.try_resize(2 * MAX));
+        let served = [&mut first, &mut second, &mut other]
+            .map(|it| block_on(poll_once(it.renew(9))).is_some());
+        assert_eq!(served, [true, false, true]);
+        first.clear();
+        assert!(block_on(poll_once(second.renew(9))).is_some());
+        drop(slow);
+        assert_eq!(first.budget().free(), MAX);
     }
 
     #[test]

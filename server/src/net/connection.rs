@@ -40,7 +40,7 @@ pub struct Connection<E: Env, S> {
     request_memory: RefCell<Reservation>,
     sender: SenderWatch,
     /// Raised when requests have completed, so that further ones may start.
-    progress: Event,
+    pub(super) progress: Event,
     /// When bytes were last received or sent.
     last_progress: Cell<Nanos>,
     queue_clock: QueueClock,

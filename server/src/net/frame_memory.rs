@@ -4,7 +4,7 @@
 //! each other. Three more budgets keep slow senders from blocking it:
 //! * `growing` has the buffer of a large frame until a quarter has arrived. A frame that has to wait there also asks for all of its memory.
 //! * `oversize` replaces the main budget for a frame that would take more than half of it.
-//! * `arrived` is an alternative for frames that no longer depend on their senders.
+//! * `arrived` is an alternative for frames that no longer depend on their senders. So is the slot of the shard for frames of a usual size.
 //!
 //! Produce requests hold their memory until followers have fetched and coordinators have verified their transactions. The requests of
 //! other brokers therefore take memory from a reserve if they would have to wait.
@@ -19,7 +19,7 @@ use super::disconnect::CloseReason;
 use crate::api::ResponseFuture;
 use crate::config::quotas::protected_listener;
 use crate::event::race;
-use crate::limits::MEMORY_WAIT_MS;
+use crate::limits::{ACK_POLL_INTERVAL_MS, MEMORY_WAIT_MS};
 use crate::memory_budget::{MemoryBudget, Reservation};
 use crate::protocol::ApiKey;
 
@@ -33,6 +33,9 @@ const RESERVE_APIS: [ApiKey; 4] = [
 
 /// The requests to a controller that can be large, and that elections and producers wait for.
 const CONTROLLER_RESERVE_APIS: [ApiKey; 2] = [ApiKey::MillraceQuorum, ApiKey::AlterPartition];
+
+/// The largest frame for the slot of a shard: the default request size of clients, with headers.
+const USUAL_FRAME_BYTES_MAX: usize = (1024 + 64) * 1024;
 
 /// At most one of the reservations has memory.
 pub(super) struct FrameMemory {
@@ -154,11 +157,9 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         let oversize = reserve_if(is_oversize, &budgets.oversize, frame_bytes);
         // These are only evaluated if the frame has to wait.
         let alternatives = async {
-            let has_arrived = frame_bytes <= budgets.arrived.max()
-                && received_bytes + self.stream.unread_bytes().unwrap_or(0) >= frame_bytes;
             let reserve = &self.broker.request_reserve;
             let reserve = reserve_if(self.may_use_reserve(api_key), reserve, frame_bytes);
-            race(reserve, reserve_if(has_arrived, &budgets.arrived, frame_bytes)).await
+            race(reserve, self.bypass(&main, frame_bytes, received_bytes)).await
         };
         let reserved = async { Ok(race(usual, race(oversize, alternatives)).await) };
         let timeout = async {
@@ -167,6 +168,33 @@ impl<E: Env, S: StreamSocket> Connection<E, S> {
         };
         memory.other = race(reserved, timeout).await?;
         Ok(())
+    }
+
+    /// Finds other memory for a frame that waits for `main`. A connection gets it for one request at a time, because its requests may
+    /// wait for a stalled disk.
+    async fn bypass(
+        &self,
+        main: &MemoryBudget,
+        frame_bytes: usize,
+        received_bytes: usize,
+    ) -> Option<Reservation> {
+        while !self.session.borrow().is_idle() {
+            self.progress.wait().await;
+        }
+        let arrived = async {
+            let budget = &self.broker.frame_budgets.arrived;
+            let fits = frame_bytes <= budget.max();
+            while fits && received_bytes + self.stream.unread_bytes().unwrap_or(0) < frame_bytes {
+                self.broker
+                    .client
+                    .env()
+                    .sleep_until(self.now().plus_ms(ACK_POLL_INTERVAL_MS))
+                    .await;
+            }
+            reserve_if(fits, budget, frame_bytes).await
+        };
+        let Some(slot) = main.own_slot() else { return arrived.await };
+        race(arrived, reserve_if(frame_bytes <= USUAL_FRAME_BYTES_MAX, slot, frame_bytes)).await
     }
 
     /// Returns when the queue of a budget has stopped moving.

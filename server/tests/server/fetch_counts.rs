@@ -122,7 +122,12 @@ fn a_consumer_at_the_end_calls_only_the_shard_of_a_new_record() {
         let (mut producer, mut consumer) = (broker.connect(), broker.connect());
         let mut offsets = [0; PARTITIONS as usize];
         let calls = calls_per_record(&[broker], |partition| {
-            let waiting = consumer.send(&fetch((0..).zip(offsets)), 12);
+            let mut request = fetch((0..).zip(offsets));
+            // Some clients name the epoch of their last record.
+            for wanted in request.topics[0].partitions.iter_mut().step_by(2) {
+                wanted.last_fetched_epoch = 0;
+            }
+            let waiting = consumer.send(&request, 12);
             assert!(produce(&mut producer, [partition], 100));
             assert_eq!(
                 sizes(&consumer.receive::<FetchRequest>(waiting, 12)),
@@ -169,11 +174,8 @@ fn a_replay_gets_large_responses_and_reads_each_record_once() {
     let (batch_bytes, mut responses) = (records(16_000).len(), Vec::new());
     let total = BATCHES * PARTITIONS as usize * batch_bytes;
     for shards in SHARDS {
-        broker.terminate();
-        broker.respawn(&texts(&common(shards)));
-        broker.wait_for_start();
+        restart(&mut broker, shards, BATCHES as i64);
         let mut consumer = broker.connect();
-        wait_until_open(&broker, BATCHES as i64);
         let mut offsets = VecDeque::from_iter((0..PARTITIONS).map(|partition| (partition, 0)));
         let (before, mut delivered, mut count) = (disk_bytes_read(&broker), 0, 0);
         while delivered < total {
@@ -190,6 +192,25 @@ fn a_replay_gets_large_responses_and_reads_each_record_once() {
         responses.push(count);
     }
     assert!(responses.iter().all(|count| *count <= responses[0] + 1), "{responses:?} responses");
+}
+
+#[test]
+fn small_partitions_on_disk_share_a_response_with_the_limit_of_one() {
+    let (mut broker, _) = start("small", 1);
+    assert!(produce(&mut broker.connect(), 0..PARTITIONS, 1_000));
+    for shards in SHARDS {
+        restart(&mut broker, shards, 1);
+        let all = fetch((0..PARTITIONS).map(|partition| (partition, 0)));
+        let response = broker.connect().call(&FetchRequest { max_bytes: 256 << 10, ..all }, 12);
+        assert_eq!(sizes(&response).len(), PARTITIONS as usize, "{shards} shards");
+    }
+}
+
+fn restart(broker: &mut Broker, shards: u16, end: i64) {
+    broker.terminate();
+    broker.respawn(&texts(&common(shards)));
+    broker.wait_for_start();
+    wait_until_open(broker, end);
 }
 
 fn disk_bytes_read(broker: &Broker) -> usize {

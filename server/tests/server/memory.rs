@@ -63,37 +63,57 @@ fn stalled_senders_are_disconnected_when_requests_on_any_shard_need_their_memory
     produce_in_pieces(broker.connect(), 1_500_000);
 }
 
-#[test]
-fn oversize_request_that_waits_for_its_response_lets_others_pass() {
-    let delay = "group.initial.rebalance.delay.ms=600000";
+/// Starts a broker in which requests of these sizes keep their memory, because they wait for a rebalance.
+fn with_waiting_requests(name: &str, shards: u64, sizes: &[usize]) -> (Broker, Vec<Client>) {
+    let (delay, shards) =
+        ("group.initial.rebalance.delay.ms=600000", format!("millrace.shards={shards}"));
     let settings = [
         LEAST_MEMORY,
-        "millrace.shards=7",
+        &shards,
         "message.max.bytes=9000000",
         "offsets.topic.num.partitions=1",
         delay,
     ];
-    let broker = Broker::start("memory-oversize", &settings);
+    let broker = Broker::start(&format!("memory-{name}"), &settings);
     topic(&broker, "t");
-    let (mut member, mut observer) = (broker.connect(), broker.connect());
+    let mut observer = broker.connect();
     let describe = DescribeGroupsRequest { groups: vec!["g".into()], ..Default::default() };
     wait_until(|| {
         observer.call(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 3);
         observer.call(&describe, 3).groups[0].error_code == 0
     });
-    let protocol =
-        JoinGroupRequestProtocol { name: "p".into(), metadata: vec![7; 1_700_000].into() };
-    let join = JoinGroupRequest {
-        group_id: "g".into(),
-        session_timeout_ms: 600_000,
-        rebalance_timeout_ms: 600_000,
-        protocol_type: "any".into(),
-        protocols: vec![protocol],
-        ..Default::default()
-    };
-    member.send(&join, 3);
-    wait_until(|| observer.call(&describe, 3).groups[0].members.len() == 1);
+    let mut members = Vec::new();
+    for bytes in sizes {
+        let protocol =
+            JoinGroupRequestProtocol { name: "p".into(), metadata: vec![7; *bytes].into() };
+        let join = JoinGroupRequest {
+            group_id: "g".into(),
+            session_timeout_ms: 600_000,
+            rebalance_timeout_ms: 600_000,
+            protocol_type: "any".into(),
+            protocols: vec![protocol],
+            ..Default::default()
+        };
+        let mut member = broker.connect();
+        member.send(&join, 3);
+        members.push(member);
+        wait_until(|| observer.call(&describe, 3).groups[0].members.len() == members.len());
+    }
+    (broker, members)
+}
+
+#[test]
+fn oversize_request_that_waits_for_its_response_lets_others_pass() {
+    let (broker, _members) = with_waiting_requests("oversize", 7, &[1_700_000]);
     produce_in_pieces(broker.connect(), 1_700_000);
+}
+
+#[test]
+fn usual_requests_pass_while_others_hold_the_main_budget() {
+    for (shards, bytes) in [(1, 60_000), (7, 900_000), (31, 900_000)] {
+        let (broker, _members) = with_waiting_requests("usual", shards, &[1_550_000; 2]);
+        produce_in_pieces(broker.connect(), bytes);
+    }
 }
 
 #[test]

@@ -63,6 +63,10 @@ pub struct LogState {
     pub high_watermark_position: i64,
     /// The size of the records from `cached_start` on.
     pub cached_bytes: i64,
+    /// The mean size of an offset in the newest segment with records, or 0.
+    pub mean_bytes: i64,
+    /// A leader epoch that lasts up to `log_end`, or -1. Readers whose last record has it do not diverge.
+    pub last_epoch: i64,
 }
 
 impl LogState {
@@ -71,6 +75,13 @@ impl LogState {
         let position = |offset| partition.log_position(offset).map_or(-1, u64::cast_signed);
         let (cached_start, cached_bytes) = partition.cached_records();
         let high_watermark_position = position(offsets.high_watermark());
+        let (active, log_end) = (partition.active(), offsets.log_end());
+        let (bytes, count) = match partition.sealed().last() {
+            Some(last) if active.bytes() == 0 => (last.bytes, last.next_offset - last.base_offset),
+            _ => (active.bytes(), log_end - active.base_offset),
+        };
+        let last_epoch = partition.epochs.epoch_of((log_end - 1).max(offsets.log_start()));
+        let last_epoch = last_epoch.filter(|it| partition.diverging(*it, log_end).is_none());
         Self {
             phase: LogPhase {
                 is_opening: false,
@@ -81,16 +92,18 @@ impl LogState {
             log_start: offsets.log_start(),
             local_start: partition.local_start(),
             cached_start,
-            active_start: partition.active().base_offset,
+            active_start: active.base_offset,
             last_stable: offsets.last_stable(),
             high_watermark: offsets.high_watermark(),
-            log_end: offsets.log_end(),
+            log_end,
             last_stable_position: match offsets.last_stable() {
                 offset if offset == offsets.high_watermark() => high_watermark_position,
                 offset => position(offset),
             },
             high_watermark_position,
             cached_bytes: cached_bytes.cast_signed(),
+            mean_bytes: bytes.cast_signed() / count.max(1),
+            last_epoch: last_epoch.unwrap_or(-1).into(),
         }
     }
 
@@ -124,7 +137,8 @@ impl LogState {
         }
         let is_known = self.matches(item)
             && item.offset >= self.local_start
-            && item.last_fetched_epoch < 0
+            && (item.last_fetched_epoch < 0
+                || self.last_epoch == i64::from(item.last_fetched_epoch))
             && !self.phase.has_lost_end;
         is_known.then(|| {
             Ok(ReadPart {

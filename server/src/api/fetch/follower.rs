@@ -126,8 +126,14 @@ impl FollowerFetch<'_> {
             targets.iter().for_each(|target| self.changes.subscribe(target.item.partition));
             let has_error = unread.iter().any(|index| self.refused[*index].is_some());
             let (throttle, image) = (&ctx.leader_throttle, ctx.image());
-            let reads =
-                ThrottledReads::hold_back(throttle, image, follower, env.now(), &mut targets);
+            let reads = ThrottledReads::hold_back(
+                throttle,
+                image,
+                follower,
+                env.now(),
+                bounds.bytes_max,
+                &mut targets,
+            );
             let read = FetchReader::new(&ctx.client, bounds.clone(), started, targets);
             let read = read.read_within_budget(memory).await;
             let now = env.now();
@@ -142,7 +148,7 @@ impl FollowerFetch<'_> {
             if has_news || now >= deadline || ctx.client.is_stopping() {
                 return FetchTimes { started, waited_ns, read_finished: now, is_cold };
             }
-            memory.release(usize::MAX);
+            memory.clear();
             let until = held.until.unwrap_or(Nanos::NEVER).min(deadline);
             race(self.changes.changed(wants_high_watermarks), env.sleep_until(until)).await;
             // The follower has given this fetch up. Another read would report offsets that it has passed since.

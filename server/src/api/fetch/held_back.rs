@@ -9,6 +9,9 @@ use millrace_engine::types::{Nanos, NodeId};
 use crate::cluster::throttle::{ActiveThrottle, ReplicationThrottle};
 use crate::fetch_reader::{PartitionRead, ReadResults};
 
+/// A held read tries again after this long, because the read of another shard may have returned less than planned.
+const RETRY_MS_MAX: u64 = 100;
+
 /// The throttled partitions among those that a follower reads.
 #[derive(Default)]
 pub(super) struct ThrottledReads<'a> {
@@ -17,6 +20,7 @@ pub(super) struct ThrottledReads<'a> {
     throttled: Vec<usize>,
     /// The indexes of those that are held back.
     held: Vec<usize>,
+    advance_ns: u64,
 }
 
 /// Partitions with records that are held back, and when to read them again.
@@ -33,6 +37,7 @@ impl<'a> ThrottledReads<'a> {
         image: Arc<MetadataImage>,
         follower: NodeId,
         now: Nanos,
+        bytes_max: usize,
         targets: &mut [PartitionRead],
     ) -> Self {
         for target in &mut *targets {
@@ -40,18 +45,22 @@ impl<'a> ThrottledReads<'a> {
             target.item.bytes_max = target.item.bytes_max.max(1);
         }
         let Some(throttle) = throttle.active(image) else { return Self::default() };
-        let is_over_limit = throttle.held_until(now).is_some();
+        let lagging = targets.iter().filter(|it| throttle.may_hold(it.item.partition, follower));
+        let advance_ns = match lagging.map(|it| it.item.bytes_max).reduce(usize::saturating_add) {
+            Some(bytes) => throttle.try_begin(now, bytes.min(bytes_max)),
+            None => Some(0),
+        };
         let (mut throttled, mut held) = (Vec::new(), Vec::new());
         for target in targets {
             let id = target.item.partition;
-            if is_over_limit && throttle.may_hold(id, follower) {
+            if advance_ns.is_none() && throttle.may_hold(id, follower) {
                 target.item.bytes_max = 0;
                 held.push(target.index);
             } else if throttle.applies_to(id) {
                 throttled.push(target.index);
             }
         }
-        Self { throttle: Some(throttle), throttled, held }
+        Self { throttle: Some(throttle), throttled, held, advance_ns: advance_ns.unwrap_or(0) }
     }
 
     /// Counts what was read.
@@ -62,14 +71,14 @@ impl<'a> ThrottledReads<'a> {
         let parts: BTreeMap<_, _> = parts.collect();
         let read = self.throttled.iter().filter_map(|index| parts.get(index));
         let bytes: usize = read.map(|part| part.bytes).sum();
-        if bytes > 0 {
-            throttle.record(now, bytes);
+        if bytes > 0 || self.advance_ns > 0 {
+            throttle.record(now, self.advance_ns, bytes);
         }
         let has_records = |index: &usize| {
             parts.get(index).is_some_and(|part| part.next_offset < part.log_end_offset)
         };
         let indexes: Vec<usize> = self.held.into_iter().filter(has_records).collect();
-        let until = throttle.held_until(now).filter(|_| !indexes.is_empty());
-        HeldBack { indexes, until }
+        let until = throttle.held_until(now).unwrap_or(now).min(now.plus_ms(RETRY_MS_MAX));
+        HeldBack { until: (!indexes.is_empty()).then_some(until), indexes }
     }
 }

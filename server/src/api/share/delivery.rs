@@ -172,8 +172,9 @@ impl<'a, E: Env> Delivery<'a, E> {
         if self.places.0.len() == self.shards.len() {
             return Delivered::new();
         }
+        memory.clear();
         let bytes_left = limits.bytes_max.min(affordable_bytes(memory)).max(1);
-        memory.reserve(bytes_left).await;
+        memory.renew(bytes_left).await;
         let demand = Demand {
             holder: self.member.holder,
             records: limits.records,
@@ -203,8 +204,7 @@ impl<'a, E: Env> Delivery<'a, E> {
             self.places.0.extend(place.map(|place| (*shard, place)));
         }
         if !memory.try_resize(result.pinned_bytes) {
-            memory.release(usize::MAX);
-            memory.reserve(result.pinned_bytes).await;
+            memory.renew(result.pinned_bytes).await;
         }
         if !result.errors.is_empty() {
             self.exclude(result.errors);
@@ -255,7 +255,7 @@ impl<'a, E: Env> Delivery<'a, E> {
             client.env().now() >= deadline
         };
         let is_over = race(counted, has_more_shards).await;
-        memory.release(usize::MAX);
+        memory.clear();
         is_over
     }
 }

@@ -82,7 +82,7 @@ pub trait StreamSocket: 'static {
     fn is_all_acknowledged(&self) -> io::Result<bool>;
     /// Returns how many bytes have arrived from the peer, including those of a receive in progress.
     fn arrived_bytes(&self) -> io::Result<u64>;
-    /// Returns a number of bytes that can be received without waiting. There may be more.
+    /// Returns how many bytes can be received without waiting.
     fn unread_bytes(&self) -> io::Result<usize>;
     /// Shuts down one or both directions. Transfers in progress end.
     fn shutdown(&self, how: Shutdown) -> io::Result<()>;

@@ -104,7 +104,7 @@ impl ReceiveHalf {
         }
     }
 
-    pub(super) fn has_more(&self) -> bool {
+    fn has_more(&self) -> bool {
         self.has_more.get()
     }
 

@@ -134,15 +134,11 @@ impl Stream {
         sys::tcp_info(self.socket()).map(|info| info.tcpi_bytes_received)
     }
 
-    /// Number of bytes in the socket's receive buffer, or 0 if the last receive has emptied it (which saves
-    /// the system call).
+    /// Number of bytes in the socket's receive buffer.
     ///
     /// # Errors
     /// The error of `ioctl(2)`.
     pub fn unread_bytes(&self) -> io::Result<usize> {
-        if !self.0.receive.has_more() {
-            return Ok(0);
-        }
         Ok(usize::try_from(ioctl_fionread(self.socket())?).unwrap_or(usize::MAX))
     }
 

@@ -208,6 +208,7 @@ fn unread_bytes_counts_what_a_receive_left_behind() {
         assert_eq!(server.unread_bytes().unwrap(), 0);
         client.send(vec![Bytes::from(vec![7; bytes + 1000])]).await.unwrap();
         wait_until(&env, || client.is_all_acknowledged().unwrap()).await;
+        assert_eq!(server.unread_bytes().unwrap(), bytes + 1000);
         assert_eq!(server.recv().await.unwrap().len(), bytes);
         assert_eq!(server.unread_bytes().unwrap(), 1000);
         assert_eq!(server.recv_up_to(10).await.unwrap().len(), 10);

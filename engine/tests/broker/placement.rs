@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use millrace_engine::boot::EngineSettings;
 use millrace_engine::io::Env;
-use millrace_engine::io::sim::{Fault, FaultRule, Sim};
+use millrace_engine::io::sim::{Fault, FaultRule, OpKind, Sim};
 use millrace_engine::limits::WAL_FILE_BYTES;
 use millrace_engine::log::offset_checkpoint::LogOffsets;
 use millrace_engine::metadata::controller::call::{CreateTopics, NewTopic};
@@ -106,7 +106,7 @@ fn cut_power_after_a_change_of_owners(is_full_at_start: bool) {
     let before = checkpoints(&sim);
     assert!(before.iter().all(|offsets| offsets.len() >= TOPICS.len()));
     for file in FILES.into_iter().filter(|_| is_full_at_start) {
-        sim.add_fault(FaultRule::Every(offsets_file_name(file, 1), Fault::NoSpace));
+        sim.add_fault(FaultRule::Next(OpKind::Write, offsets_file_name(file, 1), Fault::NoSpace));
     }
     let machine = Rc::clone(&sim);
     let work = move |client| async move {

@@ -234,9 +234,9 @@ pub const PURE: &[&str] = &[
 /// through calls, replies and their errors, and never imports a log, the write-ahead log or a job.
 pub const SERVER: &[Layer] = &[
     layer("limits", &[], &["limits"]),
-    layer("memory_budget", &["limits"], &[]),
-    layer("repeated_warnings", &["limits"], &[]),
     layer("event", &[], &[]),
+    layer("memory_budget", &["event", "limits"], &[]),
+    layer("repeated_warnings", &["limits"], &[]),
     layer("log_levels", &[], &[]),
     layer(
         "error_mapping",
@@ -336,6 +336,7 @@ pub const SERVER: &[Layer] = &[
             "codec",
             "coordinator",
             "group",
+            "inject_fault",
             "io",
             "limits",
             "metadata",

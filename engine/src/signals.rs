@@ -219,6 +219,8 @@ pub struct ThrottledTransfers {
 
 /// The longest pause after a transfer, in milliseconds. It bounds the effect of an earlier, much lower limit.
 const THROTTLE_PAUSE_MS_MAX: u64 = 10_000;
+/// How long a transfer that hangs or is cancelled keeps others from beginning, in milliseconds.
+const THROTTLE_ADVANCE_MS_MAX: u64 = 1_000;
 
 /// Keeps the rate of transfers below a limit, on all shards together. Clones share the state.
 ///
@@ -241,7 +243,8 @@ impl SharedRate {
     /// nanoseconds that it has taken in advance.
     #[must_use]
     pub fn try_begin(&self, now: Nanos, bytes: u64, bytes_per_second: u64) -> Option<u64> {
-        let end = transfer_end(now, now.0, bytes, bytes_per_second);
+        let end = transfer_end(now, now.0, bytes, bytes_per_second)
+            .min(now.plus_ms(THROTTLE_ADVANCE_MS_MAX).0);
         let take = |at| (at <= now.0).then_some(end);
         self.within_limit_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok()?;
         Some(end - now.0)
@@ -254,17 +257,17 @@ impl SharedRate {
 
     /// Replaces what [`Self::try_begin`] has counted by the real size of the transfer.
     pub fn settle(&self, now: Nanos, advance_ns: u64, bytes: u64, bytes_per_second: u64) {
-        let add = |at: u64| {
-            Some(transfer_end(now, at.saturating_sub(advance_ns), bytes, bytes_per_second))
-        };
+        let start =
+            |at: u64| if advance_ns > 0 { at.saturating_sub(advance_ns) } else { at.max(now.0) };
+        let add = |at| Some(transfer_end(now, start(at), bytes, bytes_per_second));
         let _previous =
             self.within_limit_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 }
 
-fn transfer_end(now: Nanos, previous_end: u64, bytes: u64, bytes_per_second: u64) -> u64 {
+fn transfer_end(now: Nanos, start: u64, bytes: u64, bytes_per_second: u64) -> u64 {
     let duration_ns = bytes.saturating_mul(1_000_000_000) / bytes_per_second.max(1);
-    now.0.max(previous_end).saturating_add(duration_ns).min(now.plus_ms(THROTTLE_PAUSE_MS_MAX).0)
+    start.saturating_add(duration_ns).min(now.plus_ms(THROTTLE_PAUSE_MS_MAX).0)
 }
 
 /// Tells all shards to shut down.
@@ -416,7 +419,8 @@ mod tests {
             let (rate, now) = (SharedRate::default(), Nanos::default().plus_ms(7));
             let advance_ns = rate.try_begin(now, planned, 1_000).unwrap();
             assert_eq!(rate.clone().try_begin(now, 1, 1_000), None);
-            rate.settle(now, advance_ns, 700, 1_000);
+            assert_eq!(rate.exceeded_until(now.plus_ms(THROTTLE_ADVANCE_MS_MAX)), None);
+            rate.settle(now.plus_ms(300), advance_ns, 700, 1_000);
             assert_eq!(rate.exceeded_until(now), Some(now.plus_ms(700)));
         }
     }

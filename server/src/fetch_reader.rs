@@ -149,14 +149,16 @@ impl<'a, E: Env> FetchReader<'a, E> {
         let bytes_max = self.bounds.bytes_max.min(affordable);
         let mut wanted = bytes_max.min(shards::wanted_bytes(&sources));
         loop {
-            let disks = self.watched_disks(&sources);
             if wanted > 0 {
-                self.reserve(&disks, memory, wanted).await;
+                memory.renew(wanted).await;
             }
-            let read = self.read(sources, bytes_max);
-            let mut results = match disks.is_empty() {
-                true => read.await,
-                false => Box::pin(race(read, self.watch_read(memory))).await,
+            let mut overdue = None;
+            let mut results = if self.is_watched(&sources) {
+                Box::pin(self.await_disks(&sources, memory)).await;
+                Box::pin(race(self.read(sources, bytes_max), self.watch_read(memory, &mut overdue)))
+                    .await
+            } else {
+                self.read(sources, bytes_max).await
             };
             if results.iter().flat_map(|(_, part)| part).any(|part| part.remote.is_some()) {
                 let limits = FetchLimits { bytes: bytes_max, pinned_bytes: affordable };
@@ -164,6 +166,10 @@ impl<'a, E: Env> FetchReader<'a, E> {
             }
             let read = results.iter().filter_map(|(_, part)| part.as_ref().ok());
             let held = read.map(|part| part.pinned_bytes).sum();
+            if overdue.is_some() {
+                // Another read would be overdue again.
+                memory.renew(held).await;
+            }
             if memory.try_resize(held) {
                 return results;
             }

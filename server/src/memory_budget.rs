@@ -155,7 +155,9 @@ impl MemoryBudget {
     /// Whether stalled clients hold more than their share of the budget.
     #[must_use]
     pub fn exceeds_stalled_limit(&self) -> bool {
-        self.0.ledger.stalled.load(Ordering::Relaxed) > self.max() / STALLED_MEMORY_DIVISOR
+        // A slot has no size, so its client gets the usual time.
+        self.max() > 0
+            && self.0.ledger.stalled.load(Ordering::Relaxed) > self.max() / STALLED_MEMORY_DIVISOR
     }
 
     /// Whether memory is plentiful: only a small part of the budget is reserved.

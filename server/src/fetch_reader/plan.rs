@@ -66,14 +66,12 @@ impl Allowance {
 
 /// Divides `bytes_max` among partitions, each with its own limit, in the order of the request.
 ///
-/// Sizes are estimates. If the limits of the partitions do not all fit, a read from disk gets no more than its estimate, so that many small
-/// ones share a response. Dropping a surplus of records in memory costs little, so they get a margin.
+/// Sizes are estimates. A read from disk gets its estimate, so that many small ones share a response, and then a part of what is left.
+/// Dropping a surplus of records in memory costs little, so they get a margin.
 pub(super) fn divide(
     partitions: impl Iterator<Item = (Expected, usize)> + Clone,
     bytes_max: usize,
 ) -> Vec<Allowance> {
-    let limits = partitions.clone().filter(|(it, _)| it.has_records()).map(|(_, limit)| limit);
-    let is_scarce = limits.fold(0, usize::saturating_add) > bytes_max;
     let (mut planned, mut is_first) = (0_usize, true);
     let allow = |(expected, own_max): (Expected, usize)| {
         let limit = own_max.min(bytes_max);
@@ -83,17 +81,26 @@ pub(super) fn divide(
             Expected::Memory(bytes) if planned < bytes_max.saturating_add(FETCH_SURPLUS_BYTES) => {
                 (limit, bytes)
             }
-            Expected::Disk(bytes) if is_scarce => {
+            Expected::Disk(bytes) => {
                 (limit.min(bytes).min(bytes_max.saturating_sub(planned)), limit)
             }
-            Expected::Memory(_) | Expected::Disk(_) => {
-                (limit.min(bytes_max.saturating_sub(planned)), limit)
-            }
+            Expected::Memory(_) => (limit.min(bytes_max.saturating_sub(planned)), limit),
         };
         planned = planned.saturating_add(bytes.min(allowed));
         Allowance { bytes_max: allowed, needs_one: std::mem::take(&mut is_first) }
     };
-    partitions.map(allow).collect()
+    let mut all: Vec<_> = partitions.clone().map(allow).collect();
+    let is_cut = |((expected, own_max), allowance): &((Expected, usize), &mut Allowance)| {
+        matches!(expected, Expected::Disk(_)) && allowance.bytes_max < *own_max
+    };
+    let cut: Vec<_> = partitions.zip(&mut all).filter(is_cut).collect();
+    let mut left = bytes_max.saturating_sub(planned);
+    for (others, ((_, own_max), allowance)) in cut.into_iter().enumerate().rev() {
+        let more = (left / (others + 1)).min(own_max - allowance.bytes_max);
+        allowance.bytes_max += more;
+        left -= more;
+    }
+    all
 }
 
 /// Whether the first partition that promised records has used up the limit in vain, because it is unreadable or compacted. It would come
@@ -128,6 +135,7 @@ mod tests {
         assert_eq!(limits(&[Memory(7), LARGE, LARGE], MIB), [MIB, MIB - 7, 0]);
         assert_eq!(limits(&[LARGE, LARGE], 0), [0, 0]);
         assert_eq!(limits(&[Disk(7), Disk(9), LARGE], MIB), [7, 9, MIB - 16]);
+        assert_eq!(limits(&[Disk(7), Disk(7)], MIB), [MIB / 2; 2]);
         assert_eq!(limits(&[Disk(7), Disk(9)], 2 * MIB), [MIB, MIB]);
     }
 

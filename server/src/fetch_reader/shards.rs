@@ -20,9 +20,10 @@ pub(super) struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Its shard, if that may have to read from disk.
-    pub fn disk_reader(&self) -> Option<ShardId> {
-        matches!(self.expected, Expected::Unknown | Expected::Disk(_)).then_some(self.owner)
+    /// Its shard, if that has to read from disk, or else if `counts_unknown` and there is no view.
+    pub fn disk_reader(&self, counts_unknown: bool) -> Option<ShardId> {
+        let is_cold = matches!(self.expected, Expected::Disk(_));
+        (is_cold || (counts_unknown && self.state.is_none())).then_some(self.owner)
     }
 
     fn may_have_records(&self) -> bool {
@@ -83,8 +84,7 @@ impl<E: Env> FetchReader<'_, E> {
         }
         let mut earlier = ReadResults::new();
         if wanted_bytes(&sources) > bytes_max && sources.iter().any(|it| it.state.is_none()) {
-            // The replies come with the missing views.
-            earlier = self.call(&sources, vec![Allowance::NONE; sources.len()], 0).await;
+            earlier = self.read_offsets(&sources).await;
             sources = self.sources();
         }
         let allowances =
@@ -97,6 +97,11 @@ impl<E: Env> FetchReader<'_, E> {
         }
         let again = self.call(&sources, undivided(&sources), bytes_max.min(FETCH_SURPLUS_BYTES));
         superseding(results, again.await)
+    }
+
+    /// Reads no records. The replies come with the missing views.
+    pub(super) async fn read_offsets(&self, sources: &[Source<'_>]) -> ReadResults {
+        self.call(sources, vec![Allowance::NONE; sources.len()], 0).await
     }
 
     /// Reads from all shards at the same time, and reduces the results to `bytes_max`.

@@ -3,11 +3,11 @@
 //! A read that is overdue returns its reservation. No further read of that log directory starts until it has ended, so each directory
 //! exceeds the budget by its size at most. Followers have a budget for each directory instead.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use millrace_engine::io::Env;
 use millrace_engine::shard::call::Reader;
+use millrace_engine::types::ShardId;
 
 use super::shards::Source;
 use super::{FetchReader, ReadResults};
@@ -18,7 +18,7 @@ const OVERDUE_MS: u64 = 1_000;
 const POLL_MS: u64 = 100;
 
 /// Counts as an overdue read until it is dropped.
-struct OverdueRead<'a>(&'a AtomicUsize);
+pub(super) struct OverdueRead<'a>(&'a AtomicUsize);
 
 impl Drop for OverdueRead<'_> {
     fn drop(&mut self) {
@@ -27,49 +27,51 @@ impl Drop for OverdueRead<'_> {
 }
 
 impl<E: Env> FetchReader<'_, E> {
-    /// The log directories that a consumer may read from, if the broker has several.
-    pub(super) fn watched_disks(&self, sources: &[Source<'_>]) -> BTreeSet<usize> {
-        let log_dirs = self.client.log_dirs();
-        if log_dirs.count() == 1 || matches!(self.bounds.reader, Reader::Follower(_)) {
-            return BTreeSet::new();
-        }
-        sources
-            .iter()
-            .filter_map(Source::disk_reader)
-            .map(|it| log_dirs.index_for_shard(it))
-            .collect()
+    /// Whether a consumer may read from one of several disks.
+    pub(super) fn is_watched(&self, sources: &[Source<'_>]) -> bool {
+        self.client.log_dirs().count() > 1
+            && matches!(self.bounds.reader, Reader::Consumer { .. })
+            && sources.iter().any(|it| it.disk_reader(true).is_some())
     }
 
-    /// Reserves `bytes` at a time when none of the disks has an overdue read.
-    pub(super) async fn reserve(
-        &self,
-        disks: &BTreeSet<usize>,
-        memory: &mut Reservation,
-        bytes: usize,
-    ) {
-        let (env, overdue) = (self.client.env(), &self.client.signals().overdue_reads);
-        let is_stalled = || disks.iter().any(|disk| overdue[*disk].load(Relaxed) > 0);
-        loop {
-            while is_stalled() {
-                memory.clear();
+    fn overdue_reads(&self, shard: ShardId) -> &AtomicUsize {
+        &self.client.signals().overdue_reads[self.client.log_dirs().index_for_shard(shard)]
+    }
+
+    fn is_stalled(&self, sources: &[Source<'_>], counts_unknown: bool) -> bool {
+        let mut shards = sources.iter().filter_map(|it| it.disk_reader(counts_unknown));
+        shards.any(|it| self.overdue_reads(it).load(Relaxed) > 0) && !self.client.is_stopping()
+    }
+
+    /// Waits without its memory while the fetch needs a disk that has an overdue read.
+    pub(super) async fn await_disks(&self, sources: &[Source<'_>], memory: &mut Reservation) {
+        let (env, bytes) = (self.client.env(), memory.bytes());
+        let mut is_stalled = self.is_stalled(sources, true);
+        while is_stalled {
+            memory.clear();
+            // A partition that has no view afterwards fails without the disk.
+            self.read_offsets(&self.sources()).await;
+            if self.is_stalled(&self.sources(), false) {
                 env.sleep_until(env.now().plus_ms(POLL_MS)).await;
-            }
-            memory.renew(bytes).await;
-            if !is_stalled() {
-                return;
+            } else {
+                memory.renew(bytes).await;
+                is_stalled = self.is_stalled(&self.sources(), false);
             }
         }
     }
 
     /// Runs beside a read, and never ends.
-    pub(super) async fn watch_read(&self, memory: &mut Reservation) -> ReadResults {
-        let (env, mut overdue) = (self.client.env(), None);
+    pub(super) async fn watch_read<'s>(
+        &'s self,
+        memory: &mut Reservation,
+        overdue: &mut Option<OverdueRead<'s>>,
+    ) -> ReadResults {
+        let env = self.client.env();
         loop {
             env.sleep_until(env.now().plus_ms(OVERDUE_MS)).await;
-            let disk = self.client.log_dirs().index_for_shard(self.awaited_shard.get());
-            let count = &self.client.signals().overdue_reads[disk];
+            let count = self.overdue_reads(self.awaited_shard.get());
             count.fetch_add(1, Relaxed);
-            overdue.replace(OverdueRead(count));
+            *overdue = Some(OverdueRead(count));
             memory.clear();
         }
     }

@@ -99,6 +99,8 @@ mod tests {
         let served = [&mut first, &mut second, &mut other]
             .map(|it| block_on(poll_once(it.renew(9))).is_some());
         assert_eq!(served, [true, false, true]);
+        other.set_stalled(true);
+        assert!(!other.budget().exceeds_stalled_limit());
         first.clear();
         assert!(block_on(poll_once(second.renew(9))).is_some());
         drop(slow);

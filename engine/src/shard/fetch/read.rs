@@ -93,6 +93,9 @@ impl Shard {
                     // It is not known yet how much the disk read returns, so the others get what it is sure to leave.
                     let rest = plan.to.saturating_sub(plan.from.map_or(0, |it| it.position.into()));
                     let rest = usize::try_from(rest).unwrap_or(usize::MAX);
+                    // After a gap, it continues in the next segment.
+                    let rest =
+                        if plan.limit < part.visible_end(isolation) { usize::MAX } else { rest };
                     bytes_left = bytes_left.saturating_sub(plan.bytes_max.min(rest).max(1));
                     let place = CallItem { call, slot };
                     let aborted = self.start_disk_read(place, item.partition, plan, effects);

@@ -33,6 +33,20 @@ fn run_with_two_disks<F: Future<Output = ()> + 'static>(
     run(sim, settings, Arc::new(config), None, test);
 }
 
+async fn write(client: &Client, topic: &str) {
+    let now = client.broker.client.env().wall_ms();
+    let batch = single_record(BatchOptions::default(), now, None, Some(&[7; 9_000])).unwrap();
+    let partition_data = vec![ProduceRequestPartition { index: 0, records: Some(batch.into()) }];
+    let topic_data =
+        vec![ProduceRequestTopic { name: topic.into(), partition_data, ..Default::default() }];
+    client
+        .send_version(
+            &ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() },
+            9,
+        )
+        .await;
+}
+
 async fn read(client: &Client, topic: &str) {
     let partitions =
         vec![FetchRequestPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
@@ -47,27 +61,7 @@ fn reads_that_hang_leave_memory_for_the_other_disk() {
     run_with_two_disks(&sim, async |client| {
         for topic in ["hanging", "healthy"] {
             client.create_topic(topic).await;
-            let now = client.broker.client.env().wall_ms();
-            let batch =
-                single_record(BatchOptions::default(), now, None, Some(&[7; 9_000])).unwrap();
-            let partition_data =
-                vec![ProduceRequestPartition { index: 0, records: Some(batch.into()) }];
-            let topic_data = vec![ProduceRequestTopic {
-                name: topic.into(),
-                partition_data,
-                ..Default::default()
-            }];
-            client
-                .send_version(
-                    &ProduceRequest {
-                        acks: -1,
-                        timeout_ms: 30_000,
-                        topic_data,
-                        ..Default::default()
-                    },
-                    9,
-                )
-                .await;
+            write(&client, topic).await;
         }
     });
     sim.kill();
@@ -83,7 +77,13 @@ fn reads_that_hang_leave_memory_for_the_other_disk() {
         assert!(client.broker.response_memory.unproven_readers().has_waiters());
         let began = env.now();
         read(&client, "healthy").await;
-        assert!(env.now().ms_since(began) < 2_000, "in simulated time");
+        // One of these is on the hanging disk, and needs no read from it.
+        for topic in ["a", "b"] {
+            client.create_topic(topic).await;
+            write(&client, topic).await;
+            read(&client, topic).await;
+        }
+        assert!(env.now().ms_since(began) < STALL_MS / 10, "in simulated time");
         machine.clear_faults();
         read(&client, "hanging").await;
     });

@@ -286,6 +286,8 @@ pub const WAL_GROWTH_HOLD_MS: u64 = 3 * FULL_DISK_RETRY_MS;
 pub const REMOVAL_STEP_BYTES: u64 = bound(4 * 1024 * 1024, 64 * 1024);
 /// The pause after each step, as a multiple of its duration.
 pub const REMOVAL_PAUSE_FACTOR: u64 = 4;
+/// Gradual removals that the shards of a log directory run together, and likewise writes of followers that are behind.
+pub(crate) const DISK_TURNS_MAX: u64 = bound(8, 4);
 
 /// After a write failed because the disk was full, files are deleted without the usual delay for this many
 /// milliseconds.

@@ -9,6 +9,7 @@ use std::task::Waker;
 use crate::background_turns::BackgroundTurns;
 use crate::disk_health::DiskHealth;
 use crate::io::Wake;
+use crate::io::disk_turns::DiskQueues;
 use crate::io::notify::Notify;
 use crate::memory::lending::Lenders;
 use crate::quota_usage::QuotaUsage;
@@ -31,6 +32,8 @@ pub struct BrokerSignals {
     pub activity: Activity,
     pub(crate) cleanings: BackgroundTurns,
     pub(crate) scrubs: BackgroundTurns,
+    /// By log directory.
+    pub(crate) disk_queues: Arc<[Arc<DiskQueues>]>,
     /// The epoch of the broker's registration in a cluster.
     pub broker_epoch: BrokerEpoch,
     /// Whether the broker serves no client at present.
@@ -65,6 +68,7 @@ impl BrokerSignals {
             },
             cleanings: BackgroundTurns::new(shards, wakers.clone()),
             scrubs: BackgroundTurns::new(shards, wakers.clone()),
+            disk_queues: (0..shards).map(|_| Arc::default()).collect(),
             watchdog: Watchdog {
                 pending: (0..shards).map(|_| AtomicBool::new(false)).collect(),
                 is_quiet: (0..shards).map(|_| AtomicBool::new(false)).collect(),

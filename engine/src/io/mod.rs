@@ -8,6 +8,7 @@ pub mod backend;
 pub mod clock;
 #[cfg(test)]
 mod conformance_tests;
+pub(crate) mod disk_turns;
 pub mod host_check;
 pub mod join_all;
 pub mod network;

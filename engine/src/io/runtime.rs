@@ -12,13 +12,14 @@ use std::time::Duration;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
+use super::Env;
 use super::backend::Backend;
 use super::host_check::{StartError, check_io_uring_support};
 use super::ring::locked_memory::create_patiently;
 use super::ring::reactor::{ShardTask, start_reactor};
 use super::ring::{Ring, RingEnv, RingOptions, RingWaker};
 use super::task_panic::exit_after_panic;
-use crate::memory::Pool;
+use crate::memory::{Pool, numa_node};
 use crate::types::ShardId;
 
 /// glommio's time slice for a task queue. Each shard has only one queue, so it never needs to switch.
@@ -95,6 +96,7 @@ impl Runtime {
         }
         let mut threads = Vec::with_capacity(shards.len());
         let mut releases = Vec::with_capacity(shards.len());
+        let mut pools = Vec::with_capacity(shards.len());
         for (spec, main) in shards {
             let (release, released) = mpsc::channel();
             releases.push(release);
@@ -105,7 +107,7 @@ impl Runtime {
                 .spawn(move || run_shard(spec, main, &started, &released))
                 .map_err(|source| StartError::System { shard, source })?;
             match report.recv() {
-                Ok(result) => result?,
+                Ok(result) => pools.push(result?),
                 Err(_) => {
                     let source = io::Error::other("its thread ended during start-up");
                     return Err(StartError::System { shard, source });
@@ -113,6 +115,7 @@ impl Runtime {
             }
             threads.push(thread);
         }
+        Pool::connect(&pools);
         // Only now, because the file threads of running shards could take the threads that others need to start.
         for release in releases {
             release.send(()).expect("the shard waits for this");
@@ -184,12 +187,12 @@ fn build_env(spec: &ShardSpec) -> Result<RingEnv, StartError> {
     Ok(env)
 }
 
-/// The body of a shard's thread. Reports through `started` whether the shard could start, and then waits until it is
+/// The body of a shard's thread. Reports its NUMA node and its pool through `started`, and then waits until it is
 /// `released`.
 fn run_shard<M, F>(
     spec: ShardSpec,
     main: M,
-    started: &Sender<Result<(), StartError>>,
+    started: &Sender<Result<(u32, Arc<Pool>), StartError>>,
     released: &Receiver<()>,
 ) where
     M: FnOnce(RingEnv) -> F + 'static,
@@ -204,7 +207,7 @@ fn run_shard<M, F>(
             return;
         }
     };
-    drop(started.send(Ok(())));
+    drop(started.send(Ok((numa_node(), Arc::clone(env.pool())))));
     if released.recv().is_err() {
         return;
     }

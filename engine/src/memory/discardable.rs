@@ -147,7 +147,12 @@ impl Drop for Lease {
 /// A limited number of blocks of one size. A block returns to the pool when it and all of its bytes are dropped.
 pub struct DiscardablePool {
     block_bytes: usize,
-    unmapped_blocks: usize,
+    blocks_max: usize,
+    /// The blocks that are in use or in `unused`.
+    blocks: usize,
+    can_grow: bool,
+    /// Addresses without memory.
+    vacant: Vec<Place>,
     is_offered: bool,
     unused: Arc<SegQueue<Place>>,
 }
@@ -157,9 +162,30 @@ impl DiscardablePool {
     /// it `is_offered`, the kernel never takes it back.
     #[must_use]
     pub fn new(block_bytes: usize, blocks: usize, is_offered: bool) -> Self {
-        let is_usable = block_bytes > 0 && block_bytes.is_multiple_of(rustix::param::page_size());
-        let unmapped_blocks = if is_usable { blocks } else { 0 };
-        Self { block_bytes, unmapped_blocks, is_offered, unused: Arc::default() }
+        let can_grow = block_bytes > 0 && block_bytes.is_multiple_of(rustix::param::page_size());
+        let (vacant, unused) = Default::default();
+        Self { block_bytes, blocks_max: blocks, blocks: 0, can_grow, vacant, is_offered, unused }
+    }
+
+    /// The size of the blocks that have memory, whether they are in use or not.
+    pub(crate) fn bytes(&self) -> usize {
+        self.blocks * self.block_bytes
+    }
+
+    pub(crate) fn set_bytes_max(&mut self, bytes: usize) {
+        self.blocks_max = bytes / self.block_bytes;
+    }
+
+    /// Returns the memory of an unused block to the kernel. Returns false if there is none.
+    pub(crate) fn shrink(&mut self) -> bool {
+        let Some((slab, at)) = self.unused.pop() else { return false };
+        // SAFETY: whole pages within the slab, which belong to no frame.
+        unsafe {
+            libc::madvise(slab.memory.wrapping_byte_add(at), self.block_bytes, libc::MADV_DONTNEED)
+        };
+        self.vacant.push((slab, at));
+        self.blocks -= 1;
+        true
     }
 
     /// Returns a block, or `None` if all are in use.
@@ -168,14 +194,18 @@ impl DiscardablePool {
     /// The error of `mmap`. The pool does not grow after that.
     pub fn take(&mut self) -> io::Result<Option<EmptyBlock>> {
         let len = self.block_bytes;
-        if self.unused.is_empty() && self.unmapped_blocks > 0 {
-            let unmapped = std::mem::take(&mut self.unmapped_blocks);
-            let count = unmapped.min(SLAB_BLOCKS);
-            // Huge pages have to be aligned to their size.
-            let slab = Arc::new(Slab::map((count + 1) * len)?);
-            let first = slab.memory.addr().next_multiple_of(len) - slab.memory.addr();
-            (0..count).for_each(|index| self.unused.push((Arc::clone(&slab), first + index * len)));
-            self.unmapped_blocks = unmapped - count;
+        if self.unused.is_empty() && self.can_grow && self.blocks < self.blocks_max {
+            if self.vacant.is_empty() {
+                let count = self.blocks_max.min(SLAB_BLOCKS);
+                // Huge pages have to be aligned to their size.
+                let slab =
+                    Arc::new(Slab::map((count + 1) * len).inspect_err(|_| self.can_grow = false)?);
+                let first = slab.memory.addr().next_multiple_of(len) - slab.memory.addr();
+                self.vacant
+                    .extend((0..count).map(|index| (Arc::clone(&slab), first + index * len)));
+            }
+            self.unused.push(self.vacant.pop().expect("a slab has room for a block"));
+            self.blocks += 1;
         }
         Ok(self.unused.pop().map(|place| {
             let (is_leased, unused) = (AtomicBool::new(false), Arc::clone(&self.unused));

@@ -34,6 +34,8 @@ pub struct Lenders {
     pub indexes: Lender,
     /// For records that have been read ahead.
     pub read_ahead: Lender,
+    /// For the blocks of the read cache.
+    pub read_cache: Lender,
 }
 
 /// What one shard may use.
@@ -63,6 +65,10 @@ impl Lender {
 }
 
 impl Allowance {
+    pub(crate) const fn has_loan(&self) -> bool {
+        self.borrowed > 0
+    }
+
     /// Borrows or returns memory, and returns the shard's limit in bytes. If that is below `used`, the shard has to release memory
     /// and then to call this again, because memory in use is not lent to others.
     pub fn adjust(&mut self, wanted: usize, used: usize) -> usize {

@@ -39,6 +39,7 @@ use scheduler::semaphore::{Acquire, Semaphore};
 use write::checkpoint_files::CheckpointWriters;
 use write::shared_flush::SharedFlush;
 
+use crate::io::disk_turns::DiskQueues;
 use crate::io::shortage::Shortage;
 use crate::io::{Env, lacks_resources};
 use crate::log::offset_checkpoint::LogOffsets;
@@ -92,6 +93,7 @@ struct Inner<E: Env> {
     background_writes: Semaphore,
     /// Followers that are behind have permits of their own, so that they cannot take all `write_permits`.
     catch_up_writes: Semaphore,
+    disk_queues: RefCell<Arc<DiskQueues>>,
     checkpoint_writers: CheckpointWriters,
     shared_flush: SharedFlush<E::File>,
     disk_pressure: DiskPressure,
@@ -169,6 +171,7 @@ impl<E: Env> Storage<E> {
             checkpoint_removal: Semaphore::new(1),
             move_permits: Semaphore::new(1),
             cleanings: RefCell::default(),
+            disk_queues: RefCell::default(),
             has_removed_checkpoints: Cell::new(false),
             is_from_kafka: Cell::new(false),
             data_progress: Cell::new(None),
@@ -191,6 +194,11 @@ impl<E: Env> Storage<E> {
         self.0.cleanings.replace(Arc::clone(cleanings));
     }
 
+    /// Makes this shard queue with the others of its log directory.
+    pub(crate) fn share_disk(&self, queues: &Arc<DiskQueues>) {
+        self.0.disk_queues.replace(Arc::clone(queues));
+    }
+
     fn env(&self) -> &E {
         &self.0.env
     }
@@ -206,6 +214,8 @@ impl<E: Env> Storage<E> {
         let bytes = self.0.settings.cache_bytes;
         self.0.index_cache.allowance.replace(lenders.indexes.allowance(bytes, shards));
         self.0.read_ahead.allowance.replace(lenders.read_ahead.allowance(bytes, shards));
+        let cache_bytes = self.0.settings.read_cache_bytes;
+        self.0.read_cache.allowance.replace(lenders.read_cache.allowance(cache_bytes, shards));
         if shards > 1 {
             self.0.read_cache.hold_blocks_in_use(bytes);
         }

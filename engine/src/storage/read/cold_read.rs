@@ -214,7 +214,7 @@ async fn preload<E: Env>(
         let mut more = storage.0.read_cache.get(segment, end..range.end).await;
         if more.is_empty() {
             let Some(bytes) = storage.0.read_ahead.get(segment, end).await else { break };
-            more.push(Preloaded { bytes, is_verified: false });
+            more.push(Preloaded { bytes, verified: None });
         }
         end += more.iter().map(|part| part.bytes.len() as u64).sum::<u64>();
         parts.append(&mut more);

@@ -191,7 +191,7 @@ impl<E: Env> ReadAhead<E> {
         let begun = self.find(segment, passed.end).and_then(|extent| {
             let (start, bytes) = (extent.range.start, extent.bytes.borrow().clone()?);
             self.extents.borrow_mut().remove(&(segment, extent.range.end));
-            Some(Chunk { start, bytes, buffer_bytes: extent.buffer_bytes })
+            Some(Chunk { start, bytes, buffer_bytes: extent.buffer_bytes, verified: None })
         });
         for chunk in begun.into_iter().chain(last_read).filter(|it| it.end() > passed.end) {
             let range = chunk.start.max(passed.end)..chunk.end();

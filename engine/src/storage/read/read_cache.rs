@@ -1,6 +1,6 @@
 //! Keeps what sequential readers have read from segment files, and what was last written to them, in memory that the kernel can take back.
 //!
-//! The cache has aligned blocks of the files as they are on disk, and readers verify those that were read from there. It only has blocks
+//! The cache has aligned blocks of the files as they are on disk, and their first readers verify those that come from there. It only has blocks
 //! that end within the content of their segment, which appends never change. See `docs/internals/decisions/0031-read-cache.md`.
 
 mod written;
@@ -16,13 +16,14 @@ use bytes::Bytes;
 use crate::io::Env;
 use crate::limits::BLOCK_BYTES;
 use crate::memory::discardable::{DiscardableBlock, DiscardablePool, EmptyBlock};
+use crate::memory::lending::{Allowance, Lender};
 use crate::storage::limits::{
     READ_AHEAD_BYTES, READ_CACHE_BLOCK_BYTES_MAX, READ_CACHE_HOLD_MS, READ_CACHE_KEEP_MS_MIN,
     READ_CACHE_OVERLAP_DIVISOR, READ_CACHE_PREFAULT_BLOCKS, READ_CACHE_WRITTEN_DIVISOR,
 };
 use crate::storage::lru_cache::LruCache;
 use crate::storage::read::read_queue::ReadQueue;
-use crate::storage::read::segment_reader::Preloaded;
+use crate::storage::read::segment_reader::{Preloaded, VerifiedRange};
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::scheduler::semaphore::Semaphore;
 use crate::types::{Nanos, Offset};
@@ -43,12 +44,19 @@ struct Entry {
     last_used: Cell<Option<Nanos>>,
     /// When the block was taken from a tail. `None` if it comes from the disk.
     written_at: Option<Nanos>,
+    verified: VerifiedRange,
 }
 
 impl Entry {
     fn empty(last_used: Option<Nanos>) -> Self {
         let (reading, last_used) = (Semaphore::new(1), Cell::new(last_used));
-        Self { reading, block: RefCell::new(None), last_used, written_at: None }
+        Self {
+            reading,
+            block: RefCell::new(None),
+            last_used,
+            written_at: None,
+            verified: VerifiedRange::default(),
+        }
     }
 
     fn is_recently_used(&self, now: Nanos) -> bool {
@@ -66,6 +74,8 @@ pub struct ReadCache<E: Env> {
     /// The background thread gets one copy at a time, so that its other work waits for no more.
     copying: Semaphore,
     pool: RefCell<DiscardablePool>,
+    pub allowance: RefCell<Allowance>,
+    watches_loan: Cell<bool>,
     /// Blocks that can be filled without page faults.
     prefaulted: RefCell<Vec<EmptyBlock>>,
     /// Stays set after a failure.
@@ -77,7 +87,7 @@ pub struct ReadCache<E: Env> {
 }
 
 impl<E: Env> ReadCache<E> {
-    /// Creates a cache that never uses more than `bytes_max`, and holds at most `waiting_bytes_max` of records that it has yet to copy.
+    /// Creates a cache with an allowance of `bytes_max`, which holds at most `waiting_bytes_max` of records that it has yet to copy.
     pub fn new(
         env: E,
         read_queue: Rc<ReadQueue>,
@@ -102,6 +112,8 @@ impl<E: Env> ReadCache<E> {
                 bytes_max / block_bytes,
                 E::OFFERS_MEMORY,
             )),
+            allowance: RefCell::new(Lender::default().allowance(bytes_max, 1)),
+            watches_loan: Cell::new(false),
             prefaulted: RefCell::default(),
             is_prefaulting: Cell::new(false),
             loaded_bytes: Cell::new(0),
@@ -161,7 +173,7 @@ impl<E: Env> ReadCache<E> {
             match entry.block.borrow_mut().as_mut().and_then(|block| block.get(wanted)) {
                 Some(bytes) => {
                     self.hold((segment, start), &bytes);
-                    parts.push(Preloaded { bytes, is_verified: entry.written_at.is_some() })
+                    parts.push(Preloaded { bytes, verified: Some(entry.verified.clone()) })
                 }
                 None => {
                     self.entries.borrow_mut().remove(&(segment, start));
@@ -238,22 +250,55 @@ impl<E: Env> ReadCache<E> {
         });
     }
 
-    /// Evicts blocks if necessary, but none that was used recently: a replay of more than fits would otherwise evict everything
-    /// before it is used again.
-    fn unused_block(&self) -> Option<EmptyBlock> {
-        let mut entries = self.entries.borrow_mut();
+    /// Borrows memory or evicts blocks if necessary.
+    fn unused_block(self: &Rc<Self>) -> Option<EmptyBlock> {
+        let mut pool = self.pool.borrow_mut();
+        let used = pool.bytes();
+        let limit = self.allowance.borrow_mut().adjust(used + self.block_bytes, used);
+        pool.set_bytes_max(limit);
+        if used > limit {
+            self.shrink(&mut pool);
+        }
+        if self.allowance.borrow().has_loan() && !self.watches_loan.replace(true) {
+            self.env.spawn(Rc::clone(self).watch_loan());
+        }
         loop {
-            match self.pool.borrow_mut().take() {
+            match pool.take() {
                 Ok(None) => {}
                 Ok(block) => return block,
                 Err(error) => report_lack_of_memory(&error),
             }
-            let (key, entry) = entries.least_recently_used()?;
-            if entry.is_recently_used(self.env.now()) {
-                return None;
-            }
-            entries.remove(&key);
+            self.evict_oldest()?;
         }
+    }
+
+    /// Spares a block that was used recently: a replay of more than fits would otherwise evict everything before it is used again.
+    fn evict_oldest(&self) -> Option<Rc<Entry>> {
+        let mut entries = self.entries.borrow_mut();
+        let oldest = entries.least_recently_used();
+        let (key, _) = oldest.filter(|(_, entry)| !entry.is_recently_used(self.env.now()))?;
+        entries.remove(&key)
+    }
+
+    /// Gives up one block. Returns false if all are needed.
+    fn shrink(&self, pool: &mut DiscardablePool) -> bool {
+        let release =
+            || self.evict_oldest().is_some() || self.prefaulted.borrow_mut().pop().is_some();
+        pool.shrink() || (release() && pool.shrink())
+    }
+
+    /// Returns borrowed memory that other shards need, one block at a time. Nothing else might wake this shard.
+    async fn watch_loan(self: Rc<Self>) {
+        let mut pause_ms = READ_CACHE_KEEP_MS_MIN;
+        while self.allowance.borrow().has_loan() {
+            self.env.sleep_until(self.env.now().plus_ms(pause_ms)).await;
+            let mut pool = self.pool.borrow_mut();
+            let used = pool.bytes();
+            let shrinks =
+                used > self.allowance.borrow_mut().adjust(used, used) && self.shrink(&mut pool);
+            pause_ms = if shrinks { 1 } else { READ_CACHE_KEEP_MS_MIN };
+        }
+        self.watches_loan.set(false);
     }
 
     /// Size of the cached blocks in bytes. It includes those that the kernel has discarded, until a reader notices that.
@@ -310,7 +355,12 @@ mod tests {
                 self.cache.load((SEGMENT, &self.file), &(start..start + 1), FILE_BYTES - 1);
                 let parts = self.cache.get(SEGMENT, start..start + BLOCK).await;
                 assert!(parts.iter().flat_map(|part| &part.bytes).all(|byte| *byte == 7));
-                assert!(parts.iter().all(|part| !part.is_verified));
+                assert!(
+                    parts
+                        .iter()
+                        .flat_map(|part| &part.verified)
+                        .all(|it| !it.covers(start..start + 1))
+                );
                 cached += parts.len() as u64;
             }
             cached
@@ -376,6 +426,35 @@ mod tests {
             it.warm_up().await;
             assert_eq!(it.replay(BLOCKS..2 * BLOCKS).await, BLOCKS - 1);
             assert_eq!((it.replay(0..1).await, it.cache.bytes() as u64), (1, BLOCKS * BLOCK));
+        });
+    }
+
+    #[test]
+    fn busy_shard_borrows_blocks_and_returns_them_once_they_are_old() {
+        run(async |it| {
+            let (lender, share) = (Lender::default(), (BLOCKS * BLOCK) as usize);
+            it.cache.allowance.replace(lender.allowance(share, 7));
+            for block in 0..3 * BLOCKS {
+                it.warm_up().await;
+                assert_eq!(it.replay(0..block + 1).await, block + 1);
+            }
+            let mut other = lender.allowance(share, 7);
+            let mut compete = async |used: Range<u64>| {
+                for _ in 0..20 {
+                    other.adjust(usize::MAX, 0);
+                    it.pause(READ_CACHE_KEEP_MS_MIN / 2).await;
+                    assert_eq!(it.replay(used.clone()).await, used.end - used.start);
+                }
+                (other.adjust(usize::MAX, 0), it.cache.pool.borrow().bytes())
+            };
+            compete(0..3 * BLOCKS).await;
+            let (theirs, own) = compete(0..0).await;
+            assert!(
+                own.abs_diff(theirs) <= share / 2 && own + theirs <= 9 * share / 2,
+                "{own}, {theirs}"
+            );
+            assert_eq!(it.replay(3 * BLOCKS - 4..3 * BLOCKS).await, 4);
+            assert_eq!(it.cache.loaded_bytes(), 3 * BLOCKS * BLOCK);
         });
     }
 

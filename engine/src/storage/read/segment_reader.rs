@@ -1,5 +1,6 @@
 //! Reads a segment file batch by batch, with large aligned reads and without copying the batches.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -17,11 +18,32 @@ use crate::storage::corruption_error;
 use crate::storage::read::read_queue::ReadQueue;
 use crate::storage::read_error;
 
+/// The positions of a cached block whose bytes belong to intact batches, and have stayed in memory since that was checked. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct VerifiedRange(Rc<Cell<(u64, u64)>>);
+
+impl VerifiedRange {
+    pub fn covers(&self, range: Range<u64>) -> bool {
+        let (start, end) = self.0.get();
+        start <= range.start && range.end <= end
+    }
+
+    /// Of two separate ranges it keeps the earlier one, whose reader will reach the other.
+    pub fn add(&self, range: Range<u64>) {
+        let (start, end) = self.0.get();
+        if start == end || range.end < start {
+            self.0.set((range.start, range.end));
+        } else if range.start <= end {
+            self.0.set((start.min(range.start), end.max(range.end)));
+        }
+    }
+}
+
 /// A part of the file that is in memory already.
 pub struct Preloaded {
     pub bytes: Bytes,
-    /// Whether its batches were verified when they were appended, and have stayed in memory since.
-    pub is_verified: bool,
+    /// `None` unless it comes from the read cache.
+    pub verified: Option<VerifiedRange>,
 }
 
 /// The result of one read operation.
@@ -30,6 +52,7 @@ pub struct Chunk {
     pub bytes: Bytes,
     /// The memory that it keeps in use, or 0 if it was preloaded.
     pub buffer_bytes: usize,
+    pub verified: Option<VerifiedRange>,
 }
 
 impl Chunk {
@@ -49,8 +72,6 @@ pub struct SegmentReader<F> {
     /// Operations that begin before this position end there, unless more is needed.
     wanted_end: u64,
     chunks: VecDeque<Chunk>,
-    /// The preloaded positions whose batches need no further check.
-    verified: Range<u64>,
     known_batch: Option<u64>,
     read_queue: Option<Rc<ReadQueue>>,
 }
@@ -67,7 +88,6 @@ impl<F: File> SegmentReader<F> {
             read_bytes,
             wanted_end: 0,
             chunks: VecDeque::new(),
-            verified: 0..0,
             known_batch: None,
             read_queue: None,
         }
@@ -77,7 +97,7 @@ impl<F: File> SegmentReader<F> {
         Self { read_queue: Some(Rc::clone(read_queue)), ..self }
     }
 
-    /// Trusts verified parts that are preloaded from this position, at which a batch is known to begin. Any other position may come from
+    /// Trusts consecutive verified batches from this position on, at which a batch is known to begin. Any other position may come from
     /// a corrupt length or index, and only the checksum shows that it is not within a record.
     pub fn trusting_from(self, known_batch: Option<u64>) -> Self {
         Self { known_batch, ..self }
@@ -99,15 +119,10 @@ impl<F: File> SegmentReader<F> {
     /// Replaces the buffered range by consecutive parts that have been read already.
     pub fn preload(&mut self, mut start: u64, parts: impl IntoIterator<Item = Preloaded>) {
         self.chunks.clear();
-        self.verified = start..start;
-        let is_trusted = self.known_batch == Some(start);
-        for Preloaded { mut bytes, is_verified } in parts {
+        for Preloaded { mut bytes, verified } in parts {
             let content = self.content_end.saturating_sub(start);
             bytes.truncate(usize::try_from(content).unwrap_or(usize::MAX));
-            let chunk = Chunk { start, bytes, buffer_bytes: 0 };
-            if is_trusted && is_verified && self.verified.end == start {
-                self.verified.end = chunk.end();
-            }
+            let chunk = Chunk { start, bytes, buffer_bytes: 0, verified };
             start = chunk.end();
             self.chunks.extend((!chunk.bytes.is_empty()).then_some(chunk));
         }
@@ -130,7 +145,6 @@ impl<F: File> SegmentReader<F> {
         let begins_before = self.chunks.front().is_some_and(|chunk| chunk.start <= from);
         if !begins_before || self.buffered_end() < from {
             self.chunks.clear();
-            self.verified = 0..0;
         }
         while self.chunks.is_empty() || self.buffered_end() < to {
             let next = if self.chunks.is_empty() { from } else { self.buffered_end() };
@@ -162,6 +176,7 @@ impl<F: File> SegmentReader<F> {
             start: start + skip as u64,
             bytes: bytes.slice(skip..end),
             buffer_bytes: len.next_power_of_two(),
+            verified: None,
         })
     }
 
@@ -205,13 +220,17 @@ impl<F: File> SegmentReader<F> {
         }
     }
 
+    /// Returns the chunks that overlap `from..to`, each with the positions of that range which it has.
+    fn overlaps(&self, from: u64, to: u64) -> impl Iterator<Item = (&Chunk, Range<u64>)> {
+        let ranges = self.chunks.iter().map(move |it| (it, from.max(it.start)..to.min(it.end())));
+        ranges.filter(|(_, range)| !range.is_empty())
+    }
+
     /// Returns the buffers that overlap `from..to`, each with its part of that range.
     fn parts(&self, from: u64, to: u64) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
-        let index = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
-        self.chunks.iter().filter_map(move |chunk| {
-            let (begin, end) = (from.max(chunk.start), to.min(chunk.end()));
-            (begin < end)
-                .then(|| (&chunk.bytes, index(begin - chunk.start)..index(end - chunk.start)))
+        self.overlaps(from, to).map(|(chunk, range)| {
+            let index = |at: u64| usize::try_from(at - chunk.start).unwrap_or(usize::MAX);
+            (&chunk.bytes, index(range.start)..index(range.end))
         })
     }
 
@@ -231,14 +250,24 @@ impl<F: File> SegmentReader<F> {
     }
 
     /// Whether the checksum of a buffered batch matches its header.
-    pub fn is_intact(&self, position: u64, header: &BatchHeader) -> bool {
+    pub fn is_intact(&mut self, position: u64, header: &BatchHeader) -> bool {
         let end = position + header.size_bytes() as u64;
-        if self.verified.start <= position && end <= self.verified.end {
-            return true;
+        let verified_end = self.overlaps(position, end).try_fold(position, |at, (chunk, range)| {
+            (range.start == at && chunk.verified.as_ref()?.covers(at..range.end))
+                .then_some(range.end)
+        });
+        if self.known_batch != Some(position) || verified_end != Some(end) {
+            let mut verifier = header.verifier();
+            self.parts(position, end).for_each(|(bytes, range)| verifier.update(&bytes[range]));
+            if !verifier.is_intact() {
+                return false;
+            }
+            for (chunk, range) in self.overlaps(position, end) {
+                chunk.verified.as_ref().inspect(|verified| verified.add(range));
+            }
         }
-        let mut verifier = header.verifier();
-        self.parts(position, end).for_each(|(bytes, range)| verifier.update(&bytes[range]));
-        verifier.is_intact()
+        self.known_batch = Some(end);
+        true
     }
 
     pub fn checksum_error(&self, position: u64) -> StorageError {
@@ -263,34 +292,57 @@ mod tests {
     use crate::record::builder::{BatchBuilder, BatchOptions};
 
     #[test]
-    fn checksum_is_skipped_only_for_appended_bytes_from_a_known_batch_on() {
+    fn checksum_is_skipped_only_for_verified_bytes_from_a_known_batch_on() {
         let sim = Sim::new(1);
         let env = sim.env(0);
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.push(0, None, Some(b"value"), &[]).unwrap();
-        let mut corrupt = builder.finish().to_vec();
+        let intact = builder.finish().to_vec();
+        let mut corrupt = intact.clone();
         corrupt[HEADER_BYTES] ^= 1;
         let header = BatchHeader::parse(&corrupt).unwrap();
         let test = async move {
             env.create_dir(Path::new("/d")).await.unwrap();
             let file = env.open(Path::new("/d/log"), OpenMode::CreateNew).await.unwrap();
-            for (known_batch, verified, is_trusted) in [
+            let passes = |batch: &[u8], known_batch, blocks: [Option<VerifiedRange>; 2]| {
+                let mut reader = SegmentReader::new(file.clone(), PathBuf::new(), 4096, 4096)
+                    .trusting_from(known_batch);
+                let parts = batch.chunks(HEADER_BYTES).map(Bytes::copy_from_slice).zip(blocks);
+                reader.preload(100, parts.map(|(bytes, verified)| Preloaded { bytes, verified }));
+                reader.is_intact(100, &header)
+            };
+            for (known_batch, was_cached, is_trusted) in [
                 (Some(100), [true, true], true),
                 (Some(100), [true, false], false),
                 (Some(100), [false, true], false),
                 (Some(0), [true, true], false),
                 (None, [true, true], false),
             ] {
-                let mut reader = SegmentReader::new(file.clone(), PathBuf::new(), 4096, 4096)
-                    .trusting_from(known_batch);
-                let parts = corrupt.chunks(HEADER_BYTES).map(Bytes::copy_from_slice).zip(verified);
-                reader.preload(
-                    100,
-                    parts.map(|(bytes, is_verified)| Preloaded { bytes, is_verified }),
-                );
-                assert_eq!(reader.is_intact(100, &header), is_trusted);
+                let blocks = [(); 2].map(|()| Some(VerifiedRange::default()));
+                assert!((0..2).all(|_| !passes(&corrupt, known_batch, blocks.clone())));
+                assert!(passes(
+                    &intact,
+                    None,
+                    [0, 1].map(|at| blocks[at].clone().filter(|_| was_cached[at]))
+                ));
+                assert_eq!(passes(&corrupt, known_batch, blocks), is_trusted);
             }
         };
         sim.run(test).unwrap();
+    }
+
+    #[test]
+    fn verified_range_never_covers_a_gap() {
+        let verified = VerifiedRange::default();
+        for (added, expected) in [
+            (50..60, (50, 60)),
+            (61..70, (50, 60)),
+            (60..70, (50, 70)),
+            (40..50, (40, 70)),
+            (10..39, (10, 39)),
+        ] {
+            verified.add(added);
+            assert_eq!(verified.0.get(), expected);
+        }
     }
 }

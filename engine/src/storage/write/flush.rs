@@ -33,8 +33,14 @@ pub(crate) async fn flush<E: Env>(
         return Event::SegmentsWritten { partition, written, result };
     }
     let permit = permits.acquire().await;
+    let queues = matches!(options.priority, WritePriority::CatchUp)
+        .then(|| storage.0.disk_queues.borrow().clone());
+    let turn = match &queues {
+        Some(queues) => Some(queues.catch_up.turn(storage.env(), 1).await),
+        None => None,
+    };
     let result = storage.write_segments(dir, writes, options).await;
-    drop(permit);
+    drop((turn, permit));
     Event::SegmentsWritten { partition, written, result }
 }
 

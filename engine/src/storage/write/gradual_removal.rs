@@ -15,6 +15,8 @@ use crate::types::Nanos;
 
 /// How often a removal that waits for its turn checks whether it has become urgent.
 const URGENCY_CHECK_MS: u64 = 500;
+/// How often it checks whether the removals of other shards have ended.
+const TURN_POLL_MS: u64 = 20;
 
 impl<E: Env> Storage<E> {
     /// Removes a file that nothing reads any more. While the disk is full, or as soon as `is_urgent` returns true, this takes only
@@ -26,14 +28,8 @@ impl<E: Env> Storage<E> {
     ) -> io::Result<()> {
         let env = self.env();
         // The caller may hold up a truncation of its partition while it waits.
-        let becomes_urgent = async {
-            while !is_urgent() {
-                env.sleep_until(env.now().plus_ms(URGENCY_CHECK_MS)).await;
-            }
-            None
-        };
-        let permit = async { Some(self.0.removal_permits.acquire().await) };
-        let Some(_permit) = future::or(permit, becomes_urgent).await else {
+        let permit = self.0.removal_permits.acquire();
+        let Some(_permit) = self.unless(&is_urgent, permit).await else {
             let removed = self.retry_while_full(async || env.remove_file(path).await).await;
             return none_if_missing(removed).map(drop);
         };
@@ -48,6 +44,20 @@ impl<E: Env> Storage<E> {
         Ok(())
     }
 
+    async fn unless<T>(
+        &self,
+        is_urgent: impl Fn() -> bool,
+        wait: impl Future<Output = T>,
+    ) -> Option<T> {
+        let becomes_urgent = async {
+            while !is_urgent() {
+                self.env().sleep_until(self.env().now().plus_ms(URGENCY_CHECK_MS)).await;
+            }
+            None
+        };
+        future::or(async { Some(wait.await) }, becomes_urgent).await
+    }
+
     async fn shrink(&self, file: &E::File, is_urgent: impl Fn() -> bool) -> io::Result<()> {
         // It was a hard link or a symbolic link. A file without any name cannot get one again.
         if file.link_count()? > 0 {
@@ -55,11 +65,14 @@ impl<E: Env> Storage<E> {
         }
         let env = self.env();
         let mut bytes = file.size().await?;
-        while bytes > REMOVAL_STEP_BYTES {
+        if bytes <= REMOVAL_STEP_BYTES {
+            return Ok(());
+        }
+        let is_urgent = || is_urgent() || self.0.disk_pressure.is_active(env.now());
+        let queues = self.0.disk_queues.borrow().clone();
+        let _turn = self.unless(is_urgent, queues.removals.turn(env, TURN_POLL_MS)).await;
+        while bytes > REMOVAL_STEP_BYTES && !is_urgent() {
             let start = env.now();
-            if is_urgent() || self.0.disk_pressure.is_active(start) {
-                return Ok(());
-            }
             bytes -= REMOVAL_STEP_BYTES;
             file.truncate(bytes).await?;
             file.sync_data().await?;

@@ -101,7 +101,7 @@ impl<E: Env> ReadCache<E> {
     }
 
     /// Reuses the oldest block from an append if there are too many. One that readers have just used stays, as if they had loaded it.
-    fn block_for_written(&self) -> Option<EmptyBlock> {
+    fn block_for_written(self: &Rc<Self>) -> Option<EmptyBlock> {
         let mut written = self.written.borrow_mut();
         if written.cached.len() >= written.cached_max
             && let Some((key, entry)) = written.cached.pop_front()
@@ -115,6 +115,7 @@ impl<E: Env> ReadCache<E> {
     /// A reader that comes earlier removes the entry and reads from disk: the background thread may get no processor for a long time.
     fn copy_in_background(self: &Rc<Self>, key: BlockKey, content: Vec<Bytes>, empty: EmptyBlock) {
         let entry = Rc::new(Entry { written_at: Some(self.env.now()), ..Entry::empty(None) });
+        entry.verified.add(key.1..key.1 + self.block_bytes as u64);
         let mut written = self.written.borrow_mut();
         written.free_slots -= 1;
         written.cached.push_back((key, Rc::downgrade(&entry)));

@@ -123,8 +123,8 @@ pub const ACCEPT_PAUSE_MS: u64 = 100;
 /// Part of the descriptors for connections that only the listener between brokers may use, if there are other listeners.
 pub const BROKER_DESCRIPTORS_DIVISOR: u32 = 8;
 
-/// The most descriptors that this part has.
-pub const BROKER_DESCRIPTORS_MAX: u32 = 1024;
+/// The most descriptors that this part has. Each shard of another broker needs at least one.
+pub const BROKER_DESCRIPTORS_MAX: u32 = 16_384;
 
 /// Maximum number of connections that wait to be accepted, unless `socket.listen.backlog.size` is set. The kernel may lower it
 /// (`net.core.somaxconn`).
@@ -262,6 +262,15 @@ const _: () = assert!(FRAME_GROWTH_FACTOR >= 2);
 /// How long a replica fetcher waits after the first failure. The time doubles with each further one.
 pub const REPLICA_RETRY_MS_MIN: u64 = 20;
 
+/// An idle fetch of a follower lasts at most this part of its `replica.socket.timeout.ms` and of the leader's `replica.lag.time.max.ms`.
+pub const REPLICA_IDLE_WAIT_DIVISOR: u64 = 6;
+
+/// The responses that all replica fetchers ask for together are at most this part of the broker's memory.
+pub const REPLICA_RESPONSES_MEMORY_DIVISOR: u64 = 4;
+
+/// Each of them may ask for this much anyway. Bytes.
+pub const REPLICA_RESPONSE_BYTES_MIN: u64 = 1 << 20;
+
 /// The least time between two fetches that are interrupted because other partitions have to be fetched from the same leader.
 pub const REPLICA_INTERRUPT_INTERVAL_MS: u64 = 100;
 
@@ -271,6 +280,9 @@ pub const QUEUED_REQUEST_ITEMS_MAX: usize = 1_000;
 /// The connections on which a shard writes share state to one other broker, and those on which it reads.
 /// A request has only one group, and waits for its commit.
 pub const SHARE_STATE_CONNECTIONS: usize = 8;
+
+/// Many shards divide this number among them instead.
+pub const SHARE_STATE_BROKER_CONNECTIONS: usize = 64;
 
 /// How long a share coordinator is tried, unless `share.coordinator.write.timeout.ms` is longer. Milliseconds.
 pub const SHARE_STATE_TIMEOUT_MS: u64 = 5_000;

@@ -117,6 +117,10 @@ impl FetchedPartitions {
         }
     }
 
+    pub(super) fn has_paused(&self) -> bool {
+        self.by_id.values().any(|fetch| fetch.paused_until.is_some())
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.by_id.values().all(|fetch| fetch.paused_until.is_some())
     }

@@ -24,7 +24,10 @@ use super::fetched_partitions::{FetchedPartitions, PartitionFetch};
 use super::throttle::ReplicationThrottle;
 use crate::config::cluster::ClusterConfig;
 use crate::event::{Event, race};
-use crate::limits::{REPLICA_INTERRUPT_INTERVAL_MS, REPLICA_RETRY_MS_MIN};
+use crate::limits::{
+    REPLICA_IDLE_WAIT_DIVISOR, REPLICA_INTERRUPT_INTERVAL_MS, REPLICA_RESPONSE_BYTES_MIN,
+    REPLICA_RESPONSES_MEMORY_DIVISOR, REPLICA_RETRY_MS_MIN,
+};
 use crate::memory_budget::MemoryBudget;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -35,6 +38,7 @@ use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::remote_reads::is_tiered;
 
 /// A new broker looks up where each of its tiered logs begins. Each lookup has a connection to the leader while it waits for the store.
+/// The shards divide this number.
 const TIERED_LOOKUPS_MAX: usize = 8;
 
 /// Replicates all partitions of this shard whose leaders are other brokers. Does not return.
@@ -42,6 +46,7 @@ pub async fn replicate<E: Env>(
     client: ShardClient<E>,
     config: Arc<ClusterConfig>,
     node_id: NodeId,
+    memory_bytes: u64,
 ) {
     let received = client.signals().throttled.from_leaders.clone();
     let throttle = Rc::new(ReplicationThrottle::of_follower(node_id, received));
@@ -64,7 +69,13 @@ pub async fn replicate<E: Env>(
             if let Some((leader, position)) = leader {
                 let fetcher = fetchers.entry(leader).or_insert_with(|| {
                     let (config, throttle) = (Arc::clone(&config), Rc::clone(&throttle));
-                    let fetcher = Fetcher::new(client.clone(), config, throttle, (node_id, leader));
+                    let fetcher = Fetcher::new(
+                        client.clone(),
+                        config,
+                        throttle,
+                        (node_id, leader),
+                        memory_bytes,
+                    );
                     let fetcher = Rc::new(fetcher);
                     let task = Rc::clone(&fetcher);
                     client.env().spawn(async move { task.run().await });
@@ -90,6 +101,8 @@ struct Fetcher<E: Env> {
     throttle: Rc<ReplicationThrottle>,
     node_id: NodeId,
     leader: NodeId,
+    /// `millrace.memory.bytes`.
+    memory_bytes: u64,
     partitions: RefCell<FetchedPartitions>,
     has_changes: Event,
     /// The session of the last response.
@@ -115,18 +128,21 @@ impl<E: Env> Fetcher<E> {
         config: Arc<ClusterConfig>,
         throttle: Rc<ReplicationThrottle>,
         (node_id, leader): (NodeId, NodeId),
+        memory_bytes: u64,
     ) -> Self {
+        let lookups_max = TIERED_LOOKUPS_MAX.div_ceil(client.shards().into());
         Self {
             client,
             config,
             throttle,
             node_id,
             leader,
+            memory_bytes,
             partitions: RefCell::default(),
             has_changes: Event::default(),
             session_id: Cell::new(0),
             failures: Cell::new(0),
-            tiered_lookups: MemoryBudget::new(TIERED_LOOKUPS_MAX),
+            tiered_lookups: MemoryBudget::new(lookups_max),
             next_interrupt: Cell::default(),
         }
     }
@@ -354,6 +370,8 @@ impl<E: Env> Fetcher<E> {
         fetch.failures = failures.saturating_add(1);
         let at = self.client.env().now().plus_ms(self.retry_delay_ms(failures));
         partitions.pause(id, at);
+        // If it has no other partitions, the fetcher sleeps without a deadline.
+        self.has_changes.raise();
         let image = self.client.image();
         let topic = image.topics.by_id(id.topic_id).map_or("", |topic| &*topic.name);
         if failures == 5 && !self.client.is_stopping() {
@@ -373,6 +391,16 @@ impl<E: Env> Fetcher<E> {
                 "cannot replicate a partition"
             );
         }
+    }
+
+    /// `replica.fetch.response.max.bytes`, as far as the memory suffices for a response from each leader to each shard.
+    fn response_bytes_max(&self) -> i32 {
+        let brokers = self.client.with_image(|image| image.cluster.active_brokers().count());
+        let fetchers = brokers.saturating_sub(1).max(1) as u64 * u64::from(self.client.shards());
+        let share = (self.memory_bytes / REPLICA_RESPONSES_MEMORY_DIVISOR / fetchers)
+            .max(REPLICA_RESPONSE_BYTES_MIN);
+        saturate(self.config.replication.response_bytes_max)
+            .min(share.try_into().unwrap_or(i32::MAX))
     }
 
     /// The next request of a session. It names the partitions that have changed.
@@ -433,6 +461,10 @@ impl<E: Env> Fetcher<E> {
             }
         }
         let wait_ms = u64::from(settings.wait_ms_max).min(retry_ms.unwrap_or(u64::MAX));
+        let may_idle =
+            topics.is_empty() && now >= self.next_interrupt.get() && !partitions.has_paused();
+        let idle_ms =
+            if may_idle { settings.fetch_timeout_ms / REPLICA_IDLE_WAIT_DIVISOR } else { 0 };
         FetchRequest {
             replica_id: self.node_id,
             replica_state: FetchRequestReplicaState {
@@ -440,8 +472,9 @@ impl<E: Env> Fetcher<E> {
                 replica_epoch: self.client.broker_epoch(),
             },
             max_wait_ms: i32::try_from(wait_ms).unwrap_or(i32::MAX),
+            idle_wait_ms: i32::try_from(idle_ms).unwrap_or(i32::MAX),
             min_bytes: saturate(settings.bytes_min),
-            max_bytes: saturate(settings.response_bytes_max),
+            max_bytes: self.response_bytes_max(),
             session_id: session.id,
             session_epoch: session.epoch,
             topics,

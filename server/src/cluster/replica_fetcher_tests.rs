@@ -42,6 +42,7 @@ fn follow(responses: Vec<Option<FetchResponse>>) -> Vec<Wanted> {
             let request = FetchRequest::decode(header.version, &mut body).unwrap();
             let state = &request.replica_state;
             assert_eq!((state.replica_id, state.replica_epoch), (FOLLOWER, BROKER_EPOCH));
+            assert_eq!(request.max_bytes, 8 << 20, "a quarter of the memory");
             let position = request.topics.first().map(|topic| {
                 let partition = &topic.partitions[0];
                 assert_eq!((topic.topic_id, partition.current_leader_epoch), (TOPIC, LEADER_EPOCH));
@@ -140,7 +141,9 @@ fn partition_is_fetched_again_after_an_error_or_corrupt_records() {
     *corrupt.last_mut().unwrap() ^= 1;
     let corrupt = Some(Bytes::from(corrupt).into());
     let corrupt = response(FetchResponsePartition { records: corrupt, ..Default::default() });
-    for first in [partition_error(ErrorCode::NotLeaderOrFollower), corrupt] {
+    // The topic is not tiered, so the lookup fails, while the fetcher has nothing else to do.
+    let moved = partition_error(ErrorCode::OffsetMovedToTieredStorage);
+    for first in [partition_error(ErrorCode::NotLeaderOrFollower), corrupt, moved] {
         let requests = follow(vec![first, records(0, &[3])]);
         let positions: Vec<_> = requests.iter().map(|(_, position)| *position).collect();
         assert_eq!(positions, [Some((0, -1)), Some((0, -1)), Some((1, 3))]);

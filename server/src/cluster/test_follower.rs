@@ -151,7 +151,7 @@ pub async fn start_broker(
     let (slot, cluster) = (Rc::clone(&started), Arc::new(config.config.cluster.clone().unwrap()));
     let serve: ShardServer<SimEnv> = Box::new(move |client, _| {
         slot.replace(Some(client.clone()));
-        Box::pin(replicate(client, cluster, FOLLOWER))
+        Box::pin(replicate(client, cluster, FOLLOWER, 32 << 20))
     });
     let settings = Arc::new(EngineSettings {
         memory_bytes: 32 << 20,

@@ -210,8 +210,12 @@ async fn learn_controller_versions<E: Env>(broker: &Rc<Broker<E>>) {
 fn spawn_cluster_tasks<E: Env>(broker: &Broker<E>) {
     let Some(cluster) = &broker.config.cluster else { return };
     let (client, node_id) = (&broker.client, broker.node_id());
-    let replication =
-        replica_fetcher::replicate(client.clone(), Arc::new(cluster.clone()), node_id);
+    let replication = replica_fetcher::replicate(
+        client.clone(),
+        Arc::new(cluster.clone()),
+        node_id,
+        broker.config.millrace.memory_bytes,
+    );
     client.env().spawn(replication);
     if client.shard() == 0 {
         let (env, reader) = (client.env(), client.clone());

@@ -190,7 +190,7 @@ def replace_brokers(context, brokers, load, kind):
 @check("cluster: the brokers of a running Apache Kafka cluster are replaced by millrace one by one, and back; clients only "
        "reconnect", needs=NEEDS, stage=FRESH, seconds=900 if ROUNDS else 420, quick=False)
 def migration(context):
-    cluster = context.broker = Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS)
+    cluster = context.broker = Cluster(context.work, "kafka", controllers=1, overrides=SETTINGS | {"millrace.shards": 7})
     brokers = list(cluster.brokers.values())
     # Apache Kafka takes long to start, so the gate begins when only one of its brokers is left.
     left = brokers if IS_LONG or ROUNDS else brokers[:1]

@@ -37,6 +37,8 @@ message! {
         topics: Vec<FetchRequestTopic>,
         forgotten_topics_data: Vec<FetchRequestForgottenTopic> [7..],
         rack_id: Str [11..],
+        /// An addition to Kafka's protocol: how long a leader may keep the fetch of a follower while none of its partitions changes.
+        idle_wait_ms: i32 [13.., tag 10000],
     }
 
     /// The value of [`FetchRequest::replica_state`].

@@ -24,7 +24,7 @@ use crate::fetch_reader::{Bounds, FetchReader};
 use crate::fetch_sessions::{
     FetchContext, FetchPartition, FetchedPartition, SessionClient, TopicKey, is_full_fetch,
 };
-use crate::limits::HIGH_WATERMARK_DELAY_MS;
+use crate::limits::{HIGH_WATERMARK_DELAY_MS, REPLICA_IDLE_WAIT_DIVISOR};
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -73,10 +73,16 @@ pub(super) async fn handle<E: Env>(
         }
     }
     let bounds = bounds(ctx, &request, Reader::Follower(follower), started);
+    let idle_deadline = started.plus_ms(idle_wait_ms(ctx, &request)).max(bounds.deadline);
     drop(request);
     let changes = &mut subscription.changes;
-    let mut fetch =
-        FollowerFetch { context, changes, results: Results::new(), refused: Vec::new() };
+    let mut fetch = FollowerFetch {
+        context,
+        changes,
+        idle_deadline,
+        results: Results::new(),
+        refused: Vec::new(),
+    };
     let times = fetch.read(ctx, follower.broker, bounds, started, memory).await;
     let (context, mut parts) = fetch.finish(meta.version());
     let now = times.read_finished;
@@ -90,10 +96,17 @@ pub(super) async fn handle<E: Env>(
     (response(ctx, meta, session_id, parts), Some(times))
 }
 
+fn idle_wait_ms<E: Env>(ctx: &Broker<E>, request: &FetchRequest) -> u64 {
+    let lag_ms_max = ctx.config.cluster.as_ref().map_or(0, |it| it.replication.lag_ms_max);
+    u64::try_from(request.idle_wait_ms).unwrap_or(0).min(lag_ms_max / REPLICA_IDLE_WAIT_DIVISOR)
+}
+
 /// One fetch of a follower.
 struct FollowerFetch<'a> {
     context: FetchContext,
     changes: &'a mut Subscriber,
+    /// The deadline while no partition has changed in any way.
+    idle_deadline: Nanos,
     results: Results,
     /// The errors of partitions that were not read.
     refused: Vec<Option<FetchResponsePartition>>,
@@ -145,12 +158,15 @@ impl FollowerFetch<'_> {
                 deadline = deadline.min(now.plus_ms(HIGH_WATERMARK_DELAY_MS));
             }
             self.results.extend(read);
+            let is_idle = self.context.partitions.is_empty();
+            let deadline = if is_idle { self.idle_deadline } else { deadline };
             if has_news || now >= deadline || ctx.client.is_stopping() {
                 return FetchTimes { started, waited_ns, read_finished: now, is_cold };
             }
             memory.clear();
             let until = held.until.unwrap_or(Nanos::NEVER).min(deadline);
-            race(self.changes.changed(wants_high_watermarks), env.sleep_until(until)).await;
+            race(self.changes.changed(wants_high_watermarks || is_idle), env.sleep_until(until))
+                .await;
             // The follower has given this fetch up. Another read would report offsets that it has passed since.
             if self.context.is_superseded() {
                 return FetchTimes { started, waited_ns, read_finished: env.now(), is_cold };

@@ -18,7 +18,10 @@ use crate::api::{Broker, auto_create};
 use crate::cluster::request_queue::RequestQueues;
 use crate::event::race;
 use crate::fanout::share_state_partition;
-use crate::limits::{SHARE_STATE_CONNECTIONS, SHARE_STATE_RETRY_MS, SHARE_STATE_TIMEOUT_MS};
+use crate::limits::{
+    SHARE_STATE_BROKER_CONNECTIONS, SHARE_STATE_CONNECTIONS, SHARE_STATE_RETRY_MS,
+    SHARE_STATE_TIMEOUT_MS,
+};
 use crate::protocol::messages as m;
 use crate::protocol::messages::delete_share_group_state::DeleteShareGroupStateRequestPartition;
 use crate::protocol::messages::initialize_share_group_state::InitializeShareGroupStateRequestPartition;
@@ -61,7 +64,8 @@ pub(in crate::api) async fn read<E: Env>(
 ) -> Result<StoredState, ErrorCode> {
     let asked =
         ReadShareGroupStateRequestPartition { partition: key.partition.partition, leader_epoch };
-    let found = call(broker, &broker.share.state.reads[connection_of(key)], key, &asked).await?;
+    let found =
+        call(broker, &broker.share.state.reads[connection_of(broker, key)], key, &asked).await?;
     let is_valid = |batches: &Vec<StateBatch>| {
         batches.iter().all(StateBatch::is_range)
             && batches.is_sorted_by(|one, next| one.last < next.first)
@@ -90,7 +94,9 @@ pub(in crate::api) async fn write<E: Env>(
         delivery_complete_count: update.delivery_complete_count,
         state_batches: to_wire(&update.batches),
     };
-    call(broker, &broker.share.state.writes[connection_of(key)], key, &asked).await.map(drop)
+    call(broker, &broker.share.state.writes[connection_of(broker, key)], key, &asked)
+        .await
+        .map(drop)
 }
 
 /// Removes the state, if there is one.
@@ -119,8 +125,10 @@ pub(in crate::api) async fn summary<E: Env>(
 }
 
 /// The partitions of a group use one connection, so that they share requests.
-fn connection_of(key: &ShareKey) -> usize {
-    partition_for(&key.group, SHARE_STATE_CONNECTIONS as i32) as usize
+fn connection_of<E: Env>(broker: &Broker<E>, key: &ShareKey) -> usize {
+    let connections = SHARE_STATE_CONNECTIONS
+        .min(SHARE_STATE_BROKER_CONNECTIONS.div_ceil(broker.client.shards().into()));
+    partition_for(&key.group, connections as i32) as usize
 }
 
 async fn call<E: Env, R: StateRequest>(

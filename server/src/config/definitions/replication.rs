@@ -18,9 +18,9 @@ definitions! {
     "replica.fetch.min.bytes" Int "1" [Any] High cluster SINGLE_BROKER
         "Minimum size of a response to a replica fetcher.";
     "replica.fetch.response.max.bytes" Int "10485760" [AtLeast(0)] Medium cluster SINGLE_BROKER
-        "Maximum size of a response to a replica fetcher.";
+        "Maximum size of a response to a replica fetcher. With many shards and leaders, fetchers ask for less, down to 1 MiB, so that all responses fit into a quarter of `millrace.memory.bytes`.";
     "replica.fetch.wait.max.ms" Int "500" [Any] High cluster SINGLE_BROKER
-        "How long a replica fetcher waits for `replica.fetch.min.bytes`.";
+        "How long a replica fetcher waits for `replica.fetch.min.bytes`. A millrace leader may answer later while nothing changes.";
     "replica.high.watermark.checkpoint.interval.ms" Long "5000" [Any] High cluster SINGLE_BROKER
         "How often high watermarks are written to disk.";
     "replica.lag.time.max.ms" Long "30000" [Any] High cluster SINGLE_BROKER

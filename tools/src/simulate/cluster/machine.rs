@@ -241,6 +241,8 @@ impl Machine {
         let fetch_bytes = 1 + rng.log_uniform(30_000);
         // Without a free slot, followers fetch without a session.
         let sessions = if rng.chance_percent(15) { 0 } else { 1_000 };
+        // Leaders keep idle fetches for longer than the first of these.
+        let wait_ms = if sessions > 0 && fetch_bytes.is_multiple_of(4) { 30 } else { 150 };
         let share = if self.has_share_groups.get() { share::PROPERTIES } else { "" };
         format!(
             "log.dirs={log_dirs}
@@ -252,7 +254,7 @@ impl Machine {
              socket.connection.setup.timeout.ms={REQUEST_TIMEOUT_MS}
              replica.socket.timeout.ms={REQUEST_TIMEOUT_MS}
              replica.lag.time.max.ms={LAG_MS_MAX}
-             replica.fetch.wait.max.ms=150
+             replica.fetch.wait.max.ms={wait_ms}
              replica.fetch.backoff.ms=80
              replica.fetch.max.bytes={fetch_bytes}
              replica.high.watermark.checkpoint.interval.ms=100

@@ -1,7 +1,11 @@
 //! The work of fetches does not grow with the number of shards. They wait longer than the client does, so a lost wake-up fails a test.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
+use millrace::protocol::messages::delete_records::{
+    DeleteRecordsRequest, DeleteRecordsRequestPartition, DeleteRecordsRequestTopic,
+};
 use millrace::protocol::messages::fetch::{FetchRequestPartition, FetchRequestTopic};
 use millrace::protocol::messages::produce::{ProduceRequestPartition, ProduceRequestTopic};
 use millrace::protocol::messages::share_fetch::{
@@ -218,98 +222,157 @@ fn disk_bytes_read(broker: &Broker) -> usize {
     text.lines().find_map(|line| line.strip_prefix("read_bytes: ")).unwrap().parse().unwrap()
 }
 
-#[test]
-fn a_share_consumer_calls_only_the_shard_of_a_new_record() {
-    for shards in SHARDS {
-        let (broker, topic_id) = start("share", shards);
-        let (mut producer, mut consumer) = (broker.connect(), broker.connect());
-        let find = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
-        let mut beat = ShareGroupHeartbeatRequest {
-            group_id: "g".into(),
-            member_id: "m".into(),
-            subscribed_topic_names: Some(vec!["t".into()]),
-            ..Default::default()
-        };
-        wait_until(|| {
-            consumer.call(&find, 3);
-            let response = consumer.call(&beat, 1);
-            beat.member_epoch = response.member_epoch;
-            response.assignment.is_some_and(|it| {
-                it.topic_partitions.iter().any(|it| it.partitions.len() == PARTITIONS as usize)
-            })
-        });
-        let named =
-            |partition_index| ShareFetchRequestPartition { partition_index, ..Default::default() };
-        let topics = vec![ShareFetchRequestTopic {
+/// Creates the share group with the state of all partitions.
+fn create_share_group(broker: &Broker) {
+    let mut client = broker.connect();
+    let find = FindCoordinatorRequest { key: "g".into(), ..Default::default() };
+    let mut beat = ShareGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        subscribed_topic_names: Some(vec!["t".into()]),
+        ..Default::default()
+    };
+    wait_until(|| {
+        client.call(&find, 3);
+        let response = client.call(&beat, 1);
+        beat.member_epoch = response.member_epoch;
+        response.assignment.is_some_and(|it| {
+            it.topic_partitions.iter().any(|it| it.partitions.len() == PARTITIONS as usize)
+        })
+    });
+}
+
+/// The first fetch of a member, for all partitions.
+fn share_fetch(topic_id: Uuid, member: &str, records_min: i32) -> ShareFetchRequest {
+    let named =
+        |partition_index| ShareFetchRequestPartition { partition_index, ..Default::default() };
+    ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some(member.into()),
+        max_wait_ms: WAIT_MS,
+        min_bytes: (records_min - 1) * i32::try_from(records(100).len()).unwrap() + 1,
+        max_records: records_min,
+        topics: vec![ShareFetchRequestTopic {
             topic_id,
             partitions: (0..PARTITIONS).map(named).collect(),
-        }];
-        let mut request = ShareFetchRequest {
-            group_id: Some("g".into()),
-            member_id: Some("m".into()),
-            max_wait_ms: WAIT_MS,
-            max_records: 1,
-            topics,
-            ..Default::default()
-        };
-        let calls = calls_per_record(&[broker], |partition| {
-            let waiting = consumer.send(&request, 1);
-            assert!(produce(&mut producer, [partition], 100));
+        }],
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_share_consumer_calls_only_the_shard_of_a_new_record() {
+    for (shards, records_min) in SHARDS.into_iter().flat_map(|shards| [(shards, 1), (shards, 8)]) {
+        let (broker, topic_id) = start("share", shards);
+        create_share_group(&broker);
+        let (mut producer, mut consumer) = (broker.connect(), broker.connect());
+        let mut request = share_fetch(topic_id, "m", records_min);
+        // Members whose minimum is never reached cost nothing.
+        let mut others = Vec::from_iter((1..records_min).map(|_| broker.connect()));
+        for (index, other) in others.iter_mut().enumerate() {
+            other.send(&share_fetch(topic_id, &format!("other-{index}"), 1_000), 1);
+        }
+        let calls = calls_per_record(&[broker], |first| {
+            if first % records_min != 0 {
+                return;
+            }
+            let (waiting, written) = (consumer.send(&request, 1), first..first + records_min);
+            assert!(written.clone().all(|partition| produce(&mut producer, [partition], 100)));
             let parts =
                 consumer.receive::<ShareFetchRequest>(waiting, 1).responses.remove(0).partitions;
             assert!(
                 parts.iter().all(|it| (it.error_code, it.acknowledge_error_code) == (0, 0)),
                 "{parts:?}"
             );
-            let offset =
-                parts.iter().find(|it| it.partition_index == partition).unwrap().acquired_records
-                    [0]
-                .first_offset;
-            let accepted = ShareFetchRequestAcknowledgementBatch {
-                first_offset: offset,
-                last_offset: offset,
-                acknowledge_types: vec![1],
+            let accept = |partition_index| {
+                let part = parts.iter().find(|it| it.partition_index == partition_index).unwrap();
+                let offset = part.acquired_records[0].first_offset;
+                let accepted = ShareFetchRequestAcknowledgementBatch {
+                    first_offset: offset,
+                    last_offset: offset,
+                    acknowledge_types: vec![1],
+                };
+                ShareFetchRequestPartition {
+                    partition_index,
+                    acknowledgement_batches: vec![accepted],
+                }
             };
-            request.topics[0].partitions = vec![ShareFetchRequestPartition {
-                acknowledgement_batches: vec![accepted],
-                ..named(partition)
-            }];
+            request.topics[0].partitions = written.map(accept).collect();
             request.share_session_epoch += 1;
         });
-        assert!(calls <= 6.0, "{calls} calls with {shards} shards");
+        assert!(calls <= 6.0, "{calls} calls with {shards} shards and a minimum of {records_min}");
     }
+}
+
+/// Three nodes with the topic, and the leader of each partition.
+fn start_cluster(
+    name: &str,
+    shards: [u16; 3],
+    more: &[&str],
+) -> ([Broker; 3], BTreeMap<i32, usize>) {
+    let ports = [unused_port(), unused_port(), unused_port()];
+    let mut nodes = [0, 1, 2].map(|id| {
+        let backend = format!("millrace.io.backend={}", ["epoll", "auto", "auto"][id]);
+        let all = [settings(id, &ports), common(shards[id]), vec![backend]].concat();
+        Broker::spawn(
+            &format!("{name}-{id}"),
+            &[&texts(&all), more, &["socket.request.max.bytes=1000000"]].concat(),
+        )
+    });
+    nodes.iter_mut().for_each(Broker::wait_for_start);
+    wait_until(|| unfenced(&nodes[0]).len() == 3);
+    create(&nodes[0], 3);
+    let all = MetadataRequest { topics: None, ..Default::default() };
+    let topic = |node: &Broker| {
+        node.connect().call(&all, 12).topics.into_iter().find(|it| it.name.as_deref() == Some("t"))
+    };
+    wait_until(|| nodes.iter().all(|node| topic(node).is_some()));
+    let partitions = topic(&nodes[0]).unwrap().partitions;
+    (nodes, partitions.iter().map(|it| (it.partition_index, it.leader_id as usize)).collect())
+}
+
+#[test]
+fn idle_followers_stop_fetching_and_still_learn_every_change() {
+    let waits = [
+        "replica.fetch.wait.max.ms=20",
+        "replica.socket.timeout.ms=3600000",
+        "replica.lag.time.max.ms=3600000",
+    ];
+    let (nodes, leaders) = start_cluster("idle", [2, 7, 31], &waits);
+    let received = || nodes.each_ref().map(|node| metric(node, "millrace_requests_total"));
+    let wait_until_idle = || {
+        wait_until(|| {
+            let before = received();
+            std::thread::sleep(Duration::from_millis(300));
+            received() == before
+        });
+    };
+    for (partition, leader) in &leaders {
+        assert!(produce(&mut nodes[*leader].connect(), [*partition], 100));
+    }
+    wait_until_idle();
+    let mut leader = nodes[leaders[&0]].connect();
+    assert!(produce(&mut leader, [0], 100));
+    // A follower serves the record once it knows the high watermark.
+    for node in &nodes {
+        assert_eq!(sizes(&node.connect().call(&fetch([(0, 1)]), 12)).len(), 1);
+    }
+    wait_until_idle();
+    let partitions = vec![DeleteRecordsRequestPartition { partition_index: 0, offset: 1 }];
+    let topics = vec![DeleteRecordsRequestTopic { name: "t".into(), partitions }];
+    let deleted = leader.call(&DeleteRecordsRequest { topics, timeout_ms: WAIT_MS }, 2);
+    assert_eq!(deleted.topics[0].partitions[0].low_watermark, 1);
 }
 
 #[test]
 fn replication_takes_a_few_calls_for_each_record() {
     // With different numbers of shards, most connections of followers serve several shards of their leader.
     for (shards, calls_max) in [([1; 3], 0.0), ([7; 3], 3.0), ([31; 3], 3.0), ([2, 7, 31], 12.0)] {
-        let ports = [unused_port(), unused_port(), unused_port()];
-        let mut nodes = [0, 1, 2].map(|id| {
-            let waits = ["socket.request.max.bytes=1000000", "replica.fetch.wait.max.ms=25000"]
-                .map(str::to_owned);
-            let backend = format!("millrace.io.backend={}", ["epoll", "auto", "auto"][id]);
-            let all =
-                [settings(id, &ports), common(shards[id]), waits.into(), vec![backend]].concat();
-            Broker::spawn(&format!("replication-{id}"), &texts(&all))
-        });
-        nodes.iter_mut().for_each(Broker::wait_for_start);
-        wait_until(|| unfenced(&nodes[0]).len() == 3);
-        create(&nodes[0], 3);
+        let (nodes, leaders) =
+            start_cluster("replication", shards, &["replica.fetch.wait.max.ms=25000"]);
         let mut clients = nodes.each_ref().map(Broker::connect);
-        let all = MetadataRequest { topics: None, ..Default::default() };
-        let topic = |client: &mut Client| {
-            client.call(&all, 12).topics.into_iter().find(|it| it.name.as_deref() == Some("t"))
-        };
-        wait_until(|| clients.iter_mut().all(|client| topic(client).is_some()));
-        let partitions = topic(&mut clients[0]).unwrap().partitions;
         let calls = calls_per_record(&nodes, |index| {
-            let partition = &partitions[index as usize];
-            assert!(produce(
-                &mut clients[partition.leader_id as usize],
-                [partition.partition_index],
-                100
-            ));
+            assert!(produce(&mut clients[leaders[&index]], [index], 100));
         });
         assert!(calls <= calls_max, "{calls} calls with {shards:?} shards");
     }

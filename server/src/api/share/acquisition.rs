@@ -4,13 +4,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::io::Env;
-use millrace_engine::shard::call::{Isolation, ReadError, ReadItem, ReadPart};
+use millrace_engine::shard::call::{Isolation, Read, ReadError, ReadPart, Reader};
 use millrace_engine::share::partition::{Acquired, Demand, Spans};
-use millrace_engine::types::{Nanos, Offset, TopicPartition};
+use millrace_engine::types::{Offset, TopicPartition};
 use millrace_tiering::read::RemoteFetch;
 
-use super::downloads::Downloads;
+use super::downloads;
 use super::hosted::{self, Hosted, RETRY_MS, rules_of, settle};
+use super::minimum::Minimum;
 use super::route::Partitions;
 use super::sessions::Member;
 use super::waiting::{self, Place, Visit};
@@ -30,6 +31,10 @@ pub(super) struct Acquisition {
     /// The partition to begin with.
     pub first: Option<TopicPartition>,
     pub bytes_left: usize,
+    /// Whether its downloads are limited.
+    pub takes_turns: bool,
+    /// For the next fetch.
+    pub minimum: Option<Arc<Minimum>>,
     pub records: Vec<(TopicPartition, Acquired)>,
     pub errors: Vec<(TopicPartition, ErrorCode)>,
     /// The memory that the records keep in use.
@@ -62,18 +67,6 @@ impl Drop for Turn<'_> {
     }
 }
 
-fn read_item(hosted: &Hosted, offset: Offset, bytes_max: usize) -> ReadItem {
-    let (partition, leader_epoch) = (hosted.key.partition, hosted.leader_epoch);
-    ReadItem {
-        partition,
-        offset,
-        bytes_max,
-        leader_epoch,
-        last_fetched_epoch: -1,
-        log_start_offset: -1,
-    }
-}
-
 /// Prepares the partitions that a session has added.
 pub(super) fn attach<E: Env>(
     broker: &Rc<Broker<E>>,
@@ -95,19 +88,38 @@ pub(super) fn attach<E: Env>(
     }
 }
 
-/// Where the next reads of the loaded partitions would start, and whether any may find records.
-pub(super) fn positions<E: Env>(
-    broker: &Broker<E>,
-    group: &str,
-    partitions: &[TopicPartition],
-    bytes_max: usize,
-) -> (Vec<ReadItem>, bool) {
-    let hosted = partitions.iter().filter_map(|id| broker.share.partitions.get(group, *id));
-    let is_readable = hosted.clone().any(|it| broker.share.waits.readable_offset(&it).is_some());
-    let items = hosted.filter_map(|it| {
-        Some(read_item(&it, it.with(|records| records.next_offset())??, bytes_max))
-    });
-    (items.collect(), is_readable)
+/// Gives a member a place without taking records. Returns `None` if a partition has enough for it, or an error.
+pub(super) async fn count<E: Env>(
+    broker: Rc<Broker<E>>,
+    member: Arc<Member>,
+    partitions: Partitions,
+    minimum: Arc<Minimum>,
+) -> Option<Arc<Place>> {
+    let (client, rules) = (&broker.client, rules_of(&broker, member.group()));
+    let isolation = waiting::isolation(&rules);
+    for hosted in
+        partitions.iter().filter_map(|id| broker.share.partitions.get(member.group(), *id))
+    {
+        if waiting::available_bytes(&broker, &hosted).is_none()
+            && let Some(offset) = broker.share.waits.readable_offset(&hosted)
+        {
+            let (bytes_max, reader) = (minimum.bytes, Reader::default());
+            let items = vec![hosted.read_item(offset, bytes_max)];
+            let read = Read { items, bytes_max, needs_one: false, isolation, reader };
+            let part = client.call(client.shard(), read).await.pop()?.ok()?;
+            if part.next_offset < part.visible_end(isolation) {
+                return None;
+            }
+            // Another member may have taken the records meanwhile.
+            if broker.share.waits.readable_offset(&hosted) == Some(offset) {
+                hosted.waiting.note_position(offset, part.bytes, &part);
+                settle(&broker, &hosted);
+            }
+        }
+    }
+    let visit =
+        Visit { member: &member, rules: &rules, now: client.env().now(), minimum: Some(&minimum) };
+    waiting::enqueue(&broker, &visit, &partitions)
 }
 
 /// Takes what the partitions have now. If they have no more, the member gets a place in their queues.
@@ -119,13 +131,14 @@ pub(super) async fn acquire<E: Env>(
 ) -> (Acquisition, Option<Arc<Place>>) {
     let (env, rules) = (broker.client.env(), rules_of(&broker, member.group()));
     let (started, isolation) = (env.now(), waiting::isolation(&rules));
-    let visit = Visit { member: &member, rules: &rules, now: started };
+    let minimum = result.minimum.clone();
+    let visit = Visit { member: &member, rules: &rules, now: started, minimum: minimum.as_ref() };
     if let Some(place) = waiting::quiet_place(&broker, &visit, &partitions) {
         return (result, Some(place));
     }
     let (last, first) =
         partitions.split_at(partitions.partition_point(|id| Some(*id) < result.first));
-    let mut downloads = Downloads::new(&broker, &partitions);
+    let turns = result.takes_turns.then_some(&member.downloads);
     for &id in first.iter().chain(last) {
         if result.is_complete() {
             break;
@@ -139,15 +152,13 @@ pub(super) async fn acquire<E: Env>(
         };
         hosted.with(|records| records.rules.clone_from(&rules));
         if let Some(offset) = broker.share.waits.readable_offset(&hosted) {
-            let read =
-                read(&broker, &hosted, (offset, isolation), &result, downloads.takes_turns()).await;
+            let read = read(&broker, &hosted, (offset, isolation), &result).await;
             let failure = match read {
                 _ if member.is_gone() || !hosted.persistence.allows_delivery() => None,
                 Ok(part) => {
-                    match RemoteFetch::new(&read_item(&hosted, offset, 0), &part, isolation) {
-                        Some(remote) => {
-                            (!downloads.start(&broker, &hosted, remote)).then_some(ErrorCode::None)
-                        }
+                    match RemoteFetch::new(&hosted.read_item(offset, 0), &part, isolation) {
+                        Some(remote) => (!downloads::start(&broker, &hosted, turns, remote))
+                            .then_some(ErrorCode::None),
                         None => take(&broker, &hosted, (offset, isolation), part, &mut result),
                     }
                 }
@@ -181,7 +192,6 @@ async fn read<E: Env>(
     hosted: &Hosted,
     (offset, isolation): (Offset, Isolation),
     result: &Acquisition,
-    takes_turns: bool,
 ) -> Result<ReadPart, ReadError> {
     let wanted = match hosted.record_bytes.get() {
         0 => FIRST_READ_BYTES,
@@ -192,9 +202,9 @@ async fn read<E: Env>(
     let _turn = Turn(hosted);
     remote_reads::read(
         &broker.client,
-        &read_item(hosted, offset, bytes_max),
+        &hosted.read_item(offset, bytes_max),
         isolation,
-        takes_turns,
+        result.takes_turns,
     )
     .await
 }
@@ -207,10 +217,11 @@ fn take<E: Env>(
     mut part: ReadPart,
     result: &mut Acquisition,
 ) -> Option<ErrorCode> {
-    hosted.turn_end.set(Nanos(0));
+    hosted.download_turn.take();
     let end = part.visible_end(isolation);
     if part.next_offset == end {
-        waiting::watch_log(broker, &read_item(hosted, offset, usize::MAX), &part, isolation);
+        hosted.waiting.note_position(end, 0, &part);
+        waiting::watch_log(broker, &hosted.read_item(offset, usize::MAX), &part, isolation);
     }
     if part.next_offset <= offset {
         return (offset != end).then_some(ErrorCode::None);

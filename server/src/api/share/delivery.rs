@@ -1,31 +1,28 @@
 //! Collects the records of a share fetch from the shards of its partitions, and waits for them if there are none.
 
 use std::collections::BTreeMap;
-use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::io::Env;
-use millrace_engine::shard::call::Reader;
 use millrace_engine::share::partition::{Acquired, Demand};
 use millrace_engine::types::{Nanos, ShardId, TopicId, TopicPartition};
 
 use super::acquisition::{self, Acquisition};
+use super::downloads::takes_turns;
 use super::hosted::{RETRY_MS, rules_of};
 use super::route::{Partitions, check_readable};
 use super::sessions::{Member, SessionView};
-use super::waiting::{self, Places, Visit};
+use super::waiting::Places;
 use crate::api::other_shards::{on_shard, tell_shard};
 use crate::api::{Broker, Peer, RequestContext};
-use crate::event::{race, yield_now};
-use crate::fetch_reader::{Bounds, FetchReader, PartitionRead, affordable_bytes};
+use crate::event::yield_now;
+use crate::fetch_reader::affordable_bytes;
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
 
 /// A waiting fetch checks its partitions at this interval, because one whose locks are all taken does not notice a new leader.
 const WAIT_MS_MAX: u64 = 10_000;
-/// A fetch that has found too few bytes looks at this interval for records that were released or taken meanwhile.
-const POSITIONS_MS: u64 = 100;
 
 /// The limits of a share fetch.
 #[derive(Debug, Clone, Copy)]
@@ -128,20 +125,13 @@ impl<'a, E: Env> Delivery<'a, E> {
         records
     }
 
-    fn refresh_places(&mut self) {
-        let rules = &rules_of(self.broker, self.member.group());
-        let visit = Visit { member: self.member, rules, now: self.broker.client.env().now() };
-        self.places.refresh(self.broker, &visit, &self.shards);
-    }
-
     async fn acquire_or_wait(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
         let (env, fetch) = (self.broker.client.env(), self.member.begin_fetch());
         loop {
-            self.refresh_places();
-            while limits.bytes_min > 1 && !Box::pin(self.await_bytes(limits, fetch, memory)).await {
-                self.refresh_places();
-            }
-            let records = self.acquire(limits, memory).await;
+            self.places.refresh(self.broker, (self.member, limits.bytes_min), &self.shards);
+            let is_due = env.now() >= limits.deadline || self.has_minimum().await;
+            let records =
+                if is_due { self.acquire(limits, memory).await } else { Delivered::new() };
             let has_moved =
                 self.errors.values().any(|error| *error == ErrorCode::NotLeaderOrFollower);
             let is_over = !self.member.may_wait(fetch)
@@ -151,25 +141,34 @@ impl<'a, E: Env> Delivery<'a, E> {
                 // Clients try again at once.
                 env.sleep_until(limits.deadline.min(env.now().plus_ms(RETRY_MS))).await;
             }
-            if !records.is_empty() || has_moved || is_over || env.now() >= limits.deadline {
+            if !records.is_empty()
+                || has_moved
+                || is_over
+                || (is_due && env.now() >= limits.deadline)
+            {
                 return records;
             }
-            if self.shards.iter().any(|(shard, _)| !self.places.0.contains_key(shard)) {
+            if self.shards.iter().any(|(shard, _)| !self.places.by_shard.contains_key(shard)) {
                 yield_now().await;
                 continue;
             }
             let until = limits.deadline.min(env.now().plus_ms(WAIT_MS_MAX));
             match self.places.wait(self.broker, (self.member, fetch), until).await {
                 Some(ready) => self.start_with(ready),
-                None if env.now() >= limits.deadline => return records,
-                None => {}
+                None if env.now() >= limits.deadline && self.is_empty() => return records,
+                // Another shard may be in the middle of lowering the sum.
+                None => yield_now().await,
             }
         }
     }
 
+    fn is_empty(&self) -> bool {
+        self.shards.iter().all(|(shard, _)| self.places.is_empty_on(*shard))
+    }
+
     /// Asks one shard after the other, because records that exceed the limits could not be given back.
     async fn acquire(&mut self, limits: Limits, memory: &mut Reservation) -> Delivered {
-        if self.places.0.len() == self.shards.len() {
+        if self.is_empty() {
             return Delivered::new();
         }
         memory.clear();
@@ -184,6 +183,8 @@ impl<'a, E: Env> Delivery<'a, E> {
             demand,
             first: self.first,
             bytes_left,
+            takes_turns: takes_turns(&self.shards),
+            minimum: self.places.minimum.clone(),
             records: Vec::new(),
             errors: Vec::new(),
             pinned_bytes: 0,
@@ -192,16 +193,17 @@ impl<'a, E: Env> Delivery<'a, E> {
             if result.is_complete() {
                 break;
             }
-            if self.places.0.contains_key(shard) {
+            if self.places.is_empty_on(*shard) {
                 continue;
             }
+            self.places.by_shard.remove(shard);
             let (member, partitions) = (Arc::clone(self.member), Arc::clone(partitions));
             let place;
             (result, place) = on_shard(self.broker, *shard, move |broker| {
                 acquisition::acquire(broker, member, partitions, result)
             })
             .await;
-            self.places.0.extend(place.map(|place| (*shard, place)));
+            self.places.by_shard.extend(place.map(|place| (*shard, place)));
         }
         if !memory.try_resize(result.pinned_bytes) {
             memory.renew(result.pinned_bytes).await;
@@ -212,50 +214,21 @@ impl<'a, E: Env> Delivery<'a, E> {
         result.records
     }
 
-    /// Waits for `fetch.min.bytes` like the fetch of an ordinary consumer, if there are any records. Returns whether that is over.
-    async fn await_bytes(
-        &self,
-        Limits { bytes_min, deadline, .. }: Limits,
-        fetch: u64,
-        memory: &mut Reservation,
-    ) -> bool {
-        let (mut items, mut has_records) = (Vec::new(), false);
-        let active = self.shards.iter().filter(|(shard, _)| !self.places.0.contains_key(shard));
-        for (shard, partitions) in active.cloned() {
-            let group = Arc::clone(self.member.group());
-            let (positions, is_readable) = on_shard(self.broker, shard, move |broker| {
-                ready(acquisition::positions(&broker, &group, &partitions, bytes_min))
-            })
-            .await;
-            items.extend(positions);
-            has_records |= is_readable;
+    /// Returns whether `fetch.min.bytes` are available. Otherwise the member now has a place on every shard.
+    async fn has_minimum(&mut self) -> bool {
+        let Some(minimum) = self.places.minimum.clone() else { return true };
+        for (shard, partitions) in &self.shards {
+            if self.places.by_shard.contains_key(shard) {
+                continue;
+            }
+            let (member, partitions, minimum) =
+                (Arc::clone(self.member), Arc::clone(partitions), Arc::clone(&minimum));
+            let counted = on_shard(self.broker, *shard, move |broker| {
+                acquisition::count(broker, member, partitions, minimum)
+            });
+            let Some(place) = counted.await else { return true };
+            self.places.by_shard.insert(*shard, place);
         }
-        if !has_records || !self.member.may_wait(fetch) {
-            return true;
-        }
-        let client = &self.broker.client;
-        let until = deadline.min(client.env().now().plus_ms(POSITIONS_MS));
-        let targets =
-            items.into_iter().enumerate().map(|(index, item)| PartitionRead { index, item });
-        let isolation = waiting::isolation(&rules_of(self.broker, self.member.group()));
-        let bounds = Bounds {
-            bytes_max: bytes_min,
-            bytes_min,
-            deadline: until,
-            isolation,
-            reader: Reader::default(),
-        };
-        let reader = FetchReader::new(client, bounds, client.env().now(), targets.collect());
-        let counted = async {
-            reader.read_until_enough(memory).await;
-            until == deadline || client.env().now() < until
-        };
-        let has_more_shards = async {
-            self.places.wait(self.broker, (self.member, fetch), deadline).await;
-            client.env().now() >= deadline
-        };
-        let is_over = race(counted, has_more_shards).await;
-        memory.clear();
-        is_over
+        minimum.is_reached()
     }
 }

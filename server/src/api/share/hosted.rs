@@ -6,11 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use millrace_engine::io::Env;
+use millrace_engine::shard::call::ReadItem;
 use millrace_engine::share::config::DeliveryRules;
 use millrace_engine::share::partition::{DeliveryStats, Holder, SharePartition};
 use millrace_engine::share::state::ShareKey;
-use millrace_engine::types::{LeaderEpoch, Nanos, TopicPartition};
+use millrace_engine::types::{LeaderEpoch, Nanos, Offset, TopicPartition};
 
+use super::downloads::DownloadTurn;
 use super::persistence::{self, Persistence};
 use super::route::locate;
 use super::waiting::{self, WaitingFetches};
@@ -34,8 +36,8 @@ pub(super) struct Hosted {
     pub waiting: WaitingFetches,
     /// Fetches read one at a time, because they would all read the same records.
     pub is_reading: Cell<bool>,
-    /// Until when it has one of its group's downloads from remote storage.
-    pub turn_end: Cell<Nanos>,
+    /// The turn of its last download from remote storage, until the records are collected.
+    pub download_turn: Cell<Option<DownloadTurn>>,
     /// The mean size of the records in the last read, or 0.
     pub record_bytes: Cell<usize>,
     /// Until when fetches get nothing but this error code.
@@ -50,6 +52,18 @@ impl Hosted {
     /// Uses the state of the records, if it is loaded. [`settle`] must follow any change.
     pub fn with<T>(&self, access: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         self.records.borrow_mut().as_mut().map(access)
+    }
+
+    pub fn read_item(&self, offset: Offset, bytes_max: usize) -> ReadItem {
+        let (partition, leader_epoch) = (self.key.partition, self.leader_epoch);
+        ReadItem {
+            partition,
+            offset,
+            bytes_max,
+            leader_epoch,
+            last_fetched_epoch: -1,
+            log_start_offset: -1,
+        }
     }
 
     /// Makes the timer run at `deadline` or earlier.
@@ -140,7 +154,7 @@ pub(super) fn host<E: Env>(
         persistence: Persistence::default(),
         waiting: WaitingFetches::default(),
         is_reading: Cell::new(false),
-        turn_end: Cell::default(),
+        download_turn: Cell::default(),
         record_bytes: Cell::new(0),
         pause: Cell::new(None),
         is_unloaded: Cell::new(false),

@@ -12,6 +12,7 @@ mod downloads;
 mod group_tests;
 mod hosted;
 pub(super) mod log_ends;
+mod minimum;
 mod persistence;
 pub(super) mod responses;
 mod route;

@@ -14,6 +14,7 @@ use millrace_engine::share::partition::Holder;
 use millrace_engine::subscriptions::SubscriberId;
 use millrace_engine::types::{ShardId, TopicId, TopicPartition};
 
+use super::downloads::DownloadTurns;
 use super::hosted;
 use super::route::Route;
 use crate::api::api_error::ApiError;
@@ -39,6 +40,7 @@ pub(in crate::api) struct SessionKey {
 pub(in crate::api) struct Member {
     key: SessionKey,
     pub(super) holder: Holder,
+    pub(super) downloads: DownloadTurns,
     /// Set before its records are released, so that a fetch which is still running acquires no more.
     is_gone: AtomicBool,
     fetches: AtomicU64,
@@ -194,6 +196,7 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
     let member = Arc::new(Member {
         key: key.clone(),
         holder,
+        downloads: DownloadTurns::default(),
         is_gone: AtomicBool::new(false),
         fetches: AtomicU64::new(0),
         waiting: AtomicU64::new(0),

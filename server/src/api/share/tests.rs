@@ -282,6 +282,22 @@ fn fetch_waits_for_its_minimum_of_bytes() {
 }
 
 #[test]
+fn records_that_another_member_takes_do_not_count_towards_the_minimum() {
+    run(0, async |first| {
+        let second = first.other("second");
+        let request = ShareFetchRequest { min_bytes: 1_000, ..first.request(None) };
+        let others = first.soon(async {
+            first.produce(6).await;
+            assert_eq!(second.fetch().await, [(0, 5, 1)]);
+            first.produce(6).await;
+        });
+        let start = first.now_ms();
+        assert_eq!(acquired(&zip(first.client.send(&request), others).await.0), [(6, 11, 1)]);
+        assert!(first.now_ms() - start >= 10_000);
+    });
+}
+
+#[test]
 fn release_reaches_a_fetch_with_a_minimum_of_bytes() {
     run(0, async |first| {
         first.produce(20).await;

@@ -15,7 +15,8 @@ use millrace_engine::share::partition::Holder;
 use millrace_engine::subscriptions::{AwaitedLog, DelayedFetch};
 use millrace_engine::types::{Nanos, Offset, ShardId, TopicPartition};
 
-use super::hosted::{Hosted, IDLE_MS, check_current, host};
+use super::hosted::{Hosted, IDLE_MS, check_current, host, rules_of};
+use super::minimum::Minimum;
 use super::route::{Partitions, TopicsVersion};
 use super::sessions::Member;
 use crate::api::Broker;
@@ -27,7 +28,7 @@ const TURN_MS: u64 = 2;
 /// Fetches visit their partitions at least this often, which keeps these loaded.
 const QUIET_MS_MAX: u64 = IDLE_MS / 3;
 
-/// The place of a member in the queues of its partitions on one shard, which have no records for it. It lasts from one fetch to the next,
+/// The place of a member in the queues of its partitions on one shard, which have too few records for it. It lasts from one fetch to the next,
 /// until it is woken. The connection sees that without a call.
 #[derive(Debug)]
 pub(super) struct Place {
@@ -38,6 +39,9 @@ pub(super) struct Place {
     expires: Nanos,
     /// The index of the partition that has woken it, or [`NOT_WOKEN`].
     cause: AtomicUsize,
+    minimum: Weak<Minimum>,
+    /// What each partition adds towards the minimum. Empty without one.
+    available: Box<[AtomicUsize]>,
 }
 
 const NOT_WOKEN: usize = usize::MAX;
@@ -47,11 +51,33 @@ impl Place {
         self.partitions.get(self.cause.load(Ordering::SeqCst)).copied()
     }
 
-    /// Returns false if no fetch waits for it.
+    fn has_records(&self) -> bool {
+        self.available.iter().any(|bytes| bytes.load(Ordering::SeqCst) > 0)
+    }
+
+    /// The minimum towards which it still counts.
+    fn minimum(&self) -> Option<Arc<Minimum>> {
+        self.minimum.upgrade().filter(|_| self.cause().is_none())
+    }
+
+    /// Returns false if it does not count bytes.
+    fn set_available(&self, id: TopicPartition, bytes: usize) -> bool {
+        let counted = self.minimum().zip(self.partitions.binary_search(&id).ok());
+        counted.map(|(minimum, index)| minimum.set_part(&self.available[index], bytes)).is_some()
+    }
+
+    /// Ends the place. Returns false if no fetch waits for it.
     fn wake<E: Env>(&self, broker: &Broker<E>, cause: Option<TopicPartition>) -> bool {
         let index = cause.and_then(|id| self.partitions.binary_search(&id).ok()).unwrap_or(0);
-        self.cause.compare_exchange(NOT_WOKEN, index, Ordering::SeqCst, Ordering::SeqCst).is_ok()
-            && self.member.wake(broker, None)
+        let minimum = self.minimum();
+        let is_first = self
+            .cause
+            .compare_exchange(NOT_WOKEN, index, Ordering::SeqCst, Ordering::SeqCst)
+            .is_ok();
+        if let Some(minimum) = minimum {
+            self.available.iter().for_each(|part| minimum.set_part(part, 0));
+        }
+        is_first && self.member.wake(broker, None)
     }
 
     /// Whether nothing has happened to these partitions since the member began to wait for them.
@@ -66,6 +92,7 @@ impl Place {
             && (Arc::ptr_eq(&self.partitions, partitions) || self.partitions == *partitions)
             && self.topics.is_current(broker)
             && self.rules == *visit.rules
+            && self.minimum.ptr_eq(&visit.weak_minimum())
             && visit.now < self.expires
     }
 }
@@ -75,40 +102,62 @@ pub(super) struct Visit<'a> {
     pub member: &'a Arc<Member>,
     pub rules: &'a DeliveryRules,
     pub now: Nanos,
+    pub minimum: Option<&'a Arc<Minimum>>,
 }
 
-/// The places of a connection's member, by shard. Its fetches do not call these shards.
+impl Visit<'_> {
+    fn weak_minimum(&self) -> Weak<Minimum> {
+        self.minimum.map(Arc::downgrade).unwrap_or_default()
+    }
+}
+
+/// The places of a connection's member. Its fetches do not call their shards.
 #[derive(Debug, Default)]
-pub(in crate::api) struct Places(pub(super) BTreeMap<ShardId, Arc<Place>>);
+pub(in crate::api) struct Places {
+    pub(super) by_shard: BTreeMap<ShardId, Arc<Place>>,
+    pub(super) minimum: Option<Arc<Minimum>>,
+}
 
 impl Places {
     /// Keeps the places that are still quiet.
     pub(super) fn refresh<E: Env>(
         &mut self,
         broker: &Broker<E>,
-        visit: &Visit<'_>,
+        (member, bytes_min): (&Arc<Member>, usize),
         shards: &[(ShardId, Partitions)],
     ) {
-        let quiet = shards.iter().filter_map(|(shard, partitions)| {
-            self.0
-                .remove_entry(shard)
-                .filter(|(_, place)| place.is_quiet(broker, visit, partitions))
+        let minimum = (bytes_min > 1).then(|| Minimum::new(bytes_min, member.holder, shards));
+        self.minimum = minimum.map(|new| {
+            self.minimum.take().filter(|it| it.is_like(&new)).unwrap_or_else(|| new.into())
         });
-        self.0 = quiet.collect();
+        let (rules, now) = (&rules_of(broker, member.group()), broker.client.env().now());
+        let visit = Visit { member, rules, now, minimum: self.minimum.as_ref() };
+        let quiet = shards.iter().filter_map(|(shard, partitions)| {
+            self.by_shard
+                .remove_entry(shard)
+                .filter(|(_, place)| place.is_quiet(broker, &visit, partitions))
+        });
+        self.by_shard = quiet.collect();
     }
 
-    /// Waits until a place is woken, and returns the partition that may have records or an error.
+    /// Whether a shard has no records for the member.
+    pub(super) fn is_empty_on(&self, shard: ShardId) -> bool {
+        self.by_shard.get(&shard).is_some_and(|place| !place.has_records())
+    }
+
+    /// Waits until a place is woken or the minimum is reached, and returns the partition that may have records or an error.
     pub(super) async fn wait<E: Env>(
         &self,
         broker: &Broker<E>,
         (member, fetch): (&Member, u64),
         deadline: Nanos,
     ) -> Option<TopicPartition> {
-        let cause = || self.0.values().find_map(|place| place.cause());
+        let cause = || self.by_shard.values().find_map(|place| place.cause());
         let subscriber = broker.client.subscriptions().subscriber(Audience::Consumers);
         // In this order, because the other shards set their cause before they look for a fetch.
         member.wake(broker, Some(subscriber.id()));
-        if cause().is_none() && member.may_wait(fetch) {
+        let has_enough = self.minimum.as_ref().is_some_and(|it| it.is_reached());
+        if cause().is_none() && !has_enough && member.may_wait(fetch) {
             race(subscriber.changed(false), broker.client.env().sleep_until(deadline)).await;
         }
         member.end_wait(subscriber.id());
@@ -121,6 +170,10 @@ impl Places {
 pub(super) struct WaitingFetches {
     queue: RefCell<VecDeque<Weak<Place>>>,
     turn_end: Cell<Nanos>,
+    /// Whether any of them may have a minimum.
+    counts_bytes: Cell<bool>,
+    /// An offset and its position in the log, which is negative before the segments that are open.
+    position: Cell<Option<(Offset, i64)>>,
 }
 
 impl WaitingFetches {
@@ -129,7 +182,15 @@ impl WaitingFetches {
         self.turn_end.take();
     }
 
+    /// Notes that `offset` is `bytes` before the end of the log that a read has found.
+    pub fn note_position(&self, offset: Offset, bytes: usize, read: &ReadPart) {
+        self.position.set(
+            read.end_position.map(|end| (offset, end.wrapping_sub(bytes as u64).cast_signed())),
+        );
+    }
+
     fn add(&self, place: &Arc<Place>) {
+        self.counts_bytes.update(|counts| counts || !place.available.is_empty());
         let mut queue = self.queue.borrow_mut();
         if queue.len() == queue.capacity() {
             queue.retain(|it| it.strong_count() > 0);
@@ -169,22 +230,49 @@ pub(super) fn isolation(rules: &DeliveryRules) -> Isolation {
     if rules.reads_committed { Isolation::Committed } else { Isolation::Uncommitted }
 }
 
-/// Wakes the oldest fetch if there may be records for it.
-pub(super) fn wake_next<E: Env>(broker: &Broker<E>, hosted: &Hosted) {
-    let WaitingFetches { queue, turn_end } = &hosted.waiting;
+/// The size of the log from the next record on, unless only a read can tell. [`wake_next`] follows when it grows.
+pub(super) fn available_bytes<E: Env>(broker: &Rc<Broker<E>>, hosted: &Hosted) -> Option<usize> {
+    let Some(offset) = broker.share.waits.readable_offset(hosted) else { return Some(0) };
+    let (_, start) = hosted.waiting.position.get().filter(|(known, _)| *known == offset)?;
+    let isolation = hosted.with(|records| isolation(&records.rules))?;
+    let log =
+        broker.client.subscriptions().log_state(hosted.key.partition, broker.client.shard())?;
+    let (end, position) = log.visible_end(isolation);
+    let bytes = usize::try_from(position?.cast_signed() - start).ok()?;
+    if offset < log.log_start || offset.cmp(&end) != 0.cmp(&bytes) {
+        return None;
+    }
+    let item = hosted.read_item(end, usize::MAX);
+    watch_log(broker, &item, &log.read_nothing(&item, isolation)?.ok()?, isolation);
+    Some(bytes)
+}
+
+/// Wakes the oldest fetch for which there may be enough records.
+pub(super) fn wake_next<E: Env>(broker: &Rc<Broker<E>>, hosted: &Hosted) {
+    let WaitingFetches { queue, turn_end, counts_bytes, .. } = &hosted.waiting;
+    let (id, mut bytes) = (hosted.key.partition, None);
+    if counts_bytes.take() {
+        bytes = available_bytes(broker, hosted);
+        for place in queue.borrow().iter().filter_map(Weak::upgrade) {
+            counts_bytes.update(|counts| place.set_available(id, bytes.unwrap_or(1)) || counts);
+        }
+    }
     let mut queue = queue.borrow_mut();
     if queue.is_empty() || broker.share.waits.readable_offset(hosted).is_none() {
         return;
     }
     let now = broker.client.env().now();
-    if now >= turn_end.get()
-        && std::iter::from_fn(|| queue.pop_front())
-            .filter_map(|it| it.upgrade())
-            .any(|it| it.wake(broker, Some(hosted.key.partition)))
-    {
+    let mut turns = 0..queue.len();
+    let wake_first = |_| {
+        let Some(place) = queue.pop_front().and_then(|it| it.upgrade()) else { return false };
+        let Some(minimum) = bytes.and(place.minimum()) else { return place.wake(broker, Some(id)) };
+        queue.push_back(Arc::downgrade(&place));
+        minimum.is_reached() && place.member.wake(broker, None)
+    };
+    if now >= turn_end.get() && turns.any(wake_first) {
         turn_end.set(now.plus_ms(TURN_MS));
     }
-    if !queue.is_empty() {
+    if !queue.is_empty() && now < turn_end.get() {
         hosted.wake_by(turn_end.get());
     }
 }
@@ -232,32 +320,36 @@ pub(super) fn watch_log<E: Env>(
     });
 }
 
-/// The place of a member on this shard, if it is still quiet. Otherwise the member loses it.
+/// The place of a member on this shard, if it is still quiet and has no records. Otherwise the member loses it.
 pub(super) fn quiet_place<E: Env>(
     broker: &Broker<E>,
     visit: &Visit<'_>,
     partitions: &Partitions,
 ) -> Option<Arc<Place>> {
     let place = broker.share.waits.by_member.borrow().get(&visit.member.holder).cloned()?;
-    if place.is_quiet(broker, visit, partitions) {
+    if place.is_quiet(broker, visit, partitions) && !place.has_records() {
         return Some(place);
     }
     forget(broker, visit.member.holder);
     None
 }
 
-/// Gives a member a place in the queues of these partitions, unless one of them may have records or an error for it.
+/// Gives a member a place in the queues of these partitions, unless one of them may have uncounted records or an error for it.
 pub(super) fn enqueue<E: Env>(
     broker: &Rc<Broker<E>>,
     visit: &Visit<'_>,
     partitions: &Partitions,
 ) -> Option<Arc<Place>> {
-    let Visit { member, rules, now } = *visit;
+    let Visit { member, rules, now, minimum } = *visit;
     let can_wait = |id: &TopicPartition| {
         let hosted = host(broker, member.group(), *id, now).ok()?;
         hosted.with(|records| records.rules.clone_from(rules));
         let has_error = hosted.pause.get().is_some_and(|(_, error)| error != ErrorCode::None);
-        (!has_error && broker.share.waits.readable_offset(&hosted).is_none()).then_some(hosted)
+        let bytes = match minimum {
+            Some(_) => available_bytes(broker, &hosted)?,
+            None => broker.share.waits.readable_offset(&hosted).is_none().then_some(0)?,
+        };
+        (!has_error).then_some((hosted, bytes))
     };
     let all = partitions
         .iter()
@@ -271,9 +363,14 @@ pub(super) fn enqueue<E: Env>(
         rules: rules.clone(),
         expires: now.plus_ms(QUIET_MS_MAX),
         cause: AtomicUsize::new(NOT_WOKEN),
+        minimum: visit.weak_minimum(),
+        available: all.iter().filter_map(|_| minimum.map(|_| AtomicUsize::new(0))).collect(),
     });
     forget(broker, member.holder);
     broker.share.waits.by_member.borrow_mut().insert(member.holder, Arc::clone(&place));
-    all.iter().for_each(|hosted| hosted.waiting.add(&place));
+    for (hosted, bytes) in all {
+        hosted.waiting.add(&place);
+        place.set_available(hosted.key.partition, bytes);
+    }
     Some(place)
 }

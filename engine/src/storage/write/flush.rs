@@ -33,7 +33,8 @@ pub(crate) async fn flush<E: Env>(
         return Event::SegmentsWritten { partition, written, result };
     }
     let permit = permits.acquire().await;
-    let queues = matches!(options.priority, WritePriority::CatchUp)
+    let delays_commits = !storage.is_stopping() && storage.settings().wal_dir.is_none();
+    let queues = (matches!(options.priority, WritePriority::CatchUp) && delays_commits)
         .then(|| storage.0.disk_queues.borrow().clone());
     let turn = match &queues {
         Some(queues) => Some(queues.catch_up.turn(storage.env(), 1).await),

@@ -17,6 +17,8 @@ use crate::types::Nanos;
 const URGENCY_CHECK_MS: u64 = 500;
 /// How often it checks whether the removals of other shards have ended.
 const TURN_POLL_MS: u64 = 20;
+/// After this time it begins anyway, so that removals keep up with any producer.
+const TURN_WAIT_MS_MAX: u64 = 30_000;
 
 impl<E: Env> Storage<E> {
     /// Removes a file that nothing reads any more. While the disk is full, or as soon as `is_urgent` returns true, this takes only
@@ -70,7 +72,13 @@ impl<E: Env> Storage<E> {
         }
         let is_urgent = || is_urgent() || self.0.disk_pressure.is_active(env.now());
         let queues = self.0.disk_queues.borrow().clone();
-        let _turn = self.unless(is_urgent, queues.removals.turn(env, TURN_POLL_MS)).await;
+        let deadline = env.now().plus_ms(TURN_WAIT_MS_MAX);
+        let _turn = self
+            .unless(
+                || is_urgent() || env.now() >= deadline,
+                queues.removals.turn(env, TURN_POLL_MS),
+            )
+            .await;
         while bytes > REMOVAL_STEP_BYTES && !is_urgent() {
             let start = env.now();
             bytes -= REMOVAL_STEP_BYTES;

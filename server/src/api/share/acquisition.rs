@@ -103,16 +103,11 @@ pub(super) async fn count<E: Env>(
         if waiting::available_bytes(&broker, &hosted).is_none()
             && let Some(offset) = broker.share.waits.readable_offset(&hosted)
         {
-            let (bytes_max, reader) = (minimum.bytes, Reader::default());
-            let items = vec![hosted.read_item(offset, bytes_max)];
-            let read = Read { items, bytes_max, needs_one: false, isolation, reader };
-            let part = client.call(client.shard(), read).await.pop()?.ok()?;
-            if part.next_offset < part.visible_end(isolation) {
-                return None;
-            }
+            let (bytes, part) =
+                measure(&broker, &hosted, (offset, isolation), minimum.bytes).await?;
             // Another member may have taken the records meanwhile.
             if broker.share.waits.readable_offset(&hosted) == Some(offset) {
-                hosted.waiting.note_position(offset, part.bytes, &part);
+                hosted.waiting.note_position(offset, bytes, &part);
                 settle(&broker, &hosted);
             }
         }
@@ -120,6 +115,33 @@ pub(super) async fn count<E: Env>(
     let visit =
         Visit { member: &member, rules: &rules, now: client.env().now(), minimum: Some(&minimum) };
     waiting::enqueue(&broker, &visit, &partitions)
+}
+
+/// The size of a log from `offset` on, with a read that shows its end, or `None` if waiting is of no use. The size of records that are
+/// only on disk is an estimate, because they would be read twice.
+async fn measure<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    (offset, isolation): (Offset, Isolation),
+    bytes_min: usize,
+) -> Option<(usize, ReadPart)> {
+    let client = &broker.client;
+    let read = async |bytes_max| {
+        let (items, reader) = (vec![hosted.read_item(offset, bytes_max)], Reader::default());
+        client
+            .call(client.shard(), Read { items, bytes_max, needs_one: false, isolation, reader })
+            .await
+            .pop()?
+            .ok()
+    };
+    let ends = read(0).await.filter(|part| !part.is_in_older_segment && part.remote.is_none())?;
+    let log = client.subscriptions().log_state(hosted.key.partition, client.shard())?;
+    if offset < log.cached_start {
+        let bytes = log.mean_bytes.saturating_mul(ends.visible_end(isolation) - offset);
+        return usize::try_from(bytes).ok().filter(|bytes| *bytes < bytes_min).zip(Some(ends));
+    }
+    let part = read(bytes_min).await?;
+    (part.next_offset >= part.visible_end(isolation)).then_some((part.bytes, part))
 }
 
 /// Takes what the partitions have now. If they have no more, the member gets a place in their queues.
@@ -217,7 +239,7 @@ fn take<E: Env>(
     mut part: ReadPart,
     result: &mut Acquisition,
 ) -> Option<ErrorCode> {
-    hosted.download_turn.take();
+    downloads::end_turn(broker, hosted);
     let end = part.visible_end(isolation);
     if part.next_offset == end {
         hosted.waiting.note_position(end, 0, &part);

@@ -40,7 +40,7 @@ pub(in crate::api) struct SessionKey {
 pub(in crate::api) struct Member {
     key: SessionKey,
     pub(super) holder: Holder,
-    pub(super) downloads: DownloadTurns,
+    pub(super) downloads: Arc<DownloadTurns>,
     /// Set before its records are released, so that a fetch which is still running acquires no more.
     is_gone: AtomicBool,
     fetches: AtomicU64,
@@ -196,7 +196,7 @@ fn open<E: Env>(broker: &Broker<E>, key: &SessionKey, connection: u64) -> Result
     let member = Arc::new(Member {
         key: key.clone(),
         holder,
-        downloads: DownloadTurns::default(),
+        downloads: Arc::default(),
         is_gone: AtomicBool::new(false),
         fetches: AtomicU64::new(0),
         waiting: AtomicU64::new(0),

@@ -298,6 +298,20 @@ fn records_that_another_member_takes_do_not_count_towards_the_minimum() {
 }
 
 #[test]
+fn records_on_disk_count_towards_the_minimum() {
+    run(0, async |first| {
+        first.produce(6).await;
+        first.client.sleep_ms(60_000).await;
+        let (start, request) =
+            (first.now_ms(), ShareFetchRequest { min_bytes: 1_000, ..first.request(None) });
+        let fetch = async { (first.client.send(&request).await, first.now_ms()) };
+        let (response, end) = zip(fetch, first.soon(first.produce(6))).await.0;
+        assert_eq!(acquired(&response)[0].0, 0);
+        assert!((300..1_000).contains(&(end - start)));
+    });
+}
+
+#[test]
 fn release_reaches_a_fetch_with_a_minimum_of_bytes() {
     run(0, async |first| {
         first.produce(20).await;

@@ -88,7 +88,7 @@ impl<E: Env> Driver<E> {
         let turns = turns
             .map(|(work, all)| (work, all.of_shard(client.shard(), log_dir, peers().collect())));
         storage.share_cleaner_rate(signals.cleanings.running());
-        storage.share_disk(&signals.disk_queues[log_dir]);
+        storage.share_disk(&signals.disk_queues[log_dir], peers().count());
         let prefaulter = Prefaulter::default();
         shard.set_follower_fetches(client.signals().follower_fetches.clone());
         Self {

@@ -199,6 +199,8 @@ pub const IDLE_MS: u64 = 5_000;
 
 /// With at least this many storage jobs on a shard, those that open or close partitions share flushes of the file system.
 pub const SHARED_FLUSH_JOBS_MIN: usize = bound(256, 4);
+/// The shards of a log directory divide that number, down to this one.
+pub const SHARED_FLUSH_SHARD_JOBS_MIN: usize = bound(16, 4);
 /// How long a shared flush waits for more jobs, in milliseconds.
 pub const SHARED_FLUSH_DELAY_MS: u64 = bound(20, 1);
 /// A shutdown of many partitions writes no indexes and no snapshot for an active segment of at most this many bytes. A start reads

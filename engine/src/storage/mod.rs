@@ -194,8 +194,9 @@ impl<E: Env> Storage<E> {
         self.0.cleanings.replace(Arc::clone(cleanings));
     }
 
-    /// Makes this shard queue with the others of its log directory.
-    pub(crate) fn share_disk(&self, queues: &Arc<DiskQueues>) {
+    /// Makes this one of the `shards` that use its log directory.
+    pub(crate) fn share_disk(&self, queues: &Arc<DiskQueues>, shards: usize) {
+        self.0.shared_flush.set_shards(shards);
         self.0.disk_queues.replace(Arc::clone(queues));
     }
 

@@ -33,11 +33,16 @@ fn value(id: TopicPartition, round: i64) -> Vec<u8> {
 
 /// Creates the topic unless it exists, and waits until its partitions are open.
 async fn create_and_open(client: SimClient) {
+    create_with(client, PARTITIONS).await;
+}
+
+async fn create_with(client: SimClient, partitions: i32) {
     let name = TOPIC.to_owned();
-    let topic =
-        NewTopic { name, partitions: PARTITIONS, replication_factor: 1, ..NewTopic::default() };
+    let topic = NewTopic { name, partitions, replication_factor: 1, ..NewTopic::default() };
     call_controller(&client, CreateTopics { topics: vec![topic], validate_only: false }).await;
-    assert!(client.call(0, AwaitRecovery).await.is_complete);
+    for shard in 0..client.shards() {
+        assert!(client.call(shard, AwaitRecovery).await.is_complete);
+    }
 }
 
 /// Checks the records of earlier rounds, and appends one to every partition.
@@ -70,14 +75,31 @@ fn exists(sim: &Sim, name: &str) -> bool {
     sim.run(async move { env.read_file(&path, usize::MAX).await.is_ok() }).unwrap()
 }
 
+fn count_flushes(kinds: &[OpKind]) -> usize {
+    kinds.iter().filter(|kind| matches!(kind, OpKind::Sync | OpKind::SyncDir)).count()
+}
+
+#[test]
+fn partitions_share_flushes_also_if_each_shard_has_few() {
+    for shards in [7, 31] {
+        let [few, many] = [shards.into(), 1_000].map(|partitions| {
+            let sim = Sim::new(1);
+            let ((), signals, ended) =
+                run_broker(&sim, settings(shards), move |client| create_with(client, partitions));
+            stop(&sim, &signals, &ended, shards);
+            count_flushes(&sim.op_kinds())
+        });
+        assert!(many < few + 500, "{many} flushes against {few} with {shards} shards");
+    }
+}
+
 #[test]
 fn creation_shutdown_start_and_recovery_need_less_than_one_flush_per_partition() {
     let sim = Sim::new(1);
     let mut counted = 0;
     let mut check = |step: &str| {
         let kinds = sim.op_kinds();
-        let is_flush = |kind: &&OpKind| matches!(kind, OpKind::Sync | OpKind::SyncDir);
-        let flushes = kinds[counted..].iter().filter(is_flush).count();
+        let flushes = count_flushes(&kinds[counted..]);
         assert!(flushes < PARTITIONS as usize / 2, "{step}: {flushes} flushes");
         counted = kinds.len();
     };

@@ -1,7 +1,6 @@
 //! The work of fetches does not grow with the number of shards. They wait longer than the client does, so a lost wake-up fails a test.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use millrace::protocol::messages::delete_records::{
     DeleteRecordsRequest, DeleteRecordsRequestPartition, DeleteRecordsRequestTopic,
@@ -18,7 +17,7 @@ use millrace::protocol::messages::{
 use millrace_engine::types::Uuid;
 
 use crate::admin::{metric, records};
-use crate::broker::{Broker, Client, unused_port, wait_until};
+use crate::broker::{Broker, Client, pause, unused_port, wait_until};
 use crate::controllers::{create_topic, settings, texts, unfenced};
 
 const SHARDS: [u16; 3] = [1, 7, 31];
@@ -343,7 +342,7 @@ fn idle_followers_stop_fetching_and_still_learn_every_change() {
     let wait_until_idle = || {
         wait_until(|| {
             let before = received();
-            std::thread::sleep(Duration::from_millis(300));
+            pause(300);
             received() == before
         });
     };

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::io::{Env, OpenMode, temporary_path};
-use crate::limits::{SHARED_FLUSH_DELAY_MS, SHARED_FLUSH_JOBS_MIN};
+use crate::limits::{SHARED_FLUSH_DELAY_MS, SHARED_FLUSH_JOBS_MIN, SHARED_FLUSH_SHARD_JOBS_MIN};
 use crate::log::meta_properties::META_PROPERTIES;
 use crate::shard::event::StorageError;
 use crate::storage::scheduler::semaphore::Semaphore;
@@ -27,6 +27,7 @@ pub struct SharedFlush<F> {
     turn: Semaphore,
     /// Each job that shares flushes has a clone.
     sharing_jobs: Rc<()>,
+    jobs_min: Cell<usize>,
     started: Cell<u64>,
     completed: Cell<u64>,
     /// A later flush proves nothing about one that has failed.
@@ -45,10 +46,18 @@ impl<F> Default for SharedFlush<F> {
             file_system: OnceCell::new(),
             turn: Semaphore::new(1),
             sharing_jobs: Rc::default(),
+            jobs_min: Cell::new(SHARED_FLUSH_JOBS_MIN),
             started: Cell::new(0),
             completed: Cell::new(0),
             failure: OnceCell::new(),
         }
+    }
+}
+
+impl<F> SharedFlush<F> {
+    /// Notes how many shards the log directory has. They open and close their partitions at the same time.
+    pub fn set_shards(&self, shards: usize) {
+        self.jobs_min.set((SHARED_FLUSH_JOBS_MIN / shards).max(SHARED_FLUSH_SHARD_JOBS_MIN));
     }
 }
 
@@ -112,12 +121,12 @@ impl Flushes {
 impl<E: Env> Storage<E> {
     /// Whether so many jobs are running that they should share flushes. A job asks before it waits for anything.
     pub(crate) fn has_many_jobs(&self) -> bool {
-        self.running_jobs() >= SHARED_FLUSH_JOBS_MIN
+        self.running_jobs() >= self.0.shared_flush.jobs_min.get()
     }
 
     /// Like [`Storage::has_many_jobs`], but reads and writes do not make a new partition wait for the whole file system.
     pub(crate) fn opens_many_partitions(&self) -> bool {
-        Rc::strong_count(&self.0.opening_jobs) > SHARED_FLUSH_JOBS_MIN
+        Rc::strong_count(&self.0.opening_jobs) > self.0.shared_flush.jobs_min.get()
     }
 
     /// Decides how a job flushes its changes in the directory of a partition.

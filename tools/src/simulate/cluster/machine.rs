@@ -362,7 +362,8 @@ impl Machine {
     fn supervise_broker(&self, now: Nanos, history: &History) -> Result<Option<bool>, String> {
         let mut running = self.process.borrow_mut();
         let Some(process) = running.as_mut() else { return Ok(None) };
-        let image = process.shards.borrow().first().map(SimClient::image);
+        // The shards start in any order, and only shard 0 learns of records that change nothing.
+        let image = process.shards.borrow().iter().find(|it| it.shard() == 0).map(SimClient::image);
         if let Some(image) = image.filter(|it| it.provenance.offset != process.metadata_offset) {
             process.metadata_offset = image.provenance.offset;
             history.check_broker(self.id, &image);

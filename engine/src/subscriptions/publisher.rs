@@ -47,6 +47,13 @@ impl Publisher {
         let LogChanges { read, touched, unconfirmed } = &mut self.changes;
         let owner = self.shard;
         for (id, reader, audience) in read.drain(..) {
+            // A read in the iteration in which the log has opened needs the new view.
+            if let Entry::Occupied(known) = self.logs.entry(id)
+                && known.get().state.phase.is_opening
+                && shard.log_state(id).is_some_and(|state| !state.phase.is_opening)
+            {
+                known.remove().close(owner, |shard, news| send(shard, Notice::of(id, news)));
+            }
             let log = match self.logs.entry(id) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
@@ -84,8 +91,7 @@ impl Publisher {
                     shard.note_waiting_reader(id);
                 }
             } else {
-                log.view.close();
-                log.holders.iter().for_each(|holder| send(*holder, News::View(owner, None)));
+                log.close(owner, send);
                 self.logs.remove(&id);
             }
         }
@@ -99,6 +105,11 @@ impl Publisher {
 }
 
 impl Published {
+    fn close(&self, owner: ShardId, mut send: impl FnMut(ShardId, News)) {
+        self.view.close();
+        self.holders.iter().for_each(|holder| send(*holder, News::View(owner, None)));
+    }
+
     fn update(&mut self, state: LogState, mut send: impl FnMut(ShardId, News)) {
         if state == self.state {
             return;

@@ -173,6 +173,16 @@ fn a_delayed_fetch_waits_for_a_partition_to_open() {
 }
 
 #[test]
+fn a_fetch_can_wait_after_a_read_in_the_iteration_that_opens_its_log() {
+    let mut shard = TestShard::with_opening_partitions(1, 64 << 20);
+    let mut earlier = delay(&mut shard, 1, 1);
+    let opened = Event::Opened { partition: partition(0), result: Ok(Box::new(empty_log(0))) };
+    shard.shard.on_event(TestShard::clock(1), opened, &mut shard.effects);
+    assert!(!delay(&mut shard, 1, 1).try_complete());
+    assert!(earlier.try_complete());
+}
+
+#[test]
 fn a_read_skips_the_end_of_a_segment_that_compaction_has_emptied() {
     read_across_compacted_gap(item(0, 95));
 }

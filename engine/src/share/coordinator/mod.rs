@@ -84,7 +84,14 @@ impl ShareCoordinator {
     /// Reads and deletions append even if they change nothing. The commit proves that this broker is still the coordinator, and that the
     /// next one has the state in the reply.
     fn execute(&mut self, clock: Clock, call: StateCall, actions: &mut Actions) -> StateResult {
-        fencing::check(&call, self.store.get(&call.key).map(|it| it.summary), &self.topics)?;
+        let checked =
+            fencing::check(&call, self.store.get(&call.key).map(|it| it.summary), &self.topics);
+        if checked == Err(StateError::Uninitialized) {
+            // This needs the same proof, because the next coordinator may have initialized the state.
+            self.append(clock, [record::tombstone(&call.key, clock.wall_ms)], actions);
+            self.schedule_cleanup(clock);
+        }
+        checked?;
         let StateCall { key, operation } = call;
         let (end, updates_max) = (self.log_end(clock), self.config.updates_per_snapshot);
         let is_read = matches!(operation, StateOperation::Read(_));

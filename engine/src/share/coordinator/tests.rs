@@ -210,7 +210,8 @@ fn earlier_epochs_are_fenced_also_by_the_next_coordinator() {
             expected,
             "{operation:?}"
         );
-        assert_eq!(host.log.len() - records, usize::from(is_change && expected.is_ok()));
+        let needs_proof = is_change && matches!(expected, Ok(_) | Err(Uninitialized));
+        assert_eq!(host.log.len() - records, usize::from(needs_proof));
         host.reload(&image());
     }
 }

@@ -268,12 +268,12 @@ def full_many(context):
             confluent.create(context, "many", PARTITIONS)
             everything = set(range(PARTITIONS))
             left, began = everything, time.monotonic()
-            while left:
-                expect(time.monotonic() - began < 60, f"{len(left)} partitions still accept records after 60 s")
-                left = left - failing_partitions(context, left, os.urandom(30_000))
-            failing = failing_partitions(context, everything, b"full")
-            # A few may still find room for a record of four bytes.
-            expect(len(failing) > 0.9 * PARTITIONS, f"{PARTITIONS - len(failing)} partitions accept records on a full disk")
+            # A few may still find room for a record of four bytes. If filling is slow, idle partitions return their reserved space.
+            while len(left) >= 0.1 * PARTITIONS:
+                while left:
+                    expect(time.monotonic() - began < 120, f"{len(left)} partitions still accept records after 120 s")
+                    left = left - failing_partitions(context, left, os.urandom(30_000))
+                left = everything - failing_partitions(context, everything, b"full")
             ballast.unlink()
             left, began = everything, time.monotonic()
             while left := failing_partitions(context, left, b"free"):

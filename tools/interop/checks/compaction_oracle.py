@@ -55,6 +55,7 @@ def same_records(context):
     broker = context.broker = context.fresh(SETTINGS)
     with broker:
         confluent.create(context, TOPIC, 1, TOPIC_SETTINGS)
+        confluent.wait_for_log(context, TOPIC)
         broker.kill()
         partition = broker.data / f"{TOPIC}-0"
         install(written, partition)

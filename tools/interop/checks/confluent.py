@@ -40,6 +40,15 @@ def create(context, topic, partitions=1, config=None, replicas=1):
     wait_for_all(client.create_topics([NewTopic(topic, partitions, replicas, config=config or {})]))
 
 
+def wait_for_log(context, topic):
+    """Waits until the first partition has its files. As in Kafka, the response to CreateTopics can precede them."""
+    from confluent_kafka import TopicPartition
+    from confluent_kafka.admin import OffsetSpec
+    client, partition = admin(context), TopicPartition(topic, 0)
+    until(lambda: not any(each.exception(60) for each in client.list_offsets({partition: OffsetSpec.latest()}).values()),
+          f"{topic} has no end offset", 60)
+
+
 def produce(context, topic, records, **config):
     """Produces (partition, value) pairs, which must all be delivered. Returns the delivered messages."""
     from confluent_kafka import Producer

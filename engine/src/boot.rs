@@ -4,6 +4,7 @@
 //! registers the broker with the embedded controller. The resulting metadata image makes every shard open its partitions,
 //! and the broker accepts connections.
 
+pub mod broker_epoch;
 mod checkpoint_handover;
 pub mod cluster;
 pub mod directory_format;

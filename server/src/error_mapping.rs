@@ -241,7 +241,7 @@ impl ToErrorCode for ControllerError {
             ControllerError::PreferredLeaderNotAvailable(_) => {
                 ErrorCode::PreferredLeaderNotAvailable
             }
-            ControllerError::EligibleLeadersNotAvailable(_) => {
+            ControllerError::EligibleLeadersNotAvailable(_) | ControllerError::LogsNotReported => {
                 ErrorCode::EligibleLeadersNotAvailable
             }
         }

@@ -226,6 +226,12 @@ pub const STARTING_HEARTBEAT_INTERVAL_MS: u64 = 20;
 /// How often to check whether a heartbeat has to be sent early. Milliseconds.
 pub const HEARTBEAT_CHECK_INTERVAL_MS: u64 = 100;
 
+/// The number of logs that one heartbeat describes. The next one follows at once.
+pub const HEARTBEAT_LOGS_MAX: usize = 2_000;
+
+/// How long a request for an unclean election waits until the running replicas have reported their logs. Milliseconds.
+pub const ELECTION_REPORTS_WAIT_MS: u64 = 5_000;
+
 /// How long the response to a client waits until this broker has applied a change by the controllers. Milliseconds.
 pub const METADATA_WAIT_MS: u64 = 2_000;
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use abort_markers::AbortMarkers;
 use blocking_file::{BlockingFile, block_on};
 use generation::begin_generation;
+use millrace_engine::boot::broker_epoch::BROKER_EPOCH;
 use millrace_engine::boot::first_release::is_first_release_checkpoints_name;
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::boot::replace_file;
@@ -71,6 +72,9 @@ pub(crate) fn repair_with_seed(
     };
     let image = metadata::load(&dir, &redo).ok().flatten().map(|loaded| loaded.image);
     let points = dir.recovery_points();
+    if is_accepted {
+        forget_flushed_epoch(path)?;
+    }
     let mut summary = missing::repair_missing(&dir, &redo, is_accepted, seed, out)?;
     for files in &dir.partitions {
         let redo = files.id().and_then(|id| redo.get(&id));
@@ -178,6 +182,12 @@ fn remove_segment_checkpoints(dir: &LogDirectory) -> io::Result<()> {
 /// With the epoch of its clean shutdown, the broker would tell the controllers that it still has all records (KIP-966).
 fn forget_broker_epoch(dir: &LogDirectory) -> io::Result<()> {
     replace_file(&dir.path, CLEAN_SHUTDOWN, format_clean_shutdown(-1))
+}
+
+/// The same for the epoch that it would report after a crash.
+pub(crate) fn forget_flushed_epoch(log_dir: &Path) -> io::Result<()> {
+    remove_if_present(&log_dir.join(BROKER_EPOCH))?;
+    fs::File::open(log_dir)?.sync_all()
 }
 
 fn remove_if_present(path: &Path) -> io::Result<()> {

@@ -76,6 +76,7 @@ pub fn detach(log_dir: &Path, is_loss_accepted: bool, out: &mut dyn Write) -> io
         )?;
         return Ok(false);
     }
+    crate::repair::forget_flushed_epoch(log_dir)?;
     replace_file(log_dir, META_PROPERTIES, meta.to_text())
         .map_err(|error| with_path(&log_dir.join(META_PROPERTIES), &error))?;
     writeln!(

@@ -47,6 +47,8 @@ pub struct JoinContext {
     pub identity: BrokerIdentity,
     /// The broker epoch before the last shutdown, or -1 if that was not clean or records were lost since (KIP-966).
     pub previous_broker_epoch: i64,
+    /// The broker epoch of the previous run if its disks have all that it has acknowledged, also after a crash; otherwise -1.
+    pub flushed_broker_epoch: i64,
 }
 
 /// How the controllers know an observer, apart from its node id.
@@ -280,7 +282,7 @@ impl ClusterMetadata {
     ) -> Result<(), BootError> {
         if self.has_lost_replicas {
             // The controllers would keep them as eligible leader replicas.
-            context.previous_broker_epoch = -1;
+            (context.previous_broker_epoch, context.flushed_broker_epoch) = (-1, -1);
         }
         let ClusterMember { quorum, join } = member;
         client.call(CONTROLLER_SHARD, commit_call(&client, self.first)).await;

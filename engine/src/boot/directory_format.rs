@@ -7,6 +7,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use super::BootError;
+use super::broker_epoch::BROKER_EPOCH;
 use super::durability::DURABILITY;
 use super::first_release::{
     downgrade_guard_name, downgrade_guard_text, is_first_release_file_name,
@@ -57,6 +58,7 @@ pub fn is_versioned_text_file(name: &str) -> bool {
     use CheckpointFile::{CleanOffsets, HighWatermarks, LogStarts, RecoveryPoints};
     [FORMAT_FILE, DURABILITY, MISSING_PARTITIONS, LOST_REPLICAS, CLEAN_SHUTDOWN_RECOVERY_POINTS]
         .contains(&name)
+        || name == BROKER_EPOCH
         || [CleanOffsets, HighWatermarks, LogStarts, RecoveryPoints]
             .into_iter()
             .any(|file| is_offsets_file_name(file, name))

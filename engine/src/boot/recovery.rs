@@ -6,6 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::EngineSettings;
+use super::broker_epoch::{BROKER_EPOCH, read_broker_epoch};
+use super::cluster::JoinContext;
 use super::directory_format::{check_format, is_format_marker, record_format};
 use super::durability::{may_have_holes, read_durability};
 use super::error::BootError;
@@ -74,6 +76,8 @@ pub(super) struct RecoveredBrokerState {
     pub(super) kafka_checkpoints: Vec<(usize, [OffsetsByName; 4])>,
     /// The broker epochs in the markers of a clean shutdown, one for each log directory that has a marker.
     shutdown_epochs: Vec<i64>,
+    /// The same for the other log directories: the broker epochs under which they were flushed.
+    flushed_epochs: Vec<i64>,
 }
 
 /// The contents of a readable log directory.
@@ -187,6 +191,7 @@ pub(super) async fn recover_state<E: Env>(
         old_wal_files: Vec::new(),
         kafka_checkpoints: Vec::new(),
         shutdown_epochs: Vec::new(),
+        flushed_epochs: Vec::new(),
     };
     let mut ids = vec![None; settings.log_dirs.len()];
     for directory in &seen {
@@ -378,9 +383,13 @@ async fn recover_log_dir<E: Env>(
         let text = read_small(env, &marker).await?;
         let epoch = parse_clean_shutdown(&String::from_utf8_lossy(&text));
         inherited.shutdown_epochs.push(epoch.unwrap_or(-1));
-        // Only a completed clean shutdown writes the marker again.
-        env.remove_file(&marker).await.map_err(io_error)?;
-        env.sync_dir(dir).await.map_err(io_error)?;
+        // The logs may have been repaired or restored since that file was written. Only a completed clean shutdown writes the marker again.
+        for name in [BROKER_EPOCH, CLEAN_SHUTDOWN].into_iter().filter(|it| directory.contains(it)) {
+            env.remove_file(&dir.join(name)).await.map_err(io_error)?;
+            env.sync_dir(dir).await.map_err(io_error)?;
+        }
+    } else {
+        inherited.flushed_epochs.push(read_broker_epoch(env, &directory.entries).await?);
     }
     remove_deleted_partitions(env, &directory.entries);
     let log_starts = read_offsets(env, dir, CheckpointFile::LogStarts).await?;
@@ -417,10 +426,20 @@ async fn recover_log_dir<E: Env>(
 }
 
 impl RecoveredBrokerState {
-    /// The broker epoch before a clean shutdown of all log directories, or -1.
-    pub(super) fn previous_broker_epoch(&self) -> i64 {
-        let is_complete = self.shutdown_epochs.len() == self.identity.log_dirs.count();
-        match self.shutdown_epochs.as_slice() {
+    pub(super) fn join_context(&self) -> JoinContext {
+        let is_flushed = !self.common.may_have_holes && self.failed_log_dirs.is_empty();
+        let all = [&self.shutdown_epochs[..], &self.flushed_epochs].concat();
+        JoinContext {
+            identity: self.identity.clone(),
+            previous_broker_epoch: self.common_epoch(&self.shutdown_epochs),
+            flushed_broker_epoch: if is_flushed { self.common_epoch(&all) } else { -1 },
+        }
+    }
+
+    /// The epoch that all log directories have, or -1.
+    fn common_epoch(&self, epochs: &[i64]) -> i64 {
+        let is_complete = epochs.len() == self.identity.log_dirs.count();
+        match epochs {
             [first, rest @ ..] if is_complete && rest.iter().all(|epoch| epoch == first) => *first,
             _ => -1,
         }

@@ -12,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 
+use super::broker_epoch::record_broker_epoch;
 use super::checkpoint_handover::hand_over_checkpoints;
-use super::cluster::{ClusterMember, ClusterMetadata, JoinContext};
+use super::cluster::{ClusterMember, ClusterMetadata};
 use super::identity::new_id;
 use super::initial_users::add_initial_records;
 use super::load_metadata::load_metadata_log;
@@ -294,10 +295,8 @@ pub async fn run_shard<E: Env>(
     let driver = Driver::new(core, client.clone(), storage, receivers);
     let registration: BoxedLocal<Result<(), BootError>> = match metadata.zip(cluster) {
         Some((metadata, member)) => {
-            let context = JoinContext {
-                identity: identity.clone(),
-                previous_broker_epoch: broker.previous_broker_epoch(),
-            };
+            record_broker_epoch(&client, &settings, &broker);
+            let context = broker.join_context();
             Box::pin(metadata.publish_and_join(
                 Arc::clone(&settings),
                 member,

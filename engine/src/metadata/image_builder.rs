@@ -258,11 +258,14 @@ impl ImageBuilder {
         let mut cleared = Vec::new();
         for topic in all.chain(topics.by_name(topic_name)) {
             for old in &topic.partitions {
-                if !old.elr.is_empty() || !old.last_known_elr.is_empty() {
+                // Nodes that do not know the unverified replicas have to arrive at the same epoch.
+                let changes_epoch = !old.elr.is_empty() || !old.last_known_elr.is_empty();
+                if changes_epoch || !old.unverified_replicas.is_empty() {
                     let new = PartitionImage {
                         elr: Vec::new(),
                         last_known_elr: Vec::new(),
-                        partition_epoch: old.partition_epoch.saturating_add(1),
+                        unverified_replicas: Vec::new(),
+                        partition_epoch: old.partition_epoch.saturating_add(changes_epoch.into()),
                         ..(**old).clone()
                     };
                     cleared.push((topic.id, new));

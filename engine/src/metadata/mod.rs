@@ -26,6 +26,7 @@ pub mod image;
 pub mod image_builder;
 pub mod loader;
 mod loads;
+pub mod log_summary;
 pub mod observer;
 pub mod owners;
 pub mod persistent_map;

@@ -39,6 +39,8 @@ pub struct PartitionImage {
     pub elr: Vec<NodeId>,
     /// The last known eligible leader replicas, which an unclean recovery may try.
     pub last_known_elr: Vec<NodeId>,
+    /// The replicas that had all committed records when they crashed. They lead only after a comparison of logs.
+    pub unverified_replicas: Vec<NodeId>,
     /// The leader, or [`NO_LEADER`].
     pub leader: NodeId,
     /// Whether the leader was elected uncleanly and has not recovered yet.
@@ -63,6 +65,7 @@ impl PartitionImage {
             adding_replicas: record.adding_replicas,
             elr: record.eligible_leader_replicas.unwrap_or_default(),
             last_known_elr: record.last_known_elr.unwrap_or_default(),
+            unverified_replicas: record.unverified_replicas,
             leader: record.leader,
             leader_recovering: record.leader_recovery_state != 0,
             leader_epoch: record.leader_epoch,
@@ -93,8 +96,13 @@ impl PartitionImage {
     /// controllers may still count its predecessor as in sync.
     #[must_use]
     pub fn can_be_copied_to(&self, node_id: NodeId) -> bool {
-        let is_electable = self.isr.contains(&node_id) || self.elr.contains(&node_id);
-        self.leader != NO_LEADER && self.leader != node_id && !is_electable
+        self.leader != NO_LEADER && self.leader != node_id && !self.is_electable(node_id)
+    }
+
+    /// Whether the controllers count on the replica on this broker to have all committed records.
+    #[must_use]
+    pub fn is_electable(&self, node_id: NodeId) -> bool {
+        [&self.isr, &self.elr, &self.unverified_replicas].iter().any(|it| it.contains(&node_id))
     }
 
     /// Returns the record that creates this partition as it is now, for a snapshot.
@@ -116,6 +124,7 @@ impl PartitionImage {
             leader_recovery_state: i8::from(self.leader_recovering),
             eligible_leader_replicas: unless_empty(&self.elr),
             last_known_elr: unless_empty(&self.last_known_elr),
+            unverified_replicas: self.unverified_replicas.clone(),
         }
     }
 
@@ -141,6 +150,7 @@ impl PartitionImage {
             adding_replicas: change.adding_replicas.unwrap_or_else(|| self.adding_replicas.clone()),
             elr: change.eligible_leader_replicas.unwrap_or_else(|| self.elr.clone()),
             last_known_elr: change.last_known_elr.unwrap_or_else(|| self.last_known_elr.clone()),
+            unverified_replicas: change.unverified_replicas,
             leader: if names_leader { change.leader } else { self.leader },
             leader_recovering: match change.leader_recovery_state {
                 -1 => self.leader_recovering,

@@ -17,6 +17,7 @@ use super::log_dir_moves::{
     AbandonMove, AnnouncePartition, ContinueMove, FutureReplica, MoveError, MovePartition,
     MoveStep, OpenMovedPartition, ReserveShard,
 };
+pub use super::replication::log_summaries::SummarizeLogs;
 pub use super::replication::{
     AwaitFollowed, Fetched, FollowedPartition, GetReplicaPositions, Replicate, ReplicateItem,
 };
@@ -30,6 +31,7 @@ use crate::group::{GroupCall, GroupReply};
 use crate::metadata::controller::call::AssignLogDir;
 use crate::metadata::controller::{ControllerCall, ControllerReply};
 use crate::metadata::delta::MetadataUpdate;
+use crate::metadata::log_summary::LogReport;
 use crate::metadata::observer::CommittedMetadata;
 use crate::partition::AppendError;
 pub use crate::partition::epochs::EpochEnd;
@@ -121,6 +123,8 @@ typed_calls! {
     AwaitFollowed(AwaitFollowed) -> Vec<FollowedPartition>,
     /// Returns where to continue to fetch from leaders. Waits until the partitions are open.
     GetReplicaPositions(GetReplicaPositions) -> Vec<Result<ReplicaPosition, ReplicationError>>,
+    /// Describes the logs of partitions without a leader. A result is `None` while its log may still change.
+    SummarizeLogs(SummarizeLogs) -> Vec<Option<LogReport>>,
     /// Moves a partition to another log directory. The reply comes when the move has started.
     MovePartition(MovePartition) -> Result<(), MoveError>,
     /// Asks what to do next for the move of a partition.

@@ -419,6 +419,7 @@ impl Shard {
             }
             Call::AwaitFollowed(call) => self.on_await_followed(caller.of(&call)),
             Call::GetReplicaPositions(call) => query!(call, REPLICA_POSITIONS),
+            Call::SummarizeLogs(it) => effects.push(caller.of(&it).with(self.summarize_logs(&it))),
             Call::MovePartition(call) => self.on_move_partition(caller.of(&call), call, effects),
             Call::ContinueMove(call) => {
                 let step = self.continue_move(now, call, effects);

@@ -40,12 +40,18 @@ struct Controllers {
     log: Rc<RefCell<Vec<Bytes>>>,
     /// What the broker has last said about its previous registration.
     previous_epoch: Rc<Cell<i64>>,
+    flushed_epoch: Rc<Cell<i64>>,
 }
 
 impl Controllers {
     /// A cluster with the topic `t`, whose partition broker 1 leads in the directory `log_dir` and broker 2 follows.
     fn new(level: i16, log_dir: Uuid) -> Self {
-        let controllers = Self { level, log: Rc::default(), previous_epoch: Rc::default() };
+        let controllers = Self {
+            level,
+            log: Rc::default(),
+            previous_epoch: Rc::default(),
+            flushed_epoch: Rc::default(),
+        };
         controllers.append(feature(METADATA_VERSION, level));
         controllers.append(record::Topic { name: "t".into(), topic_id: TOPIC });
         let directories = vec![log_dir, Uuid(900)];
@@ -112,6 +118,7 @@ impl Controllers {
         let controllers = self.clone();
         let join = move |client: SimClient, context: JoinContext| -> BoxedLocal<_> {
             controllers.previous_epoch.set(context.previous_broker_epoch);
+            controllers.flushed_epoch.set(context.flushed_broker_epoch);
             Box::pin(async move {
                 if before_registration(&controllers) {
                     let (broker_epoch, log_dirs) = (controllers.end(), client.online_log_dirs());
@@ -404,6 +411,32 @@ fn previous_epoch_is_reported_only_if_no_replica_is_lost() {
         ..Default::default()
     });
     assert_eq!(restart(true), -1, "the directory of the replica is gone");
+}
+
+#[test]
+fn flushed_epoch_is_reported_only_after_a_run_that_flushed_and_without_a_repair() {
+    let (sim, controllers) = (Sim::new(1), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.append(record::RemoveTopic { topic_id: TOPIC });
+    // Returns the epoch that the run has reported, and its own.
+    let run = |fsync, registers: fn(&Controllers) -> bool| {
+        sim.kill();
+        let idle = async |client: SimClient| {
+            client.env().sleep_until(client.env().now().plus_ms(500)).await;
+        };
+        let settings = EngineSettings { fsync, ..settings(2) };
+        let signals = controllers.run(&sim, settings, registers, idle).unwrap();
+        (controllers.flushed_epoch.get(), signals.broker_epoch.get())
+    };
+    let (reported, first) = run(true, |_| true);
+    assert_eq!(reported, -1);
+    assert_eq!(run(false, |_| true).0, first);
+    assert_eq!(run(true, |_| true).0, -1, "the previous run has not flushed");
+    sim.kill();
+    write_file(&sim, Path::new(LOG_DIR).join(CLEAN_SHUTDOWN), format_clean_shutdown(-1).into());
+    assert_eq!(run(true, |_| false).0, -1, "a repair has voided the epoch");
+    let (reported, last) = run(true, |_| true);
+    assert_eq!(reported, -1, "that outlasts a start without a registration");
+    assert_eq!(run(true, |_| true).0, last);
 }
 
 #[test]

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
+use millrace_engine::metadata::controller::ControllerError;
 use millrace_engine::metadata::controller::call::{ElectLeaders, ElectionResult};
 
 use super::api_error::ApiError;
 use super::authorization::{Operation, Resource};
 use super::{Broker, RequestContext};
+use crate::limits::{ELECTION_REPORTS_WAIT_MS, HEARTBEAT_CHECK_INTERVAL_MS};
 use crate::protocol::messages::elect_leaders::{
     ElectLeadersResponsePartition, ElectLeadersResponseTopic,
 };
@@ -56,8 +58,29 @@ async fn elect<E: Env>(
         let topics = topics.iter();
         topics.map(|topic| (topic.topic.to_string(), topic.partitions.clone())).collect()
     });
-    let call = ElectLeaders { election_type: request.election_type, partitions };
-    broker.call_controller(call).await?.map_err(|error| ApiError::from(&error))
+    let call = async |partitions| {
+        let call = ElectLeaders { election_type: request.election_type, partitions };
+        broker.call_controller(call).await?.map_err(|error| ApiError::from(&error))
+    };
+    let env = broker.client.env();
+    let wait_ms = u64::try_from(request.timeout_ms / 2).unwrap_or(0).min(ELECTION_REPORTS_WAIT_MS);
+    let deadline = env.now().plus_ms(wait_ms);
+    let mut results: Vec<ElectionResult> = call(partitions).await?;
+    let is_waiting =
+        |it: &ElectionResult| matches!(it.result, Err(ControllerError::LogsNotReported));
+    while results.iter().any(is_waiting) && env.now() < deadline {
+        env.sleep_until(env.now().plus_ms(HEARTBEAT_CHECK_INTERVAL_MS)).await;
+        let waiting = results.extract_if(.., |it| is_waiting(it));
+        let again = waiting.map(|it| (it.topic, vec![it.partition])).collect();
+        for mut repeated in call(Some(again)).await? {
+            // The same reports may have let the controller elect a leader by itself.
+            if matches!(repeated.result, Err(ControllerError::ElectionNotNeeded(_))) {
+                repeated.result = Ok(());
+            }
+            results.push(repeated);
+        }
+    }
+    Ok(results)
 }
 
 fn response(

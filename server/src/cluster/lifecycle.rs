@@ -23,6 +23,7 @@ use super::controller_channel::ControllerChannel;
 use super::features::{supported_features, unsupported_features};
 use super::full_disk::{FullDisk, is_needed_for_uploads};
 use super::log_dir_assignments;
+use super::log_reports::LogReports;
 use super::polling::next_poll;
 use crate::config::BrokerConfig;
 use crate::config::cluster::ClusterConfig;
@@ -108,6 +109,8 @@ pub struct MemberSettings {
     pub endpoints: Vec<Endpoint>,
     /// The epoch of the last registration if the broker has been shut down cleanly since, otherwise -1.
     pub previous_broker_epoch: i64,
+    /// The same if the disks have all records that the broker has acknowledged since, also after a crash.
+    pub flushed_broker_epoch: i64,
     /// How to reach the controllers.
     pub cluster: ClusterConfig,
 }
@@ -126,6 +129,7 @@ pub fn join_hook<E: Env>(
             cluster_id: context.identity.cluster_id,
             endpoints,
             previous_broker_epoch: context.previous_broker_epoch,
+            flushed_broker_epoch: context.flushed_broker_epoch,
             cluster: config.cluster.clone().expect("only a broker of a cluster joins it"),
             config,
         };
@@ -147,6 +151,7 @@ pub struct Member<E: Env> {
     is_fenced: Cell<bool>,
     unfenced: Event,
     full_disk: RefCell<FullDisk>,
+    logs: LogReports,
 }
 
 /// What a heartbeat reports. A change is reported at once.
@@ -158,6 +163,7 @@ struct Status {
     offline_log_dirs: Vec<Uuid>,
     /// The offset of the metadata while a broker shuts down, which waits until the others have reported it.
     awaited_offset: Option<Offset>,
+    logs_version: u64,
 }
 
 impl<E: Env> Member<E> {
@@ -190,6 +196,7 @@ impl<E: Env> Member<E> {
             is_fenced: Cell::new(true),
             unfenced: Event::default(),
             full_disk: RefCell::default(),
+            logs: LogReports::default(),
         }
     }
 
@@ -207,6 +214,8 @@ impl<E: Env> Member<E> {
         self.client.env().spawn(async move { member.send_heartbeats().await });
         let member = Rc::clone(&self);
         self.client.env().spawn(async move { member.report_log_dirs().await });
+        let (member, node_id) = (Rc::clone(&self), self.settings.node_id);
+        self.client.env().spawn(async move { member.logs.collect(&member.client, node_id).await });
         self.await_own_registration(epoch).await?;
         let calls: Vec<_> =
             (0..self.client.shards()).map(|shard| self.client.call(shard, AwaitRecovery)).collect();
@@ -354,6 +363,8 @@ impl<E: Env> Member<E> {
             rack: self.settings.rack.as_ref().map(Into::into),
             log_dirs: self.log_dirs(false),
             previous_broker_epoch: self.settings.previous_broker_epoch,
+            reports_logs: true,
+            flushed_broker_epoch: self.settings.flushed_broker_epoch,
             ..Default::default()
         }
     }
@@ -377,6 +388,7 @@ impl<E: Env> Member<E> {
             is_suspended: self.client.signals().suspension.is_active(),
             wants_shutdown: self.shutdown.is_requested(),
             offline_log_dirs: self.log_dirs(true),
+            logs_version: self.logs.version(),
         }
     }
 
@@ -388,8 +400,10 @@ impl<E: Env> Member<E> {
         let mut is_expired = false;
         while !self.client.is_stopping() {
             let status = self.status();
-            let interval_ms = match self.controllers.call(&self.heartbeat(&status)).await {
+            let request = self.heartbeat(&status);
+            let interval_ms = match self.controllers.call(&request).await {
                 Ok(response) => {
+                    self.logs.on_response(request.logs, &response);
                     last_response = env.now();
                     is_expired = false;
                     self.evaluate(&status, &response)
@@ -435,6 +449,8 @@ impl<E: Env> Member<E> {
             want_shut_down: status.wants_shutdown && !self.is_fenced.get(),
             offline_log_dirs: status.offline_log_dirs.clone(),
             cordoned_log_dirs: cordoned,
+            reports_logs: true,
+            logs: self.logs.next(),
         }
     }
 

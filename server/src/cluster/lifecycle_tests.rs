@@ -77,6 +77,7 @@ fn member(
         cluster_id: "mine".to_owned(),
         endpoints: Vec::new(),
         previous_broker_epoch: -1,
+        flushed_broker_epoch: -1,
         cluster,
     };
     let (shutdown, request) = ControlledShutdown::new();

@@ -4,6 +4,7 @@
 //! `forwarding` passes on what the controllers decide. `lifecycle` registers the broker and keeps its session alive.
 //! `replica_fetcher` copies the partitions that other brokers lead.
 //! `full_disk` hands partitions over while the disk is full. `in_sync_replicas` proposes changes of in-sync replicas.
+//! `log_reports` describes the logs of partitions without a leader to the controller.
 //! `metadata_fetcher` reads the metadata log.
 //! `offsets_topic` records how many partitions store groups.
 //! `request_queue` sends markers and verifications of transactions to other brokers.
@@ -19,6 +20,7 @@ mod full_disk;
 pub mod in_sync_replicas;
 pub mod lifecycle;
 mod log_dir_assignments;
+pub(crate) mod log_reports;
 mod login;
 pub mod metadata_fetcher;
 pub mod offsets_topic;

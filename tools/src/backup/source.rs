@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use millrace_engine::boot::METADATA_DIR;
+use millrace_engine::boot::broker_epoch::BROKER_EPOCH;
 use millrace_engine::boot::first_release::is_first_release_file_name;
 use millrace_engine::boot::lock::RESTORE_MARKER;
 use millrace_engine::log::clean_shutdown::CLEAN_SHUTDOWN;
@@ -116,6 +117,7 @@ impl Source {
                     || name.ends_with("checkpoint")
                     || name.starts_with("millrace-");
                 let is_of_this_run = name.ends_with(".tmp")
+                    || name == BROKER_EPOCH
                     || parse_wal_file_name(&name).is_some()
                     || is_reserve_file_name(&name)
                     || is_segment_checkpoints_file_name(&name);

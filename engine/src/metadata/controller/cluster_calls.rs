@@ -1,6 +1,7 @@
 //! The calls that only the active controller of a quorum receives.
 
 use super::call::{AssignLogDir, BrokerRegistration};
+use crate::metadata::log_summary::LogReport;
 use crate::metadata::record::MetadataRecord;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 
@@ -26,6 +27,9 @@ pub struct JoinBroker {
     pub registration: BrokerRegistration,
     /// The broker epoch of the previous process if that has shut down cleanly, otherwise -1.
     pub previous_broker_epoch: i64,
+    /// The broker epoch of the previous process if its disks have all that it has acknowledged, otherwise -1. `None` from a broker that
+    /// does not report its logs.
+    pub flushed_broker_epoch: Option<i64>,
     /// Whether the broker keeps its metadata in ZooKeeper, which is refused.
     pub is_migrating_zk_broker: bool,
 }
@@ -47,6 +51,8 @@ pub struct BrokerHeartbeat {
     pub offline_log_dirs: Vec<Uuid>,
     /// The log directories that get no new partitions; `None` if the broker does not know them yet.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
+    /// New reports on its replicas of partitions without a leader; `None` from a broker that never sends any.
+    pub logs: Option<Vec<LogReport>>,
 }
 
 /// The reply to a [`BrokerHeartbeat`].
@@ -58,6 +64,8 @@ pub struct HeartbeatReply {
     pub is_fenced: bool,
     /// Whether the broker may stop now.
     pub should_shut_down: bool,
+    /// The epoch of the active controller. The reports on logs are lost when it changes.
+    pub controller_epoch: LeaderEpoch,
 }
 
 /// Ends the session of a broker at once, because there is evidence that its process is gone.

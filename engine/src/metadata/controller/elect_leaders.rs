@@ -2,7 +2,7 @@
 
 use super::Controller;
 use super::call::{ElectLeaders, ElectionResult};
-use super::cluster::partition_change::{Election, Target};
+use super::cluster::partition_change::Election;
 use super::error::ControllerError;
 use super::write_batch::WriteBatch;
 use crate::metadata::topics::NO_LEADER;
@@ -66,9 +66,12 @@ impl Controller {
             return Err(ControllerError::ElectionNotNeeded(message.to_owned()));
         }
         let rules = self.topic_rules(batch.image(), found);
-        let mut target = Target::new(batch.image(), rules, partition);
+        let mut target = self.target(batch.image(), rules, partition);
         target.election =
             if election_type == PREFERRED { Election::Preferred } else { Election::Unclean };
+        if election_type == UNCLEAN && target.awaits_reports() {
+            return Err(ControllerError::LogsNotReported);
+        }
         let change = target.into_record().filter(|change| change.leader >= 0);
         batch.push(vec![change.ok_or_else(|| election_error(election_type))?.into()])
     }

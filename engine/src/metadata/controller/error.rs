@@ -79,6 +79,9 @@ pub enum ControllerError {
     /// No replica can become the leader.
     #[error("{0}")]
     EligibleLeadersNotAvailable(String),
+    /// An election waits for the report of a running broker.
+    #[error("The running replicas have not reported their logs yet. Try again.")]
+    LogsNotReported,
     /// Another process of the broker has a session.
     #[error("{0}")]
     DuplicateBrokerRegistration(String),

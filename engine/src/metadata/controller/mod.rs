@@ -284,6 +284,7 @@ impl Controller {
             self.add_collision_key(&topic.name);
         }
         self.cluster.schedule.on_change(&self.image, &update.delta);
+        self.cluster.logs.on_change(&update.delta);
         self.image = Arc::clone(&update.image);
         if update.delta.has_broker_configs() {
             self.overrides = BrokerOverrides::of(&self.image.configs, self.settings.node_id);

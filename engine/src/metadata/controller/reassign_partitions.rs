@@ -26,16 +26,16 @@ impl Controller {
         if let Some(replicas) = &call.replicas {
             validate_manual_assignment(&image.cluster, replicas, None)?;
         }
-        let rules = self.topic_rules(image, topic);
+        let target = self.target(image, self.topic_rules(image, topic), partition);
         let change = match &call.replicas {
             None if self.is_embedded || !partition.is_reassigning() => {
                 let message = format!("Partition {name}:{index} is not being reassigned.");
                 return Err(ControllerError::NoReassignmentInProgress(message));
             }
-            None => reassignment::cancel(image, rules, partition, call)?,
+            None => reassignment::cancel(target, call)?,
             Some(replicas) if !self.is_embedded => {
                 let may_resize = call.allow_replication_factor_change;
-                reassignment::start(image, rules, partition, replicas, may_resize)?
+                reassignment::start(target, replicas, may_resize)?
             }
             Some(replicas) if *replicas == partition.replicas => None,
             Some(_) => {

@@ -36,6 +36,8 @@ message! {
         /// The replicas outside the ISR that have all committed records (KIP-966).
         eligible_leader_replicas: Option<Vec<NodeId>> [2.., null 2.., tag 1],
         last_known_elr: Option<Vec<NodeId>> [2.., null 2.., tag 2],
+        /// An addition to Kafka's record: the replicas that had all committed records when they crashed.
+        unverified_replicas: Vec<NodeId> [.., tag 10000],
     }
 
     /// Changes a partition. Fields that are null do not change.
@@ -53,6 +55,8 @@ message! {
         eligible_leader_replicas: Option<Vec<NodeId>> [2.., null 2.., tag 6],
         last_known_elr: Option<Vec<NodeId>> [2.., null 2.., tag 7],
         directories: Option<Vec<Uuid>> [1.., null 1.., tag 8],
+        /// An addition to Kafka's record. Every change repeats it, so that a controller which does not know it clears it.
+        unverified_replicas: Vec<NodeId> [.., tag 10000],
     }
 
     /// Clears the eligible leader replicas of a topic's partitions.

@@ -8,6 +8,7 @@ pub mod follower_fetches;
 mod high_watermarks;
 pub mod in_sync;
 pub mod leadership;
+pub mod log_summaries;
 pub mod record_deletions;
 pub mod timeline;
 

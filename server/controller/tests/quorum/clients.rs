@@ -87,8 +87,12 @@ impl Client {
             log_dirs: vec![Uuid(1 << 101)],
             moved_partitions: Vec::new(),
         };
-        let join =
-            JoinBroker { registration, previous_broker_epoch: -1, is_migrating_zk_broker: false };
+        let join = JoinBroker {
+            registration,
+            previous_broker_epoch: -1,
+            flushed_broker_epoch: None,
+            is_migrating_zk_broker: false,
+        };
         // A repeated registration that arrives late changes the epoch.
         loop {
             let broker_epoch =
@@ -101,6 +105,7 @@ impl Client {
                 want_shut_down: false,
                 offline_log_dirs: Vec::new(),
                 cordoned_log_dirs: Some(Vec::new()),
+                logs: None,
             };
             if self.call(heartbeat).await.is_ok_and(|reply| !reply.is_fenced) {
                 return;

@@ -18,6 +18,32 @@ message! {
         offline_log_dirs: Vec<Uuid> [1.., tag 0],
         /// Null before the broker has read its log directories.
         cordoned_log_dirs: Option<Vec<Uuid>> [2.., null 2.., tag 1] = None,
+        /// An addition to Kafka's protocol: whether the broker reports the logs of partitions without a leader.
+        reports_logs: bool [.., tag 10100],
+        /// The reports that the active controller does not have yet.
+        logs: Vec<BrokerHeartbeatRequestLog> [.., tag 10101],
+    }
+
+    /// An element of [`BrokerHeartbeatRequest::logs`].
+    pub struct BrokerHeartbeatRequestLog {
+        topic_id: Uuid,
+        partition: i32,
+        /// The epoch in which the partition has no leader.
+        leader_epoch: i32,
+        /// -1 if the broker cannot open the log.
+        end_offset: i64 = -1,
+        /// The last leader epochs that have records, in ascending order.
+        epochs: Vec<BrokerHeartbeatRequestEpoch>,
+        /// The epoch of the last record that is known to be committed, or -1.
+        committed_epoch: i32 = -1,
+        /// Whether flushed records after the end are unreadable.
+        has_lost_tail: bool,
+    }
+
+    /// An element of [`BrokerHeartbeatRequestLog::epochs`].
+    pub struct BrokerHeartbeatRequestEpoch {
+        epoch: i32,
+        end_offset: i64,
     }
 
     /// The state of the broker, as the controller sees it.
@@ -30,5 +56,7 @@ message! {
         is_fenced: bool = true,
         /// Whether the broker leads no partitions any more, after it has requested to shut down.
         should_shut_down: bool,
+        /// An addition to Kafka's protocol: the epoch of the active controller if it takes reports on logs, otherwise -1.
+        controller_epoch: i32 [.., tag 10100] = -1,
     }
 }

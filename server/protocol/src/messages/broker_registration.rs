@@ -25,6 +25,10 @@ message! {
         log_dirs: Vec<Uuid> [2..],
         /// The broker epoch before a clean shutdown, otherwise -1.
         previous_broker_epoch: i64 [3..] = -1,
+        /// An addition to Kafka's protocol: whether the broker reports the logs of partitions without a leader.
+        reports_logs: bool [.., tag 10100],
+        /// The broker epoch of the previous process if its disks have all that it has acknowledged, otherwise -1.
+        flushed_broker_epoch: i64 [.., tag 10101] = -1,
     }
 
     /// An element of [`BrokerRegistrationRequest::listeners`].

@@ -9,6 +9,7 @@ use millrace_engine::typed_call::TypedCall;
 
 use super::{controller, controller_for_nodes};
 use crate::api::{Broker, RequestContext};
+use crate::cluster::log_reports::from_wire;
 use crate::error_mapping::ToErrorCode;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{
@@ -75,6 +76,7 @@ async fn join<E: Env>(
     }
     let call = JoinBroker {
         previous_broker_epoch: request.previous_broker_epoch,
+        flushed_broker_epoch: request.reports_logs.then_some(request.flushed_broker_epoch),
         is_migrating_zk_broker: request.is_migrating_zk_broker,
         registration: registration(request),
     };
@@ -120,6 +122,7 @@ pub(super) async fn heartbeat<E: Env>(
         want_shut_down: request.want_shut_down,
         offline_log_dirs: request.offline_log_dirs,
         cordoned_log_dirs: request.cordoned_log_dirs,
+        logs: request.reports_logs.then(|| request.logs.into_iter().map(from_wire).collect()),
     };
     match call_for_broker(broker, context, call).await {
         Ok(reply) => {
@@ -128,6 +131,7 @@ pub(super) async fn heartbeat<E: Env>(
                 is_caught_up: reply.is_caught_up,
                 is_fenced: reply.is_fenced,
                 should_shut_down: reply.should_shut_down,
+                controller_epoch: reply.controller_epoch,
                 ..Default::default()
             }
         }

@@ -89,10 +89,11 @@ impl Cluster {
             Scenario::PowerCutDuringStall => self.cut_power_of_slow_follower(target.id),
             // The last topic has `min.insync.replicas=2`.
             Scenario::EligibleLeader => {
-                self.elect_eligible_replica(targets[targets.len() - 1].id).or_else(|| {
-                    self.context.fail("no eligible leader replica was elected");
-                    None
-                })
+                let id = targets[targets.len() - 1].id;
+                if self.elect_eligible_replica(id).is_none() {
+                    return self.context.fail("no eligible leader replica was elected");
+                }
+                self.continue_with_majority(id)
             }
         };
     }
@@ -239,6 +240,26 @@ impl Cluster {
         followers.iter().for_each(|follower| self.start_node(*follower));
         let eligible = *followers.last()?;
         self.step_when(|| partition().is_some_and(|now| now.leader == eligible))?;
+        self.wait(WARM_UP_MS);
+        Some(())
+    }
+
+    /// All brokers fail, and the last one stays away. The others have flushed their records, so one of them leads.
+    fn continue_with_majority(&self, id: TopicPartition) -> Option<()> {
+        self.repair();
+        self.run_until(RECOVERY_MS_MAX, || !self.has_lagging_replica()).then_some(())?;
+        let replicas = self.history.partition(id).filter(|it| it.replicas.len() >= 3)?.replicas;
+        let machines = replicas.iter().filter_map(|id| self.machine(*id));
+        let last = machines.min_by_key(|machine| machine.is_durable.get())?;
+        self.cut_power_after_others_fail(last)?;
+        let others = self.layout.brokers.iter().filter(|other| **other != last.id);
+        others.for_each(|other| self.start_node(*other));
+        if !self.run_until(RECOVERY_MS_MAX, || {
+            self.history.partition(id).is_some_and(|it| it.leader >= 0)
+        }) {
+            self.context
+                .fail(format!("a majority has no leader: {:?}", self.history.partition(id)));
+        }
         self.wait(WARM_UP_MS);
         Some(())
     }

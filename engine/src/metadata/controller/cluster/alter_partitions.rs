@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::current_broker;
-use super::partition_change::Target;
 use super::topic_rules::TopicRules;
 use crate::metadata::MetadataImage;
 use crate::metadata::cluster::Cluster;
@@ -39,7 +38,7 @@ impl Controller {
         check_epochs(partition, sender, change)?;
         check_isr(partition, change)?;
         check_eligible(&image.cluster, change)?;
-        let mut target = Target::new(image, rules, partition).with_configured_election();
+        let mut target = self.target(image, rules, partition).with_configured_election();
         target.isr = change.isr.iter().map(|(id, _)| *id).collect();
         target.is_recovering = change.leader_recovery_state == 1;
         let record = target.into_record();

@@ -35,6 +35,7 @@ impl Controller {
         if let Some(cordoned) = &call.cordoned_log_dirs {
             log_dirs::cordon(batch, &broker, cordoned);
         }
+        self.cluster.logs.on_heartbeat(batch.image(), &broker, call.logs.take());
         let session = self.cluster.sessions.get(broker.id);
         let waits_for = session.and_then(|session| session.shutdown_offset);
         let was_ending = session.is_some_and(|session| session.end_reason.is_some());
@@ -68,6 +69,7 @@ impl Controller {
             is_caught_up,
             is_fenced: matches!(state, State::Fenced | State::Stopped),
             should_shut_down: state == State::Stopped,
+            controller_epoch: self.epoch,
         })
     }
 

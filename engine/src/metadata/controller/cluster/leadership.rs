@@ -1,6 +1,6 @@
 //! Changes the partitions of a broker that leaves the cluster or returns to it.
 
-use super::partition_change::Target;
+use super::partition_change::{Crash, Target};
 use crate::metadata::cluster::BrokerImage;
 use crate::metadata::controller::Controller;
 use crate::metadata::controller::write_batch::WriteBatch;
@@ -32,7 +32,7 @@ impl Controller {
             let affected = topic.partitions.iter().filter(move |partition| is_affected(partition));
             affected.filter_map(move |partition| {
                 let rules = *rules.get_or_insert_with(|| self.topic_rules(image, topic));
-                change(Target::new(image, rules, partition))
+                change(self.target(image, rules, partition))
             })
         });
         let records: Vec<_> = changes.take(limit).map(MetadataRecord::from).collect();
@@ -60,10 +60,11 @@ impl Controller {
     }
 
     /// Like [`Self::leave_all_partitions`], for a broker that may have lost records and is no eligible leader replica either.
-    pub(super) fn forget_replicas(&self, batch: &mut WriteBatch, id: NodeId) -> usize {
-        let is_affected = |it: &PartitionImage| it.isr.contains(&id) || it.elr.contains(&id);
+    pub(super) fn forget_replicas(&self, batch: &mut WriteBatch, crash: Crash) -> usize {
+        let id = crash.broker;
+        let is_affected = |it: &PartitionImage| it.is_electable(id);
         self.change_partitions(batch, usize::MAX, is_affected, |mut target| {
-            target.crashed = Some(id);
+            target.crash = Some(crash);
             target.without(id).with_configured_election().into_record()
         })
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::current_broker;
 use super::leadership::change_of;
-use super::partition_change::Target;
 use crate::metadata::cluster::BrokerImage;
 use crate::metadata::controller::call::AssignLogDir;
 use crate::metadata::controller::cluster_calls::AssignReplicasToDirs;
@@ -63,7 +62,7 @@ impl Controller {
             let message = format!("Broker {} has no replica of the partition.", broker.id);
             return Err(ControllerError::NotReplica(message));
         }
-        let mut target = Target::new(image, rules, partition);
+        let mut target = self.target(image, rules, partition);
         target.moved = Some((broker.id, log_dir));
         if !broker.is_online(log_dir) {
             target = target.without(broker.id).with_configured_election();

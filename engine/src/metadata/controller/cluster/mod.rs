@@ -11,17 +11,20 @@ mod alter_partitions;
 pub(super) mod configs;
 mod heartbeat;
 mod leadership;
+mod log_comparison;
 mod log_dirs;
 pub(super) mod partition_change;
 mod periodic;
 pub(super) mod reassignment;
 pub(super) mod registration;
+mod reported_logs;
 mod sessions;
 pub(super) mod topic_rules;
 
 use std::sync::Arc;
 
 use self::periodic::Schedule;
+use self::reported_logs::ReportedLogs;
 use self::sessions::Sessions;
 use super::error::ControllerError;
 use super::{Controller, ControllerSettings};
@@ -48,6 +51,7 @@ pub(super) struct ClusterState {
     pub(super) voters: Vec<NodeId>,
     sessions: Sessions,
     pub(super) schedule: Schedule,
+    pub(super) logs: ReportedLogs,
 }
 
 impl Controller {
@@ -67,6 +71,7 @@ impl Controller {
             voters: Vec::new(),
             sessions: Sessions::new(cluster.session_timeout_ms, &image.cluster, now),
             schedule: Schedule::new(&cluster, now),
+            logs: ReportedLogs::default(),
         };
         let embedded = Self::new(settings, broker_config, image, next_offset, epoch);
         Self { is_embedded: false, cluster, ..embedded }

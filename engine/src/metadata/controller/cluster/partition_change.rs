@@ -1,11 +1,15 @@
 //! Derives the record that changes a partition: it completes a reassignment, elects a leader, and keeps the eligible leader replicas.
 
+use super::ClusterState;
+use super::log_comparison::{self, Candidate, Choice};
+use super::reported_logs::ReplicaLog;
 use super::topic_rules::TopicRules;
 use crate::metadata::MetadataImage;
 use crate::metadata::cluster::BrokerImage;
+use crate::metadata::controller::Controller;
 use crate::metadata::record::{self, LEVEL_DIRECTORIES};
 use crate::metadata::topics::{DIRECTORY_UNASSIGNED, NO_LEADER, NO_LEADER_CHANGE, PartitionImage};
-use crate::types::{NodeId, Uuid};
+use crate::types::{NodeId, TopicPartition, Uuid};
 
 /// The first `metadata.version` at which the leader epoch stays the same when the ISR shrinks: 3.6-IV0.
 const LEVEL_SHRINK_KEEPS_EPOCH: i16 = 12;
@@ -21,13 +25,25 @@ pub enum Election {
     Unclean,
 }
 
+/// A broker that registers after an unclean shutdown.
+#[derive(Debug, Clone, Copy)]
+pub struct Crash {
+    pub broker: NodeId,
+    /// Whether it claims that its disks have all records that its previous process has acknowledged.
+    pub has_flushed: bool,
+    /// Whether it reports its logs, so that they can be compared with others.
+    pub reports_logs: bool,
+}
+
 /// The wanted state of a partition. It begins as the current one.
 #[derive(Debug)]
 pub struct Target<'a> {
     image: &'a MetadataImage,
     rules: TopicRules,
-    current: &'a PartitionImage,
+    cluster: &'a ClusterState,
+    pub current: &'a PartitionImage,
     elr: Vec<NodeId>,
+    unverified: Vec<NodeId>,
     pub election: Election,
     pub isr: Vec<NodeId>,
     pub replicas: Vec<NodeId>,
@@ -39,16 +55,23 @@ pub struct Target<'a> {
     /// A broker that must not lead, although the image does not say so yet.
     pub leaving: Option<NodeId>,
     /// A broker that may have lost committed records.
-    pub crashed: Option<NodeId>,
+    pub crash: Option<Crash>,
 }
 
-impl<'a> Target<'a> {
-    pub fn new(image: &'a MetadataImage, rules: TopicRules, current: &'a PartitionImage) -> Self {
-        Self {
+impl Controller {
+    pub(in crate::metadata::controller) fn target<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+        rules: TopicRules,
+        current: &'a PartitionImage,
+    ) -> Target<'a> {
+        Target {
             image,
             rules,
+            cluster: &self.cluster,
             current,
             elr: current.elr.clone(),
+            unverified: current.unverified_replicas.clone(),
             election: Election::Clean,
             isr: current.isr.clone(),
             replicas: current.replicas.clone(),
@@ -57,10 +80,12 @@ impl<'a> Target<'a> {
             is_recovering: current.leader_recovering,
             moved: None,
             leaving: None,
-            crashed: None,
+            crash: None,
         }
     }
+}
 
+impl Target<'_> {
     /// Allows an unclean election if the topic does.
     pub const fn with_configured_election(mut self) -> Self {
         if self.rules.allows_unclean_election {
@@ -93,7 +118,10 @@ impl<'a> Target<'a> {
         if has_elr {
             self.update_elr();
         }
+        self.note_crash(has_elr);
         self.elect(&mut change);
+        let leader = if change.leader == NO_LEADER_CHANGE { current.leader } else { change.leader };
+        self.update_unverified(has_elr, leader);
         if !has_elr {
             self.elr.clear();
             // The last member stays, because nothing else records that it has all committed records.
@@ -115,7 +143,14 @@ impl<'a> Target<'a> {
         change.replicas = if_changed(self.replicas, &current.replicas);
         change.removing_replicas = if_changed(self.removing, &current.removing_replicas);
         change.adding_replicas = if_changed(self.adding, &current.adding_replicas);
-        (change != unchanged).then_some(change)
+        let has_changed = change != unchanged || self.unverified != current.unverified_replicas;
+        has_changed
+            .then_some(record::PartitionChange { unverified_replicas: self.unverified, ..change })
+    }
+
+    /// Whether the election has to wait until running brokers have reported their logs.
+    pub fn awaits_reports(&self) -> bool {
+        self.choose() == Choice::Pending
     }
 
     /// A reassignment ends when all new replicas are in sync. If it lowers the replication factor, all remaining ones must be.
@@ -145,53 +180,96 @@ impl<'a> Target<'a> {
             return;
         }
         self.elr.extend(&self.current.isr);
+        let crashed = self.crash.map(|crash| crash.broker);
         self.elr.retain(|id| {
-            !self.isr.contains(id) && self.crashed != Some(*id) && self.replicas.contains(id)
+            !self.isr.contains(id) && crashed != Some(*id) && self.replicas.contains(id)
         });
         self.elr.sort_unstable();
         self.elr.dedup();
     }
 
+    /// Without eligible leader replicas, the last member of the ISR stays the choice, so it is compared even if it has not flushed.
+    fn note_crash(&mut self, has_elr: bool) {
+        let Some(Crash { broker, has_flushed, reports_logs }) = self.crash else { return };
+        self.unverified.retain(|id| *id != broker);
+        if self.current.is_electable(broker) && (has_flushed || (reports_logs && !has_elr)) {
+            self.unverified.push(broker);
+        }
+    }
+
+    /// Like an eligible leader replica, an unverified one falls behind as soon as the high watermark can advance.
+    fn update_unverified(&mut self, has_elr: bool, leader: NodeId) {
+        let is_led = leader != NO_LEADER;
+        if is_led && (!has_elr || self.isr.len() >= self.rules.min_isr) {
+            self.unverified.clear();
+        }
+        self.unverified
+            .retain(|id| self.replicas.contains(id) && !(is_led && self.isr.contains(id)));
+    }
+
     fn elect(&mut self, change: &mut record::PartitionChange) {
-        let clean = self.clean_leader();
-        let leader = clean.or_else(|| self.unclean_leader()).unwrap_or(NO_LEADER);
+        let choice = self.choose();
+        let leader = match choice {
+            Choice::Clean(id) | Choice::Unclean(id) => id,
+            Choice::Pending | Choice::NoLeader => NO_LEADER,
+        };
         if leader == self.current.leader {
             return;
         }
         change.leader = leader;
-        if leader == NO_LEADER {
+        if leader == NO_LEADER || self.isr.contains(&leader) {
             return;
         }
-        if clean.is_none() {
-            self.isr = vec![leader];
+        self.isr = vec![leader];
+        self.elr.retain(|id| *id != leader);
+        if choice == Choice::Unclean(leader) {
             self.elr.clear();
+            self.unverified.clear();
             change.leader_recovery_state = 1;
-        } else if self.isr.is_empty() {
-            self.isr = vec![leader];
-            self.elr.retain(|id| *id != leader);
         }
+    }
+
+    fn choose(&self) -> Choice {
+        if let Some(leader) = self.clean_leader() {
+            return Choice::Clean(leader);
+        }
+        let at = TopicPartition { topic_id: self.rules.topic_id, partition: self.current.index };
+        let candidate = |&id: &NodeId| {
+            let broker = self.image.cluster.broker(id).filter(|_| self.leaving != Some(id));
+            let log_of = |broker| self.cluster.replica_log(broker, at, self.current);
+            Candidate {
+                id,
+                log: broker.map_or(ReplicaLog::Unavailable, log_of),
+                can_lead: self.can_lead(id),
+                is_unverified: self.unverified.contains(&id),
+                is_new: self.adding.contains(&id),
+            }
+        };
+        let replicas: Vec<_> = self.replicas.iter().map(candidate).collect();
+        log_comparison::choose(&replicas, self.last_leader(), self.election == Election::Unclean)
     }
 
     fn clean_leader(&self) -> Option<NodeId> {
         let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
         let complete =
             if inject_fault!(ElectIncompleteReplica) { &self.replicas } else { complete };
+        // A replica that its leader has found in sync needs no comparison.
+        let is_verified = |id| self.current.leader != NO_LEADER || !self.unverified.contains(&id);
         let preferred = self.replicas.first().filter(|_| self.election == Election::Preferred);
         let candidates = preferred.into_iter().chain([&self.current.leader]).chain(&self.replicas);
-        candidates.copied().find(|id| complete.contains(id) && self.can_lead(*id))
+        candidates
+            .copied()
+            .find(|id| complete.contains(id) && is_verified(*id) && self.can_lead(*id))
     }
 
     /// If all replicas with the committed records have crashed, the last leader is the best choice, whatever the topic allows.
-    fn unclean_leader(&self) -> Option<NodeId> {
-        let all_crashed = self.image.features.has_eligible_leader_replicas()
-            && self.isr.is_empty()
-            && self.elr.is_empty();
-        let last_known = match self.current.last_known_elr[..] {
-            [id] if all_crashed => Some(id),
+    fn last_leader(&self) -> Option<NodeId> {
+        let has_elr = self.image.features.has_eligible_leader_replicas();
+        match (&self.isr[..], &self.current.last_known_elr[..]) {
+            (&[id], _) => Some(id),
+            ([], &[id]) if has_elr && self.elr.is_empty() => Some(id),
             _ => None,
-        };
-        let any = self.replicas.iter().copied().filter(|_| self.election == Election::Unclean);
-        last_known.into_iter().chain(any).find(|id| self.can_lead(*id))
+        }
     }
 
     fn can_lead(&self, id: NodeId) -> bool {

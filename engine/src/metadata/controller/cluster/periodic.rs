@@ -77,7 +77,8 @@ impl Controller {
         let now = self.cluster.now;
         self.cluster.sessions.tick(now);
         self.end_sessions(batch);
-        if self.cluster.schedule.unclean.fires(now) {
+        let has_news = self.cluster.take_news_of_logs(batch.image());
+        if self.cluster.schedule.unclean.fires(now) || has_news {
             self.elect_missing_leaders(batch);
         }
         if self.cluster.schedule.preferred.fires(now)

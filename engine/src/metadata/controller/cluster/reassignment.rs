@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::partition_change::{Target, difference};
-use super::topic_rules::TopicRules;
+use super::partition_change::{Election, Target, difference};
 use crate::metadata::MetadataImage;
 use crate::metadata::controller::ControllerError;
 use crate::metadata::controller::call::PartitionReassignment;
@@ -15,19 +14,17 @@ use crate::types::NodeId;
 
 /// Begins to move a partition to `wanted`, which must be valid replicas. This replaces a reassignment in progress.
 pub fn start(
-    image: &MetadataImage,
-    rules: TopicRules,
-    partition: &PartitionImage,
+    mut target: Target<'_>,
     wanted: &[NodeId],
     allow_replication_factor_change: bool,
 ) -> Result<Option<record::PartitionChange>, ControllerError> {
+    let partition = target.current;
     let factor = difference(&partition.replicas, &partition.removing_replicas).len();
     if !allow_replication_factor_change && factor != wanted.len() {
         let message =
             format!("The replication factor is changed from {factor} to {}", wanted.len());
         return Err(ControllerError::InvalidReplicationFactor(message));
     }
-    let mut target = Target::new(image, rules, partition);
     target.removing = difference(&partition.replicas, wanted);
     target.removing.sort_unstable();
     let new = difference(wanted, &partition.replicas);
@@ -41,16 +38,15 @@ pub fn start(
 
 /// Removes the replicas that the reassignment in progress has added.
 pub fn cancel(
-    image: &MetadataImage,
-    rules: TopicRules,
-    partition: &PartitionImage,
+    target: Target<'_>,
     call: &PartitionReassignment,
 ) -> Result<Option<record::PartitionChange>, ControllerError> {
-    let mut target = Target::new(image, rules, partition).with_configured_election();
+    let mut target = target.with_configured_election();
+    let partition = target.current;
     target.replicas = difference(&partition.replicas, &partition.adding_replicas);
     target.isr = difference(&partition.isr, &partition.adding_replicas);
     if target.isr.is_empty() {
-        let first = target.replicas.first().filter(|_| rules.allows_unclean_election);
+        let first = target.replicas.first().filter(|_| target.election == Election::Unclean);
         target.isr.push(*first.ok_or_else(|| {
             ControllerError::InvalidReplicaAssignment(format!(
                 "Unable to revert partition assignment for {}:{} because it would require an \

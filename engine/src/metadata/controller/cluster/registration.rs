@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use super::partition_change::Crash;
 use crate::metadata::MetadataImage;
 use crate::metadata::cluster::{BrokerImage, Cluster};
 use crate::metadata::controller::call::BrokerRegistration;
@@ -32,6 +33,13 @@ impl Controller {
         let id = call.registration.broker_id;
         let known = batch.image().cluster.brokers.get(&id).cloned();
         let has_stopped = known.as_ref().is_some_and(|it| it.epoch == call.previous_broker_epoch);
+        let crash = Crash {
+            broker: id,
+            has_flushed: known
+                .as_ref()
+                .is_some_and(|it| Some(it.epoch) == call.flushed_broker_epoch),
+            reports_logs: call.flushed_broker_epoch.is_some(),
+        };
         let same_process = known.filter(|it| it.incarnation_id == call.registration.incarnation_id);
         // A clean shutdown proves that the previous process is gone, even if its session has not expired.
         if same_process.is_none() && !has_stopped && self.cluster.sessions.get(id).is_some() {
@@ -55,7 +63,7 @@ impl Controller {
             let partitions = if has_stopped {
                 self.leave_all_partitions(batch, id)
             } else {
-                self.forget_replicas(batch, id)
+                self.forget_replicas(batch, crash)
             };
             let epoch = batch.next_offset();
             record.broker_epoch = epoch;

@@ -1,6 +1,7 @@
 //! The active controller of a quorum, with brokers that the tests play.
 
 mod brokers;
+mod crashes;
 mod partitions;
 mod random;
 mod settings;
@@ -98,6 +99,7 @@ impl Cluster {
         Box::new(JoinBroker {
             registration,
             previous_broker_epoch: -1,
+            flushed_broker_epoch: None,
             is_migrating_zk_broker: false,
         })
     }

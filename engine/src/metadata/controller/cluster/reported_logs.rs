@@ -1,0 +1,115 @@
+//! The logs that brokers have reported for partitions without a leader. A new active controller gets the reports again.
+
+use std::collections::BTreeMap;
+
+use super::ClusterState;
+use crate::metadata::MetadataImage;
+use crate::metadata::cluster::BrokerImage;
+use crate::metadata::delta::MetadataDelta;
+use crate::metadata::log_summary::{LogReport, LogSummary, SUMMARY_EPOCHS_MAX};
+use crate::metadata::topics::{NO_LEADER, PartitionImage};
+use crate::types::{NodeId, TopicPartition};
+
+/// What the controller knows of a replica.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ReplicaLog<'a> {
+    /// Its broker is running, and may still report it.
+    Pending,
+    /// Its broker sends no reports, like those of Kafka.
+    Unreported,
+    /// Its broker is down, or cannot open it.
+    Unavailable,
+    Known(&'a LogSummary),
+}
+
+#[derive(Debug, Default)]
+pub struct ReportedLogs {
+    /// The epoch in each broker's last heartbeat, and whether that process reports its logs.
+    senders: BTreeMap<NodeId, (i64, bool)>,
+    /// The reports, each with the epoch of the broker that has sent it.
+    by_partition: BTreeMap<TopicPartition, BTreeMap<NodeId, (i64, LogReport)>>,
+    /// The brokers that elections could wait for at the last tick, and whether each could lead.
+    awaited: Vec<(NodeId, bool)>,
+    /// Whether reports have arrived since then.
+    has_news: bool,
+}
+
+impl ReportedLogs {
+    /// Stores the reports of a heartbeat.
+    pub(super) fn on_heartbeat(
+        &mut self,
+        image: &MetadataImage,
+        broker: &BrokerImage,
+        reports: Option<Vec<LogReport>>,
+    ) {
+        self.senders.insert(broker.id, (broker.epoch, reports.is_some()));
+        for report in reports.into_iter().flatten() {
+            let is_current = image.topics.partition(report.partition).is_some_and(|it| {
+                it.leader == NO_LEADER
+                    && it.leader_epoch == report.leader_epoch
+                    && it.replicas.contains(&broker.id)
+            });
+            let epochs = report.log.as_ref().map_or(0, |log| log.epoch_ends.len());
+            if is_current && epochs <= SUMMARY_EPOCHS_MAX {
+                let replicas = self.by_partition.entry(report.partition).or_default();
+                replicas.insert(broker.id, (broker.epoch, report));
+                self.has_news = true;
+            }
+        }
+    }
+
+    fn may_report(&self, broker: &BrokerImage) -> bool {
+        self.senders.get(&broker.id) != Some(&(broker.epoch, false))
+    }
+
+    /// Drops the reports on partitions that have a leader again, or are deleted.
+    pub fn on_change(&mut self, delta: &MetadataDelta) {
+        if self.by_partition.is_empty() {
+            return;
+        }
+        let led = delta.partitions_changed().filter(|it| it.partition.leader != NO_LEADER);
+        for partition in led.chain(delta.partitions_deleted()) {
+            self.by_partition.remove(&partition.id());
+        }
+    }
+}
+
+impl ClusterState {
+    /// Whether reports have arrived since the last call, or a broker that may send some has come or gone.
+    pub(super) fn take_news_of_logs(&mut self, image: &MetadataImage) -> bool {
+        let brokers = image.cluster.brokers.values();
+        let awaited = brokers.filter(|it| self.is_running(it) && self.logs.may_report(it));
+        let awaited: Vec<_> = awaited.map(|it| (it.id, it.is_active())).collect();
+        let has_news = std::mem::take(&mut self.logs.has_news) || awaited != self.logs.awaited;
+        self.logs.awaited = awaited;
+        has_news
+    }
+
+    /// A session begins only at the end of the heartbeat that unfences its broker.
+    fn is_running(&self, broker: &BrokerImage) -> bool {
+        !broker.fenced || self.sessions.get(broker.id).is_some()
+    }
+
+    pub(super) fn replica_log(
+        &self,
+        broker: &BrokerImage,
+        at: TopicPartition,
+        partition: &PartitionImage,
+    ) -> ReplicaLog<'_> {
+        let is_online = partition.directory_on(broker.id).is_some_and(|dir| broker.is_online(dir));
+        if !self.is_running(broker) || !is_online {
+            return ReplicaLog::Unavailable;
+        }
+        if !self.logs.may_report(broker) {
+            return ReplicaLog::Unreported;
+        }
+        match self.logs.by_partition.get(&at).and_then(|replicas| replicas.get(&broker.id)) {
+            Some((epoch, report))
+                if *epoch == broker.epoch && report.leader_epoch == partition.leader_epoch =>
+            {
+                report.log.as_ref().map_or(ReplicaLog::Unavailable, ReplicaLog::Known)
+            }
+            _ => ReplicaLog::Pending,
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Reports to the active controller how far the logs of partitions without a leader reach, so that it can elect the best one.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millrace_engine::io::Env;
+use millrace_engine::metadata::log_summary::{LogReport, LogSummary};
+use millrace_engine::metadata::topics::{NO_LEADER, Topics};
+use millrace_engine::rpc::ShardClient;
+use millrace_engine::shard::call::SummarizeLogs;
+use millrace_engine::types::{LeaderEpoch, NodeId, TopicPartition};
+
+use super::polling::next_poll;
+use crate::fanout::Scatter;
+use crate::limits::{HEARTBEAT_CHECK_INTERVAL_MS, HEARTBEAT_LOGS_MAX};
+use crate::protocol::messages::broker_heartbeat::{
+    BrokerHeartbeatRequestEpoch, BrokerHeartbeatRequestLog, BrokerHeartbeatResponse,
+};
+
+/// The reports of this broker. Each is sent once to each active controller.
+#[derive(Debug, Default)]
+pub(super) struct LogReports {
+    /// `None` unless the active controller takes reports, which those of Kafka do not.
+    controller_epoch: Cell<Option<LeaderEpoch>>,
+    reports: RefCell<BTreeMap<TopicPartition, LogReport>>,
+    unsent: RefCell<BTreeSet<TopicPartition>>,
+    version: Cell<u64>,
+}
+
+impl LogReports {
+    /// Changes when a heartbeat should be sent early.
+    pub(super) fn version(&self) -> u64 {
+        self.version.get()
+    }
+
+    /// The reports for the next heartbeat.
+    pub(super) fn next(&self) -> Vec<BrokerHeartbeatRequestLog> {
+        let (reports, unsent) = (self.reports.borrow(), self.unsent.borrow());
+        unsent
+            .iter()
+            .take(HEARTBEAT_LOGS_MAX)
+            .filter_map(|id| reports.get(id))
+            .map(to_wire)
+            .collect()
+    }
+
+    /// Notes the response to a heartbeat with these reports.
+    pub(super) fn on_response(
+        &self,
+        sent: Vec<BrokerHeartbeatRequestLog>,
+        response: &BrokerHeartbeatResponse,
+    ) {
+        if response.error_code == 0 {
+            self.on_accepted(sent, response.controller_epoch);
+        }
+    }
+
+    /// The epoch is -1 if the controller takes no reports.
+    fn on_accepted(&self, sent: Vec<BrokerHeartbeatRequestLog>, epoch: LeaderEpoch) {
+        let (mut reports, mut unsent) = (self.reports.borrow_mut(), self.unsent.borrow_mut());
+        let epoch = (epoch >= 0).then_some(epoch);
+        if epoch.is_none() {
+            reports.clear();
+        }
+        if self.controller_epoch.replace(epoch) != epoch {
+            *unsent = reports.keys().copied().collect();
+        }
+        for report in sent.into_iter().map(from_wire) {
+            if reports.get(&report.partition) == Some(&report) {
+                unsent.remove(&report.partition);
+            }
+        }
+        self.version.set(self.version.get() + u64::from(!unsent.is_empty()));
+    }
+
+    /// Keeps the reports current until the broker stops.
+    pub(super) async fn collect<E: Env>(&self, client: &ShardClient<E>, node_id: NodeId) {
+        let env = client.env();
+        let (mut topics, mut leaderless) = (Arc::<Topics>::default(), BTreeMap::new());
+        while !client.is_stopping() {
+            env.sleep_until(next_poll(env.now(), HEARTBEAT_CHECK_INTERVAL_MS)).await;
+            if self.controller_epoch.get().is_none() {
+                continue;
+            }
+            let image = client.image();
+            if !Arc::ptr_eq(&topics, &image.topics) {
+                topics = Arc::clone(&image.topics);
+                leaderless = leaderless_replicas(&topics, node_id);
+                let mut reports = self.reports.borrow_mut();
+                reports.retain(|id, report| leaderless.get(id) == Some(&report.leader_epoch));
+                self.unsent.borrow_mut().retain(|id| reports.contains_key(id));
+            }
+            // A log that is unavailable may be opened later.
+            let is_settled = |id| self.reports.borrow().get(id).is_some_and(|it| it.log.is_some());
+            let open = leaderless.iter().filter(|(id, _)| !is_settled(*id));
+            let call =
+                Scatter::begin(client, open.map(|(id, it)| (*id, (*id, *it))), SummarizeLogs);
+            call.gather().await.into_iter().flatten().for_each(|report| self.note(report));
+        }
+    }
+
+    fn note(&self, report: LogReport) {
+        let (mut reports, id) = (self.reports.borrow_mut(), report.partition);
+        if reports.get(&id) != Some(&report) {
+            reports.insert(id, report);
+            self.unsent.borrow_mut().insert(id);
+            self.version.set(self.version.get() + 1);
+        }
+    }
+}
+
+/// The broker's replicas of partitions that have others but no leader, with their leader epochs.
+fn leaderless_replicas(topics: &Topics, node_id: NodeId) -> BTreeMap<TopicPartition, LeaderEpoch> {
+    let mut found = BTreeMap::new();
+    for topic in topics.iter_by_id() {
+        for it in topic.partitions.iter().filter(|it| it.leader == NO_LEADER) {
+            if it.replicas.len() > 1 && it.replicas.contains(&node_id) {
+                found.insert(
+                    TopicPartition { topic_id: topic.id, partition: it.index },
+                    it.leader_epoch,
+                );
+            }
+        }
+    }
+    found
+}
+
+fn to_wire(report: &LogReport) -> BrokerHeartbeatRequestLog {
+    let unavailable = BrokerHeartbeatRequestLog {
+        topic_id: report.partition.topic_id,
+        partition: report.partition.partition,
+        leader_epoch: report.leader_epoch,
+        ..Default::default()
+    };
+    let Some(log) = &report.log else { return unavailable };
+    let epochs = log.epoch_ends.iter();
+    BrokerHeartbeatRequestLog {
+        end_offset: log.end_offset,
+        epochs: epochs
+            .map(|&(epoch, end_offset)| BrokerHeartbeatRequestEpoch { epoch, end_offset })
+            .collect(),
+        committed_epoch: log.committed_epoch,
+        has_lost_tail: log.has_lost_tail,
+        ..unavailable
+    }
+}
+
+/// Converts an element of a heartbeat.
+pub(crate) fn from_wire(log: BrokerHeartbeatRequestLog) -> LogReport {
+    LogReport {
+        partition: TopicPartition { topic_id: log.topic_id, partition: log.partition },
+        leader_epoch: log.leader_epoch,
+        log: (log.end_offset >= 0).then(|| LogSummary {
+            end_offset: log.end_offset,
+            epoch_ends: log.epochs.into_iter().map(|it| (it.epoch, it.end_offset)).collect(),
+            committed_epoch: log.committed_epoch,
+            has_lost_tail: log.has_lost_tail,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_engine::types::Uuid;
+
+    use super::*;
+
+    fn report(partition: i32, end_offset: i64) -> LogReport {
+        let log =
+            LogSummary { end_offset, epoch_ends: vec![(1, end_offset)], ..Default::default() };
+        let partition = TopicPartition { topic_id: Uuid(7), partition };
+        LogReport { partition, leader_epoch: 3, log: (end_offset > 0).then_some(log) }
+    }
+
+    /// Sends heartbeats to the controller of an epoch as long as one is due at once. Returns the reports in each.
+    fn send_all(logs: &LogReports, epoch: LeaderEpoch) -> Vec<Vec<LogReport>> {
+        let (mut sent, mut version) = (Vec::new(), None);
+        while version.replace(logs.version()) != Some(logs.version()) {
+            sent.push(logs.next().into_iter().map(from_wire).collect());
+            logs.on_accepted(logs.next(), epoch);
+        }
+        sent
+    }
+
+    #[test]
+    fn each_controller_gets_every_report_once() {
+        let logs = LogReports::default();
+        let all: Vec<_> = (0..4_500).map(|index| report(index, index.into())).collect();
+        logs.on_accepted(Vec::new(), 1);
+        all.iter().for_each(|it| logs.note(it.clone()));
+        assert_eq!(send_all(&logs, 1), Vec::from_iter(all.chunks(HEARTBEAT_LOGS_MAX)));
+        assert_eq!(send_all(&logs, 1), [[]]);
+        assert_eq!(send_all(&logs, 2).concat(), all);
+        assert_eq!(send_all(&logs, -1), [[]]);
+    }
+
+    #[test]
+    fn report_that_changes_during_a_heartbeat_is_sent_again() {
+        let logs = LogReports::default();
+        logs.on_accepted(Vec::new(), 1);
+        logs.note(report(0, 0));
+        let sent = logs.next();
+        logs.note(report(0, 5));
+        logs.on_accepted(sent, 1);
+        assert_eq!(send_all(&logs, 1), [[report(0, 5)]]);
+    }
+}

@@ -1,6 +1,7 @@
 """`leader-election` prints what Kafka's tool prints, and its unclean election keeps the most records."""
 
 import json
+import time
 
 from check import FRESH, Context, check, expect
 from cluster import Cluster
@@ -50,6 +51,16 @@ def write(context: Context, text: str) -> None:
     command(context, "console-producer", "--topic", TOPIC, "--sync", stdin=text)
 
 
+def write_with_fast_clock(context: Context) -> None:
+    """The record with the highest timestamp then says nothing about the last epoch of a log."""
+    from confluent_kafka import Producer
+    errors = []
+    producer = Producer({"bootstrap.servers": context.bootstrap, "enable.idempotence": True, **confluent.QUIET})
+    producer.produce(TOPIC, "all", timestamp=int((time.time() + 1800) * 1000), callback=lambda error, _: errors.append(error))
+    producer.flush(120)
+    expect_equal(errors, [None])
+
+
 def later_epoch_wins(context: Context) -> None:
     """The log of the third broker is the longest, but the first election has already given up its end."""
     first, second, third = context.broker.brokers.values()
@@ -73,10 +84,12 @@ def elections(context: Context, kind: str) -> None:
         first, second, third = context.broker.brokers.values()
         confluent.until(lambda: len(ask(context, "broker-api-versions")["brokers"]) == 3, "brokers are missing", 120)
         command(context, "topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2:3", "--config", "min.insync.replicas=1")
-        for node, text, left in ((first, "all\n", {"leader": 2}), (second, "second and third\n", {"isr": [3]})):
-            write(context, text)
-            node.stop()
-            wait_for(context, **left)
+        write_with_fast_clock(context)
+        first.stop()
+        wait_for(context, leader=2)
+        write(context, "second and third\n")
+        second.stop()
+        wait_for(context, isr=[3])
         write(context, "only third\n" * 5)
         third.stop()
         for node in (first, second):

@@ -1,8 +1,8 @@
 //! Makes an unclean election choose the longest log among those of the latest leader epoch, as KIP-966 proposes.
 //!
-//! Controllers elect the first running replica, even if it has just begun again on an empty disk, and the others then truncate their
-//! logs to match it. The order of the replicas is the only way to influence that choice. The length alone would prefer a former
-//! leader's unreplicated records to those that its successor has acknowledged.
+//! Our controllers compare the logs of our brokers themselves. Others elect the first running replica, even if it has just begun again on
+//! an empty disk, and the rest then truncate their logs to match it. The order of the replicas is the only way to influence that choice.
+//! The length alone would prefer a former leader's unreplicated records to those that its successor has acknowledged.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,12 +21,13 @@ use millrace_client::request_error::RequestError;
 use millrace_engine::metadata::topics::NO_LEADER;
 use millrace_engine::types::NodeId;
 
+use super::last_epochs::{self, Search};
 use crate::commands::error::print_warning;
 use crate::commands::get_offsets::LATEST;
 
 /// The replica id for which followers report their log end offset, too.
 const DEBUGGER: NodeId = -2;
-/// Followers report the leader epoch of a record only for a lookup by time, so this uses the record with the highest timestamp.
+/// The epoch of the record with the highest timestamp is a lower bound for the last one, and needs no permission to read.
 const MAX_TIMESTAMP: i64 = -3;
 const MAX_TIMESTAMP_VERSION: i16 = 7;
 
@@ -79,14 +80,15 @@ fn plan(
                 metadata.node(*id).is_some() && !partition.offline_replicas.contains(id)
             });
             if running.len() > 1 && selected.is_none_or(|all| all.binary_search(&key).is_ok()) {
-                leaderless.push((key, &partition.replica_nodes, running));
+                leaderless.push((key, partition, running));
             }
         }
     }
     let mut ends = BTreeMap::new();
     for node in &metadata.nodes {
         let own = leaderless.iter().filter(|(.., running)| running.contains(&node.id));
-        let own: Vec<_> = own.map(|(key, ..)| key).collect();
+        let own: BTreeMap<_, _> =
+            own.map(|(key, partition, _)| (key, partition.leader_epoch)).collect();
         if !own.is_empty() {
             let found =
                 cluster.retry(|it| it.with_broker(&node.address, |it| log_ends(it, &own)))?;
@@ -94,7 +96,8 @@ fn plan(
         }
     }
     let (mut original, mut reordered) = (Orders::new(), Orders::new());
-    for (key, replicas, running) in leaderless {
+    for (key, partition, running) in leaderless {
+        let replicas = &partition.replica_nodes;
         // A replica that cannot report its log cannot serve it either.
         let end = |id: &&NodeId| ends.get(id).and_then(|it| it.get(&key)).copied();
         let Some(&best) = running.iter().min_by_key(|id| Reverse(end(id))) else { continue };
@@ -107,20 +110,29 @@ fn plan(
     Ok((original, reordered))
 }
 
-/// The leader epoch and the end offset of each log. Omits the partitions for which the broker has an error.
+/// The last leader epoch and the end offset of each log, given its current epoch. Omits the partitions for which the broker has an error.
 fn log_ends(
     client: &mut BlockingClient,
-    partitions: &[&NamedPartition],
+    current_epochs: &BTreeMap<&NamedPartition, i32>,
 ) -> Result<BTreeMap<NamedPartition, (i32, i64)>, RequestError> {
+    let partitions: Vec<_> = current_epochs.keys().copied().collect();
     let versions = client.api_versions()?.get(&ApiKey::ListOffsets.code());
     let knows_epochs = versions.is_some_and(|(_, max)| *max >= MAX_TIMESTAMP_VERSION);
     let newest =
-        if knows_epochs { look_up(client, partitions, MAX_TIMESTAMP)? } else { BTreeMap::new() };
-    let ends = look_up(client, partitions, LATEST)?.into_iter().map(|(partition, end)| {
-        let epoch = newest.get(&partition).map_or(-1, |it| it.leader_epoch);
-        (partition, (epoch, end.offset))
-    });
-    Ok(ends.collect())
+        if knows_epochs { look_up(client, &partitions, MAX_TIMESTAMP)? } else { BTreeMap::new() };
+    let search = |(partition, end): (NamedPartition, ListOffsetsResponsePartition)| {
+        let lowest = newest.get(&partition).map_or(-1, |it| it.leader_epoch);
+        let highest = current_epochs.get(&partition).copied().filter(|_| lowest >= 0);
+        (partition, Search { end_offset: end.offset, lowest, highest: highest.unwrap_or(lowest) })
+    };
+    let mut searches = look_up(client, &partitions, LATEST)?.into_iter().map(search).collect();
+    if !last_epochs::find(client, &mut searches)? {
+        print_warning(&format!(
+            "{} does not tell the last leader epochs of its logs, which needs Read on the topics: comparing those of the newest records by timestamp",
+            client.address()
+        ));
+    }
+    Ok(searches.into_iter().map(|(key, found)| (key, (found.lowest, found.end_offset))).collect())
 }
 
 fn look_up(

@@ -1,5 +1,6 @@
 //! `kafka-leader-election`.
 
+mod last_epochs;
 mod longest_log;
 
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@
 mod plan;
 mod remote;
 mod shards;
-mod stalled_disks;
+pub(crate) mod stalled_disks;
 
 use std::cell::Cell;
 
@@ -155,8 +155,9 @@ impl<'a, E: Env> FetchReader<'a, E> {
             let mut overdue = None;
             let mut results = if self.is_watched(&sources) {
                 Box::pin(self.await_disks(&sources, memory)).await;
-                Box::pin(race(self.read(sources, bytes_max), self.watch_read(memory, &mut overdue)))
-                    .await
+                let awaited = || self.awaited_shard.get();
+                let watch = stalled_disks::watch_read(self.client, awaited, memory, &mut overdue);
+                Box::pin(race(self.read(sources, bytes_max), watch)).await
             } else {
                 self.read(sources, bytes_max).await
             };

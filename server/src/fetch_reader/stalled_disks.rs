@@ -6,11 +6,12 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use millrace_engine::io::Env;
+use millrace_engine::rpc::ShardClient;
 use millrace_engine::shard::call::Reader;
 use millrace_engine::types::ShardId;
 
+use super::FetchReader;
 use super::shards::Source;
-use super::{FetchReader, ReadResults};
 use crate::memory_budget::Reservation;
 
 const OVERDUE_MS: u64 = 1_000;
@@ -18,11 +19,37 @@ const OVERDUE_MS: u64 = 1_000;
 const POLL_MS: u64 = 100;
 
 /// Counts as an overdue read until it is dropped.
-pub(super) struct OverdueRead<'a>(&'a AtomicUsize);
+pub(crate) struct OverdueRead<'a>(&'a AtomicUsize);
 
 impl Drop for OverdueRead<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+fn overdue_reads<E: Env>(client: &ShardClient<E>, shard: ShardId) -> &AtomicUsize {
+    &client.signals().overdue_reads[client.log_dirs().index_for_shard(shard)]
+}
+
+/// Whether the log directory of a shard has an overdue read.
+pub(crate) fn is_stalled<E: Env>(client: &ShardClient<E>, shard: ShardId) -> bool {
+    overdue_reads(client, shard).load(Relaxed) > 0 && !client.is_stopping()
+}
+
+/// Runs beside a read that waits for `awaited_shard`, and never ends.
+pub(crate) async fn watch_read<'a, E: Env, T>(
+    client: &'a ShardClient<E>,
+    awaited_shard: impl Fn() -> ShardId,
+    memory: &mut Reservation,
+    overdue: &mut Option<OverdueRead<'a>>,
+) -> T {
+    let env = client.env();
+    loop {
+        env.sleep_until(env.now().plus_ms(OVERDUE_MS)).await;
+        let count = overdue_reads(client, awaited_shard());
+        count.fetch_add(1, Relaxed);
+        *overdue = Some(OverdueRead(count));
+        memory.clear();
     }
 }
 
@@ -34,13 +61,9 @@ impl<E: Env> FetchReader<'_, E> {
             && sources.iter().any(|it| it.disk_reader(true).is_some())
     }
 
-    fn overdue_reads(&self, shard: ShardId) -> &AtomicUsize {
-        &self.client.signals().overdue_reads[self.client.log_dirs().index_for_shard(shard)]
-    }
-
     fn is_stalled(&self, sources: &[Source<'_>], counts_unknown: bool) -> bool {
         let mut shards = sources.iter().filter_map(|it| it.disk_reader(counts_unknown));
-        shards.any(|it| self.overdue_reads(it).load(Relaxed) > 0) && !self.client.is_stopping()
+        shards.any(|it| is_stalled(self.client, it))
     }
 
     /// Waits without its memory while the fetch needs a disk that has an overdue read.
@@ -57,22 +80,6 @@ impl<E: Env> FetchReader<'_, E> {
                 memory.renew(bytes).await;
                 is_stalled = self.is_stalled(&self.sources(), false);
             }
-        }
-    }
-
-    /// Runs beside a read, and never ends.
-    pub(super) async fn watch_read<'s>(
-        &'s self,
-        memory: &mut Reservation,
-        overdue: &mut Option<OverdueRead<'s>>,
-    ) -> ReadResults {
-        let env = self.client.env();
-        loop {
-            env.sleep_until(env.now().plus_ms(OVERDUE_MS)).await;
-            let count = self.overdue_reads(self.awaited_shard.get());
-            count.fetch_add(1, Relaxed);
-            *overdue = Some(OverdueRead(count));
-            memory.clear();
         }
     }
 }

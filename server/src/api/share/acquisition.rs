@@ -17,6 +17,7 @@ use super::sessions::Member;
 use super::waiting::{self, Place, Visit};
 use crate::api::Broker;
 use crate::error_mapping::ToErrorCode;
+use crate::fetch_reader::stalled_disks::is_stalled;
 use crate::protocol::ErrorCode;
 use crate::remote_reads;
 
@@ -117,6 +118,18 @@ pub(super) async fn count<E: Env>(
     waiting::enqueue(&broker, &visit, &partitions)
 }
 
+/// Reads local batches within the limit. With a limit of 0 it needs no disk, and gives this shard the view of the log.
+async fn read_at_most<E: Env>(
+    broker: &Broker<E>,
+    hosted: &Hosted,
+    (offset, isolation): (Offset, Isolation),
+    bytes_max: usize,
+) -> Option<ReadPart> {
+    let (items, reader) = (vec![hosted.read_item(offset, bytes_max)], Reader::default());
+    let read = Read { items, bytes_max, needs_one: false, isolation, reader };
+    broker.client.call(broker.client.shard(), read).await.pop()?.ok()
+}
+
 /// The size of a log from `offset` on, with a read that shows its end, or `None` if waiting is of no use. The size of records that are
 /// only on disk is an estimate, because they would be read twice.
 async fn measure<E: Env>(
@@ -126,14 +139,7 @@ async fn measure<E: Env>(
     bytes_min: usize,
 ) -> Option<(usize, ReadPart)> {
     let client = &broker.client;
-    let read = async |bytes_max| {
-        let (items, reader) = (vec![hosted.read_item(offset, bytes_max)], Reader::default());
-        client
-            .call(client.shard(), Read { items, bytes_max, needs_one: false, isolation, reader })
-            .await
-            .pop()?
-            .ok()
-    };
+    let read = |bytes_max| read_at_most(broker, hosted, (offset, isolation), bytes_max);
     let ends = read(0).await.filter(|part| !part.is_in_older_segment && part.remote.is_none())?;
     let log = client.subscriptions().log_state(hosted.key.partition, client.shard())?;
     if offset < log.cached_start {
@@ -222,13 +228,17 @@ async fn read<E: Env>(
     let bytes_max = wanted.max(READ_BYTES_MIN).min(result.bytes_left);
     hosted.is_reading.set(true);
     let _turn = Turn(hosted);
-    remote_reads::read(
-        &broker.client,
-        &hosted.read_item(offset, bytes_max),
-        isolation,
-        result.takes_turns,
-    )
-    .await
+    let client = &broker.client;
+    if is_stalled(client, client.shard())
+        && read_at_most(broker, hosted, (offset, isolation), 0).await.is_some()
+        && let Some(log) = client.subscriptions().log_state(hosted.key.partition, client.shard())
+        && (log.local_start..log.cached_start).contains(&offset)
+    {
+        // The fetch continues with its other partitions.
+        return Err(ReadError::TimedOut);
+    }
+    remote_reads::read(client, &hosted.read_item(offset, bytes_max), isolation, result.takes_turns)
+        .await
 }
 
 /// Returns an error code, which may be that of success, if reading again at once would be of no use.

@@ -16,8 +16,9 @@ use super::sessions::{Member, SessionView};
 use super::waiting::Places;
 use crate::api::other_shards::{on_shard, tell_shard};
 use crate::api::{Broker, Peer, RequestContext};
-use crate::event::yield_now;
+use crate::event::{race, yield_now};
 use crate::fetch_reader::affordable_bytes;
+use crate::fetch_reader::stalled_disks::watch_read;
 use crate::memory_budget::Reservation;
 use crate::protocol::ErrorCode;
 
@@ -189,8 +190,10 @@ impl<'a, E: Env> Delivery<'a, E> {
             errors: Vec::new(),
             pinned_bytes: 0,
         };
+        let (client, mut overdue) = (&self.broker.client, None);
         for (shard, partitions) in &self.shards {
-            if result.is_complete() {
+            // An overdue read has returned the memory.
+            if result.is_complete() || overdue.is_some() {
                 break;
             }
             if self.places.is_empty_on(*shard) {
@@ -198,11 +201,15 @@ impl<'a, E: Env> Delivery<'a, E> {
             }
             self.places.by_shard.remove(shard);
             let (member, partitions) = (Arc::clone(self.member), Arc::clone(partitions));
-            let place;
-            (result, place) = on_shard(self.broker, *shard, move |broker| {
+            let acquired = on_shard(self.broker, *shard, move |broker| {
                 acquisition::acquire(broker, member, partitions, result)
-            })
-            .await;
+            });
+            let place;
+            (result, place) = if client.log_dirs().count() > 1 {
+                race(acquired, watch_read(client, || *shard, memory, &mut overdue)).await
+            } else {
+                acquired.await
+            };
             self.places.by_shard.extend(place.map(|place| (*shard, place)));
         }
         if !memory.try_resize(result.pinned_bytes) {

@@ -19,7 +19,8 @@ use millrace_engine::typed_call::TypedCall;
 use millrace_engine::types::TopicId;
 
 use crate::broker::harness::{
-    LOG_DIR, SimClient, append, create_topic, delete_topic, partition, read_all, start, with_broker,
+    LOG_DIR, SimClient, append, create_topic, delete_topic, partition, read, read_all, start,
+    with_broker,
 };
 
 const CAPACITY: u64 = 80 << 20;
@@ -81,6 +82,29 @@ fn full_disk_allows_reads_and_deletions_after_which_appends_resume() {
         delete_topic(&client, "fill").await;
         await_append(&client, "kept").await;
         read_all(&client, "kept", 2).await;
+    });
+}
+
+#[test]
+fn records_that_were_deleted_on_a_full_disk_stay_deleted_after_a_crash() {
+    let sim = Rc::new(Sim::new(1));
+    let machine = Rc::clone(&sim);
+    with_broker(&sim, |client| async move {
+        create_topic(&client, "t").await;
+        for offset in 0..2 {
+            assert_eq!(append(&client, "t", 100).await, Ok(offset));
+        }
+        for _ in 0..2 {
+            let file = "millrace-log-start-offsets".into();
+            machine.add_fault(FaultRule::Next(OpKind::Write, file, Fault::NoSpace));
+        }
+        delete_records(&client, "t", 1).await;
+        client.env().sleep_until(client.env().now().plus_ms(RESUME_TIMEOUT_MS)).await;
+    });
+    sim.kill();
+    with_broker(&sim, |client| async move {
+        assert!(!read(&client, "t", 1).await.unwrap().is_empty());
+        assert!(read(&client, "t", 0).await.is_err());
     });
 }
 

@@ -107,6 +107,12 @@ pub(crate) async fn write_offsets<E: Env>(
         let all = entries.iter().chain(&progress).map(|(log, offset)| (*log, *offset)).collect();
         replace_file(storage, &path, Bytes::from(format_checkpoint(&all))).await?;
         storage.record_data_progress(&progress).await;
+    } else if file == CheckpointFile::LogStarts {
+        // The shard requests this file only when an offset changes, and without it a restart brings deleted records back.
+        let content = Bytes::from(format_checkpoint(entries));
+        let write = async || storage.env().write_file_atomically(&path, content.clone()).await;
+        let written = storage.retry_while_full(write).await;
+        written.map_err(|error| storage_error("write", &path, error))?;
     } else {
         replace_file(storage, &path, Bytes::from(format_checkpoint(entries))).await?;
     }

@@ -27,6 +27,7 @@ mod reserved_space;
 mod shard_tasks;
 mod shutdown;
 mod start;
+mod strays;
 mod unfinished_moves;
 mod wal_dirs;
 

@@ -23,6 +23,8 @@ mod markers;
 #[cfg_attr(doc, doc(hidden))]
 pub mod metadata;
 mod quantity;
+#[doc(hidden)]
+pub mod quarantine;
 #[cfg_attr(doc, doc(hidden))]
 pub mod quorum_recovery;
 #[cfg_attr(doc, doc(hidden))]

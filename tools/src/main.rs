@@ -43,8 +43,8 @@ Examples:
 const NO_SIMULATOR: &str = "The simulator is not part of this build. To get it, run: cargo build --release -p millrace-tools --features simulate";
 
 /// Administers clusters of millrace and Apache Kafka with Kafka's commands. Also inspects, verifies and repairs their log directories while no
-/// broker uses them, and backs them up at any time. Only `repair --accept-loss`, `detach-wal` and `storage recover-quorum --execute` change
-/// existing files.
+/// broker uses them, and backs them up at any time. Only `repair --accept-loss`, `detach-wal`, and `storage recover-quorum` and `storage adopt`
+/// with `--execute` change existing files.
 #[derive(Parser)]
 #[command(name = "millrace-tools", version = millrace_version::TEXT, after_help = EXAMPLES)]
 struct Cli {

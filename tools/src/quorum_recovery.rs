@@ -13,10 +13,13 @@ use millrace_engine::boot::lock::DirLock;
 use millrace_engine::boot::{METADATA_DIR, replace_file};
 use millrace_engine::log::file_names::{FileKind, METADATA_TOPIC};
 use millrace_engine::log::partition_metadata::PARTITION_METADATA;
+use millrace_engine::metadata::broker_config::RETENTION_SUSPENDED;
+use millrace_engine::metadata::configs::ResourceKind;
 use millrace_engine::metadata::image::{MetadataImage, Provenance};
 use millrace_engine::metadata::image_builder::ImageBuilder;
 use millrace_engine::metadata::loader::{LoadError, LoadedMetadata, MetadataLoader};
 use millrace_engine::metadata::quorum_state::{QUORUM_STATE, QuorumState};
+use millrace_engine::metadata::record;
 use millrace_engine::metadata::snapshot::{self, SnapshotId};
 use millrace_engine::record::control::{ControlRecord, Voter, VoterEndpoint, VoterKey};
 use millrace_engine::types::{LeaderEpoch, NodeId, TimestampMs};
@@ -25,8 +28,7 @@ use crate::directory::{LogDirectory, PartitionFiles, lock_error, with_path};
 use crate::segment::{SegmentReader, TailContent};
 use crate::wal_dir::read_meta;
 
-/// Added to the epoch of the quorum, and to both epochs of each partition.
-const EPOCH_MARGIN: i32 = 1_000_000;
+const EPOCH_MARGIN: i32 = Provenance::RECOVERY_EPOCH_MARGIN;
 /// Producer ids advance by up to this many margins, depending on the time. That tells two recoveries from the same copy apart.
 const PRODUCER_MARGINS_MAX: i64 = 100_000;
 
@@ -78,7 +80,8 @@ pub fn recover(
     let mut id = SnapshotId::from_image(&loaded.image);
     // The copy is named after the snapshot that an interrupted run has written.
     if !copy_path(&path, id).is_dir() {
-        let image = advance(&loaded.image, last_epoch(&path, &loaded), now_ms)?;
+        let image =
+            advance(&suspend_retention(&loaded.image)?, last_epoch(&path, &loaded), now_ms)?;
         id = SnapshotId::from_image(&image);
         let endpoints = survivor.endpoints.clone();
         let voter = Voter { key, endpoints, kraft_version_min: 0, kraft_version_max: 1 };
@@ -169,7 +172,8 @@ fn describe(loaded: &LoadedMetadata, key: VoterKey, out: &mut dyn Write) -> io::
     }
     for line in [
         "A recovery from this node loses every later change of the metadata:",
-        "  Topics that were created later are unknown, and brokers set their data aside. Deleted topics return empty.",
+        "  Topics that were created later are unknown, and brokers quarantine their records. Deleted topics return empty.",
+        "  Replicas that were moved later return empty to their old brokers, and the new ones quarantine their records.",
         "  Leaders and in-sync replicas may be stale, so a replica that lacks acknowledged records can be elected.",
         "  ACLs, users, quotas and settings revert, and so does the removal of any of them.",
     ] {
@@ -182,6 +186,19 @@ fn describe(loaded: &LoadedMetadata, key: VoterKey, out: &mut dyn Write) -> io::
 fn last_epoch(dir: &Path, loaded: &LoadedMetadata) -> LeaderEpoch {
     let bytes = fs::read(dir.join(QUORUM_STATE)).unwrap_or_default();
     QuorumState::parse(&bytes).map_or(0, |state| state.epoch).max(loaded.epoch)
+}
+
+/// A topic may have had a longer retention or another `cleanup.policy` than the survivor knows.
+fn suspend_retention(image: &MetadataImage) -> io::Result<MetadataImage> {
+    let mut builder = ImageBuilder::new(image);
+    let setting = record::Config {
+        resource_type: ResourceKind::BROKER.0,
+        resource_name: "".into(),
+        name: RETENTION_SUSPENDED.into(),
+        value: Some("true".into()),
+    };
+    builder.apply(setting.into()).map_err(io::Error::other)?;
+    Ok(builder.image().clone())
 }
 
 /// Adds the margins.
@@ -264,6 +281,8 @@ fn print_next_steps(
         "  2. Start the other controllers with empty metadata directories, and add them if they do not join by themselves.",
         "  3. Restart the brokers that have registered after the last change. Then check topics, ACLs and users.",
         "  4. Partitions stay offline if their last leader is lost. Accept the longest remaining log with millrace-tools leader-election --election-type unclean.",
+        "  5. Bring quarantined records back: millrace-tools storage quarantine lists them, and storage adopt appends them.",
+        "  6. Retention is suspended. Check the retention and the cleanup.policy of all topics, and then run millrace-tools configs --alter --broker-defaults --delete-config millrace.retention.suspended.",
         "Never start another controller with its old metadata directory.",
     ] {
         writeln!(out, "{line}")?;

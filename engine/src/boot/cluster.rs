@@ -95,7 +95,7 @@ pub struct ClusterMember<E: Env> {
 /// The metadata of the cluster when the broker starts.
 pub(super) struct ClusterMetadata {
     identity: ObserverIdentity,
-    observer: Observer,
+    pub(super) observer: Observer,
     /// Everything that was committed when the broker asked.
     first: CommittedMetadata,
     /// The offset of the last record in the newest snapshot on disk.

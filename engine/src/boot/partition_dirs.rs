@@ -1,15 +1,15 @@
 //! Finds the log directory of each partition.
 //!
 //! The disks are authoritative, not the metadata: an operator may have moved a partition's directory while the broker was stopped, and
-//! metadata of older versions do not record the log directory. Directories of partitions that no longer exist are quarantined. They
-//! are left when the broker stops between deleting a topic and renaming its directories.
+//! metadata of older versions do not record the log directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::strays::Strays;
 use super::{BootError, EngineSettings};
 use crate::io::Env;
-use crate::log::file_names::{DirectoryKind, PartitionDirectoryName, renamed_directory_name};
+use crate::log::file_names::{DirectoryKind, PartitionDirectoryName};
 use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 use crate::metadata::MetadataImage;
 use crate::metadata::placement::LogDirs;
@@ -27,16 +27,15 @@ struct PartitionLocation {
 }
 
 /// Returns the partitions that are in another log directory than recorded in the metadata, with the ids of the directories where
-/// they are. Quarantines directories that belong to no partition.
+/// they are. Disposes of directories that belong to no partition.
 ///
 /// # Errors
 /// If a log directory cannot be read or changed, or a partition is in two of them and the metadata name neither.
 pub(super) async fn locate_partitions<E: Env>(
-    env: &E,
-    settings: &EngineSettings,
-    directories: &LogDirs,
-    image: &MetadataImage,
+    start: &Strays<'_, E>,
 ) -> Result<BTreeMap<TopicPartition, Uuid>, BootError> {
+    let Strays { env, settings, image, broker } = *start;
+    let directories = &broker.identity.log_dirs;
     let (found, mut strays) = list_partition_dirs(env, settings, directories, image).await?;
     let mut moved = BTreeMap::new();
     for (at, places) in found {
@@ -102,7 +101,9 @@ pub(super) async fn locate_partitions<E: Env>(
             moved.insert(at, id);
         }
     }
-    quarantine(env, settings, strays).await?;
+    for PartitionLocation { path, name, .. } in strays {
+        start.dispose(&path, &name).await?;
+    }
     Ok(moved)
 }
 
@@ -159,32 +160,4 @@ pub(super) async fn read_partition_metadata<E: Env>(
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(BootError::Io { path, source }),
     }
-}
-
-/// Renames directories to `-stray` names, as Kafka does, so that new topics can use the old names. Removes nothing, because the
-/// operator may still need the records.
-async fn quarantine<E: Env>(
-    env: &E,
-    settings: &EngineSettings,
-    strays: Vec<PartitionLocation>,
-) -> Result<(), BootError> {
-    let mut changed = std::collections::BTreeSet::new();
-    for PartitionLocation { index, path, name } in strays {
-        let unique = Uuid(u128::from(env.random()) << 64 | u128::from(env.random()));
-        let dir = settings.log_dir(index);
-        let renamed =
-            renamed_directory_name(&name.topic, name.partition, DirectoryKind::Stray, unique);
-        let target = dir.join(renamed);
-        tracing::warn!(directory = %path.display(), renamed = %target.display(),
-            "quarantined a directory that no partition uses: remove it if its records are not needed");
-        let failed = |source| BootError::Io { path: path.clone(), source };
-        env.rename(&path, &target).await.map_err(failed)?;
-        changed.insert(index);
-    }
-    for index in changed {
-        let path = settings.log_dir(index);
-        let failed = |source| BootError::Io { path: path.to_owned(), source };
-        env.sync_dir(path).await.map_err(failed)?;
-    }
-    Ok(())
 }

@@ -24,6 +24,7 @@ use crate::log::offset_checkpoint::{
 };
 use crate::log::wal_identity::WalLink;
 use crate::metadata::MetadataImage;
+use crate::metadata::loader::DeletedTopics;
 use crate::metadata::owners::Owners;
 use crate::metadata::placement::LogDirs;
 use crate::partition::segment_checkpoint::SegmentCheckpoint;
@@ -66,6 +67,8 @@ pub(super) struct RecoveredBrokerState {
     /// Only releases that did not record their durability left the metadata log unflushed.
     pub(super) may_metadata_have_holes: bool,
     pub(super) redo: RedoByPartition,
+    /// The topics whose deletion this start has replayed.
+    pub(super) deleted_topics: DeletedTopics,
     wal_files: Vec<WalFileFound>,
     /// Segment checkpoints, with the index of the log directory that each was found in.
     segment_checkpoints: Vec<(usize, TopicPartition, SegmentCheckpoint)>,
@@ -186,6 +189,7 @@ pub(super) async fn recover_state<E: Env>(
         metadata_redo: Vec::new(),
         may_metadata_have_holes: may_have_holes && seen.iter().all(|it| it.is_flushed().is_none()),
         redo: RedoByPartition::new(),
+        deleted_topics: DeletedTopics::new(),
         wal_files: Vec::new(),
         segment_checkpoints: Vec::new(),
         old_wal_files: Vec::new(),

@@ -26,6 +26,7 @@ use super::recovery::{
 };
 use super::refusals::check_first_metadata;
 use super::shard_tasks::run_received;
+use super::strays::Strays;
 use super::unfinished_moves::{complete_moves, restart_moves};
 use super::wal_dirs::link_wal_dirs;
 use super::{BootError, EngineSettings};
@@ -339,7 +340,7 @@ async fn run_other_shard<E: Env>(
     driver.run(Some(Box::new(move |client| serve(client, identity)))).await
 }
 
-fn create_storage<E: Env>(
+pub(super) fn create_storage<E: Env>(
     env: &E,
     settings: &EngineSettings,
     shard: ShardId,
@@ -391,11 +392,16 @@ impl Metadata {
         settings: &EngineSettings,
         broker: &mut RecoveredBrokerState,
     ) -> Result<(Vec<MovePartition>, BTreeMap<TopicPartition, Uuid>), BootError> {
+        if let Self::Cluster(metadata) = self {
+            broker.deleted_topics.clone_from(metadata.observer.deleted_topics());
+        }
         let (image, log_dirs) = (&self.image(), &broker.identity.log_dirs);
-        let unfinished = complete_moves(env, settings, log_dirs, image).await?;
-        let mut moved = locate_partitions(env, settings, log_dirs, image).await?;
-        broker.common.missing_logs =
-            find_missing_logs(env, settings, broker, (image, &moved)).await?;
+        let strays = Strays { env, settings, image, broker };
+        let unfinished = complete_moves(&strays).await?;
+        let mut moved = locate_partitions(&strays).await?;
+        let missing = find_missing_logs(env, settings, broker, (image, &moved)).await?;
+        strays.sweep().await?;
+        broker.common.missing_logs = missing;
         if let Self::Cluster(metadata) = self {
             moved.extend(broker.common.missing_logs.iter().map(|id| (*id, DIRECTORY_LOST)));
             metadata.assign_log_dirs(env, settings, log_dirs, &mut moved).await?;
@@ -489,6 +495,7 @@ async fn open_metadata_log<E: Env>(
             "cannot disable copy-on-write for the metadata log: deleting topics may fail while the disk is full");
     }
     let mut loaded = load_metadata_log(env, storage, &dir, &recovered).await?;
+    broker.deleted_topics = std::mem::take(&mut loaded.deleted_topics);
     add_initial_records(env, settings, &mut loaded).await?;
     let unsupported = bootstrap::unsupported_features(&loaded.image);
     if !unsupported.is_empty() {

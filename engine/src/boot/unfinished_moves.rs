@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::partition_dirs::read_topic_id;
+use super::strays::Strays;
 use super::{BootError, EngineSettings};
 use crate::io::Env;
 use crate::log::file_names::{
@@ -19,16 +20,15 @@ use crate::types::{TopicPartition, Uuid};
 
 /// Completes the moves whose commit point is in the metadata log: the partition's previous log directory accepted no records after
 /// the copy was complete. Also uses a complete copy if the partition is nowhere else, because a power failure can undo the commit
-/// point after the previous directory is gone. All other copies are removed. Returns the moves to start again, as Kafka does.
+/// point after the previous directory is gone. All other copies are given up. Returns the moves to start again, as Kafka does.
 ///
 /// # Errors
 /// If a log directory cannot be read or changed.
 pub(super) async fn complete_moves<E: Env>(
-    env: &E,
-    settings: &EngineSettings,
-    log_dirs: &LogDirs,
-    image: &MetadataImage,
+    strays: &Strays<'_, E>,
 ) -> Result<Vec<MovePartition>, BootError> {
+    let Strays { env, settings, image, broker } = *strays;
+    let log_dirs = &broker.identity.log_dirs;
     let mut unfinished = Vec::new();
     let count = settings.log_dirs.len();
     let are_all_readable = (0..count).all(|index| log_dirs.id(index).is_some());
@@ -46,7 +46,7 @@ pub(super) async fn complete_moves<E: Env>(
                 topic_id.map(|topic_id| TopicPartition { topic_id, partition: name.partition });
             let Some((at, partition)) = at.and_then(|at| Some((at, image.topics.partition(at)?)))
             else {
-                remove_dir(env, &entry.path, &name).await?;
+                discard_copy(strays, &entry.path, &name).await?;
                 continue;
             };
             let is_assigned = partition.directory_on(settings.node_id) == log_dirs.id(index);
@@ -62,8 +62,7 @@ pub(super) async fn complete_moves<E: Env>(
                     "completing the move of a partition to this log directory");
                 if env.list_dir(&target).await.is_ok() {
                     // It belonged to an earlier topic of the same name.
-                    rename(env, &target, &unique_path(env, &target, &name, DirectoryKind::Stray))
-                        .await?;
+                    strays.dispose(&target, &name).await?;
                 }
                 rename(env, &entry.path, &target).await?;
                 for (_, previous) in others {
@@ -71,12 +70,27 @@ pub(super) async fn complete_moves<E: Env>(
                 }
                 continue;
             }
-            remove_dir(env, &entry.path, &name).await?;
+            match others.is_empty() {
+                true => discard_copy(strays, &entry.path, &name).await?,
+                false => remove_dir(env, &entry.path, &name).await?,
+            }
             let path = Arc::from(dir);
             unfinished.push(MovePartition { partition: at, log_dir: index, path });
         }
     }
     Ok(unfinished)
+}
+
+/// Gives up a copy whose original was not found. A complete one may have the last records of its partition.
+async fn discard_copy<E: Env>(
+    strays: &Strays<'_, E>,
+    copy: &Path,
+    name: &PartitionDirectoryName,
+) -> Result<(), BootError> {
+    match is_complete(strays.env, copy).await? {
+        true => strays.dispose(copy, name).await,
+        false => remove_dir(strays.env, copy, name).await,
+    }
 }
 
 /// Whether a copy has the file that is written last.
@@ -105,13 +119,16 @@ pub(super) async fn find_directories<E: Env>(
     Ok(found)
 }
 
-/// Removes the directory of a copy, or the one that a partition has left.
-async fn remove_dir<E: Env>(
+/// Removes a directory whose records are not needed.
+pub(super) async fn remove_dir<E: Env>(
     env: &E,
     path: &Path,
     name: &PartitionDirectoryName,
 ) -> Result<(), BootError> {
-    let target = unique_path(env, path, name, DirectoryKind::Delete);
+    let unique = Uuid(u128::from(env.random()) << 64 | u128::from(env.random()));
+    let deleted =
+        renamed_directory_name(&name.topic, name.partition, DirectoryKind::Delete, unique);
+    let target = path.with_file_name(deleted);
     // A directory without some of its files must not look like a complete one.
     match rename(env, path, &target).await {
         Err(BootError::Io { source, .. }) if is_full(&source) => {
@@ -125,24 +142,13 @@ async fn remove_dir<E: Env>(
     let owned = env.clone();
     env.spawn(async move {
         if let Err(error) = owned.remove_dir(&target).await {
-            tracing::warn!(path = %target.display(), %error, "cannot remove the directory of a moved partition");
+            tracing::warn!(path = %target.display(), %error, "cannot remove the directory of a moved or deleted partition");
         }
     });
     Ok(())
 }
 
-/// A new name for a directory.
-fn unique_path<E: Env>(
-    env: &E,
-    path: &Path,
-    name: &PartitionDirectoryName,
-    kind: DirectoryKind,
-) -> PathBuf {
-    let unique = Uuid(u128::from(env.random()) << 64 | u128::from(env.random()));
-    path.with_file_name(renamed_directory_name(&name.topic, name.partition, kind, unique))
-}
-
-async fn rename<E: Env>(env: &E, from: &Path, to: &Path) -> Result<(), BootError> {
+pub(super) async fn rename<E: Env>(env: &E, from: &Path, to: &Path) -> Result<(), BootError> {
     let failed = |source| BootError::Io { path: from.to_owned(), source };
     env.rename(from, to).await.map_err(failed)?;
     env.sync_dir(to.parent().unwrap_or(to)).await.map_err(failed)

@@ -156,6 +156,8 @@ pub trait Env: Network + Clone + 'static {
     fn remove_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Renames a file or directory. This is not durable before [`Env::sync_dir`] of both directories.
     fn rename(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>>;
+    /// Gives a file a second name. This is not durable before [`Env::sync_dir`] of the new name's directory.
+    fn link_file(&self, from: &Path, to: &Path) -> impl Future<Output = io::Result<()>>;
     /// Makes creations, renames and removals in a directory durable.
     fn sync_dir(&self, path: &Path) -> impl Future<Output = io::Result<()>>;
     /// Identifies the file system of a file or directory. Returns `None` if [`Env::sync_file_system`] is not reliable there.

@@ -75,7 +75,7 @@ pub enum DirectoryKind {
     Delete,
     /// A copy in the making, to move the partition between log directories.
     Future,
-    /// Found without being assigned here; will be removed.
+    /// Quarantined: no partition uses it, and only an operator removes it.
     Stray,
 }
 

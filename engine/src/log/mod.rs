@@ -11,6 +11,7 @@ pub mod missing_partitions;
 pub mod offset_checkpoint;
 pub mod offset_gaps;
 pub mod partition_metadata;
+pub mod quarantine_note;
 pub mod scan;
 pub mod segment;
 pub mod tail;

@@ -10,6 +10,10 @@ pub use crate::compaction::settings::{CleanerLimits, CleanerSettings};
 use crate::topic_config::TopicConfig;
 use crate::types::NodeId;
 
+/// While this setting is `true`, retention and compaction delete no records. A recovery of the quorum sets it, because it may have lost
+/// the settings that kept them.
+pub const RETENTION_SUSPENDED: &str = "millrace.retention.suspended";
+
 /// New values by name; `None` removes a value.
 pub type ConfigUpdates = BTreeMap<String, Option<String>>;
 
@@ -29,6 +33,13 @@ impl BrokerOverrides {
         let values =
             |name: &str| configs.get(&ConfigResource::broker(name)).cloned().unwrap_or_default();
         Self { broker: values(&node_id.to_string()), default: values("") }
+    }
+
+    /// The value of [`RETENTION_SUSPENDED`].
+    #[must_use]
+    pub fn suspends_retention(&self) -> bool {
+        let value = self.broker.get(RETENTION_SUSPENDED).or(self.default.get(RETENTION_SUSPENDED));
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 }
 

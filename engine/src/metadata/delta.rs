@@ -98,6 +98,9 @@ pub struct MetadataDelta {
     pub access: Option<Arc<AccessControl>>,
     /// The first unallocated producer id, if it changed.
     pub next_producer_id: Option<ProducerId>,
+    /// Whether records of the log have caused the difference. Otherwise two images were compared, and what the newer one lacks may have
+    /// been lost with the majority of the quorum.
+    pub is_replayed: bool,
 }
 
 /// A topic before and after an update. At least one of the two exists, and they differ.
@@ -135,7 +138,7 @@ impl MetadataDelta {
     /// Whether nothing changed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        *self == Self { is_replayed: self.is_replayed, ..Self::default() }
     }
 
     /// The created topics.
@@ -219,6 +222,7 @@ impl ChangedKeys {
             access: if_changed(&old.access, &new.access),
             next_producer_id: (next_producer_id != old.next_producer_id)
                 .then_some(next_producer_id),
+            is_replayed: false,
         }
     }
 }

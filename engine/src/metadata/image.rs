@@ -27,6 +27,8 @@ impl Provenance {
     pub const NONE: Self = Self { offset: -1, epoch: -1, timestamp_ms: -1 };
     /// A recovery of the quorum adds this to the offset, and a multiple of it to the next producer id.
     pub const RECOVERY_MARGIN: Offset = 1_000_000_000;
+    /// It adds this to the epoch of the quorum, and to both epochs of each partition.
+    pub const RECOVERY_EPOCH_MARGIN: LeaderEpoch = 1_000_000;
 }
 
 impl Default for Provenance {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::cluster::BrokerImage;
 use super::configs::{ConfigResource, ResourceKind};
-use super::delta::{ChangedKeys, MetadataUpdate};
+use super::delta::{ChangedKeys, MetadataDelta, MetadataUpdate};
 use super::features::{
     KRAFT_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
 };
@@ -119,7 +119,7 @@ impl ImageBuilder {
         let Self { base, mut image, changed, before_transaction } = self;
         debug_assert!(before_transaction.is_none(), "an open transaction is not published");
         image.provenance = provenance;
-        let delta = Arc::new(changed.delta(&base, &image));
+        let delta = Arc::new(MetadataDelta { is_replayed: true, ..changed.delta(&base, &image) });
         MetadataUpdate { image: Arc::new(image), delta }
     }
 

@@ -1,5 +1,6 @@
 //! Loads the metadata log: a snapshot, if there is one, and the batches after it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::batches::{self, BatchContent, MetadataBatchError};
@@ -7,10 +8,13 @@ use super::delta::MetadataUpdate;
 use super::features::METADATA_VERSION;
 use super::image::{MetadataImage, Provenance};
 use super::image_builder::{ApplyError, ImageBuilder};
-use super::record::{FeatureLevel, UserScramCredential};
+use super::record::{FeatureLevel, MetadataRecord, UserScramCredential};
 use super::snapshot::{Snapshot, SnapshotId};
 use crate::record::control::{ControlRecord, Voter};
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
+
+/// The names of topics whose deletion was replayed.
+pub type DeletedTopics = BTreeMap<TopicId, Arc<str>>;
 
 /// The metadata log cannot be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -57,6 +61,9 @@ pub struct MetadataLoader {
     voters: Vec<Voter>,
     has_records: bool,
     bytes: u64,
+    /// The topics that records have deleted since the last update, and those of the last update.
+    deleting: DeletedTopics,
+    deleted: DeletedTopics,
 }
 
 /// The state at the end of the metadata log.
@@ -82,6 +89,8 @@ pub struct LoadedMetadata {
     pub initial_credentials: Vec<UserScramCredential>,
     /// The features that the log begins with if the node was formatted, `metadata.version` first.
     pub initial_features: Vec<FeatureLevel>,
+    /// The topics that the records after the snapshot have deleted.
+    pub deleted_topics: DeletedTopics,
 }
 
 impl LoadedMetadata {
@@ -129,6 +138,8 @@ impl MetadataLoader {
             voters: Vec::new(),
             has_records: false,
             bytes: 0,
+            deleting: DeletedTopics::new(),
+            deleted: DeletedTopics::new(),
         }
     }
 
@@ -145,7 +156,7 @@ impl MetadataLoader {
             kraft_version: snapshot.kraft_version,
             voters: snapshot.voters,
             has_records: id.end_offset > 0,
-            bytes: 0,
+            ..Self::new()
         }
     }
 
@@ -177,6 +188,12 @@ impl MetadataLoader {
     #[must_use]
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The topics that the records of the last update have deleted.
+    #[must_use]
+    pub(super) const fn deleted_topics(&self) -> &DeletedTopics {
+        &self.deleted
     }
 
     /// The control records that describe the quorum, like [`LoadedMetadata::quorum_records`].
@@ -211,6 +228,11 @@ impl MetadataLoader {
                 BatchContent::Data(records) => {
                     self.has_records = true;
                     for (offset, record) in (offset..).zip(records) {
+                        if let MetadataRecord::RemoveTopic(removal) = &record
+                            && let Some(topic) = self.builder.image().topics.by_id(removal.topic_id)
+                        {
+                            self.deleting.insert(topic.id, Arc::clone(&topic.name));
+                        }
                         let applied = self.builder.apply(record);
                         applied.map_err(|error| LoadError::Apply { offset, error })?;
                     }
@@ -251,6 +273,9 @@ impl MetadataLoader {
         let next = ImageBuilder::new(&MetadataImage::default());
         let update = std::mem::replace(&mut self.builder, next).finish(provenance);
         self.builder = ImageBuilder::new(&update.image);
+        self.deleted = std::mem::take(&mut self.deleting);
+        // The record may have been part of an aborted metadata transaction.
+        self.deleted.retain(|id, _| update.image.topics.by_id(*id).is_none());
         update
     }
 
@@ -270,6 +295,7 @@ impl MetadataLoader {
             bytes: self.bytes,
             initial_credentials: Vec::new(),
             initial_features: Vec::new(),
+            deleted_topics: self.deleted,
         }
     }
 }

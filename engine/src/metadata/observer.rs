@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use super::batches::{self, MetadataBatchError};
 use super::delta::MetadataUpdate;
 use super::image::MetadataImage;
-use super::loader::{LoadError, MetadataLoader};
+use super::loader::{DeletedTopics, LoadError, MetadataLoader};
 use super::snapshot::{self, SnapshotError, SnapshotId};
 use crate::record::control::ControlRecord;
 use crate::types::{LeaderEpoch, NodeId, Offset};
@@ -221,6 +221,12 @@ impl Observer {
     #[must_use]
     pub const fn is_caught_up(&self) -> bool {
         self.is_caught_up
+    }
+
+    /// The topics that the records of the last update have deleted, even if no earlier update had them.
+    #[must_use]
+    pub const fn deleted_topics(&self) -> &DeletedTopics {
+        self.loader.deleted_topics()
     }
 
     /// The leader is not reachable: asks any controller next.

@@ -15,6 +15,7 @@ use crate::compaction::LastRecord;
 use crate::compaction::settings::CleanerLimits;
 use crate::coordinator::{Markers, SendError, SendId};
 use crate::log::offset_checkpoint::LogOffsets;
+use crate::log::quarantine_note::QuarantineNote;
 use crate::log::segment::SealedSegment;
 use crate::log::transaction_index::AbortedTransaction;
 use crate::memory::AlignedSlice;
@@ -128,6 +129,8 @@ pub enum Event {
     },
     /// The directory of a removed partition has been renamed, or could not be.
     DirectoryRemoved(Result<(), StorageError>),
+    /// The quarantined directory of a partition has all its records.
+    Quarantined(TopicPartition),
     /// All sealed segments have been verified.
     Scrubbed(ScrubSummary),
     /// A job of this tiered log has ended.
@@ -317,6 +320,8 @@ pub enum Job {
         /// When to delete it.
         at: Nanos,
     },
+    /// Quarantine a partition's directory. Reports [`Event::DirectoryRemoved`] and, unless it fails, [`Event::Quarantined`].
+    Quarantine(Box<Quarantine>),
     /// Create a file of the write-ahead log, and write all of it once.
     CreateWalFile(WalFileId),
     /// Read the log of a coordinator from the start.
@@ -482,6 +487,21 @@ pub struct Truncation {
     pub has_offset_gaps: bool,
     /// With a restart: the remote segment after which the log continues.
     pub rebuild: Option<Box<Rebuild>>,
+    /// The end of the log, if the removed records have to be quarantined.
+    pub quarantines_until: Option<Offset>,
+}
+
+/// A partition to be quarantined.
+#[derive(Debug)]
+pub struct Quarantine {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// Its directory.
+    pub dir: Arc<Path>,
+    /// The records that its segment files may lack.
+    pub redo: Vec<RedoRecord>,
+    /// What the operator has to know.
+    pub note: QuarantineNote,
 }
 
 /// A snapshot of the metadata to be written.

@@ -21,7 +21,11 @@ impl Shard {
         assert_eq!(dirty.next(), None, "a partition that is to be committed exists");
         assert_eq!(self.memory.bytes(), tail_bytes, "all memory of tails is accounted for");
         for id in self.commits.pinning_wal().chain(self.full_disk.blocked()) {
-            assert!(self.partitions.contains_key(&id), "{id:?} is gone, but not forgotten");
+            let is_kept = || self.directory_removals.quarantining().contains(&id);
+            assert!(
+                self.partitions.contains_key(&id) || is_kept(),
+                "{id:?} is gone, but not forgotten"
+            );
         }
         for id in self.coordinators.partitions() {
             let is_led = self.partition(id).is_some_and(Partition::is_leader);

@@ -56,11 +56,11 @@ use metadata_follower::MetadataFollower;
 use opening::QueuedItem;
 use partitions::full_disk::FullDisk;
 use partitions::log_starts::LogStarts;
+use partitions::removal::DirectoryRemovals;
 use partitions::table::PartitionTable;
 use partitions::unserved::UnservedPartitions;
 use pending::{CallItem, PendingQueries, PendingReads};
 use query::{DELETE_RECORDS, EPOCH_ENDS, OFFSETS, PRODUCERS, SIZES};
-use reconcile::DirectoryRemovals;
 use record_deletions::RecordDeletions;
 use recovery::Recovery;
 use replication::{REPLICA_POSITIONS, REPLICATE, Replication};
@@ -211,6 +211,7 @@ pub struct Shard {
     memory: TailMemory,
     is_offline: bool,
     is_closing: bool,
+    is_retention_suspended: bool,
     directory_removals: DirectoryRemovals,
 }
 
@@ -323,6 +324,7 @@ impl Shard {
             memory: TailMemory::default(),
             is_offline: false,
             is_closing: false,
+            is_retention_suspended: false,
             directory_removals: DirectoryRemovals::default(),
         }
     }
@@ -390,6 +392,7 @@ impl Shard {
                 self.on_compacted(now, partition, result, effects);
             }
             Event::DirectoryRemoved(result) => self.on_directory_removed(result, effects),
+            Event::Quarantined(partition) => self.on_quarantined(partition, effects),
             Event::Scrubbed(done) => self.on_scrubbed(now, done),
             Event::Tiering(done) => TieredLogs::of(self, now, effects).on_result(done.0, done.1),
             Event::JobFailed(failure) => self.on_failure(&failure, effects),

@@ -1,5 +1,7 @@
 //! A broker that starts in a cluster, against a scripted quorum: with lost disks, and with metadata that it has to refuse.
 
+mod removals;
+
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -18,6 +20,7 @@ use millrace_engine::metadata::observer::{
     FetchTarget, FetchedMetadata, ObserverFetch, ObserverReply, QuorumLeader,
 };
 use millrace_engine::metadata::record::{self, MetadataRecord};
+use millrace_engine::metadata::snapshot::SnapshotId;
 use millrace_engine::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, NO_LEADER};
 use millrace_engine::record::builder::{BatchBuilder, BatchOptions};
 use millrace_engine::shard::call::AwaitRecovery;
@@ -41,6 +44,8 @@ struct Controllers {
     /// What the broker has last said about its previous registration.
     previous_epoch: Rc<Cell<i64>>,
     flushed_epoch: Rc<Cell<i64>>,
+    /// What replaces the start of the log.
+    snapshot: Rc<RefCell<Option<(SnapshotId, Bytes)>>>,
 }
 
 impl Controllers {
@@ -51,6 +56,7 @@ impl Controllers {
             log: Rc::default(),
             previous_epoch: Rc::default(),
             flushed_epoch: Rc::default(),
+            snapshot: Rc::default(),
         };
         controllers.append(feature(METADATA_VERSION, level));
         controllers.append(record::Topic { name: "t".into(), topic_id: TOPIC });
@@ -166,11 +172,19 @@ impl Quorum for Connection {
         let (env, controllers) = (self.env.clone(), self.controllers.clone());
         Box::pin(async move {
             env.sleep_until(env.now().plus_ms(50)).await;
-            let FetchTarget::Log { offset, .. } = request.target else { panic!("{request:?}") };
-            let records = controllers.log.borrow()[usize::try_from(offset).unwrap()..].concat();
-            let fetched = FetchedMetadata::Records {
-                records: records.into(),
-                high_watermark: controllers.end(),
+            let fetched = match (request.target, controllers.snapshot.borrow().clone()) {
+                (FetchTarget::Log { offset, .. }, Some((id, _))) if offset < id.end_offset => {
+                    FetchedMetadata::SnapshotNeeded(id)
+                }
+                (FetchTarget::Log { offset, .. }, _) => {
+                    let log = controllers.log.borrow();
+                    let records = log[usize::try_from(offset).unwrap()..].concat().into();
+                    FetchedMetadata::Records { records, high_watermark: controllers.end() }
+                }
+                (FetchTarget::Snapshot { .. }, snapshot) => {
+                    let (_, bytes) = snapshot.unwrap();
+                    FetchedMetadata::SnapshotPart { size: bytes.len() as u64, position: 0, bytes }
+                }
             };
             Ok(ObserverReply { leader: QuorumLeader { id: Some(9), epoch: 1 }, fetched })
         })

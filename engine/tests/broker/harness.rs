@@ -309,3 +309,20 @@ pub async fn read_all(client: &SimClient, topic: &str, end: i64) {
         assert!(!records.is_empty(), "{topic}@{offset} is missing");
     }
 }
+
+/// The bytes of all segments in the quarantined directories of a log directory.
+pub fn quarantined_segments(sim: &Sim, log_dir: &'static str) -> Vec<u8> {
+    let env = sim.env(0);
+    let read = async move {
+        let mut bytes = Vec::new();
+        let dirs = env.list_dir(log_dir.as_ref()).await.unwrap();
+        for dir in dirs.iter().filter(|dir| dir.name.ends_with("-stray")) {
+            let files = env.list_dir(&dir.path).await.unwrap();
+            for file in files.iter().filter(|file| file.name.ends_with(".log")) {
+                bytes.extend(env.read_file(&file.path, 1 << 30).await.unwrap());
+            }
+        }
+        bytes
+    };
+    sim.run(read).unwrap()
+}

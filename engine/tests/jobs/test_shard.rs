@@ -260,13 +260,8 @@ impl TestShard {
         let mut job = open_job(leader_epoch, redo.collect(), self.segment_bytes);
         let Job::Open(request) = &mut job else { unreachable!() };
         let first_segment = self.partition.first_segment();
-        request.truncation = Some(Truncation {
-            rebuild: None,
-            first_segment,
-            end_offset,
-            is_restart: false,
-            has_offset_gaps: false,
-        });
+        request.truncation =
+            Some(Truncation { first_segment, end_offset, ..Truncation::default() });
         let recovered = open(&self.storage, job).await?;
         self.partition = Partition::new(
             PARTITION,

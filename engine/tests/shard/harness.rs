@@ -189,6 +189,13 @@ impl TestShard {
         self.apply_records(&Arc::clone(&self.image), records);
     }
 
+    /// Changes a dynamic setting of all brokers.
+    pub fn configure_brokers(&mut self, name: &'static str, value: Option<&'static str>) {
+        let (name, value) = (name.into(), value.map(Into::into));
+        let record = record::Config { resource_type: 4, resource_name: "".into(), name, value };
+        self.apply_records(&Arc::clone(&self.image), [record.into()]);
+    }
+
     fn apply_records(
         &mut self,
         base: &MetadataImage,

@@ -1,6 +1,7 @@
 //! Retention, as the shard schedules it.
 
 use millrace_engine::limits::ROLLED_SEGMENT_CHECK_MS;
+use millrace_engine::metadata::broker_config::RETENTION_SUSPENDED;
 use millrace_engine::partition::AppendError;
 use millrace_engine::shard::call::{Isolation, ListOffsets, OffsetQuery, OffsetSpec, Reply};
 use millrace_engine::shard::event::Event;
@@ -87,5 +88,24 @@ fn refused_topic_takes_no_records_and_deletes_none_until_its_setting_is_correcte
         shard.append(at(3), 4, &[(0, 100)]);
         shard.commit_all(at(3));
         assert_eq!(shard.base_offsets(4), Some(vec![Ok(1)]), "{name}");
+    }
+}
+
+#[test]
+fn suspended_retention_deletes_nothing_until_it_is_resumed() {
+    let defaults = TopicConfig { retention_bytes: 0, ..TopicConfig::default() };
+    let mut shard = TestShard::with_topic_defaults(1, 64 << 20, defaults);
+    shard.open(0, 0);
+    shard.append(0, 1, &[(0, 100)]);
+    shard.commit_all(0);
+    for (checks, value, expected) in [(0..4, Some("true"), 0), (4..8, None, 1)] {
+        shard.configure_brokers(RETENTION_SUSPENDED, value);
+        let at = |check: u64| Nanos(0).plus_ms(check * 300_000).0;
+        for check in checks.clone() {
+            shard.event(at(check), Event::Tick);
+            shard.commit_all(at(check));
+            shard.shard.schedule(TestShard::clock(at(check)));
+        }
+        assert_eq!(log_start(&mut shard, at(checks.end), checks.end), expected);
     }
 }

@@ -13,6 +13,7 @@ use super::controller_metrics::put_controller;
 use super::kafka_metrics::put_kafka_metrics;
 use super::process::ProcessStats;
 use super::prometheus::{Exposition, MetricFamily, MetricType};
+use super::quarantine::count_quarantined;
 use super::queue::ShardReport;
 use super::quota_metrics::put_throttles;
 use super::tiering_metrics::put_tiering;
@@ -121,6 +122,11 @@ fn put_disk_space(out: &mut Exposition, broker: &AdminState) {
     let mut family = out.family(MetricType::Gauge, "millrace_log_dir_size_bytes", help);
     for ((size, _), path) in &spaces {
         family.put(&[("log_dir", &path.display())], size);
+    }
+    let help = "Quarantined directories in the log directory; adopt or remove them.";
+    let mut family = out.family(MetricType::Gauge, "millrace_log_dir_quarantined", help);
+    for (_, path) in &spaces {
+        family.put(&[("log_dir", &path.display())], count_quarantined(path));
     }
 }
 

@@ -15,6 +15,7 @@ mod metrics;
 mod node_report;
 mod process;
 mod prometheus;
+mod quarantine;
 pub mod queue;
 mod quota_metrics;
 mod share_metrics;

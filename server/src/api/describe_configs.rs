@@ -4,10 +4,11 @@
 //! value, optionally with synonyms (KIP-226), and from version 3 with types and documentation (KIP-569). An empty broker
 //! name requests the dynamic default configuration of all brokers. Loggers have their levels as settings.
 //!
-//! A broker with tiered storage also has [`TIERING_STATUS`], but only for a request that names it.
+//! A broker with tiered storage also has [`TIERING_STATUS`], and every broker [`QUARANTINED`], but only for a request that names them.
 
 use millrace_engine::codec::Str;
 use millrace_engine::io::Env;
+use millrace_engine::log::quarantine_note::is_quarantined;
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::configs::{ConfigResource, ResourceKind};
 use millrace_engine::metadata::controller::topic_name;
@@ -31,6 +32,8 @@ use crate::tiering_calls::with_tiering;
 
 /// `ok`, or what is wrong with tiered storage. Kafka's protocol has no other place from which `health` could learn that.
 const TIERING_STATUS: &str = "millrace.tiering.status";
+/// The number of quarantined directories, for `health` too.
+const QUARANTINED: &str = "millrace.quarantined.directories";
 
 pub(super) async fn handle<E: Env>(
     broker: &Broker<E>,
@@ -38,8 +41,11 @@ pub(super) async fn handle<E: Env>(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     // The thread of a controller cannot call shards.
-    let is_asked = broker.controller.is_none() && request.resources.iter().any(asks_for_status);
-    let status = if is_asked { tiering_status(broker).await } else { None };
+    let is_asked =
+        |name| broker.controller.is_none() && request.resources.iter().any(|it| asks_for(it, name));
+    let status = if is_asked(TIERING_STATUS) { tiering_status(broker).await } else { None };
+    let quarantined = if is_asked(QUARANTINED) { Some(quarantined(broker).await) } else { None };
+    let states: Vec<_> = status.into_iter().chain(quarantined).collect();
     let (image, config) = (broker.image(), broker.current_config());
     let unknown =
         request.resources.iter().find(|resource| !is_known_resource_type(resource.resource_type));
@@ -67,8 +73,8 @@ pub(super) async fn handle<E: Env>(
             Ok(configs) => (ApiError::NONE, configs),
             Err(error) => (error, Vec::new()),
         };
-        if !configs.is_empty() && asks_for_status(&resource) {
-            configs.extend(status.clone());
+        if !configs.is_empty() {
+            configs.extend(states.iter().filter(|it| asks_for(&resource, &it.name)).cloned());
         }
         if let Some(keys) = resource.configuration_keys.filter(|keys| !keys.is_empty()) {
             configs.retain(|config| keys.contains(&config.name));
@@ -84,9 +90,9 @@ pub(super) async fn handle<E: Env>(
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
 }
 
-fn asks_for_status(resource: &DescribeConfigsRequestResource) -> bool {
+fn asks_for(resource: &DescribeConfigsRequestResource, name: &str) -> bool {
     ResourceKind(resource.resource_type) == ResourceKind::BROKER
-        && resource.configuration_keys.iter().flatten().any(|key| key.as_str() == TIERING_STATUS)
+        && resource.configuration_keys.iter().flatten().any(|key| key.as_str() == name)
 }
 
 async fn tiering_status<E: Env>(broker: &Broker<E>) -> Option<DescribeConfigsResponseConfig> {
@@ -98,13 +104,28 @@ async fn tiering_status<E: Env>(broker: &Broker<E>) -> Option<DescribeConfigsRes
     } else {
         tiering::refusal(&config)?.to_string()
     };
-    Some(DescribeConfigsResponseConfig {
-        name: Str::from_static(TIERING_STATUS),
-        value: Some(status.into()),
+    Some(state(TIERING_STATUS, status))
+}
+
+async fn quarantined<E: Env>(broker: &Broker<E>) -> DescribeConfigsResponseConfig {
+    let (client, config, mut count) = (&broker.client, broker.current_config(), 0);
+    let dirs = config.log_dirs.iter().enumerate();
+    for (_, dir) in dirs.filter(|(index, _)| !client.signals().disks.has_failed(*index)) {
+        let entries = client.env().list_dir(dir).await.unwrap_or_default();
+        count += entries.iter().filter(|entry| is_quarantined(&entry.name)).count();
+    }
+    state(QUARANTINED, count.to_string())
+}
+
+/// A part of the broker's state, in the shape of a setting.
+fn state(name: &'static str, value: String) -> DescribeConfigsResponseConfig {
+    DescribeConfigsResponseConfig {
+        name: Str::from_static(name),
+        value: Some(value.into()),
         read_only: true,
         config_source: ConfigSource::Default.number(),
         ..Default::default()
-    })
+    }
 }
 
 /// What to include for each configuration entry.

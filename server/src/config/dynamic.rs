@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use millrace_engine::metadata::MetadataImage;
 use millrace_engine::metadata::broker_config::{
-    BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings, ResourceConfigError,
+    BrokerOverrides, ConfigUpdates, DynamicBrokerConfig, DynamicSettings, RETENTION_SUSPENDED,
+    ResourceConfigError,
 };
 use millrace_engine::metadata::configs::{ConfigMap, ResourceKind};
 use millrace_engine::topic_config::value::{ConfigType, ConfigValue};
@@ -140,6 +141,7 @@ const CLUSTER_WIDE: &[&str] = &[
     "max.decompressed.message.bytes",
     "message.max.bytes",
     "metric.reporters",
+    RETENTION_SUSPENDED,
     "min.insync.replicas",
     "num.io.threads",
     "num.network.threads",

@@ -158,6 +158,7 @@ fn fuzz_partition(input: &[u8]) {
             end_offset: Offset::from(flags & 15),
             is_restart: flags & 64 != 0,
             has_offset_gaps: false,
+            quarantines_until: None,
         });
         let opened = open(&env, was_clean, redo, LogOffsets::new(), truncation).await;
         if let Ok(recovered) = opened {

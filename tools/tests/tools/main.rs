@@ -10,6 +10,7 @@ mod formats;
 mod hand_over;
 mod kafka_logs;
 mod no_injected_faults;
+mod quarantine;
 mod releases;
 mod repair;
 mod storage;

@@ -10,6 +10,7 @@ use millrace_engine::boot::METADATA_DIR;
 use millrace_engine::boot::lock::DirLock;
 use millrace_engine::log::meta_properties::{META_PROPERTIES, MetaProperties};
 use millrace_engine::metadata::bootstrap::{self, BOOTSTRAP_FILE};
+use millrace_engine::metadata::broker_config::BrokerOverrides;
 use millrace_engine::metadata::quorum_state::QuorumState;
 use millrace_engine::metadata::record::{self, MetadataRecord};
 use millrace_engine::metadata::snapshot::{self, Snapshot, SnapshotId};
@@ -208,6 +209,7 @@ fn recovery_makes_the_survivor_the_only_voter_and_can_be_repeated() {
     let partition = &image.topics.by_name("orders").unwrap().partitions[0];
     assert_eq!((partition.leader_epoch, partition.partition_epoch), (1_000_004, 1_000_009));
     assert!(image.next_producer_id > 0 && image.next_producer_id % 1_000_000_000 == 0);
+    assert!(BrokerOverrides::of(&image.configs, 1).suspends_retention());
 
     // A crash after the snapshot was written.
     fs::remove_file(node.log().join("quorum-state")).unwrap();

@@ -44,6 +44,8 @@ const HTTP: (&str, &str) =
     ("server/src/admin/http/", "uses the lock and the clock of tokio on the admin port's thread");
 const PROCESS: (&str, &str) =
     ("server/src/admin/process.rs", "reads /proc on the admin port's thread, which may block");
+const QUARANTINE: (&str, &str) =
+    ("server/src/admin/quarantine.rs", "lists log directories on the admin port's thread");
 const STORES: (&str, &str) = (
     "server/security/src/tls/",
     "reads key stores on helper threads, and in programs without shards",
@@ -183,7 +185,8 @@ pub const BANS: &[BannedTokens] = &[
         tokens: &["std", "::", "fs"],
         scope: BROKER,
         except: &[
-            IO, LOCK, STOP, CONFIG, USER_FILE, PROVIDERS, LAUNCH, PROCESS, STORES, ENDPOINT, QUORUM,
+            IO, LOCK, STOP, CONFIG, USER_FILE, PROVIDERS, LAUNCH, PROCESS, QUARANTINE, STORES,
+            ENDPOINT, QUORUM,
         ],
         instead: FILES,
     },

@@ -339,6 +339,7 @@ pub const SERVER: &[Layer] = &[
             "inject_fault",
             "io",
             "limits",
+            "log",
             "metadata",
             "partition",
             "record",
@@ -384,7 +385,7 @@ pub const SERVER: &[Layer] = &[
             "stages",
             "tls",
         ],
-        &["boot", "group", "io", "shard", "share", "text", "metadata", "types"],
+        &["boot", "group", "io", "shard", "share", "text", "log", "metadata", "types"],
     ),
     layer(
         "console",

@@ -211,6 +211,10 @@ impl Env for RingEnv {
         self.0.file_system.rename(from, to).await
     }
 
+    async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.file_system.link_file(from, to).await
+    }
+
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.0.file_system.sync_dir(path).await
     }

@@ -344,6 +344,15 @@ impl FileSystem {
         self.run_blocking(path, |path| std::fs::remove_dir_all(path)).await
     }
 
+    /// Gives a file a second name.
+    pub(super) async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let link = async || {
+            let (from, to) = (from.to_owned(), to.to_owned());
+            self.blocking.run(move || std::fs::hard_link(from, to)).await?
+        };
+        self.ring.retry(link).await
+    }
+
     /// Renames a file or directory.
     ///
     /// # Errors

@@ -308,6 +308,13 @@ impl Disk {
         Ok(())
     }
 
+    pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        let node = self.live.get(from).ok_or_else(|| os_error(libc::ENOENT))?;
+        self.check_dir(&parent_dir(to))?;
+        self.record_change(DirectoryChange::Create(to.to_path_buf(), node), [parent_dir(to)]);
+        Ok(())
+    }
+
     /// Gives everything below `from` a second, durable name below `to`.
     pub(super) fn link_tree(&mut self, from: &Path, to: &Path) {
         let below = self.live.descendants(from).map(|(name, node)| (rebased(name, from, to), node));

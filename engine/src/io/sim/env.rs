@@ -519,6 +519,12 @@ impl Env for SimEnv {
         run_simple_op(&self.world, OpKind::Rename, from, work).await
     }
 
+    async fn link_file(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let to = to.to_path_buf();
+        let work = move |world: &World, from: &Path| world.disk.borrow_mut().link(from, &to);
+        run_simple_op(&self.world, OpKind::Rename, from, work).await
+    }
+
     async fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let _descriptor = self.descriptor().await?;
         let mark = self.world.disk.borrow().last_change_id();

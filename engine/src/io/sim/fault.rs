@@ -21,7 +21,7 @@ pub enum OpKind {
     ListDir,
     /// Removing a file, or a directory with everything in it.
     Remove,
-    /// Renaming a file or directory.
+    /// Renaming a file or directory, or giving a file a second name.
     Rename,
     /// Flushing a directory (`fsync`).
     SyncDir,

@@ -185,7 +185,7 @@ proptest! {
         let direct = fold(&base, &after.concat());
 
         let tables = Tables::of(&base);
-        let mut composed = MetadataDelta::default();
+        let mut composed = MetadataDelta { is_replayed: true, ..MetadataDelta::default() };
         let mut image = Arc::clone(&base);
         for batch in after {
             let update = fold(&image, batch);
@@ -198,6 +198,7 @@ proptest! {
         // A comparison of the whole images does not see configurations that were written again.
         let compared = MetadataUpdate::between(&base, image);
         composed.configs.retain(|resource, new| base.configs.get(resource) != new.as_ref());
+        composed.is_replayed = false;
         prop_assert_eq!(&composed, &*compared.delta);
     }
 }

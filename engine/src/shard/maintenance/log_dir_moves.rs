@@ -18,6 +18,7 @@ use crate::shard::call::ReplyTo;
 use crate::shard::commit::flush::flush_and_trim;
 use crate::shard::event::Effect;
 use crate::shard::opening::QueuedItem;
+use crate::shard::partitions::removal::Evidence;
 use crate::shard::{PartitionState, Shard};
 use crate::types::{LogId, Offset, ShardId, TopicPartition};
 
@@ -378,7 +379,7 @@ impl Shard {
         let id = changed.id();
         let is_here = self.image.owners.shard_of(id) == self.settings.shard;
         if !is_here && self.moves.is_closed(id) {
-            self.remove_partition(now, changed, effects);
+            self.remove_partition(now, changed, Some(Evidence::Copy), effects);
         } else if is_here && self.moves.incoming.contains_key(&id) {
             self.partitions.entry(id).or_insert(PartitionState::Opening(Vec::new()));
         }

@@ -49,6 +49,7 @@ impl Shard {
     #[must_use]
     pub fn is_clean(&self) -> bool {
         !self.is_offline
+            && self.directory_removals.quarantining().is_empty()
             && self.partitions.values().all(|slot| match slot {
                 PartitionState::Open(partition) => !partition.needs_flush_or_trim(),
                 PartitionState::Opening(_) | PartitionState::Failed => false,

@@ -22,6 +22,11 @@ impl LogStarts {
         &self.offsets
     }
 
+    /// The highest log start offset that is known of a partition, or 0.
+    pub fn newest(&self, id: TopicPartition) -> Offset {
+        self.offsets.range(LogId::generations_of(id)).map(|(_, start)| *start).max().unwrap_or(0)
+    }
+
     pub fn set(&mut self, log: LogId, start: Offset) {
         self.offsets.insert(log, start);
         self.is_unsaved = true;

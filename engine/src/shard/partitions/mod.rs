@@ -7,6 +7,7 @@ pub mod memory_budget;
 pub mod opening;
 pub mod reconcile;
 pub mod recovery;
+pub(super) mod removal;
 mod running_opens;
 pub(super) mod table;
 pub mod truncation;

@@ -4,30 +4,23 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::log::file_names::directory_name;
+use super::removal::suspend_retention;
+use crate::log::file_names::{directory_name, is_internal_topic};
 use crate::log::offset_checkpoint::{LogOffsets, merge_offsets};
-use crate::metadata::broker_config::BrokerOverrides;
+use crate::metadata::broker_config::{BrokerOverrides, RETENTION_SUSPENDED};
 use crate::metadata::configs::ResourceKind;
 use crate::metadata::controller::topic_name::{REMOTE_LOG_METADATA, SHARE_GROUP_STATE, can_tier};
 use crate::metadata::delta::{MetadataDelta, MetadataUpdate, PartitionOfTopic};
 use crate::metadata::support::topic_refusal;
 use crate::metadata::topics::{PartitionImage, TopicImage};
 use crate::partition::append::Clock;
-use crate::partition::{AppendError, Partition, RecoveredLog};
+use crate::partition::{Partition, RecoveredLog};
 use crate::shard::call::{ApplyMetadata, ReplyTo};
 use crate::shard::event::{Effect, Job, Open, StorageError};
 use crate::shard::tiering::{TieredLogs, records_uploads};
 use crate::shard::{PartitionState, Shard};
 use crate::topic_config::{CleanupPolicy, TopicConfig};
 use crate::types::{LogId, TopicPartition};
-
-/// Directories of deleted partitions that have not been renamed yet.
-#[derive(Debug, Default)]
-pub struct DirectoryRemovals {
-    running: usize,
-    /// Callers that wait until the names can be used again.
-    waiters: Vec<ReplyTo<ApplyMetadata>>,
-}
 
 impl Shard {
     pub(in crate::shard) fn on_apply_metadata(
@@ -38,8 +31,7 @@ impl Shard {
         effects: &mut Vec<Effect>,
     ) {
         self.apply_metadata(now, call.0, effects);
-        self.directory_removals.waiters.push(reply_to);
-        self.reply_if_image_applied(effects);
+        self.reply_when_applied(reply_to, effects);
     }
 
     pub(super) fn apply_metadata(
@@ -62,7 +54,7 @@ impl Shard {
         let changed = || delta.partitions_changed();
         let unassigned = changed().filter(|of| had_replica(of) && !has_replica(of));
         for removed in delta.partitions_deleted().chain(unassigned) {
-            self.remove_partition(now, removed, effects);
+            self.remove_partition(now, removed, self.evidence_in(&delta, removed.id()), effects);
             self.log_starts.forget(removed.id());
         }
         let assigned = changed().filter(|of| !had_replica(of) && has_replica(of));
@@ -179,7 +171,7 @@ impl Shard {
     fn config_of(&self, topic: &str) -> Arc<TopicConfig> {
         let defaults = &self.dynamic_settings.topic_defaults;
         let recovery = if defaults.has_store { self.image.recovery() } else { 0 };
-        let empty = (recovery != 0).then(Arc::default);
+        let empty = (recovery != 0 || self.is_retention_suspended).then(Arc::default);
         let Some(overrides) = self.image.configs.get_topic(topic).or(empty.as_ref()) else {
             return Arc::clone(defaults);
         };
@@ -203,6 +195,10 @@ impl Shard {
         if records_uploads(topic, &config) && !overrides.contains_key("segment.ms") {
             config.segment_ms = i64::MAX;
         }
+        if self.is_retention_suspended && !is_internal_topic(topic) && topic != REMOTE_LOG_METADATA
+        {
+            suspend_retention(&mut config);
+        }
         for error in errors {
             tracing::warn!(topic, %error, "ignoring a setting of a topic; its other settings apply");
         }
@@ -213,8 +209,16 @@ impl Shard {
     fn apply_broker_configs(&mut self, reconfigured: &mut Vec<TopicPartition>) {
         let overrides = BrokerOverrides::of(&self.image.configs, self.settings.node_id);
         let settings = self.settings.broker_config.settings(&overrides);
-        if self.dynamic_settings == settings {
+        let is_suspended = overrides.suspends_retention();
+        let was_suspended = std::mem::replace(&mut self.is_retention_suspended, is_suspended);
+        if self.dynamic_settings == settings && was_suspended == is_suspended {
             return;
+        }
+        if is_suspended && !was_suspended && self.settings.shard == 0 {
+            tracing::warn!(
+                "retention and compaction are suspended, so the disks will fill: check the settings of all topics, and then run \
+                 millrace-tools configs --alter --broker-defaults --delete-config {RETENTION_SUSPENDED}"
+            );
         }
         if self.dynamic_settings.cleaner != settings.cleaner {
             self.cleaner.reschedule();
@@ -345,68 +349,5 @@ impl Shard {
         TieredLogs::of(self, now, effects).configure(id);
         self.load_coordinator(now, id, effects);
         self.resume_queued(now, waiting, effects);
-    }
-
-    pub(in crate::shard) fn remove_partition(
-        &mut self,
-        now: Clock,
-        deleted: PartitionOfTopic<'_>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let id = deleted.id();
-        self.unserved.forget(id);
-        let Some(state) = self.partitions.remove(&id) else { return };
-        self.recovery.opens.cancel(id);
-        self.moves.forget(id);
-        self.replication.leader_changed(id);
-        self.commits.remove_partition(id);
-        self.commits.release_wal(id);
-        self.recovery.forget(id);
-        self.full_disk.unblock(id);
-        self.unload_coordinator(now, id, effects);
-        self.forget_cleaning(id);
-        self.finish_truncation(now, id, effects);
-        self.complete_deletions(id, effects);
-        let mut delay_ms = self.dynamic_settings.topic_defaults.file_delete_delay_ms;
-        match state {
-            PartitionState::Open(mut partition) => {
-                delay_ms = partition.config.file_delete_delay_ms;
-                self.memory.remove(&partition);
-                for append in partition.acks.release_all() {
-                    self.complete_append(now, id, append, Err(AppendError::NotLeader), effects);
-                }
-            }
-            // The calls fail now, because the partition does not exist any more.
-            PartitionState::Opening(waiting) => self.resume_queued(now, waiting, effects),
-            PartitionState::Failed => {}
-            // The next start that finds the directory quarantines it.
-            PartitionState::Offline => return,
-        }
-        let at = now.monotonic.plus_ms(u64::try_from(delay_ms).unwrap_or_default());
-        let dir = self.dir_of(&deleted.topic.name, id);
-        self.directory_removals.running += 1;
-        effects.push(Effect::Run(Job::RemoveDirectory { dir, at }));
-    }
-
-    pub(in crate::shard) fn on_directory_removed(
-        &mut self,
-        result: Result<(), StorageError>,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.directory_removals.running -= 1;
-        if let Err(failure) = result {
-            // The next start quarantines the directory.
-            self.on_failure(&failure, effects);
-        }
-        self.reply_if_image_applied(effects);
-    }
-
-    /// Tells shard 0 that the update is applied once the directories of deleted partitions are
-    /// renamed, so that topics of the same name can be created.
-    pub(super) fn reply_if_image_applied(&mut self, effects: &mut Vec<Effect>) {
-        if self.directory_removals.running == 0 {
-            let waiting = std::mem::take(&mut self.directory_removals.waiters).into_iter();
-            effects.extend(waiting.map(|reply| reply.with(())));
-        }
     }
 }

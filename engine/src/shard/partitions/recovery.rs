@@ -81,6 +81,10 @@ impl Shard {
         if self.recovery.is_opening_any() || self.recovery.waiters.is_empty() {
             return;
         }
+        let is_quarantining = !self.directory_removals.quarantining().is_empty();
+        if is_quarantining && !self.is_offline {
+            return;
+        }
         let is_handed_over = !self.settings.fsync || self.checkpointing.supersede_old_wal();
         if !is_handed_over && !self.is_offline {
             return;
@@ -91,7 +95,8 @@ impl Shard {
             PartitionState::Offline => self.recovery.redo.contains_key(id),
             PartitionState::Open(_) | PartitionState::Opening(_) => false,
         };
-        let is_complete = is_handed_over && !self.partitions.iter().any(is_missing);
+        let is_complete =
+            is_handed_over && !is_quarantining && !self.partitions.iter().any(is_missing);
         if is_complete {
             // What is left belongs to deleted partitions, and keeps WAL files in memory.
             self.recovery.redo.clear();

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::opening::QueuedItem;
+use super::removal::{may_lose_records, unwritten_records};
 use crate::partition::acks::PendingAcks;
 use crate::partition::append::Clock;
 use crate::partition::{AppendError, Partition};
@@ -11,7 +12,6 @@ use crate::shard::call::{ReplyTo, TruncateLog, TruncationError};
 use crate::shard::event::{Effect, Truncation};
 use crate::shard::{PartitionState, PendingAppend, Shard};
 use crate::types::{Offset, TopicPartition};
-use crate::wal::replay::RedoRecord;
 
 /// Truncations in progress, by partition.
 #[derive(Debug, Default)]
@@ -90,6 +90,10 @@ impl Shard {
     ) {
         let Some(image) = self.image.topics.partition(id).cloned() else { return };
         let Some(PartitionState::Open(mut partition)) = self.partitions.remove(&id) else { return };
+        // A caller that waits for a reply has asked for the loss.
+        if reply.is_none() && may_lose_records(&partition, &truncation) {
+            truncation.quarantines_until = Some(partition.offsets.log_end());
+        }
         if partition.has_remote_part()
             && !truncation.is_restart
             && truncation.end_offset < truncation.first_segment
@@ -103,11 +107,7 @@ impl Shard {
         self.unload_coordinator(now, id, effects);
         self.memory.remove(&partition);
         // Recovery gets what the segment files lack from memory instead of the write-ahead log.
-        let generation = partition.log_id().generation;
-        let redo = partition.unwritten_ranges().into_iter().map(|(segment, position, bytes)| {
-            RedoRecord { generation, segment, position, bytes, extents: None }
-        });
-        self.recovery.redo.insert(id, redo.collect());
+        self.recovery.redo.insert(id, unwritten_records(&partition));
         let acks = std::mem::take(&mut partition.acks);
         let high_watermark = partition.offsets.high_watermark();
         let pending = PendingTruncation { reply, truncation, high_watermark, acks };

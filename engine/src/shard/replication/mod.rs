@@ -346,7 +346,7 @@ impl Shard {
                     end_offset,
                     is_restart,
                     has_offset_gaps,
-                    rebuild: None,
+                    ..Truncation::default()
                 };
                 self.reopen_truncated(now, None, id, truncation, effects);
                 let resume = move |shard: &mut Self, now, effects: &mut _| {

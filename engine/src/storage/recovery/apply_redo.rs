@@ -135,7 +135,11 @@ impl<F: File> ScannedSegment<F> {
 }
 
 /// Writes a patch in whole blocks, preserving the rest of its first and last block.
-async fn write_patch<E: Env>(env: &E, file: &E::File, patch: &Patch) -> std::io::Result<()> {
+pub(crate) async fn write_patch<E: Env>(
+    env: &E,
+    file: &E::File,
+    patch: &Patch,
+) -> std::io::Result<()> {
     let mut parts = patch.parts.iter().cloned();
     let mut part = Bytes::new();
     let (mut at, end) = (align_down(patch.position), align_up(patch.end));

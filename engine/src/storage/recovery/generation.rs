@@ -12,7 +12,7 @@ use crate::storage::{Storage, storage_error};
 use crate::types::{LogId, Offset};
 
 /// The log start offset that is recorded for a log.
-pub(super) fn log_start(metadata: &PartitionMetadata, open: &Open) -> Option<Offset> {
+pub(crate) fn log_start(metadata: &PartitionMetadata, open: &Open) -> Option<Offset> {
     let log = LogId { partition: open.partition, generation: metadata.recorded_generation() };
     open.log_start_offsets.get(&log).copied().max(metadata.log_start)
 }

@@ -3,7 +3,7 @@
 pub(crate) mod apply_redo;
 pub(crate) mod classify_tail;
 pub(crate) mod confirm_gap;
-mod generation;
+pub(crate) mod generation;
 pub(crate) mod kafka_swap;
 pub(crate) mod load_if_consistent;
 pub(crate) mod log_state;

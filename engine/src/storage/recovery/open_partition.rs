@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::io::Env;
-use crate::log::file_names::{
-    DirectoryKind, FileKind, FileState, LogFileName, renamed_directory_name,
-};
+use crate::log::file_names::{FileKind, FileState, LogFileName};
 use crate::log::offset_gaps;
 use crate::log::partition_metadata::{LogChange, PARTITION_METADATA, PartitionMetadata};
 use crate::partition::RecoveredLog;
@@ -34,10 +32,11 @@ use crate::storage::scheduler::partition_dirs::DirGuard;
 use crate::storage::scheduler::partition_dirs::PartitionDir;
 use crate::storage::storage_error;
 use crate::storage::write::copy_log::adopt_copy;
+use crate::storage::write::quarantine::{quarantine_end, quarantined_path};
 use crate::storage::write::replace_segments::swap_segment_files;
 use crate::storage::write::seal::replace_file;
 use crate::storage::write::shared_flush::Flushes;
-use crate::types::{Generation, LeaderEpoch, LogId, Offset, TopicId, Uuid};
+use crate::types::{Generation, LeaderEpoch, LogId, Offset, TopicId};
 
 /// The files in a partition's directory.
 #[derive(Debug, Default)]
@@ -124,6 +123,9 @@ async fn open_dir<E: Env>(
     }
     if let Some(truncation) = &open.truncation {
         let Truncation { first_segment, end_offset, is_restart, has_offset_gaps, .. } = *truncation;
+        if let Some(log_end) = truncation.quarantines_until {
+            Box::pin(quarantine_end(storage, &open, &metadata, end_offset..log_end)).await?;
+        }
         metadata = match is_restart {
             true => metadata.begin_restart(end_offset),
             false => metadata.begin_truncation(first_segment, end_offset),
@@ -455,20 +457,16 @@ pub(crate) async fn write_metadata<E: Env>(
     replace_file(storage, &dir.path.join(PARTITION_METADATA), Bytes::from(metadata.to_text())).await
 }
 
-/// Renames the directory of an earlier topic of the same name, which was deleted shortly before the broker stopped.
+/// Renames the directory of an earlier topic of the same name. Nothing shows that this topic was deleted.
 async fn quarantine<E: Env>(
     storage: &Storage<E>,
     dir: &PartitionDir,
     open: &Open,
     topic_id: TopicId,
 ) -> Result<(), StorageError> {
-    let random = || u128::from(storage.env().random());
-    let unique = Uuid(random() << 64 | random());
-    let (topic, partition) = (&open.topic, open.partition.partition);
-    let name = renamed_directory_name(topic, partition, DirectoryKind::Stray, unique);
-    let target = dir.path.with_file_name(name);
+    let target = quarantined_path(storage.env(), &dir.path, &open.topic, open.partition.partition);
     tracing::warn!(directory = %dir.path.display(), renamed = %target.display(), %topic_id,
-        "the directory belongs to an earlier topic of the same name: renamed it, it can be removed");
+        "the directory belongs to an earlier topic of the same name: quarantined it");
     let renamed = storage.env().rename(&dir.path, &target).await;
     renamed.map_err(|error| storage_error("rename", &dir.path, error))?;
     let parent = target.parent().unwrap_or(&target);

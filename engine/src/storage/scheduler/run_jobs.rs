@@ -25,6 +25,7 @@ use crate::storage::write::compact;
 use crate::storage::write::delete;
 use crate::storage::write::flush;
 use crate::storage::write::metadata_snapshot;
+use crate::storage::write::quarantine;
 use crate::storage::write::seal;
 use crate::storage::write::segment_write::WriteOptions;
 use crate::storage::write::wal_file;
@@ -117,6 +118,7 @@ impl<E: Env> Storage<E> {
             }
             Job::Open(open) => OrderingToken::Dir(dirs.acquire(&open.dir)),
             Job::RemoveDirectory { dir, .. } => OrderingToken::Removal(dirs.begin_removal(dir)),
+            Job::Quarantine(request) => OrderingToken::Removal(dirs.begin_removal(&request.dir)),
             Job::Commit(_) | Job::CreateWalFile(_) | Job::Convert(_) => OrderingToken::None,
             Job::WriteEpochs { dir, .. } => {
                 let dir = dirs.acquire(dir);
@@ -209,8 +211,10 @@ impl<E: Env> Storage<E> {
                 Some(Box::pin(tiering::run(self, &dir, *request)).await)
             }
             (Job::RemoveDirectory { at, .. }, OrderingToken::Removal(removal)) => {
-                delete::delete_partition(self, removal, at, running, emit).await;
-                None
+                return delete::delete_partition(self, removal, at, running, emit).await;
+            }
+            (Job::Quarantine(request), OrderingToken::Removal(removal)) => {
+                return quarantine::quarantine_partition(self, removal, *request, emit).await;
             }
             (Job::Convert(conversion), _) => {
                 let partition = conversion.partition;

@@ -10,6 +10,7 @@ pub(crate) mod delete;
 pub(crate) mod flush;
 mod gradual_removal;
 pub(crate) mod metadata_snapshot;
+pub(crate) mod quarantine;
 pub(crate) mod replace_segments;
 pub(crate) mod seal;
 pub(crate) mod segment_write;

@@ -73,6 +73,25 @@ impl<E: Env> Storage<E> {
         .await
     }
 
+    /// Makes sure that a file which no job has open has no other name, if it exists.
+    pub(super) async fn unshare(&self, path: &Path) -> Result<(), StorageError> {
+        let file = none_if_missing(self.env().open(path, OpenMode::ReadOnly).await);
+        let file = file.map_err(|error| read_error("open", path, error))?;
+        if file.map_or(Ok(false), |file| is_shared(&file, || path.to_owned()))? {
+            self.replace_by_copy(path, || {}).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a file a second name, or copies it if the file system has no hard links.
+    pub(super) async fn link_or_copy(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
+        if self.env().link_file(from, to).await.is_ok() {
+            return Ok(());
+        }
+        let source = self.env().open(from, OpenMode::ReadOnly).await;
+        self.copy_file(&source.map_err(|error| read_error("open", from, error))?, from, to).await
+    }
+
     /// Returns false if the file does not exist. `evict` is called as soon as open descriptors may refer to the other name only.
     async fn replace_by_copy(
         &self,

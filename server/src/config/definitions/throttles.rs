@@ -1,4 +1,5 @@
-//! Throttles of replication, which Kafka accepts only at runtime. Tools that move partitions set them.
+//! Throttles of replication, which Kafka accepts only at runtime. Tools that move partitions set them. `recover-quorum` sets
+//! the one of retention.
 
 use super::*;
 
@@ -9,4 +10,6 @@ definitions! {
         "Maximum rate at which a broker receives throttled replicas, in bytes per second.";
     "replica.alter.log.dirs.io.max.bytes.per.second" Long "9223372036854775807" [AtLeast(0)] Medium supported
         "Maximum rate of moves between log directories.";
+    "millrace.retention.suspended" Boolean "false" [Any] Medium supported
+        "Whether retention and compaction keep all records, except in internal topics.";
 }

@@ -4,6 +4,7 @@ pub mod brokers;
 pub mod certificates;
 pub mod groups;
 pub mod partitions;
+pub mod quarantine;
 pub mod tiering;
 pub mod voters;
 

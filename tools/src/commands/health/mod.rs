@@ -11,7 +11,7 @@ use millrace_admin::admin::Admin;
 use millrace_admin::findings::{Report, Severity};
 use millrace_admin::health::{
     BROKERS, CERTIFICATES, DISKS, GROUPS, PARTITIONS, QUORUM, THROTTLES, TIERING, TRANSACTIONS,
-    brokers, groups, partitions, tiering, voters,
+    brokers, groups, partitions, quarantine, tiering, voters,
 };
 use millrace_admin::survey::Survey;
 use millrace_client::request_error::RequestError;
@@ -105,6 +105,7 @@ impl HealthArgs {
         let topics: Vec<_> = survey.metadata.topics.keys().cloned().collect();
         let throttled_topics = partitions::check(survey, &topics, report);
         brokers::check_disks(&dirs, report);
+        quarantine::check(survey, report);
         brokers::check_throttles(survey, (&configs, &dirs), throttled_topics, report);
         checks.extend(tiering::check(survey, &configs, report).then_some(TIERING));
         if !self.skip.contains(&Optional::Certificates) {

@@ -4,6 +4,7 @@ pub(super) mod argument_files;
 mod format;
 mod info;
 pub(super) mod lookup;
+mod quarantine;
 pub(super) mod release;
 mod restore;
 pub(super) mod voters;
@@ -53,6 +54,10 @@ enum Action {
     },
     /// Shows what the bucket of tiered storage has. With --execute, builds a node of a new cluster from it.
     Restore(restore::RestoreArgs),
+    /// Lists the directories that a broker has quarantined.
+    Quarantine(ConfigArg),
+    /// Shows which quarantined records a stopped broker can bring back. With --execute, appends them to their partitions.
+    Adopt(quarantine::AdoptArgs),
 }
 
 #[derive(Args)]
@@ -73,6 +78,8 @@ impl StorageArgs {
             Action::Info(arg) => return Ok(info::print(&load_config(&arg.config)?.dirs, out)?),
             Action::Format(args) => args.run(out)?,
             Action::Restore(args) => args.run(out)?,
+            Action::Quarantine(arg) => quarantine::list(&arg.config, out)?,
+            Action::Adopt(args) => args.run(out)?,
             Action::Lookup(lookup) => lookup.run(out)?,
             Action::RecoverQuorum { config, execute } => recover(&config.config, *execute, out)?,
         }

@@ -1,0 +1,204 @@
+//! Keeps records whose removal nothing justifies, in a directory with the suffix `-stray` (`docs/internals/deletions.md`).
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::io::{Env, File, OpenMode};
+use crate::log::file_names::{
+    DirectoryKind, FileKind, FileState, LogFileName, renamed_directory_name,
+};
+use crate::log::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
+use crate::log::quarantine_note::{QUARANTINE_NOTE, QuarantineNote};
+use crate::partition::epochs;
+use crate::shard::event::{Event, Open, Quarantine, StorageError};
+use crate::storage::limits::SMALL_FILE_BYTES_MAX;
+use crate::storage::recovery::apply_redo::write_patch;
+use crate::storage::recovery::generation::log_start;
+use crate::storage::recovery::read_redo::RedoReader;
+use crate::storage::recovery::recover_log::group_by_segment;
+use crate::storage::recovery::segment_scan::Patch;
+use crate::storage::scheduler::partition_dirs::DirRemoval;
+use crate::storage::write::delete::deleted_path;
+use crate::storage::write::seal::replace_file;
+use crate::storage::{Storage, none_if_missing, read_error, storage_error};
+use crate::types::{Offset, Uuid};
+use crate::wal::replay::RedoRecord;
+
+/// Quarantines the directory of a partition that has left the shard.
+pub(crate) async fn quarantine_partition<E: Env>(
+    storage: &Storage<E>,
+    removal: DirRemoval,
+    Quarantine { partition, dir, redo, note }: Quarantine,
+    emit: &dyn Fn(Event),
+) {
+    storage.end_incarnation(&removal).await;
+    let target = quarantined_path(storage.env(), &dir, &note.topic, partition.partition);
+    let renamed = storage.retry_while_full(async || storage.env().rename(&dir, &target).await);
+    let renamed = none_if_missing(renamed.await);
+    removal.release_name();
+    let mut is_reported = false;
+    let result = match renamed {
+        Err(error) => Err(storage_error("rename", &dir, error)),
+        Ok(None) => Ok(()),
+        Ok(Some(())) => loop {
+            let permit = storage.0.open_permits.acquire().await;
+            let result = storage.complete_quarantine(&target, &redo, &note).await;
+            drop(permit);
+            if !result.as_ref().is_err_and(|failure| failure.is_full) || storage.is_stopping() {
+                break result.inspect(|()| report_quarantine(&dir, &target, &note));
+            }
+            // Later metadata may delete a topic, which frees the space.
+            if !std::mem::replace(&mut is_reported, true) {
+                emit(Event::DirectoryRemoved(Ok(())));
+            }
+            storage.wait_for_space().await;
+        },
+    };
+    if result.is_ok() {
+        emit(Event::Quarantined(partition));
+    }
+    match result {
+        result if !is_reported => emit(Event::DirectoryRemoved(result)),
+        Err(failure) => emit(Event::JobFailed(failure)),
+        Ok(()) => {}
+    }
+}
+
+/// Before a truncation, gives the segments that it changes a second name in a quarantined directory. The truncation then cuts a copy
+/// of the first of them. `cut` are the offsets that it removes.
+pub(crate) async fn quarantine_end<E: Env>(
+    storage: &Storage<E>,
+    open: &Open,
+    metadata: &PartitionMetadata,
+    cut: std::ops::Range<Offset>,
+) -> Result<(), StorageError> {
+    let env = storage.env();
+    // A truncation that is repeated, for example on a full disk, finds the directory of its first attempt.
+    let offsets = u128::from(cut.start.cast_unsigned()) << 48 ^ u128::from(cut.end.cast_unsigned());
+    let unique = Uuid(metadata.topic_id.0 ^ u128::from(metadata.generation) << 96 ^ offsets);
+    let (topic, partition) = (&open.topic, open.partition.partition);
+    let name = renamed_directory_name(topic, partition, DirectoryKind::Stray, unique);
+    let target = open.dir.with_file_name(name);
+    if env.list_dir(&target).await.is_ok() {
+        return sync_parent(storage, &target).await;
+    }
+    let note = QuarantineNote {
+        topic: topic.to_string(),
+        reason: format!("the leader lacks the records from offset {} on", cut.start),
+        log_start: log_start(metadata, open).unwrap_or(0),
+    };
+    // The next start removes an incomplete directory of this name.
+    let incomplete = deleted_path(storage, &open.dir);
+    let build = async {
+        let first = link_files(storage, open, &incomplete, cut.start).await?;
+        let mut redo = open.redo.clone();
+        redo.retain(|record| record.segment >= first);
+        storage.complete_quarantine(&incomplete, &redo, &note).await?;
+        let renamed = env.rename(&incomplete, &target).await;
+        renamed.map_err(|error| storage_error("rename", &incomplete, error))
+    };
+    if let Err(failure) = build.await {
+        drop(env.remove_dir(&incomplete).await);
+        return Err(failure);
+    }
+    report_quarantine(&open.dir, &target, &note);
+    sync_parent(storage, &target).await
+}
+
+/// Links the files of a log into a new directory, from the segment with `offset` on. Returns the base offset of that segment.
+async fn link_files<E: Env>(
+    storage: &Storage<E>,
+    open: &Open,
+    target: &Path,
+    offset: Offset,
+) -> Result<Offset, StorageError> {
+    let env = storage.env();
+    env.create_one_dir(target).await.map_err(|error| storage_error("create", target, error))?;
+    let segments = list_segments(env, &open.dir).await?;
+    let first = segments.range(..=offset).next_back().or(segments.first()).copied().unwrap_or(0);
+    let entries = env.list_dir(&open.dir).await;
+    for entry in entries.map_err(|error| storage_error("list", &open.dir, error))? {
+        let is_needed = match LogFileName::parse(&entry.name) {
+            Some(file) => file.state == FileState::Live && file.offset >= first,
+            None => [PARTITION_METADATA, epochs::FILE_NAME].contains(&entry.name.as_str()),
+        };
+        if is_needed {
+            storage.link_or_copy(&entry.path, &target.join(&entry.name)).await?;
+        }
+    }
+    Ok(first)
+}
+
+impl<E: Env> Storage<E> {
+    /// Writes the redo records of a quarantined log to its segments, and then its note. This can be repeated.
+    pub(crate) async fn complete_quarantine(
+        &self,
+        dir: &Path,
+        redo: &[RedoRecord],
+        note: &QuarantineNote,
+    ) -> Result<(), StorageError> {
+        sync_parent(self, dir).await?;
+        let path = dir.join(PARTITION_METADATA);
+        let text = none_if_missing(self.env().read_file(&path, SMALL_FILE_BYTES_MAX).await);
+        let text = text.map_err(|error| read_error("read", &path, error))?.unwrap_or_default();
+        if let Ok(metadata) = PartitionMetadata::from_text(&String::from_utf8_lossy(&text)) {
+            let is_valid = |it: &&RedoRecord| {
+                metadata.is_redo_valid(it.generation, it.segment) && !it.bytes.is_empty()
+            };
+            let redo = redo.iter().filter(is_valid).cloned().collect();
+            for (base, redo) in group_by_segment(&list_segments(self.env(), dir).await?, redo) {
+                let path = dir.join(LogFileName::live(base, FileKind::Log).to_string());
+                self.write_redo(&path, &redo).await?;
+            }
+        }
+        let synced = self.env().sync_dir(dir).await;
+        synced.map_err(|error| storage_error("flush directory", dir, error))?;
+        replace_file(self, &dir.join(QUARANTINE_NOTE), note.to_text().into()).await
+    }
+
+    async fn write_redo(&self, path: &Path, redo: &[RedoRecord]) -> Result<(), StorageError> {
+        let failed = |error| storage_error("write", path, error);
+        self.unshare(path).await?;
+        let file = match none_if_missing(self.env().open(path, OpenMode::ReadWrite).await) {
+            Ok(None) => self.env().open(path, OpenMode::CreateNew).await.map_err(failed)?,
+            Ok(Some(file)) => file,
+            Err(error) => return Err(failed(error)),
+        };
+        let reader = RedoReader::new(self.env());
+        for record in redo {
+            let parts = vec![reader.read(record).await?];
+            let patch = Patch { position: record.position, parts, end: record.end(), unread: None };
+            write_patch(self.env(), &file, &patch).await.map_err(failed)?;
+        }
+        file.sync_data().await.map_err(|error| storage_error("flush", path, error))
+    }
+}
+
+async fn list_segments<E: Env>(env: &E, dir: &Path) -> Result<BTreeSet<Offset>, StorageError> {
+    let entries = env.list_dir(dir).await.map_err(|error| storage_error("list", dir, error))?;
+    let files = entries.iter().filter_map(|entry| LogFileName::parse(&entry.name));
+    let logs = files.filter(|file| file.kind == FileKind::Log && file.state == FileState::Live);
+    Ok(logs.map(|file| file.offset).collect())
+}
+
+async fn sync_parent<E: Env>(storage: &Storage<E>, dir: &Path) -> Result<(), StorageError> {
+    let parent = dir.parent().unwrap_or(dir);
+    let synced = storage.env().sync_dir(parent).await;
+    synced.map_err(|error| storage_error("flush directory", parent, error))
+}
+
+/// An unused name for the directory `dir` in quarantine.
+pub(crate) fn quarantined_path<E: Env>(
+    env: &E,
+    dir: &Path,
+    topic: &str,
+    partition: i32,
+) -> PathBuf {
+    let unique = Uuid(u128::from(env.random()) << 64 | u128::from(env.random()));
+    dir.with_file_name(renamed_directory_name(topic, partition, DirectoryKind::Stray, unique))
+}
+
+pub(crate) fn report_quarantine(dir: &Path, target: &Path, note: &QuarantineNote) {
+    tracing::warn!(directory = %dir.display(), quarantined = %target.display(), reason = note.reason,
+        "quarantined records that no partition uses: bring them back with millrace-tools storage adopt, or remove their directory");
+}

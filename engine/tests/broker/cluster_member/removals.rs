@@ -1,0 +1,149 @@
+//! A replica that leaves the metadata is deleted only if the broker has replayed the record that says so.
+
+use millrace_engine::metadata::loader::{LoadedMetadata, MetadataLoader};
+use millrace_engine::metadata::snapshot;
+
+use super::*;
+use crate::broker::harness::{append_value, quarantined_segments};
+
+const NEW_TOPIC: Uuid = Uuid(701);
+const RECORDS: usize = 20;
+const VALUE: &[u8] = b"precious";
+
+/// A running broker that leads `t-0` alone. The records are only in its write-ahead log and its memory.
+fn broker_with_records(seed: u64) -> (Sim, Controllers) {
+    let (sim, controllers) = (Sim::new(seed), Controllers::new(WITH_DIRECTORIES, Uuid(400)));
+    controllers.append(record::RemoveTopic { topic_id: TOPIC });
+    let quorum = controllers.clone();
+    let populate = async move |client: SimClient| {
+        create_topic(&quorum, NEW_TOPIC, client.online_log_dirs()[0]);
+        // The write-ahead log needs a moment to get a file.
+        client.env().sleep_until(client.env().now().plus_ms(2_000)).await;
+        for _ in 0..RECORDS {
+            append_value(&client, "t", VALUE).await.unwrap();
+        }
+    };
+    controllers.run(&sim, settings(2), |_| true, populate).unwrap();
+    (sim, controllers)
+}
+
+fn create_topic(controllers: &Controllers, topic_id: Uuid, log_dir: Uuid) {
+    controllers.append(record::Topic { name: "t".into(), topic_id });
+    controllers.append(record::Partition {
+        partition_id: 0,
+        topic_id,
+        replicas: vec![1],
+        isr: vec![1],
+        leader: 1,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        directories: vec![log_dir],
+        ..Default::default()
+    });
+}
+
+fn delete(controllers: &Controllers) {
+    controllers.append(record::RemoveTopic { topic_id: NEW_TOPIC });
+}
+
+fn delete_and_create(controllers: &Controllers) {
+    let log_dir = load(controllers).image.cluster.broker(1).unwrap().log_dirs[0];
+    delete(controllers);
+    create_topic(controllers, Uuid(702), log_dir);
+}
+
+fn move_away(controllers: &Controllers) {
+    controllers.append(record::PartitionChange {
+        partition_id: 0,
+        topic_id: NEW_TOPIC,
+        replicas: Some(vec![2]),
+        isr: Some(vec![2]),
+        directories: Some(vec![Uuid(900)]),
+        leader: 2,
+        ..Default::default()
+    });
+}
+
+const CHANGES: [fn(&Controllers); 3] = [delete, delete_and_create, move_away];
+
+fn load(controllers: &Controllers) -> LoadedMetadata {
+    let mut loader = MetadataLoader::new();
+    loader.feed(&controllers.log.borrow().concat()).unwrap();
+    loader.finish()
+}
+
+/// Replaces the log by a snapshot, as a recovery of the quorum does.
+fn replace_log(controllers: &Controllers) {
+    let image = load(controllers).image;
+    let bytes = snapshot::write(&image, &[], 1_000).unwrap();
+    controllers.snapshot.replace(Some((SnapshotId::from_image(&image), bytes)));
+}
+
+fn quarantined_records(sim: &Sim) -> usize {
+    let segments = quarantined_segments(sim, LOG_DIR);
+    segments.windows(VALUE.len()).filter(|bytes| *bytes == VALUE).count()
+}
+
+#[test]
+fn running_broker_deletes_a_replica_after_the_record_of_its_removal() {
+    for change in CHANGES {
+        let (sim, controllers) = broker_with_records(1);
+        change(&controllers);
+        run_for_a_second(&sim);
+        let names = list(&sim, LOG_DIR);
+        let count = |suffix| names.iter().filter(|name| name.ends_with(suffix)).count();
+        assert_eq!((count("-delete"), count("-stray")), (1, 0), "{names:?}");
+    }
+}
+
+#[test]
+fn running_broker_quarantines_a_replica_that_a_snapshot_lacks() {
+    for change in CHANGES {
+        let (sim, controllers) = broker_with_records(2);
+        change(&controllers);
+        replace_log(&controllers);
+        run_for_a_second(&sim);
+        sim.power_cut();
+        assert_eq!(quarantined_records(&sim), RECORDS);
+    }
+}
+
+#[test]
+fn quarantine_has_all_records_after_a_crash_at_any_step() {
+    for (seed, change) in (0..).zip(CHANGES) {
+        for steps in (0..).step_by(3) {
+            let (sim, controllers) = broker_with_records(seed * 1_000 + steps);
+            change(&controllers);
+            replace_log(&controllers);
+            sim.run_steps(steps);
+            if steps % 2 == 0 {
+                sim.power_cut();
+            } else {
+                sim.kill();
+            }
+            let was_complete = quarantined_records(&sim) == RECORDS;
+            controllers.start(&sim, settings(2), |_| true).unwrap();
+            run_for_a_second(&sim);
+            sim.power_cut();
+            assert_eq!(quarantined_records(&sim), RECORDS, "change {seed}, {steps} steps");
+            if was_complete {
+                break;
+            }
+            assert!(steps < 3_000, "the running broker never completes the quarantine");
+        }
+    }
+}
+
+#[test]
+fn start_deletes_only_the_topics_whose_deletion_it_replays() {
+    for (change, quarantined) in CHANGES.into_iter().zip([0, 0, RECORDS]) {
+        let (sim, controllers) = broker_with_records(3);
+        sim.kill();
+        change(&controllers);
+        controllers.start(&sim, settings(2), |_| true).unwrap();
+        run_for_a_second(&sim);
+        sim.kill();
+        let strays = list(&sim, LOG_DIR).iter().filter(|name| name.ends_with("-stray")).count();
+        assert_eq!((strays, quarantined_records(&sim)), (quarantined.min(1), quarantined));
+    }
+}

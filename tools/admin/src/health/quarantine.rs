@@ -1,0 +1,40 @@
+//! Records that brokers keep until an operator decides: quarantined ones, and those that suspended retention would delete.
+
+use super::DISKS;
+use crate::configs::{self, ConfigKind, config_value};
+use crate::findings::{Report, Severity};
+use crate::survey::Survey;
+
+/// A broker of millrace describes this like a setting, if a request names it.
+const COUNT: &str = "millrace.quarantined.directories";
+const SUSPENDED: &str = "millrace.retention.suspended";
+
+pub fn check(survey: &mut Survey<'_>, report: &mut Report) {
+    let responses = survey.ask_each(|id, client| {
+        configs::describe(
+            client,
+            ConfigKind::Broker,
+            &[id.to_string()],
+            Some(&[COUNT, SUSPENDED]),
+            false,
+        )
+    });
+    // Other checks report the brokers that do not describe their settings.
+    for (id, described) in responses {
+        let Some((_, entries)) = described.ok().and_then(|mut all| all.pop()) else { continue };
+        if let Some(count) = config_value(&entries, COUNT).filter(|count| *count != "0") {
+            report
+                .add(Severity::Warning, DISKS, "brokers have quarantined directories")
+                .item(format!("broker {id}: {count}"))
+                .remedy("adopt or remove them (docs/operate/quarantine.md)");
+        }
+        if config_value(&entries, SUSPENDED).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+            report
+                .add(Severity::Warning, DISKS, "retention is suspended, so the disks will fill")
+                .item(format!("broker {id}"))
+                .remedy(format!(
+                    "check the settings of all topics, then `millrace-tools configs --alter --broker-defaults --delete-config {SUSPENDED}`"
+                ));
+        }
+    }
+}

@@ -12,7 +12,9 @@ pub struct LogSummary {
     pub end_offset: Offset,
     /// The last leader epochs that have records, in ascending order, each with the offset after its records.
     pub epoch_ends: Vec<(LeaderEpoch, Offset)>,
-    /// The epoch of the last record that is known to be committed, or -1.
+    /// The offset after the last record that is known to be committed.
+    pub high_watermark: Offset,
+    /// The epoch of that record, or -1.
     pub committed_epoch: LeaderEpoch,
     /// Whether flushed records after the end are unreadable.
     pub has_lost_tail: bool,

@@ -140,6 +140,7 @@ fn to_wire(report: &LogReport) -> BrokerHeartbeatRequestLog {
         epochs: epochs
             .map(|&(epoch, end_offset)| BrokerHeartbeatRequestEpoch { epoch, end_offset })
             .collect(),
+        high_watermark: log.high_watermark,
         committed_epoch: log.committed_epoch,
         has_lost_tail: log.has_lost_tail,
         ..unavailable
@@ -154,6 +155,7 @@ pub(crate) fn from_wire(log: BrokerHeartbeatRequestLog) -> LogReport {
         log: (log.end_offset >= 0).then(|| LogSummary {
             end_offset: log.end_offset,
             epoch_ends: log.epochs.into_iter().map(|it| (it.epoch, it.end_offset)).collect(),
+            high_watermark: log.high_watermark,
             committed_epoch: log.committed_epoch,
             has_lost_tail: log.has_lost_tail,
         }),

@@ -285,6 +285,7 @@ impl Controller {
         }
         self.cluster.schedule.on_change(&self.image, &update.delta);
         self.cluster.logs.on_change(&update.delta);
+        self.cluster.departures.on_change(&self.image, &update);
         self.image = Arc::clone(&update.image);
         if update.delta.has_broker_configs() {
             self.overrides = BrokerOverrides::of(&self.image.configs, self.settings.node_id);

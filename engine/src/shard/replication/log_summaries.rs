@@ -26,8 +26,8 @@ impl Shard {
 /// Records that are not durable yet do not count: none of them is committed, and on a full disk they may never be written.
 fn summary<W>(partition: &Partition<W>) -> LogSummary {
     let (end_offset, starts) = (partition.offsets.durable(), partition.epochs.starts());
-    let committed_epoch =
-        partition.epochs.epoch_of(partition.offsets.high_watermark() - 1).unwrap_or(-1);
+    let high_watermark = partition.offsets.high_watermark();
+    let committed_epoch = partition.epochs.epoch_of(high_watermark - 1).unwrap_or(-1);
     let ends = starts.iter().skip(1).map(|next| next.start_offset).chain([end_offset]);
     let mut epoch_ends: Vec<_> = starts
         .iter()
@@ -37,5 +37,5 @@ fn summary<W>(partition: &Partition<W>) -> LogSummary {
         .collect();
     epoch_ends.drain(..epoch_ends.len().saturating_sub(SUMMARY_EPOCHS_MAX));
     let has_lost_tail = partition.unrecoverable_tail.is_some();
-    LogSummary { end_offset, epoch_ends, committed_epoch, has_lost_tail }
+    LogSummary { end_offset, epoch_ends, high_watermark, committed_epoch, has_lost_tail }
 }

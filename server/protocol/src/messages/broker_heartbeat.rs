@@ -34,7 +34,9 @@ message! {
         end_offset: i64 = -1,
         /// The last leader epochs that have records, in ascending order.
         epochs: Vec<BrokerHeartbeatRequestEpoch>,
-        /// The epoch of the last record that is known to be committed, or -1.
+        /// The offset after the last record that is known to be committed.
+        high_watermark: i64,
+        /// The epoch of that record, or -1.
         committed_epoch: i32 = -1,
         /// Whether flushed records after the end are unreadable.
         has_lost_tail: bool,

@@ -35,7 +35,8 @@ impl Controller {
         if let Some(cordoned) = &call.cordoned_log_dirs {
             log_dirs::cordon(batch, &broker, cordoned);
         }
-        self.cluster.logs.on_heartbeat(batch.image(), &broker, call.logs.take());
+        self.cluster.logs.on_heartbeat(batch.image(), &broker, call.logs.take(), self.cluster.now);
+        self.cluster.departures.on_heartbeat(batch.image(), broker.id);
         let session = self.cluster.sessions.get(broker.id);
         let waits_for = session.and_then(|session| session.shutdown_offset);
         let was_ending = session.is_some_and(|session| session.end_reason.is_some());

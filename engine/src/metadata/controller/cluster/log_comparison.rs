@@ -15,6 +15,8 @@ pub(super) struct Candidate<'a> {
     pub can_lead: bool,
     /// Whether it had all committed records when it crashed.
     pub is_unverified: bool,
+    /// Whether it was in sync when the leader was last heard, and has lost nothing since.
+    pub has_just_left: bool,
     /// Whether a reassignment adds it, so that it may never have had any.
     pub is_new: bool,
 }
@@ -25,6 +27,12 @@ impl<'a> Candidate<'a> {
             ReplicaLog::Known(log) => Some(log),
             _ => None,
         }
+    }
+
+    /// Whether it has all committed records, unless its disk is a snapshot. Another replica may be stale, or have holes from a repair.
+    fn is_witness(&self) -> bool {
+        (self.is_unverified || self.has_just_left)
+            && self.known_log().is_some_and(|log| !log.has_lost_tail)
     }
 
     const fn is_pending(&self) -> bool {
@@ -61,20 +69,18 @@ pub(super) fn choose(
     choice
 }
 
-/// If one of a majority is a snapshot, another one shows what it lacks.
+/// If one of a majority of witnesses is a snapshot, another one shows what it lacks.
 fn by_majority(replicas: &[Candidate<'_>]) -> Choice {
     let old = || replicas.iter().filter(|it| !it.is_new);
-    let has_majority = 2 * old().filter_map(Candidate::known_log).count() > old().count();
-    let is_complete = |it: &&Candidate<'_>| {
-        it.is_unverified && it.known_log().is_some_and(|log| !log.has_lost_tail)
-    };
+    let has_majority = 2 * old().filter(|it| it.is_witness()).count() > old().count();
+    let is_complete = |it: &&Candidate<'_>| it.is_unverified && it.is_witness();
     let Some(complete) = replicas.iter().find(is_complete).filter(|_| has_majority) else {
         return Choice::NoLeader;
     };
     if replicas.iter().any(|it| it.can_lead && it.is_pending()) {
         return Choice::Pending;
     }
-    let best = best_of(complete, replicas, LogSummary::supersedes);
+    let best = most_complete(complete, replicas);
     if best.can_lead { Choice::Clean(best.id) } else { Choice::NoLeader }
 }
 
@@ -91,7 +97,7 @@ fn after_last_leader(replicas: &[Candidate<'_>], last: &Candidate<'_>) -> Choice
     } else {
         unverified.find(|it| it.known_log().is_some())
     };
-    let best = first.map(|first| best_of(first, replicas, LogSummary::supersedes));
+    let best = first.map(|first| most_complete(first, replicas));
     best.filter(|it| it.can_lead).map_or(Choice::NoLeader, |it| Choice::Unclean(it.id))
 }
 
@@ -105,7 +111,11 @@ fn most_recent(replicas: &[Candidate<'_>]) -> Choice {
     if awaits_reports(first, &running) {
         return Choice::Pending;
     }
-    Choice::Unclean(best_of(first, &running, LogSummary::is_ahead_of).id)
+    let best = running.iter().fold(first, |best, other| {
+        let logs = other.known_log().zip(best.known_log());
+        if logs.is_some_and(|(log, best)| log.is_ahead_of(best)) { other } else { best }
+    });
+    Choice::Unclean(best.id)
 }
 
 /// Whether reports that are still to come could make another replica better than `first`.
@@ -116,16 +126,18 @@ fn awaits_reports(first: &Candidate<'_>, replicas: &[Candidate<'_>]) -> bool {
         && replicas.iter().any(Candidate::is_pending)
 }
 
-/// Begins with `first`, and takes each replica whose log is better than the best so far, or is the same and can lead instead.
-fn best_of<'a, 'log>(
+/// Begins with `first`, and takes each replica whose log supersedes the best so far, or is the same and can lead instead. Only a witness
+/// replaces a witness, unless the other replica knows of committed records that it lacks.
+fn most_complete<'a, 'log>(
     first: &'a Candidate<'log>,
     replicas: &'a [Candidate<'log>],
-    is_better: fn(&LogSummary, &LogSummary) -> bool,
 ) -> &'a Candidate<'log> {
     replicas.iter().fold(first, |best, other| {
         let Some((best_log, log)) = best.known_log().zip(other.known_log()) else { return best };
         let is_same = !log.is_ahead_of(best_log) && !best_log.is_ahead_of(log);
-        let wins = is_better(log, best_log) || (is_same && other.can_lead && !best.can_lead);
-        if wins { other } else { best }
+        let wins = log.supersedes(best_log) || (is_same && other.can_lead && !best.can_lead);
+        let may_win =
+            other.is_witness() || !best.is_witness() || log.high_watermark > best_log.end_offset;
+        if wins && may_win { other } else { best }
     })
 }

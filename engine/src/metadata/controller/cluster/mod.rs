@@ -9,6 +9,7 @@
 mod activation;
 mod alter_partitions;
 pub(super) mod configs;
+mod departures;
 mod heartbeat;
 mod leadership;
 mod log_comparison;
@@ -23,6 +24,7 @@ pub(super) mod topic_rules;
 
 use std::sync::Arc;
 
+use self::departures::Departures;
 use self::periodic::Schedule;
 use self::reported_logs::ReportedLogs;
 use self::sessions::Sessions;
@@ -52,6 +54,7 @@ pub(super) struct ClusterState {
     sessions: Sessions,
     pub(super) schedule: Schedule,
     pub(super) logs: ReportedLogs,
+    pub(super) departures: Departures,
 }
 
 impl Controller {
@@ -72,6 +75,7 @@ impl Controller {
             sessions: Sessions::new(cluster.session_timeout_ms, &image.cluster, now),
             schedule: Schedule::new(&cluster, now),
             logs: ReportedLogs::default(),
+            departures: Departures::default(),
         };
         let embedded = Self::new(settings, broker_config, image, next_offset, epoch);
         Self { is_embedded: false, cluster, ..embedded }

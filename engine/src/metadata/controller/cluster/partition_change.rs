@@ -242,6 +242,7 @@ impl Target<'_> {
                 log: broker.map_or(ReplicaLog::Unavailable, log_of),
                 can_lead: self.can_lead(id),
                 is_unverified: self.unverified.contains(&id),
+                has_just_left: self.cluster.departures.is_recent(at, id),
                 is_new: self.adding.contains(&id),
             }
         };

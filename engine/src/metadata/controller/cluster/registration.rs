@@ -67,6 +67,9 @@ impl Controller {
             };
             let epoch = batch.next_offset();
             record.broker_epoch = epoch;
+            if !has_stopped && !crash.has_flushed {
+                self.cluster.departures.on_loss(id, epoch);
+            }
             let clean_shutdown = has_stopped;
             tracing::info!(broker = id, epoch, clean_shutdown, partitions, "registering a broker");
         }

@@ -8,7 +8,10 @@ use crate::metadata::cluster::BrokerImage;
 use crate::metadata::delta::MetadataDelta;
 use crate::metadata::log_summary::{LogReport, LogSummary, SUMMARY_EPOCHS_MAX};
 use crate::metadata::topics::{NO_LEADER, PartitionImage};
-use crate::types::{NodeId, TopicPartition};
+use crate::types::{Nanos, NodeId, TopicPartition};
+
+/// How long elections wait for a fenced broker to open its logs. Milliseconds.
+const FENCED_WAIT_MS_MAX: u64 = 60_000;
 
 /// What the controller knows of a replica.
 #[derive(Debug, Clone, Copy)]
@@ -22,14 +25,22 @@ pub(super) enum ReplicaLog<'a> {
     Known(&'a LogSummary),
 }
 
+/// The process that has sent the last heartbeat of a broker.
+#[derive(Debug, Clone, Copy)]
+struct Sender {
+    epoch: i64,
+    reports_logs: bool,
+    /// The time of its first heartbeat, or of the last one while it was not fenced.
+    fenced_since: Nanos,
+}
+
 #[derive(Debug, Default)]
 pub struct ReportedLogs {
-    /// The epoch in each broker's last heartbeat, and whether that process reports its logs.
-    senders: BTreeMap<NodeId, (i64, bool)>,
+    senders: BTreeMap<NodeId, Sender>,
     /// The reports, each with the epoch of the broker that has sent it.
     by_partition: BTreeMap<TopicPartition, BTreeMap<NodeId, (i64, LogReport)>>,
-    /// The brokers that elections could wait for at the last tick, and whether each could lead.
-    awaited: Vec<(NodeId, bool)>,
+    /// The brokers that elections could wait for at the last tick, whether each could lead, and whether it was overdue.
+    awaited: Vec<(NodeId, bool, bool)>,
     /// Whether reports have arrived since then.
     has_news: bool,
 }
@@ -41,8 +52,12 @@ impl ReportedLogs {
         image: &MetadataImage,
         broker: &BrokerImage,
         reports: Option<Vec<LogReport>>,
+        now: Nanos,
     ) {
-        self.senders.insert(broker.id, (broker.epoch, reports.is_some()));
+        let fenced_since =
+            self.sender(broker).filter(|_| broker.fenced).map_or(now, |it| it.fenced_since);
+        let sender = Sender { epoch: broker.epoch, reports_logs: reports.is_some(), fenced_since };
+        self.senders.insert(broker.id, sender);
         for report in reports.into_iter().flatten() {
             let is_current = image.topics.partition(report.partition).is_some_and(|it| {
                 it.leader == NO_LEADER
@@ -58,8 +73,12 @@ impl ReportedLogs {
         }
     }
 
+    fn sender(&self, broker: &BrokerImage) -> Option<&Sender> {
+        self.senders.get(&broker.id).filter(|it| it.epoch == broker.epoch)
+    }
+
     fn may_report(&self, broker: &BrokerImage) -> bool {
-        self.senders.get(&broker.id) != Some(&(broker.epoch, false))
+        self.sender(broker).is_none_or(|it| it.reports_logs)
     }
 
     /// Drops the reports on partitions that have a leader again, or are deleted.
@@ -79,7 +98,8 @@ impl ClusterState {
     pub(super) fn take_news_of_logs(&mut self, image: &MetadataImage) -> bool {
         let brokers = image.cluster.brokers.values();
         let awaited = brokers.filter(|it| self.is_running(it) && self.logs.may_report(it));
-        let awaited: Vec<_> = awaited.map(|it| (it.id, it.is_active())).collect();
+        let awaited: Vec<_> =
+            awaited.map(|it| (it.id, it.is_active(), self.is_overdue(it))).collect();
         let has_news = std::mem::take(&mut self.logs.has_news) || awaited != self.logs.awaited;
         self.logs.awaited = awaited;
         has_news
@@ -88,6 +108,11 @@ impl ClusterState {
     /// A session begins only at the end of the heartbeat that unfences its broker.
     fn is_running(&self, broker: &BrokerImage) -> bool {
         !broker.fenced || self.sessions.get(broker.id).is_some()
+    }
+
+    fn is_overdue(&self, broker: &BrokerImage) -> bool {
+        let is_late = |it: &Sender| self.now.ms_since(it.fenced_since) > FENCED_WAIT_MS_MAX;
+        broker.fenced && self.logs.sender(broker).is_some_and(is_late)
     }
 
     pub(super) fn replica_log(
@@ -109,6 +134,7 @@ impl ClusterState {
             {
                 report.log.as_ref().map_or(ReplicaLog::Unavailable, ReplicaLog::Known)
             }
+            _ if self.is_overdue(broker) => ReplicaLog::Unavailable,
             _ => ReplicaLog::Pending,
         }
     }

@@ -12,6 +12,7 @@ fn log(epoch_ends: &[(LeaderEpoch, Offset)]) -> LogSummary {
     LogSummary {
         end_offset,
         epoch_ends: epoch_ends.to_vec(),
+        high_watermark: 0,
         committed_epoch: -1,
         has_lost_tail: false,
     }
@@ -95,6 +96,54 @@ fn replica_without_a_log_does_not_complete_a_majority() {
 }
 
 #[test]
+fn stale_replica_does_not_vouch_for_a_snapshot() {
+    let mut cluster = Cluster::new(WITH_ELR, 3);
+    cluster.create(&[1, 2, 3]);
+    cluster.configure_topic(MIN_ISR, "2");
+    cluster.kill(3);
+    cluster.run(100, &[1, 2]);
+    cluster.kill(1);
+    cluster.kill(2);
+    cluster.return_with(2, &[(0, 10)]);
+    cluster.return_with(3, &[(0, 10)]);
+    assert_eq!(cluster.leader(), -1);
+    cluster.return_with(1, &[(0, 100)]);
+    assert_eq!(cluster.leader(), 1);
+}
+
+#[test]
+fn repaired_replica_replaces_an_intact_one_only_if_that_lacks_committed_records() {
+    for (high_watermark, leader) in [(10, 2), (11, 1)] {
+        let mut cluster = Cluster::after_power_failure(WITH_ELR);
+        cluster.restart(1, false);
+        // A later run does not undo the repair.
+        cluster.kill(1);
+        cluster.restart(1, true);
+        cluster.report(1, Some(LogSummary { high_watermark, ..log(&[(0, 11)]) }));
+        cluster.return_with(2, &[(0, 10)]);
+        assert_eq!(cluster.leader(), -1);
+        cluster.return_with(3, &[(0, 10)]);
+        assert_eq!(cluster.leader(), leader);
+    }
+}
+
+#[test]
+fn last_leader_waits_a_minute_for_a_broker_that_is_still_opening_its_logs() {
+    let mut cluster = Cluster::after_power_failure(WITH_ELR);
+    let call = cluster.new_process(2);
+    cluster.host.call(call).unwrap();
+    for tick in 0..=600 {
+        cluster.beat(2, |it| (it.logs, it.want_fence) = (Some(Vec::new()), true));
+        if tick == 0 {
+            cluster.restart(3, false);
+        }
+        assert_eq!(cluster.leader(), -1);
+        cluster.report(3, Some(log(&[(0, 100)])));
+    }
+    assert_eq!(cluster.leader(), 3);
+}
+
+#[test]
 fn snapshot_of_a_disk_gives_way_to_a_longer_log() {
     for snapshot in [&[][..], &[(0, 10)]] {
         let mut cluster = Cluster::after_power_failure(WITH_ELR);
@@ -109,7 +158,7 @@ fn last_leader_waits_for_the_logs_of_running_replicas() {
     for features in [WITH_ELR, WITHOUT_ELR] {
         for (last_end, leader) in [(10, 1), (100, 3)] {
             let mut cluster = Cluster::after_power_failure(features);
-            cluster.restart(1, false);
+            cluster.restart(1, true);
             cluster.restart(2, false);
             cluster.return_with(3, &[(0, last_end)]);
             cluster.report(1, Some(log(&[(0, 100)])));
@@ -161,9 +210,9 @@ fn deposed_leader_does_not_replace_records_that_a_later_leader_has_committed() {
 fn next_controller_knows_the_unverified_replicas_and_waits_for_new_reports() {
     let mut cluster = Cluster::after_power_failure(WITH_ELR);
     cluster.return_with(2, &[(0, 100)]);
-    cluster.restart(1, true);
+    cluster.restart(3, true);
     cluster.fail_over();
-    cluster.report(1, Some(log(&[(0, 100)])));
+    cluster.report(3, Some(log(&[(0, 90)])));
     assert_eq!(cluster.leader(), -1);
     cluster.report(2, Some(log(&[(0, 100)])));
     assert_eq!(cluster.leader(), 2);

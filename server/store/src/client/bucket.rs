@@ -171,7 +171,7 @@ impl Upload for BucketUpload {
     }
 
     fn complete(mut self: Box<Self>) -> Pending<()> {
-        self.worker.clone().run(self.bytes, async move {
+        self.worker.clone().run_completion(self.bytes, async move {
             self.parts().complete().await.map_err(explain)?;
             self.parts = None;
             Ok(())

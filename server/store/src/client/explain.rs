@@ -35,6 +35,10 @@ pub(super) fn explain(error: object_store::Error) -> StoreError {
         (_, "RequestTimeTooSkewed") => {
             (Misconfigured, "the clocks of this machine and the store differ")
         }
+        (_, "InvalidObjectState" | "BlobArchived") => (
+            Misconfigured,
+            "it is archived: restore it, and exempt the prefix from lifecycle rules",
+        ),
         (429, _) | (_, "SlowDown" | "ServerBusy") => {
             (Unavailable, "the store is throttling requests")
         }

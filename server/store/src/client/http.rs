@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming};
+use hyper::header::RETRY_AFTER;
+use hyper::{Method, Response, StatusCode};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
@@ -21,13 +23,18 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::explain::causes;
-use super::worker::transfer_time;
+use super::listing::without_unusable_keys;
+use super::worker::{COMPLETION_TIME, transfer_time};
 use crate::StoreConfig;
 
 /// Long enough for one lost packet, and short enough that all attempts end within the check at the start, which then has a cause.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// How long a server may be silent. A body that keeps arriving has only the limit of the whole request.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// Google Cloud Storage and R2 allow one write to an object in each second, and the library's retries end sooner.
+const WRITE_PAUSE: Duration = Duration::from_secs(1);
+/// All retries of a request have 20 seconds.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(5);
 /// S3 closes idle connections after about 20 seconds.
 const IDLE_TIME: Duration = Duration::from_secs(15);
 /// For listings, tokens and errors, which the library reads as a whole.
@@ -90,21 +97,52 @@ impl HttpService for Http {
         let host = authority.rsplit('@').next().unwrap_or_default().to_owned();
         let is_download = request.extensions().get::<Download>().is_some();
         let sending = transfer_time(request.body().content_length() as u64);
-        let limit = self.configured_limit.unwrap_or(SILENCE_MAX + sending);
+        let (is_listing, is_write) = (is_listing(&request), !request.method().is_safe());
+        let silence_max = silence_max(&request);
+        let limit = self.configured_limit.unwrap_or(silence_max + sending);
         let response = timeout(limit, self.client.request(request))
             .await
             .map_err(|_| failure(format!("{host} did not answer within {limit:?}")))?
             .map_err(|error| failure(format!("cannot reach {host}: {}", root_cause(&error))))?;
-        let is_object = is_download && response.status().is_success();
-        Ok(response.map(|body| {
-            HttpResponseBody::new(LimitedBody {
-                body,
-                bytes_left: if is_object { usize::MAX } else { DOCUMENT_BYTES_MAX },
-                silence_max: self.configured_limit.unwrap_or(SILENCE_MAX),
-                silence: None,
-            })
-        }))
+        if let Some(pause) = pause_after(&response, is_write) {
+            sleep(pause).await;
+        }
+        let (is_success, (head, body)) = (response.status().is_success(), response.into_parts());
+        let mut body = HttpResponseBody::new(LimitedBody {
+            body,
+            bytes_left: if is_download && is_success { usize::MAX } else { DOCUMENT_BYTES_MAX },
+            silence_max: self.configured_limit.unwrap_or(silence_max),
+            silence: None,
+        });
+        if is_listing && is_success {
+            body = without_unusable_keys(&body.bytes().await?).into();
+        }
+        Ok(Response::from_parts(head, body))
     }
+}
+
+fn has_parameter(request: &HttpRequest, start: &str) -> bool {
+    request.uri().query().unwrap_or_default().split('&').any(|it| it.starts_with(start))
+}
+
+fn is_listing(request: &HttpRequest) -> bool {
+    has_parameter(request, "list-type=") || has_parameter(request, "comp=list")
+}
+
+pub(super) fn silence_max(request: &HttpRequest) -> Duration {
+    let is_completion = has_parameter(request, "comp=blocklist")
+        || (request.method() == Method::POST && has_parameter(request, "uploadId="));
+    if is_completion { COMPLETION_TIME } else { SILENCE_MAX }
+}
+
+/// How long the library must not see a response that throttles, because it would retry at once.
+fn pause_after(response: &Response<Incoming>, is_write: bool) -> Option<Duration> {
+    let is_too_many = response.status() == StatusCode::TOO_MANY_REQUESTS;
+    let seconds = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse().ok());
+    let asked =
+        seconds.filter(|_| is_too_many || response.status() == StatusCode::SERVICE_UNAVAILABLE);
+    let asked = asked.map(|seconds| Duration::from_secs(seconds).min(RETRY_AFTER_MAX));
+    asked.max((is_too_many && is_write).then_some(WRITE_PAUSE))
 }
 
 impl Body for LimitedBody {

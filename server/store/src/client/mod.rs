@@ -7,14 +7,16 @@ mod credentials;
 mod directory;
 mod explain;
 mod http;
+mod listing;
 #[cfg(test)]
 mod tests;
 mod worker;
 
-use std::future::{poll_fn, ready};
+use std::future::{pending, poll_fn, ready};
 use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::path::Path;
@@ -62,6 +64,11 @@ impl StoreClient {
             })
         };
         start().map_err(|why| misconfigured(format!("cannot use {}: {why}", config.location())))
+    }
+
+    /// Waits, for callers that have no timer.
+    pub async fn pause(&self, time: Duration) {
+        drop(self.worker.run_within::<()>(time, pending()).await);
     }
 
     /// For executors whose wakers work only on their own thread. `convert_waker` turns the waker of a task into one for any thread.

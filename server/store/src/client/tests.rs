@@ -164,6 +164,7 @@ fn errors_have_their_class_and_code_but_no_secret() {
         (404, "NoSuchKey", NotFound),
         (404, "NoSuchBucket", Misconfigured),
         (403, "SignatureDoesNotMatch", Misconfigured),
+        (403, "InvalidObjectState", Misconfigured),
         (416, "InvalidRange", Corrupt),
         (503, "SlowDown", Unavailable),
     ] {
@@ -223,6 +224,48 @@ fn failed_multipart_upload_is_aborted() {
         "{part}"
     );
     assert!(abort.starts_with("DELETE /b/a%25~b?uploadId=7 "), "{abort}");
+}
+
+#[test]
+fn only_the_completion_of_an_upload_may_be_silent_for_minutes() {
+    let minutes = |(method, query): (&str, &str)| {
+        let request = hyper::Request::builder().method(method).uri(format!("/b/key?{query}"));
+        let body = object_store::client::HttpRequestBody::empty();
+        http::silence_max(&request.body(body).unwrap()).as_secs() / 60
+    };
+    let completions = [("POST", "uploadId=7"), ("PUT", "comp=blocklist")];
+    let others = [("PUT", "partNumber=1&uploadId=7"), ("POST", "uploads="), ("PUT", "comp=block")];
+    assert_eq!((completions.map(minutes), others.map(minutes)), ([5; 2], [0; 3]));
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "the client waits in real time")]
+fn throttled_requests_wait_as_long_as_the_store_needs() {
+    let later = response(503, "").replace("etag", "retry-after: 1\r\netag");
+    for throttled in [response(429, ""), later] {
+        let (store, _) = s3(KEYS, &[throttled, response(200, "")]);
+        let began = std::time::Instant::now();
+        assert_eq!(kind(store.put("key", Vec::new())), None);
+        assert!(began.elapsed() >= Duration::from_secs(1));
+    }
+}
+
+#[test]
+fn keys_that_are_no_paths_do_not_disturb_a_listing() {
+    let keys = ["/a", "a&#34;&amp;", "a&#x1;", "a\u{2}", "a/", "a/../b", "a//b", "b ", "c"];
+    let entries = keys.map(|key| {
+        format!("<Contents><Key>{key}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>")
+    });
+    let page = |entries: &[String], end| {
+        response(200, &format!("<ListBucketResult>{}{end}</ListBucketResult>", entries.concat()))
+    };
+    let more = "<NextContinuationToken>7</NextContinuationToken>";
+    let pages = [page(&entries[..2], more), page(&entries[2..8], more), page(&entries[8..], "")];
+    let (store, _) = s3(KEYS, &pages);
+    let listed = block_on(store.list("", None, 9)).unwrap();
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| it.key.as_str())), ["a\"&", "c"]);
+    let blobs = b"<Blobs><Blob><Name>a//b</Name></Blob><Blob><Name>c</Name></Blob></Blobs>";
+    assert_eq!(listing::without_unusable_keys(blobs), "<Blobs><Blob><Name>c</Name></Blob></Blobs>");
 }
 
 #[test]

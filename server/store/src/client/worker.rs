@@ -19,6 +19,8 @@ const NICENESS: i32 = 10;
 const BLOCKING_THREADS_MAX: usize = 16;
 /// For a request with its retries, in addition to [`transfer_time`].
 const REQUEST_TIME: Duration = Duration::from_secs(45);
+/// For joining the parts of an upload, which S3 documents as taking up to several minutes.
+pub(super) const COMPLETION_TIME: Duration = Duration::from_secs(300);
 const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 const TRANSFER_SECONDS_MAX: u64 = 300;
 
@@ -70,6 +72,16 @@ impl Worker {
             self.configured_limit.unwrap_or(REQUEST_TIME + transfer_time(bytes)),
             request,
         )
+    }
+
+    /// Starts the request that completes an upload of `bytes`.
+    pub(super) fn run_completion(
+        &self,
+        bytes: u64,
+        request: impl Future<Output = Result<(), StoreError>> + Send + 'static,
+    ) -> Pending<()> {
+        let limit = REQUEST_TIME + COMPLETION_TIME + transfer_time(bytes);
+        self.run_within(self.configured_limit.unwrap_or(limit), request)
     }
 
     pub(super) fn run_within<T: Send + 'static>(
